@@ -6,7 +6,7 @@ import { execFileSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { LEVEL } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/protocol';
 import { PLANTED_BUGS } from '@kvd/sim';
 import { test } from 'tap';
 
@@ -75,7 +75,7 @@ test('UPGRADING lists the cluster version and the data format of this release', 
   };
   const [, format] = /FORMAT_VERSION = (\d+)/.exec(sourceOf('identity-file.ts')) ?? [];
   const page = readFileSync(path.join(root, 'docs/UPGRADING.md'), 'utf8');
-  t.match(page, `| ${version} | ${LEVEL} | ${format} |`);
+  t.match(page, `| ${version} | ${CLUSTER_VERSION} | ${format} |`);
 });
 
 test('document sections cited in comments exist', async (t) => {

@@ -10,7 +10,7 @@ import {
   KvdError,
   type KvEvent,
   NO_ORIGIN,
-  OWN_TOKEN,
+  INTERNAL_TOKEN,
   type Request,
   type Response,
   tokenIdOf,
@@ -19,7 +19,7 @@ import {
 import { decodePeerFrame, encodePeerMessage, type PeerMessage } from '@kvd/replica';
 import { test } from 'tap';
 import { defaultOptions } from './support/default-options.js';
-import { type Answer, HandCluster } from './support/hand-cluster.js';
+import { type PendingResponse, ManualCluster } from './support/hand-cluster.js';
 
 const bytes = (text: string): Uint8Array => Buffer.from(text);
 const put = (value: string, key = 'k'): Command => ({
@@ -30,21 +30,21 @@ const put = (value: string, key = 'k'): Command => ({
 });
 
 interface Scene {
-  readonly cluster: HandCluster;
+  readonly cluster: ManualCluster;
   readonly leader: ReplicaId;
   readonly follower: ReplicaId;
   readonly other: ReplicaId;
 }
 
 async function start(): Promise<Scene> {
-  const cluster = await HandCluster.start(await defaultOptions());
+  const cluster = await ManualCluster.start(await defaultOptions());
   const [leader = 0] = cluster.leaders();
   const [follower = 0, other = 0] = cluster.others(leader);
   return { cluster, leader, follower, other };
 }
 
 /** Returns the response without advancing time. */
-function atOnce(cluster: HandCluster, answer: Answer): Answer['response'] {
+function atOnce(cluster: ManualCluster, answer: PendingResponse): PendingResponse['response'] {
   cluster.settle();
   return answer.response;
 }
@@ -53,7 +53,7 @@ function get(consistency: 'stale' | 'linearizable', revision = 0): Request {
   return { type: 'get', timeoutMs: 1_000, consistency, key: bytes('k'), revision };
 }
 
-function valueOf(response: Answer['response']): string | null {
+function valueOf(response: PendingResponse['response']): string | null {
   return response?.type === 'entry' && response.entry ? Buffer.from(response.entry.value).toString() : null;
 }
 
@@ -62,7 +62,7 @@ class Watch {
   readonly bufferedBytes = 0;
 
   constructor(
-    private readonly cluster: HandCluster,
+    private readonly cluster: ManualCluster,
     private readonly at: ReplicaId,
   ) {}
 
@@ -72,7 +72,7 @@ class Watch {
     return this;
   }
 
-  tell(_watchId: number, message: WatchMessage): void {
+  notify(_watchId: number, message: WatchMessage): void {
     this.messages.push(message);
   }
 
@@ -132,9 +132,9 @@ test("a follower that cannot learn the chosen value in time relays the leader's 
       ? new Uint8Array(0)
       : frame;
   const answer = cluster.mutate(follower, put('late'), 2_000);
-  cluster.pass(1_000);
+  cluster.advance(1_000);
   t.equal(answer.response, null, 'it waits for the value');
-  cluster.pass(2_000);
+  cluster.advance(2_000);
   t.match(answer.response, { type: 'result', result: { type: 'put' } });
 });
 
@@ -169,11 +169,11 @@ test('watches that are opened together share one request to the leader', async (
 test('without a leader, a watch waits and then ends with KVD_UNAVAILABLE', async (t) => {
   const { cluster, follower } = await start();
   cluster.isolate(follower);
-  cluster.pass(2_000);
+  cluster.advance(2_000);
   const watch = new Watch(cluster, follower).open();
-  cluster.pass(5_000);
+  cluster.advance(5_000);
   t.strictSame(watch.messages, []);
-  cluster.pass(10_000);
+  cluster.advance(10_000);
   t.match(watch.messages, [{ type: 'ended', code: 'KVD_UNAVAILABLE', resumeRevision: 1 }]);
   t.equal(watch.messages.length, 1);
 });
@@ -191,7 +191,7 @@ test('a watch that is canceled while it fetches the current revision receives no
 test('a single change reaches the watches of a follower immediately', async (t) => {
   const { cluster, leader, follower, other } = await start();
   const watch = new Watch(cluster, follower).open();
-  cluster.pass(200);
+  cluster.advance(200);
   const notices = new Map<ReplicaId, number>();
   cluster.onFrame = (to, frame) => {
     if (typesIn(frame).includes('notice')) notices.set(to, (notices.get(to) ?? 0) + 1);
@@ -242,7 +242,7 @@ test('watches are created in the order in which they were requested', async (t) 
   const created: number[] = [];
   const sink = {
     bufferedBytes: 0,
-    tell: (id: number, { type }: WatchMessage): void => void (type === 'created' && created.push(id)),
+    notify: (id: number, { type }: WatchMessage): void => void (type === 'created' && created.push(id)),
   };
   const range = { from: bytes('k'), to: bytes('l'), previous: false };
   const { replica } = cluster.at(follower);
@@ -262,7 +262,7 @@ test('a follower that is far behind does not delay responses', async (t) => {
   for (let slot = 0; slot < 1_100; slot += 1) atOnce(cluster, cluster.mutate(leader, put(`${slot}`)));
   t.match(atOnce(cluster, cluster.mutate(follower, put('x'))), { result: { type: 'put' } });
   isBlind = false;
-  cluster.pass(2_000);
+  cluster.advance(2_000);
   t.equal(valueOf(atOnce(cluster, cluster.request(follower, get('stale')))), 'x');
 });
 
@@ -290,7 +290,7 @@ test('with authentication enabled, requests forwarded by a removed replica are r
   const { cluster, leader, follower: removed } = await start();
   const admin = tokenIdOf('admin');
   const enable = { type: 'auth-enable', origin: NO_ORIGIN, name: 'admin', token: admin } as const;
-  t.match(cluster.done(cluster.mutate(leader, enable)), { type: 'done' });
+  t.match(cluster.resultOf(cluster.mutate(leader, enable)), { type: 'done' });
   const answers: Response[] = [];
   cluster.onFrame = (to, frame) => {
     decodePeerFrame(frame, ({ message }) => {
@@ -301,8 +301,8 @@ test('with authentication enabled, requests forwarded by a removed replica are r
   let forwardId = 1;
   const forward = (): void => {
     const request = { type: 'mutate', timeoutMs: 1_000, command: encodeCommand(put('x')) } as const;
-    const asked = { type: 'forward-asked', forwardId: forwardId++, token: OWN_TOKEN, request } as const;
-    const marker = cluster.at(removed).replica.driver.marker;
+    const asked = { type: 'forward-asked', forwardId: forwardId++, token: INTERNAL_TOKEN, request } as const;
+    const marker = cluster.at(removed).replica.logDriver.marker;
     cluster.at(leader).replica.onPeerFrame(cluster.at(removed).identity, encodePeerMessage(marker, asked));
     cluster.settle();
   };
@@ -327,7 +327,7 @@ test('a follower that is far behind reports that in its status until it has caug
   const status = () => cluster.at(follower).replica.status();
   const write = (slots: number): void => {
     for (let i = 0; i < slots; i += 1) atOnce(cluster, cluster.mutate(leader, put(String(i))));
-    cluster.pass(500);
+    cluster.advance(500);
   };
   let isBlind = true;
   cluster.onFrame = (to, frame) =>

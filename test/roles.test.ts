@@ -7,8 +7,8 @@ import { type Command, NO_ORIGIN } from '@kvd/protocol';
 import { decodePeerFrame } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
 import { type Test, test } from 'tap';
-import { type Cast, startCast } from './support/cast.js';
-import type { HandCluster } from './support/hand-cluster.js';
+import { type ClusterRoles, startWithRoles } from './support/cast.js';
+import type { ManualCluster } from './support/hand-cluster.js';
 
 const bytes = (text: string): Uint8Array => Buffer.from(text);
 const put = (key: string, value = '1'): Command => ({
@@ -21,15 +21,15 @@ const put = (key: string, value = '1'): Command => ({
 /**
  * Starts three replicas. The log of the follower has failed for lack of space while its acceptor was down.
  */
-async function withFailedLog(t: Test): Promise<Cast> {
-  const cast = await startCast();
+async function withFailedLog(t: Test): Promise<ClusterRoles> {
+  const cast = await startWithRoles();
   const { cluster, leader, follower } = cast;
   const { disk, replica } = cluster.at(follower);
   replica.killRole('acceptor');
-  disk.ahead?.failWrites(new StoreError('no-space', 'the disk is full'), 'once');
-  cluster.done(cluster.mutate(leader, put('a')));
-  cluster.pass(100);
-  t.equal(replica.driver.hasFailed, true, 'its log has failed');
+  disk.wal?.failWrites(new StoreError('no-space', 'the disk is full'), 'once');
+  cluster.resultOf(cluster.mutate(leader, put('a')));
+  cluster.advance(100);
+  t.equal(replica.logDriver.hasFailed, true, 'its log has failed');
   t.match(replica.status(), { role: 'stopped', ready: false });
   return cast;
 }
@@ -37,30 +37,30 @@ async function withFailedLog(t: Test): Promise<Cast> {
 test('a replica whose log has failed counts as healthy again only after a test write, which it attempts automatically, succeeds', async (t) => {
   const { cluster, leader, follower, third } = await withFailedLog(t);
   const { disk, replica } = cluster.at(follower);
-  const { standing } = cluster.at(leader).replica.membership;
+  const { progress } = cluster.at(leader).replica.membership;
   const member = { replicaId: follower, incarnation: cluster.at(follower).identity.incarnation };
-  t.match(standing.whyMute(member), /its log takes no writes/);
-  t.equal(standing.isReachable(member), true);
-  t.equal(standing.successor, third);
+  t.match(progress.whyCannotVote(member), /its log takes no writes/);
+  t.equal(progress.isReachable(member), true);
+  t.equal(progress.successor, third);
   // No client writes. The log can be read again, but the disk is still full.
   replica.recoverLog((error) => {
     t.equal(error, null);
     disk.log?.failWrites(new StoreError('no-space', 'the disk is full'), 'once');
   });
   await settleAll(cluster);
-  cluster.pass(1_000);
-  t.equal(replica.driver.hasFailed, true, 'it has tried');
-  t.match(standing.whyMute(member), /its log takes no writes/);
+  cluster.advance(1_000);
+  t.equal(replica.logDriver.hasFailed, true, 'it has tried');
+  t.match(progress.whyCannotVote(member), /its log takes no writes/);
   replica.recoverLog((error) => t.equal(error, null));
   await settleAll(cluster);
   t.match(replica.status(), { role: 'stopped', ready: false }, 'not before it has tried');
-  cluster.pass(1_000);
+  cluster.advance(1_000);
   t.match(replica.status(), { role: 'follower', ready: true });
-  t.equal(standing.whyMute(member), '');
+  t.equal(progress.whyCannotVote(member), '');
 });
 
 /** Lets the replicas settle, and also lets JavaScript promises resolve, because log verification is asynchronous. */
-async function settleAll(cluster: HandCluster): Promise<void> {
+async function settleAll(cluster: ManualCluster): Promise<void> {
   for (let i = 0; i < 50; i += 1) {
     await new Promise((resolve) => setImmediate(resolve));
     cluster.settle();
@@ -71,14 +71,14 @@ async function settleAll(cluster: HandCluster): Promise<void> {
  * Asserts that the write of `k`, which the leader and the follower acknowledged, survives the loss of the leader. The
  * third replica, which lacks the write, is reconnected.
  */
-function assertKept(t: Test, { cluster, leader, follower, third }: Cast): void {
+function assertKept(t: Test, { cluster, leader, follower, third }: ClusterRoles): void {
   cluster.isolate(leader);
-  cluster.join(follower, third);
+  cluster.reconnect(follower, third);
   const left = [follower, third];
   cluster.until(() => cluster.leaders(left).length > 0, left);
   const [next] = cluster.leaders(left) as [ReplicaId];
-  cluster.done(cluster.mutate(next, put('after')), left);
-  cluster.pass(1_000, left);
+  cluster.resultOf(cluster.mutate(next, put('after')), left);
+  cluster.advance(1_000, left);
   const entry = cluster.at(next).state.get(bytes('k'));
   t.equal(Buffer.from(entry?.value ?? bytes('')).toString(), 'precious', 'the acknowledged write is there');
 }
@@ -120,18 +120,18 @@ test('an acceptor that is restored before its log was recovered loses no acknowl
 });
 
 test('a replica finishes installing a snapshot that the sender no longer has', async (t) => {
-  const { cluster, leader, follower, third } = await startCast({
+  const { cluster, leader, follower, third } = await startWithRoles({
     alpha: 8,
     inFlightSlots: 4,
     snapshotSlots: 10,
   });
   const up = [leader, third];
   cluster.isolate(follower);
-  for (let i = 0; i < 100; i += 1) cluster.done(cluster.mutate(leader, put(`k${i}`)), up);
-  cluster.pass(3_000, up);
+  for (let i = 0; i < 100; i += 1) cluster.resultOf(cluster.mutate(leader, put(`k${i}`)), up);
+  cluster.advance(3_000, up);
   t.ok(cluster.at(leader).replica.status().cutThrough > 50, 'the follower needs a snapshot');
   cluster.isolate(third);
-  cluster.join(leader, follower);
+  cluster.reconnect(leader, follower);
   const two = [leader, follower];
   let lastFetch: Uint8Array = bytes('');
   let isInstalling = false;
@@ -153,22 +153,22 @@ test('a replica finishes installing a snapshot that the sender no longer has', a
   cluster.settle();
   replica.restoreRole('learner');
   cluster.at(follower).hangs = false;
-  cluster.pass(10_000, two);
+  cluster.advance(10_000, two);
   const write = cluster.mutate(leader, put('after'), 10_000);
-  cluster.pass(11_000, two);
+  cluster.advance(11_000, two);
   t.match(write.response, { type: 'result' }, 'the two connected replicas go on');
 });
 
 test('a learner that was killed while it re-read a failed state trusts that state again once it is restored', async (t) => {
-  const { cluster, leader, follower } = await startCast();
+  const { cluster, leader, follower } = await startWithRoles();
   const { disk, replica, state } = cluster.at(follower);
   disk.state?.failWrites(new StoreError('io', 'it could not be written'), 'once');
-  cluster.done(cluster.mutate(leader, put('a')));
+  cluster.resultOf(cluster.mutate(leader, put('a')));
   const isDistrusted = (): boolean => /could not be written/.test(replica.status().reason);
   cluster.until(isDistrusted);
   // The state is re-read after a second. The read completes only after the learner has been killed.
   cluster.at(follower).hangs = true;
-  cluster.pass(1_100);
+  cluster.advance(1_100);
   t.ok(cluster.at(follower).completions.length > 0, 'it is being read');
   replica.killRole('learner');
   cluster.at(follower).hangs = false;
@@ -176,36 +176,36 @@ test('a learner that was killed while it re-read a failed state trusts that stat
   t.ok(isDistrusted());
   replica.restoreRole('learner');
   await settleAll(cluster);
-  cluster.pass(1_100);
+  cluster.advance(1_100);
   await settleAll(cluster);
   t.equal(replica.status().reason, '');
-  cluster.done(cluster.mutate(leader, put('b')));
-  cluster.pass(500);
+  cluster.resultOf(cluster.mutate(leader, put('b')));
+  cluster.advance(500);
   t.equal(state.stateHash, cluster.at(leader).state.stateHash);
 });
 
 test('a state that failed twice is re-read from disk when no peer is left to supply a snapshot', async (t) => {
-  const { cluster, leader, follower } = await startCast();
+  const { cluster, leader, follower } = await startWithRoles();
   const { disk, replica } = cluster.at(follower);
   const failState = (): void => {
     disk.state?.failWrites(new StoreError('io', 'it could not be written'), 'once');
-    cluster.done(cluster.mutate(leader, put('a')));
+    cluster.resultOf(cluster.mutate(leader, put('a')));
     cluster.until(() => replica.status().reason !== '');
   };
   failState();
   while (replica.status().reason !== '') {
-    cluster.pass(100);
+    cluster.advance(100);
     await settleAll(cluster);
   }
   // Now a peer's state is preferred to the one on disk, which has already been re-read once.
   failState();
-  cluster.pass(1_100);
+  cluster.advance(1_100);
   await settleAll(cluster);
   t.not(replica.status().reason, '', 'it waits for the state of a peer');
   for (const id of cluster.others(follower)) replica.onPeerDisconnected(cluster.at(id).identity);
   cluster.isolate(follower);
   for (let s = 0; s < 10; s += 1) {
-    cluster.pass(1_000);
+    cluster.advance(1_000);
     await settleAll(cluster);
   }
   t.equal(replica.status().reason, '');
@@ -215,17 +215,17 @@ test('a replica recovers when a snapshot write reports an error although it reac
   // `before` is the number of writes that succeed before the one that fails. The last write installs the snapshot as
   // the state.
   for (let before = 0; before < 6; before += 1) {
-    const { cluster, leader, follower, third } = await startCast({
+    const { cluster, leader, follower, third } = await startWithRoles({
       alpha: 4,
       inFlightSlots: 4,
       snapshotSlots: 8,
     });
     const up = [leader, follower];
     cluster.isolate(third);
-    for (let i = 0; i < 60; i += 1) cluster.done(cluster.mutate(leader, put(`k${i}`)), up);
-    cluster.pass(3_000, up);
+    for (let i = 0; i < 60; i += 1) cluster.resultOf(cluster.mutate(leader, put(`k${i}`)), up);
+    cluster.advance(3_000, up);
     cluster.isolate(follower);
-    cluster.join(leader, third);
+    cluster.reconnect(leader, third);
     const left = [leader, third];
     const member = cluster.at(third);
     cluster.onFrame = (to, frame) => {
@@ -243,7 +243,7 @@ test('a replica recovers when a snapshot write reports an error although it reac
     member.hangs = false;
     const write = cluster.mutate(leader, put('after'), 30_000);
     for (let i = 0; i < 60 && write.response === null; i += 1) {
-      cluster.pass(500, left);
+      cluster.advance(500, left);
       await settleAll(cluster);
     }
     t.match(

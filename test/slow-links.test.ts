@@ -6,8 +6,8 @@
 import type { ReplicaId } from '@kvd/paxos';
 import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
 import { test } from 'tap';
-import { startCast } from './support/cast.js';
-import type { Answer, HandCluster } from './support/hand-cluster.js';
+import { startWithRoles } from './support/cast.js';
+import type { PendingResponse, ManualCluster } from './support/hand-cluster.js';
 
 const KB = 1000;
 const MB = 1000 * KB;
@@ -23,18 +23,18 @@ const put = (key: string, bytes: number): Command => ({
   }),
 });
 
-function burst(cluster: HandCluster, at: ReplicaId, count: number, bytes: number): Answer[] {
+function burst(cluster: ManualCluster, at: ReplicaId, count: number, bytes: number): PendingResponse[] {
   return Array.from({ length: count }, (_, i) => cluster.mutate(at, put(`b${i}`, bytes), 600_000));
 }
 
 /** Advances time until `isSo` is true, and returns the seconds that passed. */
-function secondsUntil(cluster: HandCluster, isSo: () => boolean, ids?: readonly ReplicaId[]): number {
+function secondsUntil(cluster: ManualCluster, isSo: () => boolean, ids?: readonly ReplicaId[]): number {
   const from = cluster.nowMs;
   cluster.until(isSo, ids);
   return (cluster.nowMs - from) / 1000;
 }
 
-const isDone = ({ response }: Answer): boolean => response?.type === 'result';
+const isDone = ({ response }: PendingResponse): boolean => response?.type === 'result';
 
 for (const [count, bytes, rate] of [
   [8, 500 * KB, MB],
@@ -43,7 +43,7 @@ for (const [count, bytes, rate] of [
 ] as const) {
   const size = (count * bytes) / rate;
   test(`the leader keeps its leadership while ${count} values of ${bytes / KB} KB are sent to its only follower at ${rate / KB} KB/s`, async (t) => {
-    const { cluster, leader, follower, third } = await startCast();
+    const { cluster, leader, follower, third } = await startWithRoles();
     cluster.isolate(third);
     cluster.slowDown(leader, follower, rate);
     const two = [leader, follower];
@@ -57,7 +57,7 @@ for (const [count, bytes, rate] of [
   });
 
   test(`writes resume when the leader is lost with ${count} values of ${bytes / KB} KB in flight at ${rate / KB} KB/s`, async (t) => {
-    const { cluster, leader, follower, third } = await startCast();
+    const { cluster, leader, follower, third } = await startWithRoles();
     for (const [a, b] of [
       [leader, follower],
       [leader, third],
@@ -65,7 +65,7 @@ for (const [count, bytes, rate] of [
     ] as const)
       cluster.slowDown(a, b, rate);
     burst(cluster, leader, count, bytes);
-    cluster.pass((size * 1000) / 2);
+    cluster.advance((size * 1000) / 2);
     cluster.isolate(leader);
     const two = [follower, third];
     const after = two.map((id) => cluster.mutate(id, put('after', 10), 600_000));
@@ -75,7 +75,7 @@ for (const [count, bytes, rate] of [
 }
 
 /** Counts the large messages that arrive at each replica. */
-function countLong(cluster: HandCluster): Map<ReplicaId, number> {
+function countLong(cluster: ManualCluster): Map<ReplicaId, number> {
   const counts = new Map<ReplicaId, number>();
   cluster.onFrame = (to, frame) => {
     if (frame.length > 100 * KB) counts.set(to, (counts.get(to) ?? 0) + 1);
@@ -85,10 +85,10 @@ function countLong(cluster: HandCluster): Map<ReplicaId, number> {
 }
 
 test('reads are served while large values are in flight', async (t) => {
-  const { cluster, leader, follower, third } = await startCast();
+  const { cluster, leader, follower, third } = await startWithRoles();
   for (const other of [follower, third]) cluster.slowDown(leader, other, MB);
   const answers = burst(cluster, leader, 8, 500 * KB);
-  cluster.pass(500);
+  cluster.advance(500);
   const read = cluster.request(leader, {
     type: 'get',
     timeoutMs: 60_000,
@@ -104,25 +104,25 @@ test('reads are served while large values are in flight', async (t) => {
 });
 
 test('a value is sent over a slow link only once, even if another follower accepted it much earlier', async (t) => {
-  const { cluster, leader, follower, third } = await startCast();
+  const { cluster, leader, follower, third } = await startWithRoles();
   cluster.slowDown(leader, follower, MB);
   const counts = countLong(cluster);
   const answers = burst(cluster, leader, 8, 900 * KB);
   cluster.until(() => answers.every(isDone));
   t.equal(counts.get(follower), undefined, 'nothing has arrived there');
   cluster.until(() => cluster.at(follower).state.revision === cluster.at(third).state.revision);
-  cluster.pass(5_000);
+  cluster.advance(5_000);
   t.strictSame([counts.get(follower), counts.get(third)], [8, 8]);
 });
 
 test('a value is sent over a slow link only once, even if the leader is waiting for that follower', async (t) => {
-  const { cluster, leader, follower, third } = await startCast();
+  const { cluster, leader, follower, third } = await startWithRoles();
   cluster.isolate(third);
   cluster.slowDown(leader, follower, MB);
   const counts = countLong(cluster);
   const answers = burst(cluster, leader, 8, 900 * KB);
   cluster.until(() => answers.every(isDone), [leader, follower]);
-  cluster.pass(5_000, [leader, follower]);
+  cluster.advance(5_000, [leader, follower]);
   t.equal(counts.get(follower), 8);
 });
 
@@ -137,14 +137,14 @@ for (const [what, change, isCut] of [
   ] as const) {
     const size = (count * bytes) / rate;
     test(`a follower that lacks ${count} values of ${bytes / KB} KB catches up from ${what} at ${rate / KB} KB/s`, async (t) => {
-      const { cluster, leader, follower, third } = await startCast(change);
+      const { cluster, leader, follower, third } = await startWithRoles(change);
       cluster.isolate(follower);
-      for (let i = 0; i < count; i += 1) cluster.done(cluster.mutate(leader, put(`k${i}`, bytes)));
-      for (let i = 0; i < 600; i += 1) cluster.done(cluster.mutate(leader, put('small', 10)));
-      cluster.pass(2_000);
+      for (let i = 0; i < count; i += 1) cluster.resultOf(cluster.mutate(leader, put(`k${i}`, bytes)));
+      for (let i = 0; i < 600; i += 1) cluster.resultOf(cluster.mutate(leader, put('small', 10)));
+      cluster.advance(2_000);
       for (const other of [leader, third]) {
         cluster.slowDown(other, follower, rate);
-        cluster.join(other, follower);
+        cluster.reconnect(other, follower);
       }
       const { cutThrough } = cluster.at(leader).replica.status();
       t.equal(

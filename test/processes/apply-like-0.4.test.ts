@@ -4,7 +4,7 @@
  */
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { type Command, encodeCommand, JOBS_LEVEL, NO_ORIGIN, op, type TxnOperation } from '@kvd/protocol';
+import { type Command, encodeCommand, JOBS_VERSION, NO_ORIGIN, op, type TxnOperation } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
 import { createMemoryState, type KvState } from '@kvd/state';
 import { test } from 'tap';
@@ -116,7 +116,7 @@ function commandsFor(random: () => number, leader: KvState, leases: readonly num
           ? { type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1e6 }
           : { type: 'lease-revoke', origin: NO_ORIGIN, lease: pick(leases) ?? 1 },
       () => {
-        const { queues, schedules } = leader.queuesToTend({ clusterMs: wallMs - START_MS, wallMs });
+        const { queues, schedules } = leader.dueQueueWork({ clusterMs: wallMs - START_MS, wallMs });
         const times = schedules.map(({ queue, id, atMs }) => ({ queue, id, atMs, nextMs: wallMs + 300 }));
         return { type: 'tend-queues', queues, times };
       },
@@ -155,7 +155,7 @@ test('below cluster version 7, queue commands are applied exactly as 0.4.0 appli
     replaces: 0,
     members,
     acceptQuorum: 0,
-    level: JOBS_LEVEL,
+    level: JOBS_VERSION,
   };
   let compared = 0;
   for (let run = 0; run < RUNS; run += 1) {

@@ -5,8 +5,8 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'tap';
-import { LEVEL } from '@kvd/protocol';
-import { MixedLoad, tellArchiveStory } from '../support/archive-story.js';
+import { CLUSTER_VERSION } from '@kvd/protocol';
+import { MixedLoad, runArchiveScenario } from '../support/archive-story.js';
 import { Archiver, contentOf, restored } from '../support/archiver.js';
 import {
   jsonLines,
@@ -23,7 +23,7 @@ import { testSeed } from '../support/random.js';
 import { releasedProgram } from '../support/released.js';
 
 test('an archive has every revision although the archiver is killed repeatedly under load', async (t) => {
-  await tellArchiveStory(t, { seed: testSeed(), kills: 8, revisions: 10, writes: 400 });
+  await runArchiveScenario(t, { seed: testSeed(), kills: 8, revisions: 10, writes: 400 });
 });
 
 const RELEASE = '293d463';
@@ -54,7 +54,7 @@ test('archiving continues through a rolling upgrade under load', {
   }
   await cluster.waitFor('the level to rise', async () => {
     const statuses = await cluster.statuses();
-    return statuses.every(({ level }) => level === LEVEL) ? true : undefined;
+    return statuses.every(({ level }) => level === CLUSTER_VERSION) ? true : undefined;
   });
   const enough = load.done + 500;
   await cluster.waitFor('writes', () => (load.done >= enough ? true : undefined));

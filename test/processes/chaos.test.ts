@@ -32,7 +32,7 @@ async function survivesChaos(t: Test, replicas: number, chaos: readonly string[]
   }
   const kills = await countKills(cluster);
   await Promise.all(cluster.ids.map((id) => setChaosOff(cluster, id)));
-  const counts = writers.perStretch(startedMs, startedMs + RUN_MS, STRETCH_MS);
+  const counts = writers.perInterval(startedMs, startedMs + RUN_MS, STRETCH_MS);
   t.comment(`${kills} roles killed; writes in each ten seconds: ${counts.join(', ')}`);
   t.ok(kills > 0, 'roles were really killed');
   t.ok(

@@ -6,7 +6,7 @@ import t from 'tap';
 import { KvdClient } from '../../packages/client/src/client.js';
 import { openSocket } from '../../packages/client/src/connection/link.js';
 import { startCluster } from '../support/cluster.js';
-import { type NarrowLine, narrowLine } from '../support/narrow-line.js';
+import { type ThrottledProxy, startThrottledProxy } from '../support/narrow-line.js';
 
 /** At this rate, transferring a maximum-size value takes longer than the timeout for a silent replica. */
 const LINE_BYTES_PER_S = 400_000;
@@ -50,10 +50,10 @@ t.test(
     const cluster = await startCluster({ replicas: 3 });
     t.teardown(() => cluster.close());
     await cluster.leader();
-    const lines = new Map<string, NarrowLine>();
+    const lines = new Map<string, ThrottledProxy>();
     for (const id of cluster.ids) {
       const address = cluster.address(id);
-      lines.set(address, await narrowLine(Number(address.split(':')[1]), LINE_BYTES_PER_S));
+      lines.set(address, await startThrottledProxy(Number(address.split(':')[1]), LINE_BYTES_PER_S));
     }
     t.teardown(() => lines.forEach((line) => line.close()));
     const kv = await KvdClient.connect(

@@ -34,7 +34,7 @@ for (const [name, { words, before }] of Object.entries(SHELLS)) {
     shell.type(
       `${before}\ncd '${root}'\n${bin} completion ${name} > "$HOME/script"\nsource "$HOME/script"\necho rea''dy\n`,
     );
-    t.ok(await shell.says(/\bready\b/));
+    t.ok(await shell.waitForOutput(/\bready\b/));
     const cases: readonly (readonly [typed: string, said: RegExp])[] = [
       [`${bin} vers\t\n`, /\d+\.\d+\.\d+/],
       [`${bin} get fold\ton\t\n`, /this is one/],
@@ -43,7 +43,7 @@ for (const [name, { words, before }] of Object.entries(SHELLS)) {
     ];
     for (const [typed, said] of cases) {
       shell.type(typed);
-      t.ok(await shell.says(said), JSON.stringify(typed));
+      t.ok(await shell.waitForOutput(said), JSON.stringify(typed));
     }
     shell.type('exit\n');
     await shell.ended;

@@ -3,7 +3,7 @@ import { connect, op } from '@kvd/client';
 import t from 'tap';
 import { NO_BROWSER } from '../support/browser.js';
 import { jsonLines, kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
-import { asTyped, complaints, openBrowser, openConsole } from '../support/console.js';
+import { runShownCommand, pageErrors, openBrowser, openConsole } from '../support/console.js';
 import { freePorts } from '../support/ports.js';
 
 const MARKUP = '<img src=x onerror="document.title=1">';
@@ -35,7 +35,7 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
     await kv.put('shop/prices/pear', '3');
     await page.getByRole('link', { name: 'pear' }).waitFor();
 
-    t.match(await asTyped(page, / get /), { stdout: '{"price":2}\n' });
+    t.match(await runShownCommand(page, / get /), { stdout: '{"price":2}\n' });
     await page.getByRole('button', { name: 'Edit' }).click();
     await page.getByLabel('Value').fill('{"price":4}');
     await page.getByLabel('Reason').fill('sale');
@@ -208,5 +208,5 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
     await page.getByRole('link', { name: 'prices/' }).waitFor();
     await page.close();
   });
-  t.same(complaints, [], 'no error in the console of the browser');
+  t.same(pageErrors, [], 'no error in the console of the browser');
 });

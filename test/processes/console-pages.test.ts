@@ -6,7 +6,7 @@ import type { Page } from 'playwright-core';
 import t from 'tap';
 import { NO_BROWSER } from '../support/browser.js';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
-import { complaints, openBrowser, openConsole } from '../support/console.js';
+import { pageErrors, openBrowser, openConsole } from '../support/console.js';
 import { until } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
 
@@ -176,5 +176,5 @@ t.test('every page is accessible and usable', { skip: NO_BROWSER }, async (t) =>
     await page.getByLabel('Until').fill('2020-01-01T00:00');
     await page.getByText('No changes match the filter').waitFor();
   });
-  t.same(complaints, [], 'no error in the console of the browser');
+  t.same(pageErrors, [], 'no error in the console of the browser');
 });

@@ -5,7 +5,7 @@
 import t from 'tap';
 import { NO_BROWSER } from '../support/browser.js';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
-import { complaints, openBrowser, openConsole } from '../support/console.js';
+import { pageErrors, openBrowser, openConsole } from '../support/console.js';
 import { freePorts } from '../support/ports.js';
 
 t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, async (t) => {
@@ -134,7 +134,7 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
     await page.close();
   });
 
-  t.same(complaints, [], 'no error in the console of the browser');
+  t.same(pageErrors, [], 'no error in the console of the browser');
 
   await t.test('a page never fails over to a different cluster', async (t) => {
     await browser.addInitScript(`sessionStorage.setItem('kvd-token', 'kvd_secret')`);

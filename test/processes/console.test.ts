@@ -4,7 +4,7 @@ import { connect, type Job, JsonText } from '@kvd/client';
 import t from 'tap';
 import { NO_BROWSER } from '../support/browser.js';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
-import { asTyped, complaints, openBrowser, openConsole } from '../support/console.js';
+import { runShownCommand, pageErrors, openBrowser, openConsole } from '../support/console.js';
 import { until } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
 
@@ -173,7 +173,7 @@ t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t)
   await t.test('an operator sees which replica is down, and how to fix it', async (t) => {
     const page = await openConsole(browser, port + (await living(endpoints)) - 1);
     await page.getByText('Available, with warnings').waitFor();
-    t.match(await asTyped(page, /--dir \/.* restart \d/), { code: 0, stderr: '' });
+    t.match(await runShownCommand(page, /--dir \/.* restart \d/), { code: 0, stderr: '' });
     await page.getByRole('heading', { name: 'Healthy' }).waitFor();
 
     const drills = page.getByRole('region', { name: 'Drills' });
@@ -254,7 +254,7 @@ t.test('the console works with a local cluster', { skip: NO_BROWSER }, async (t)
     await kv.close();
   });
 
-  t.same(complaints, [], 'no error in the console of the browser');
+  t.same(pageErrors, [], 'no error in the console of the browser');
 });
 
 /** The first replica that responds. */

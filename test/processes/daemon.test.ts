@@ -156,8 +156,8 @@ test('on a terminal kvd writes a human-readable log, and Ctrl-C stops it', {
 }, async (t) => {
   const port = first(await freePorts(1));
   const kvd = onTerminal(t, [KVD, ...one(port, join(t.testdir({}), 'data'))]);
-  t.ok(await kvd.says(/INFO.*replica-start/));
-  t.ok(await kvd.says(/INFO.*leader/), 'it leads');
+  t.ok(await kvd.waitForOutput(/INFO.*replica-start/));
+  t.ok(await kvd.waitForOutput(/INFO.*leader/), 'it leads');
   kvd.type('\u0003');
   t.equal(await kvd.ended, 0);
 });

@@ -207,9 +207,9 @@ function pinned(id: number): Promise<KvdClient> {
       send: () => undefined,
       watch: () => undefined,
       unwatch: () => undefined,
-      isMoving: () => false,
+      isTransferring: () => false,
       close: () => undefined,
-      gone: Promise.resolve(),
+      whenClosed: Promise.resolve(),
     };
   });
 }

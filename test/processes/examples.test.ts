@@ -9,7 +9,7 @@ import { readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import t from 'tap';
 import { root, runProgram, startCluster } from '../support/cluster.js';
-import { shownPrograms } from '../support/shown-programs.js';
+import { docExamples } from '../support/shown-programs.js';
 
 /** Lines that each program writes to stdout. */
 const expected: Readonly<Record<string, readonly string[]>> = {
@@ -92,7 +92,7 @@ t.test('the JavaScript in the README and on the pages of the manual runs', async
     'load',
     'data/sample.jsonl',
   ]);
-  for (const { page, program, prints } of await shownPrograms((replica) => cluster.address(replica))) {
+  for (const { page, program, prints } of await docExamples((replica) => cluster.address(replica))) {
     const here = program.replace(/(?<=from ['"])kvd(\/\w+)?(?=['"])/g, (name) => WORKSPACE[name] ?? name);
     // Examples that need the installed package are left to package.test.ts.
     if (/from ['"]kvd/.test(here)) continue;

@@ -5,7 +5,7 @@ import { once } from 'node:events';
 import { connect, type Member } from '@kvd/client';
 import t from 'tap';
 import { LinkProxy } from '../../packages/drills/src/cluster/link-proxy.js';
-import { type ClientProgram, startStage } from '../support/client-programs.js';
+import { type ClientProgram, startClientTestBed } from '../support/client-programs.js';
 import { startCluster, TestCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
 import { pick } from '../support/random.js';
@@ -19,7 +19,7 @@ t.setTimeout(100_000);
 const namesOf = (members: readonly Member[]): string[] => members.map((each) => each.text());
 
 t.test('killed or paused members are removed, and resumed members rejoin', async (t) => {
-  const { random, cluster, kv, run } = await startStage(t);
+  const { random, cluster, kv, run } = await startClientTestBed(t);
   const group = kv.group('workers');
   const seen = group.observe();
   /** Consumes updates until the group has exactly these members. */

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { compare, type KvdClient, KvdError, op } from '@kvd/client';
 import t, { type Test } from 'tap';
 import { jsonLines, kvctlBin, runProgram, startCluster, type TestCluster } from '../support/cluster.js';
-import { type Seen, whatIsWrong } from '../support/journal-judge.js';
+import { type ObservedEntry, journalViolations } from '../support/journal-judge.js';
 
 t.setTimeout(280_000);
 
@@ -22,7 +22,7 @@ async function clientOf(t: Test, cluster: TestCluster): Promise<KvdClient> {
 t.test('the invariant checker detects duplicate, misnumbered, lost and phantom entries', async (t) => {
   const writes = { acknowledged: new Map([['a', 1]]), open: new Set(['b']) };
   const judge = (...texts: readonly string[]) =>
-    whatIsWrong(
+    journalViolations(
       texts.map((text, i) => ({ index: i + 1, text })),
       writes,
     );
@@ -31,7 +31,9 @@ t.test('the invariant checker detects duplicate, misnumbered, lost and phantom e
   t.match(judge('b', 'a'), [/told 1/]);
   t.match(judge('b'), [/lost/]);
   t.match(judge('a', 'c'), [/nobody wrote/]);
-  t.match(whatIsWrong([{ index: 2, text: 'b' }], { ...writes, acknowledged: new Map() }), [/comes after 0/]);
+  t.match(journalViolations([{ index: 2, text: 'b' }], { ...writes, acknowledged: new Map() }), [
+    /comes after 0/,
+  ]);
 });
 
 t.test('one replica', async (t) => {
@@ -249,7 +251,7 @@ t.test('each entry is stored exactly once while leaders are killed and paused', 
     }
   };
   const writers = [one, two].flatMap((kv, i) => Array.from({ length: 8 }, (_, j) => write(kv, `${i}.${j}`)));
-  const seen: Seen[] = [];
+  const seen: ObservedEntry[] = [];
   const following = (async () => {
     for await (const entry of reader.journal('j').read({ from: 1, follow: true }))
       seen.push({ index: entry.index, text: entry.text() });
@@ -274,7 +276,7 @@ t.test('each entry is stored exactly once while leaders are killed and paused', 
   await cluster.waitFor('the reader', () => (seen.length >= last ? true : undefined));
   await reader.close();
   await following;
-  t.same(whatIsWrong(seen, { acknowledged, open }), []);
+  t.same(journalViolations(seen, { acknowledged, open }), []);
   t.ok(acknowledged.size > 200, `${acknowledged.size} entries, ${open.size} of unknown fate`);
   const again = (await all(one.journal('j').read())).map((entry) => ({
     index: entry.index,

@@ -382,16 +382,16 @@ t.test('kvctl on one replica', async (t) => {
       writeFileSync(endless, 'SLEEP 3600000\n');
       const argv = [process.execPath, kvctlBin, '-e', cluster.address(1), 'shell'];
       const shell = onTerminal(t, argv, { KVCTL_HISTORY: path.join(cluster.dir, 'history') });
-      t.ok(await shell.says(/kvd> /));
+      t.ok(await shell.waitForOutput(/kvd> /));
       for (const line of ['SLEEP 3600000', 'WATCH endless 1', `run ${endless}`]) {
         shell.type(`${line}\r`);
         // Usually enough for the command to start. Ctrl-C must also work before that.
         await setTimeout(300);
         shell.type('\u0003');
-        t.ok(await shell.says(/kvctl: interrupted\r\n[\s\S]*kvd> /), line);
+        t.ok(await shell.waitForOutput(/kvctl: interrupted\r\n[\s\S]*kvd> /), line);
       }
       shell.type('PUT after-it 1\rEXIT\r');
-      t.ok(await shell.says(/revision \d+/), 'the shell goes on');
+      t.ok(await shell.waitForOutput(/revision \d+/), 'the shell goes on');
       t.equal(await shell.ended, 0);
     },
   );

@@ -6,7 +6,7 @@ import fs from 'node:fs';
 import t from 'tap';
 import { NO_BROWSER } from '../support/browser.js';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
-import { complaints, openBrowser, openConsole } from '../support/console.js';
+import { pageErrors, openBrowser, openConsole } from '../support/console.js';
 import { until } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
 
@@ -107,5 +107,5 @@ t.test("the console's Paxos lessons", { skip: NO_BROWSER }, async (t) => {
     await page.getByText(/^Partitioned:/).waitFor({ state: 'detached' });
     await page.close();
   });
-  t.same(complaints, []);
+  t.same(pageErrors, []);
 });

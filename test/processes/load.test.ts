@@ -149,5 +149,5 @@ t.test('terminal control characters are escaped, except by get when it writes to
     t.match(await run(t, 0, [command, 'hidden']), String.raw`a\x1b[2J\u202eb\nc\rd`);
   if (!HAS_TERMINAL) return;
   const terminal = onTerminal(t, [process.execPath, kvctlBin, '-e', cluster.address(1), 'get', 'hidden']);
-  t.ok(await terminal.says(/a\\x1b\[2J\\u202eb\r\nc\\x0dd/));
+  t.ok(await terminal.waitForOutput(/a\\x1b\[2J\\u202eb\r\nc\\x0dd/));
 });

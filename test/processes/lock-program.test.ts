@@ -117,11 +117,11 @@ t.test(
 read a < /dev/tty; read b; echo "read $a$b"; exit 3`,
     );
     const terminal = onTerminal(t, [process.execPath, kvctlBin, 'lock', 'typed', '--', 'sh', reads], env);
-    t.ok(await terminal.says(/ready/));
+    t.ok(await terminal.waitForOutput(/ready/));
     terminal.type('\u0003');
-    t.ok(await terminal.says(/not yet/));
+    t.ok(await terminal.waitForOutput(/not yet/));
     terminal.type('x\ry\r');
-    t.ok(await terminal.says(/read xy/));
+    t.ok(await terminal.waitForOutput(/read xy/));
     t.equal(await terminal.ended, 3);
   },
 );
@@ -132,14 +132,14 @@ t.test(
   async (t) => {
     const waits = script('waits', 'echo ready; sleep 600; true');
     const shell = onTerminal(t, ['sh', '-i'], env);
-    t.ok(await shell.says(/[#$] $/));
+    t.ok(await shell.waitForOutput(/[#$] $/));
     shell.type(`${process.execPath} ${kvctlBin} lock stopped --ttl 4 -- sh ${waits}\r`);
-    t.ok(await shell.says(/ready\r\n/));
+    t.ok(await shell.waitForOutput(/ready\r\n/));
     shell.type('\u001a');
-    t.ok(await shell.says(/Stopped[\s\S]*[#$] $/), 'the shell has the terminal again');
+    t.ok(await shell.waitForOutput(/Stopped[\s\S]*[#$] $/), 'the shell has the terminal again');
     t.equal((await kvctl('lock', 'stopped', '--', 'echo', 'mine')).stdout, 'mine\n');
     shell.type('fg\r');
-    t.ok(await shell.says(/KVD_LOCK_LOST[\s\S]*[#$] $/));
+    t.ok(await shell.waitForOutput(/KVD_LOCK_LOST[\s\S]*[#$] $/));
     shell.type('exit 0\r');
     t.equal(await shell.ended, 0);
   },

@@ -1,6 +1,6 @@
 /** Transactions with many ranges, through etcd's JSON API on real processes, before and after a rolling upgrade. */
 import { KvdError, op } from '@kvd/client';
-import { LEVEL } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/protocol';
 import { test } from 'tap';
 import { kvdBin, startCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
@@ -77,7 +77,9 @@ test('one transaction accepts 128 operations of any kind, once all replicas are 
   await cluster.restart(3);
   await cluster.waitFor('the level to rise', async () => {
     const statuses = await cluster.statuses();
-    return statuses.length === 3 && statuses.every(({ level }) => level === LEVEL) ? true : undefined;
+    return statuses.length === 3 && statuses.every(({ level }) => level === CLUSTER_VERSION)
+      ? true
+      : undefined;
   });
 
   for (const id of cluster.ids) {

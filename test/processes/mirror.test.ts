@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { connect } from '@kvd/client';
 import t from 'tap';
-import { startStage } from '../support/client-programs.js';
+import { startClientTestBed } from '../support/client-programs.js';
 import { kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 
 t.setTimeout(280_000);
@@ -22,7 +22,7 @@ interface Told {
 t.test(
   'a mirror matches the cluster at its revision, even after a pause across a leader crash and a compaction',
   async (t) => {
-    const { random, cluster, kv, run } = await startStage(t);
+    const { random, cluster, kv, run } = await startClientTestBed(t);
 
     /** Changes keys inside and outside the mirrored prefix. Some revisions change many keys. */
     const change = (): Promise<unknown> => {

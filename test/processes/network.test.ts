@@ -43,7 +43,7 @@ function toldToClients(t: Test, port: number): Promise<string[]> {
         onClosed: reject,
         onResponse: () => undefined,
         onWatchMessage: () => undefined,
-        onMoving: () => undefined,
+        onTransferProgress: () => undefined,
       },
     );
     t.teardown(() => socket.close());

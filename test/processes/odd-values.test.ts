@@ -6,12 +6,12 @@
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { KvdError, op } from '@kvd/client';
-import { LEVEL, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { CLUSTER_VERSION, VALUE_BYTES_MAX } from '@kvd/protocol';
 import fc from 'fast-check';
 import t from 'tap';
 import { switchEndpoint } from '../../packages/console/src/api/call.js';
 import { readCoordination } from '../../packages/console/src/coordination/coordination.js';
-import { editable } from '../../packages/console/src/data/editable-text.js';
+import { toEditable } from '../../packages/console/src/data/editable-text.js';
 import { reservedEntry } from '../../packages/state/test/totality/odd-values.js';
 import { jsonLines, kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
@@ -34,7 +34,7 @@ t.teardown(() => kv.close());
 const until = (what: string, holds: () => unknown) =>
   cluster.waitFor(what, async () => ((await holds()) ? true : undefined));
 await until('the cluster version', async () =>
-  (await cluster.statuses()).every(({ level }) => level === LEVEL),
+  (await cluster.statuses()).every(({ level }) => level === CLUSTER_VERSION),
 );
 
 const DEEP = '['.repeat(20_000) + ']'.repeat(20_000);
@@ -184,7 +184,8 @@ t.test(
     t.ok(queues.some(({ name }) => name === 'q'));
     t.ok(groups.some(({ members }) => members.includes('good member')));
     for (const text of [DEEP, ...odd.map(({ value }) => value.toString())])
-      if (editable(text).text.length > 200 * text.length) t.fail(`${text.slice(0, 20)} is laid out too long`);
+      if (toEditable(text).text.length > 200 * text.length)
+        t.fail(`${text.slice(0, 20)} is laid out too long`);
   },
 );
 

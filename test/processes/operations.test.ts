@@ -33,7 +33,7 @@ const PAGES: readonly Page[] = [
     async before(machines) {
       for (const id of [1, 2, 3]) {
         const command = `bin/kvd --id ${id} --peers ${FOUNDERS} --data /var/lib/kvd`;
-        await machines.type(`10.0.0.${id}`, command);
+        await machines.run(`10.0.0.${id}`, command);
       }
     },
     lists: [/tolerates the crash of 1, the loss of 1 disk\n$/],
@@ -111,11 +111,11 @@ async function typeAndCheck(
   command: string,
   wanted?: RegExp,
 ): Promise<void> {
-  let typed = await machines.type(machine, command);
+  let typed = await machines.run(machine, command);
   if (command === 'bin/kvctl member list') {
     const endMs = performance.now() + LIST_MS;
     while (!(typed.code === 0 && wanted?.test(typed.output)) && performance.now() < endMs)
-      typed = await machines.type(machine, command);
+      typed = await machines.run(machine, command);
   }
   t.equal(typed.code, 0, typed.code === 0 ? command : `${command}\n${typed.output}`);
   if (wanted !== undefined) t.match(typed.output, wanted, `what ${command} shows`);

@@ -8,7 +8,7 @@ import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect } from '@kvd/client';
 import t from 'tap';
-import { type ClientProgram, startStage } from '../support/client-programs.js';
+import { type ClientProgram, startClientTestBed } from '../support/client-programs.js';
 import { startCluster } from '../support/cluster.js';
 
 const TTL_MS = 800;
@@ -35,7 +35,7 @@ function roomOf(kind: string): number {
 t.test(
   'a read-write lock and a semaphore never have more holders than they allow, under faults',
   async (t) => {
-    const { random, cluster, kv, run } = await startStage(t);
+    const { random, cluster, kv, run } = await startClientTestBed(t);
 
     const start = async (kind: string): Promise<ClientProgram> => {
       const child = run('contender.mjs', kind, String(TTL_MS));

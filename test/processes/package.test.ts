@@ -9,7 +9,7 @@ import path from 'node:path';
 import { test } from 'tap';
 import { root } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
-import { shownPrograms } from '../support/shown-programs.js';
+import { docExamples } from '../support/shown-programs.js';
 
 /** TypeScript's `module` and `moduleResolution` settings, each with the extension of the file to compile. */
 const COMPILERS = [
@@ -184,7 +184,7 @@ console.log(createRequire(import.meta.url)('kvd').KvdError === KvdError); ${get}
       `the parser of ${name} is packed`,
     );
   }
-  for (const { page, program, prints } of await shownPrograms((id) => `127.0.0.1:${port + id - 1}`)) {
+  for (const { page, program, prints } of await docExamples((id) => `127.0.0.1:${port + id - 1}`)) {
     writeFileSync(path.join(folder, 'page.mjs'), program);
     t.match(run(process.execPath, ['page.mjs']), prints, page);
   }

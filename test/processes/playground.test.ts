@@ -8,7 +8,7 @@ import type { Page } from 'playwright-core';
 import t from 'tap';
 import { NO_BROWSER } from '../support/browser.js';
 import { root, runProgram, startCluster } from '../support/cluster.js';
-import { complaints, openBrowser, openConsole } from '../support/console.js';
+import { pageErrors, openBrowser, openConsole } from '../support/console.js';
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8');
 const FAULTS = `axe.run().then(({ violations }) => violations.map(({ id, nodes }) => id + ': ' + nodes.map(({ target }) => target).join()))`;
@@ -24,7 +24,7 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
   const browser = await openBrowser(t);
   const open = async (url: string): Promise<Page> => {
     const opened = await browser.newPage();
-    opened.on('pageerror', (error) => complaints.push(error.message));
+    opened.on('pageerror', (error) => pageErrors.push(error.message));
     await opened.goto(url);
     return opened;
   };
@@ -106,7 +106,7 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
   await t.test(
     "a seed gives the same run as kvd-sim, and the run's trace file can be opened too",
     async () => {
-      const { recording = [] } = await simulate(planOf(7, 3, null), { records: true });
+      const { recording = [] } = await simulate(planOf(7, 3, null), { record: true });
       await page.goto(`${address}#seed=7&replicas=3`);
       const length = page.getByText(`0 of ${recording.length - 1}`, { exact: true });
       await length.waitFor();
@@ -142,5 +142,5 @@ t.test('the playground', { skip: NO_BROWSER }, async (t) => {
         .waitFor();
     },
   );
-  t.same(complaints, []);
+  t.same(pageErrors, []);
 });

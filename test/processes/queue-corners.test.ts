@@ -39,8 +39,8 @@ t.test('an idle worker waits in a long poll instead of polling repeatedly', asyn
   const queue = kv.queue('idle');
   let questions = 0;
   // Bracket access to the private member makes the compiler check its name.
-  const query: (...args: unknown[]) => unknown = queue['ask'];
-  (queue['ask'] as unknown) = (...args: unknown[]) => ((questions += 1), query(...args));
+  const query: (...args: unknown[]) => unknown = queue['queryJobs'];
+  (queue['queryJobs'] as unknown) = (...args: unknown[]) => ((questions += 1), query(...args));
   const worker = queue.work(() => undefined);
   await until('the worker', () => workersOf('idle'));
   for (let i = 0; i < 30; i += 1) await kv.put('other', '');

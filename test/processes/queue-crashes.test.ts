@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
-import { LEVEL } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/protocol';
 import t, { type Test } from 'tap';
 import { root, startCluster } from '../support/cluster.js';
 
@@ -18,7 +18,7 @@ const until = (what: string, holds: () => unknown) =>
   cluster.waitFor(what, async () => ((await holds()) ? true : undefined));
 const count = (queue: string, kind: string) => kv.count({ prefix: `kvd/queue/${queue}/${kind}/` });
 await until('the cluster version', async () =>
-  (await cluster.statuses()).every(({ level }) => level === LEVEL),
+  (await cluster.statuses()).every(({ level }) => level === CLUSTER_VERSION),
 );
 
 function startWorker(t: Test, ttlMs: number, queues: readonly string[], started: string[] = []) {

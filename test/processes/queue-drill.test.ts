@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import type { KvdClient } from '@kvd/client';
 import t from 'tap';
-import { type ClientProgram, startStage } from '../support/client-programs.js';
+import { type ClientProgram, startClientTestBed } from '../support/client-programs.js';
 
 const JOBS = Number(process.env['KVD_TEST_JOBS'] ?? 600);
 const FAULTS = ['kill', 'pause', 'cut', 'leader'] as const;
@@ -20,7 +20,7 @@ t.setTimeout(200_000 + 20 * JOBS);
 t.test(
   'under faults each job finishes once, each step is stored once, and the schedule stays on its interval',
   async (t) => {
-    const { random, cluster, kv, run } = await startStage(t);
+    const { random, cluster, kv, run } = await startClientTestBed(t);
     const queue = kv.queue('drill');
     const until = (what: string, holds: () => unknown) =>
       cluster.waitFor(what, async () => ((await holds()) ? true : undefined), 120_000);

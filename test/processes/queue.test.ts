@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { connect, type Job, op } from '@kvd/client';
 import t from 'tap';
-import { type ClientProgram, startStage } from '../support/client-programs.js';
+import { type ClientProgram, startClientTestBed } from '../support/client-programs.js';
 import { jsonLines, kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 
 const TTL_MS = 1_000;
@@ -13,7 +13,7 @@ t.setTimeout(280_000);
 t.test(
   'each job is finished once while workers are killed and paused, and the leader is killed',
   async (t) => {
-    const { random, cluster, kv, run } = await startStage(t);
+    const { random, cluster, kv, run } = await startClientTestBed(t);
     const queue = kv.queue('orders');
     const start = async (): Promise<ClientProgram> => {
       const child = run('worker.mjs', 'orders', String(TTL_MS));

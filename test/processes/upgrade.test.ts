@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { KvdError, op } from '@kvd/client';
-import { LEVEL } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/protocol';
 import { test } from 'tap';
 import { freePorts } from '../support/ports.js';
 import { kvctlBin, kvdBin, runProgram, startCluster } from '../support/cluster.js';
@@ -54,7 +54,9 @@ test('0.1.0 and current replicas serve together, and new features are rejected u
 
   await cluster.waitFor('the level to rise', async () => {
     const statuses = await cluster.statuses();
-    return statuses.length === 3 && statuses.every(({ level }) => level === LEVEL) ? true : undefined;
+    return statuses.length === 3 && statuses.every(({ level }) => level === CLUSTER_VERSION)
+      ? true
+      : undefined;
   });
   t.same(await keepAll(), ['done', 'done', 'done'], 'now all replicas know keepLease');
   const entry = await kv.get('service');
@@ -64,7 +66,7 @@ test('0.1.0 and current replicas serve together, and new features are rejected u
 
   await cluster.stop(3);
   const identity = JSON.parse(readFileSync(path.join(cluster.dataDir(3), 'identity.json'), 'utf8')) as object;
-  t.match(identity, { format: 7, level: LEVEL });
+  t.match(identity, { format: 7, level: CLUSTER_VERSION });
   upgraded.delete(3);
   await cluster.start(3);
   await cluster.waitFor('the older program to end', () => (cluster.isRunning(3) ? undefined : true));
@@ -81,7 +83,7 @@ test('a 0.1.0 replica cannot join a cluster with a newer cluster version', { ski
   t.teardown(() => cluster.close());
   t.match(
     await cluster.status(1),
-    { level: LEVEL, ownLevel: LEVEL },
+    { level: CLUSTER_VERSION, ownLevel: CLUSTER_VERSION },
     'a new cluster has the newest level at once',
   );
   program = released?.kvd ?? '';
@@ -89,7 +91,7 @@ test('a 0.1.0 replica cannot join a cluster with a newer cluster version', { ski
   await cluster.waitFor('the refusal in the log', () =>
     cluster
       .log(id)
-      .includes(`is too old: it supports cluster version 0, but the cluster is at version ${LEVEL}`)
+      .includes(`is too old: it supports cluster version 0, but the cluster is at version ${CLUSTER_VERSION}`)
       ? true
       : undefined,
   );

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { StepOrder } from '@kvd/replica/order';
-import { type Bug, EXIT, hunt, main, REGRESSION_BUGS, PLANTED_BUGS, simulate } from '@kvd/sim';
+import { type Bug, EXIT, findExposingSeed, main, REGRESSION_BUGS, PLANTED_BUGS, simulate } from '@kvd/sim';
 import { type Test, test } from 'tap';
 import { boardAt, readTrace } from '../../packages/console/src/protocol/trace.js';
 
@@ -96,7 +96,7 @@ test('a failed write to stdout is an error', { skip: !existsSync('/dev/full') },
 
 test('the exit status is set before a violation is printed, so a closed pipe cannot hide it', async (t) => {
   const bug = named(PLANTED_BUGS, 'skipped-slot');
-  const { seed } = await hunt(bug, 500);
+  const { seed } = await findExposingSeed(bug, 500);
   const events: unknown[] = [];
   t.intercept(process.stdout, 'write', { value: () => events.push('write') > 0 });
   await main(
@@ -134,7 +134,7 @@ test('in a trace, every step comes after its cause, even under faults', async (t
 
 test('a safety violation exits with 1 and prints a shrunk run and the command that replays it', async (t) => {
   const bug = { ...named(PLANTED_BUGS, 'promise-hides-entries'), replicas: 3 };
-  const { seed } = await hunt(bug, 500);
+  const { seed } = await findExposingSeed(bug, 500);
   const file = join(t.testdir({}), 'trace.jsonl');
   const { code, stdout } = await withBug(t, bug, seed ?? 0, '--trace-file', file);
   t.equal(code, EXIT.safety);
@@ -150,7 +150,7 @@ test('a safety violation exits with 1 and prints a shrunk run and the command th
 
 test('a liveness violation exits with 6', async (t) => {
   const bug = named(REGRESSION_BUGS, 'never-its-own-disk');
-  const { seed } = await hunt(bug, 500);
+  const { seed } = await findExposingSeed(bug, 500);
   const { code, stdout } = await withBug(t, bug, seed ?? 0, '--no-shrink');
   t.equal(code, EXIT.liveness);
   t.match(stdout, /liveness, /);

@@ -14,7 +14,7 @@ import { seededRandom } from './random.js';
  */
 const LEASES_MAX = 50;
 
-export interface Story {
+export interface ArchiveScenario {
   readonly seed: number;
   /** How often the archiver is killed. The leader is killed after every other one of these kills. */
   readonly kills: number;
@@ -23,7 +23,10 @@ export interface Story {
   readonly writes: number;
 }
 
-export async function tellArchiveStory(t: Test, { seed, kills, revisions, writes }: Story): Promise<void> {
+export async function runArchiveScenario(
+  t: Test,
+  { seed, kills, revisions, writes }: ArchiveScenario,
+): Promise<void> {
   t.comment(`KVD_TEST_SEED=${seed}`);
   const random = seededRandom(seed);
   const cluster = await startCluster({ replicas: 3 });

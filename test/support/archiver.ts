@@ -79,7 +79,7 @@ export class Archiver {
   async until(revision: number): Promise<void> {
     const has = async (): Promise<boolean> => {
       const report = await readArchive(new ArchiveDirectory(this.directory)).catch(() => null);
-      return (report?.stretches.at(-1)?.revision ?? -1) >= revision;
+      return (report?.windows.at(-1)?.revision ?? -1) >= revision;
     };
     await until(has, `revision ${revision} in the archive`, () => this.stdout + this.stderr);
   }

@@ -2,18 +2,18 @@
 import type { KvdOptions } from '@kvd/kvd';
 import type { ReplicaId } from '@kvd/paxos';
 import { defaultOptions } from './default-options.js';
-import { HandCluster } from './hand-cluster.js';
+import { ManualCluster } from './hand-cluster.js';
 
-export interface Cast {
-  readonly cluster: HandCluster;
+export interface ClusterRoles {
+  readonly cluster: ManualCluster;
   readonly leader: ReplicaId;
   readonly follower: ReplicaId;
   readonly third: ReplicaId;
 }
 
 /** `change` overrides kvd's default options. */
-export async function startCast(change: Partial<KvdOptions> = {}): Promise<Cast> {
-  const cluster = await HandCluster.start({ ...(await defaultOptions()), ...change });
+export async function startWithRoles(change: Partial<KvdOptions> = {}): Promise<ClusterRoles> {
+  const cluster = await ManualCluster.start({ ...(await defaultOptions()), ...change });
   const [leader] = cluster.leaders() as [ReplicaId];
   const [follower, third] = cluster.others(leader) as [ReplicaId, ReplicaId];
   return { cluster, leader, follower, third };

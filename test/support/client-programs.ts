@@ -12,7 +12,7 @@ import { seededRandom, testSeed } from './random.js';
 
 export type ClientProgram = ChildProcessByStdio<Writable, Readable, null>;
 
-export interface Stage {
+export interface ClientTestBed {
   readonly random: () => number;
   readonly cluster: TestCluster;
   readonly kv: KvdClient;
@@ -20,7 +20,7 @@ export interface Stage {
   readonly run: (script: string, ...args: readonly string[]) => ClientProgram;
 }
 
-export async function startStage(t: Test): Promise<Stage> {
+export async function startClientTestBed(t: Test): Promise<ClientTestBed> {
   const seed = testSeed();
   t.comment(`KVD_TEST_SEED=${seed}`);
   const cluster = await startCluster({ replicas: 3 });

@@ -135,7 +135,7 @@ export class TestCluster {
   async start(id: number, flags: readonly string[] = []): Promise<void> {
     if (this.isRunning(id)) throw new Error(`replica ${id} runs already`);
     const own = this.options.flagsOf?.(id) ?? [];
-    const args = ['--id', String(id), ...this.wayIn(id), '--data', this.dataDir(id)];
+    const args = ['--id', String(id), ...this.discoveryFlags(id), '--data', this.dataDir(id)];
     const log = await open(this.logFile(id), 'a');
     const child = spawn(
       process.execPath,
@@ -282,7 +282,7 @@ export class TestCluster {
   }
 
   /** The flags that give a replica the addresses of the others. */
-  private wayIn(id: number): string[] {
+  private discoveryFlags(id: number): string[] {
     const { replicas, witnesses = [] } = this.options;
     if (id <= replicas) {
       const founders = this.ids.slice(0, replicas);

@@ -8,7 +8,7 @@ import { kvctlBin, runProgram } from './cluster.js';
 const WAIT_MS = 60_000;
 
 /** Errors that pages logged to the browser console, except for fetches that failed while a replica was down. */
-export const complaints: string[] = [];
+export const pageErrors: string[] = [];
 
 /** Opens a browser that is closed when the test ends. It can reach only 127.0.0.1. */
 export async function openBrowser(t: Test): Promise<BrowserContext> {
@@ -26,20 +26,20 @@ export async function openBrowser(t: Test): Promise<BrowserContext> {
 
 export async function openConsole(context: BrowserContext, port: number, place = ''): Promise<Page> {
   const page = await context.newPage();
-  page.on('pageerror', (error) => complaints.push(error.message));
+  page.on('pageerror', (error) => pageErrors.push(error.message));
   page.on('console', (message) => {
     const isGone =
       /net::ERR_(CONNECTION|SOCKET|EMPTY|INCOMPLETE|CONTENT_LENGTH|NETWORK|ABORTED)|a status of 503/.test(
         message.text(),
       );
-    if (message.type() === 'error' && !isGone) complaints.push(`${message.text()} ${message.location().url}`);
+    if (message.type() === 'error' && !isGone) pageErrors.push(`${message.text()} ${message.location().url}`);
   });
   await page.goto(`http://127.0.0.1:${port}/${place}`);
   return page;
 }
 
 /** Runs a command that the page shows, as it is shown. */
-export async function asTyped(page: Page, name: RegExp): ReturnType<typeof runProgram> {
+export async function runShownCommand(page: Page, name: RegExp): ReturnType<typeof runProgram> {
   const [, ...words] = (await page.getByRole('button', { name }).innerText()).trim().split(/\s+/);
   return runProgram(kvctlBin, words);
 }

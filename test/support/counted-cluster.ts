@@ -115,11 +115,11 @@ export class CountedCluster {
     const followers = this.members.filter((member) => member.replica !== this.leader);
     const watches = followers.map(({ replica }) => {
       const watch = { events: 0 };
-      const tell = (_: number, message: WatchMessage): void => {
+      const notify = (_: number, message: WatchMessage): void => {
         if (message.type === 'events') watch.events += message.events.length;
       };
       const all = { from: new Uint8Array(0), to: new Uint8Array(0), fromRevision: 0, previous: false };
-      replica.watch({ bufferedBytes: 0, tell }, 1, all);
+      replica.watch({ bufferedBytes: 0, notify }, 1, all);
       return watch;
     });
     this.rest(500);
@@ -133,9 +133,9 @@ export class CountedCluster {
     return this.since(before);
   }
 
-  /** ReplicaApi.isQuiet of each replica. */
+  /** ReplicaApi.isIdle of each replica. */
   get quiet(): readonly boolean[] {
-    return this.members.map(({ replica }) => replica.isQuiet);
+    return this.members.map(({ replica }) => replica.isIdle);
   }
 
   private since(before: Counts): Counts {

@@ -36,29 +36,29 @@ interface SlowLink {
 }
 
 /** The response to a request; null until it arrives. */
-export interface Answer {
+export interface PendingResponse {
   response: Response | null;
 }
 
-export class HandCluster {
+export class ManualCluster {
   nowMs = WALL_MS;
   /** Called with each frame in flight; returns the frame to deliver. */
   onFrame: (to: ReplicaId, frame: Uint8Array) => Uint8Array = (_to, frame) => frame;
   private readonly members = new Map<ReplicaId, Member>();
-  private readonly cut = new Set<string>();
+  private readonly cutLinks = new Set<string>();
   private readonly slow = new Map<string, SlowLink>();
   private frames: Frame[] = [];
   private lastRequest = 0;
 
   private constructor(private readonly options: KvdOptions) {}
 
-  static async start(options: KvdOptions): Promise<HandCluster> {
-    const cluster = new HandCluster(options);
+  static async start(options: KvdOptions): Promise<ManualCluster> {
+    const cluster = new ManualCluster(options);
     for (const id of REPLICAS) cluster.members.set(id, await cluster.open(id));
     connectAll(cluster.members.values());
     cluster.until(() => cluster.leaders().length > 0);
     // Bootstrap needs all three replicas; this gives each of them time to learn that it is complete.
-    cluster.pass(1_000);
+    cluster.advance(1_000);
     return cluster;
   }
 
@@ -74,17 +74,17 @@ export class HandCluster {
     });
   }
 
-  others(...but: ReplicaId[]): ReplicaId[] {
-    return REPLICAS.filter((id) => !but.includes(id));
+  others(...except: ReplicaId[]): ReplicaId[] {
+    return REPLICAS.filter((id) => !except.includes(id));
   }
 
   /** Drops all frames from and to a replica. Its connections stay open. */
   isolate(id: ReplicaId): void {
-    for (const other of this.others(id)) for (const link of linksOf(id, other)) this.cut.add(link);
+    for (const other of this.others(id)) for (const link of linksOf(id, other)) this.cutLinks.add(link);
   }
 
-  join(a: ReplicaId, b: ReplicaId): void {
-    for (const link of linksOf(a, b)) this.cut.delete(link);
+  reconnect(a: ReplicaId, b: ReplicaId): void {
+    for (const link of linksOf(a, b)) this.cutLinks.delete(link);
   }
 
   /** Limits the link between two replicas to `bytesPerS` in each direction. */
@@ -92,12 +92,12 @@ export class HandCluster {
     for (const link of linksOf(a, b)) this.slow.set(link, { bytesPerS, frames: [], passed: 0 });
   }
 
-  mutate(id: ReplicaId, command: Command, timeoutMs = TIMEOUT_MS): Answer {
+  mutate(id: ReplicaId, command: Command, timeoutMs = TIMEOUT_MS): PendingResponse {
     return this.request(id, { type: 'mutate', timeoutMs, command: encodeCommand(command) });
   }
 
-  request(id: ReplicaId, request: Request): Answer {
-    const answer: Answer = { response: null };
+  request(id: ReplicaId, request: Request): PendingResponse {
+    const answer: PendingResponse = { response: null };
     const reply = (_id: number, response: Response): void => {
       answer.response = response;
     };
@@ -109,7 +109,7 @@ export class HandCluster {
    * Waits for the response and returns its result.
    * @throws Error if the response is an error
    */
-  done(answer: Answer, ids: readonly ReplicaId[] = REPLICAS): CommandResult {
+  resultOf(answer: PendingResponse, ids: readonly ReplicaId[] = REPLICAS): CommandResult {
     this.until(() => answer.response !== null, ids);
     const { response } = answer;
     if (response?.type !== 'result') throw new Error(`answered with ${JSON.stringify(response)}`);
@@ -117,20 +117,20 @@ export class HandCluster {
   }
 
   /** Advances time by `ms`, in ticks, for the given replicas. The others receive no ticks. */
-  pass(ms: number, ids: readonly ReplicaId[] = REPLICAS): void {
+  advance(ms: number, ids: readonly ReplicaId[] = REPLICAS): void {
     for (let passed = 0; passed < ms; passed += this.options.tickMs) {
       this.nowMs += this.options.tickMs;
-      for (const [name, link] of this.slow) if (!this.cut.has(name)) this.passBytes(link);
+      for (const [name, link] of this.slow) if (!this.cutLinks.has(name)) this.passBytes(link);
       for (const id of ids) this.at(id).replica.tick(this.nowMs);
       this.settle();
     }
   }
 
-  /** Advances time until `isSo` is true. */
-  until(isSo: () => boolean, ids: readonly ReplicaId[] = REPLICAS): void {
-    for (let ticks = 0; !isSo(); ticks += 1) {
+  /** Advances time until `condition` is true. */
+  until(condition: () => boolean, ids: readonly ReplicaId[] = REPLICAS): void {
+    for (let ticks = 0; !condition(); ticks += 1) {
       if (ticks > ROUNDS_MAX) throw new Error(`the condition is still false after ${ROUNDS_MAX} ticks`);
-      this.pass(this.options.tickMs, ids);
+      this.advance(this.options.tickMs, ids);
     }
   }
 
@@ -141,7 +141,7 @@ export class HandCluster {
       const { frames } = this;
       this.frames = [];
       for (const { from, to, bytes } of frames) {
-        if (this.cut.has(`${from} ${to}`)) continue;
+        if (this.cutLinks.has(`${from} ${to}`)) continue;
         this.at(to).replica.onPeerFrame(this.at(from).identity, this.onFrame(to, bytes));
       }
       let busy = frames.length > 0;
@@ -161,7 +161,7 @@ export class HandCluster {
   }
 
   private isArriving(link: string): boolean {
-    return !this.cut.has(link) && (this.slow.get(link)?.passed ?? 0) > 0;
+    return !this.cutLinks.has(link) && (this.slow.get(link)?.passed ?? 0) > 0;
   }
 
   private passBytes(link: SlowLink): void {

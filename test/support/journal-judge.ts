@@ -3,7 +3,7 @@
  * writer.
  */
 
-export interface Seen {
+export interface ObservedEntry {
   readonly index: number;
   readonly text: string;
 }
@@ -16,7 +16,10 @@ export interface Writes {
 }
 
 /** Returns the violations in a journal that was read from its first entry. Empty if there are none. */
-export function whatIsWrong(seen: readonly Seen[], { acknowledged, open }: Writes): readonly string[] {
+export function journalViolations(
+  seen: readonly ObservedEntry[],
+  { acknowledged, open }: Writes,
+): readonly string[] {
   const wrong: string[] = [];
   const found = new Map<string, number>();
   for (const [place, { index, text }] of seen.entries()) {

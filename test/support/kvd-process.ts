@@ -67,16 +67,16 @@ export class KvdProcess {
 }
 
 /**
- * Polls `isSo` until it is true.
+ * Polls `condition` until it is true.
  * @throws Error naming `what` after a minute
  */
 export async function until(
-  isSo: () => boolean | Promise<boolean>,
+  condition: () => boolean | Promise<boolean>,
   what: string,
   context: () => string = () => '',
 ): Promise<void> {
   const deadline = performance.now() + 60_000;
-  while (!(await isSo())) {
+  while (!(await condition())) {
     if (performance.now() > deadline) throw new Error(`waited a minute for ${what}; ${context()}`);
     await new Promise((resolve) => setTimeout(resolve, 20));
   }

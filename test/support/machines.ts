@@ -14,7 +14,7 @@ import { freePorts } from './ports.js';
 const START_MS = 20_000;
 const POLL_MS = 20;
 
-export interface Typed {
+export interface CommandOutcome {
   /** Exit code; 0 for a daemon that keeps running. */
   readonly code: number | null;
   readonly output: string;
@@ -36,7 +36,7 @@ export class Machines {
   }
 
   /** Runs a command on a machine. For a daemon it resolves once the daemon is ready, with code 0. */
-  async type(machine: string, command: string): Promise<Typed> {
+  async run(machine: string, command: string): Promise<CommandOutcome> {
     const [, name, value] = /^export (\w+)=(\S+)$/.exec(command) ?? [];
     if (name !== undefined && value !== undefined) {
       this.env[name] = this.translate(machine, value);
@@ -74,7 +74,7 @@ export class Machines {
     rmSync(this.dir, { recursive: true, force: true });
   }
 
-  private async daemon(machine: string, words: string): Promise<Typed> {
+  private async daemon(machine: string, words: string): Promise<CommandOutcome> {
     const [, ...args] = words.split(' ');
     mkdirSync(path.dirname(this.diskOf(machine)), { recursive: true });
     const child = spawn(process.execPath, [kvdBin, ...args], {
@@ -85,14 +85,14 @@ export class Machines {
     let output = '';
     child.stderr.on('data', (chunk: Buffer) => (output += chunk.toString()));
     const endMs = performance.now() + START_MS;
-    while (child.exitCode === null && !(await this.answers(machine))) {
+    while (child.exitCode === null && !(await this.responds(machine))) {
       if (performance.now() > endMs) throw new Error(`kvd does not answer on ${machine}: ${output}`);
       await sleep(POLL_MS);
     }
     return { code: child.exitCode ?? 0, output };
   }
 
-  private async answers(machine: string): Promise<boolean> {
+  private async responds(machine: string): Promise<boolean> {
     try {
       return (await fetch(`http://127.0.0.1:${this.ports.get(machine)}/livez`)).ok;
     } catch {

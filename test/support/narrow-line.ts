@@ -4,7 +4,7 @@ import { connect, createServer, type Socket } from 'node:net';
 import type { AddressInfo } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-export interface NarrowLine {
+export interface ThrottledProxy {
   /** HOST:PORT to connect to. */
   readonly address: string;
   /** Bytes sent to the port so far. */
@@ -12,7 +12,7 @@ export interface NarrowLine {
   close(): void;
 }
 
-export async function narrowLine(port: number, bytesPerS: number): Promise<NarrowLine> {
+export async function startThrottledProxy(port: number, bytesPerS: number): Promise<ThrottledProxy> {
   const sockets = new Set<Socket>();
   let bytesSent = 0;
   const carry = async (from: Socket, to: Socket, count: (bytes: number) => void): Promise<void> => {

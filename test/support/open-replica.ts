@@ -4,7 +4,7 @@
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import type { KvdOptions } from '@kvd/kvd';
-import { LEVEL } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/protocol';
 import { Replica, type Transport } from '@kvd/replica';
 import type { KvState } from '@kvd/state';
 import { MemoryDisk, openMemoryDirectory } from '@kvd/directory';
@@ -17,9 +17,9 @@ export const REPLICAS: readonly ReplicaId[] = [1, 2, 3];
 export interface Wiring {
   readonly send: Transport['send'];
   /** If absent, no link is ever congested. */
-  readonly isLate?: Transport['isLate'];
-  readonly sendAhead?: Transport['sendAhead'];
-  readonly arriving: Transport['arriving'];
+  readonly isLate?: Transport['isBacklogged'];
+  readonly sendAhead?: Transport['sendPriority'];
+  readonly arriving: Transport['peersWithPartialFrames'];
   /** Runs a task at the end of the turn. */
   readonly endOfTurn: (task: () => void) => void;
   /** Takes the callback of a completed write, to be called when the caller chooses. */
@@ -64,9 +64,9 @@ export async function openReplica(
       state,
       transport: {
         send: wiring.send,
-        isLate: wiring.isLate ?? (() => false),
-        sendAhead: wiring.sendAhead ?? (() => false),
-        arriving: wiring.arriving,
+        isBacklogged: wiring.isLate ?? (() => false),
+        sendPriority: wiring.sendAhead ?? (() => false),
+        peersWithPartialFrames: wiring.arriving,
         setPeers: () => undefined,
         setCluster: () => undefined,
       },
@@ -85,7 +85,7 @@ export function connectAll(members: Iterable<Pick<OpenedReplica, 'identity' | 'r
   for (const { replica } of all)
     for (const other of all)
       if (other.replica !== replica)
-        replica.onPeerConnected(other.identity, addressOf(other.identity.replicaId), '', LEVEL);
+        replica.onPeerConnected(other.identity, addressOf(other.identity.replicaId), '', CLUSTER_VERSION);
 }
 
 function addressOf(id: ReplicaId): string {

@@ -4,7 +4,7 @@ import path from 'node:path';
 import { transform } from 'esbuild';
 import { root } from './cluster.js';
 
-export interface ShownProgram {
+export interface DocExample {
   readonly page: string;
   /** Its imports are those on the page: it needs an installed `kvd`. */
   readonly program: string;
@@ -24,9 +24,9 @@ const PRINTS: Readonly<Record<string, RegExp>> = {
 };
 
 /** @param addressOf returns the address of a replica by its number; in the manual, replica 1 is 127.0.0.1:15000 */
-export async function shownPrograms(addressOf: (replica: number) => string): Promise<ShownProgram[]> {
+export async function docExamples(addressOf: (replica: number) => string): Promise<DocExample[]> {
   const manual = readdirSync(path.join(root, 'docs')).filter((name) => name.endsWith('.md'));
-  const programs: ShownProgram[] = [];
+  const programs: DocExample[] = [];
   for (const page of ['README.md', ...manual.map((name) => `docs/${name}`)]) {
     const shown = programOf(readFileSync(path.join(root, page), 'utf8'));
     if (shown === '') continue;

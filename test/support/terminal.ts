@@ -12,7 +12,7 @@ export interface Terminal {
    * Waits until the output matches, then clears the output seen so far. False if the program ended without a
    * match.
    */
-  says(what: RegExp): Promise<boolean>;
+  waitForOutput(what: RegExp): Promise<boolean>;
   type(text: string): void;
   /** Resolves with the exit code. */
   readonly ended: Promise<number | null>;
@@ -40,7 +40,7 @@ export function onTerminal(
     changed();
   });
   child.stdin.on('error', () => undefined);
-  const says = async (what: RegExp): Promise<boolean> => {
+  const waitForOutput = async (what: RegExp): Promise<boolean> => {
     while (!what.test(said)) {
       const more = new Promise<boolean>((resolve) => {
         changed = () => resolve(true);
@@ -51,5 +51,5 @@ export function onTerminal(
     said = '';
     return isSaid;
   };
-  return { says, ended, type: (text) => void child.stdin.write(text) };
+  return { waitForOutput, ended, type: (text) => void child.stdin.write(text) };
 }

@@ -9,7 +9,7 @@ import type { TestCluster } from './cluster.js';
 
 const KEYS_PER_WRITER = 25;
 /** How long the client itself retries. A writer sees an error only after that. */
-const PATIENCE_MS = 30_000;
+const TIMEOUT_MS = 30_000;
 
 interface Written {
   acknowledged: number;
@@ -54,11 +54,11 @@ export class Writers {
     return found;
   }
 
-  /** Number of acknowledgements in each full period of `stretchMs` between `fromMs` and `toMs`. */
-  perStretch(fromMs: number, toMs: number, stretchMs: number): number[] {
-    const counts = Array.from({ length: Math.floor((toMs - fromMs) / stretchMs) }, () => 0);
+  /** Number of acknowledgements in each full period of `intervalMs` between `fromMs` and `toMs`. */
+  perInterval(fromMs: number, toMs: number, intervalMs: number): number[] {
+    const counts = Array.from({ length: Math.floor((toMs - fromMs) / intervalMs) }, () => 0);
     for (const at of this.acknowledgedAt) {
-      const stretch = Math.floor((at - fromMs) / stretchMs);
+      const stretch = Math.floor((at - fromMs) / intervalMs);
       if (stretch >= 0 && stretch < counts.length) counts[stretch] = (counts[stretch] as number) + 1;
     }
     return counts;
@@ -70,7 +70,7 @@ export class Writers {
     for (const id of ids) {
       const kv = await connect({ endpoints: [this.cluster.address(id)] });
       for (const [key, written] of this.written) {
-        const entry = await kv.get(key, { timeoutMs: PATIENCE_MS });
+        const entry = await kv.get(key, { timeoutMs: TIMEOUT_MS });
         const value = entry?.text() ?? '';
         if (value !== written.value && !written.maybe.includes(value)) {
           wrong.push(`replica ${id}: ${key} is '${value}', but the acknowledged value is '${written.value}'`);
@@ -88,7 +88,7 @@ export class Writers {
   }
 
   private async write(writer: number): Promise<void> {
-    const kv = await connect({ endpoints: this.cluster.endpoints, timeoutMs: PATIENCE_MS });
+    const kv = await connect({ endpoints: this.cluster.endpoints, timeoutMs: TIMEOUT_MS });
     for (let n = 0; !this.stopping && !this.cluster.isClosed; n++) {
       await this.put(kv, `w${writer}/${n % KEYS_PER_WRITER}`, `value ${n}`);
       if (this.pauseMs > 0) await letRun(this.pauseMs);
@@ -100,7 +100,7 @@ export class Writers {
     const written = this.written.get(key) ?? { acknowledged: 0, unknown: 0, value: '', maybe: [] };
     this.written.set(key, written);
     try {
-      await kv.put(key, value, { timeoutMs: PATIENCE_MS });
+      await kv.put(key, value, { timeoutMs: TIMEOUT_MS });
       this.acknowledgedAt.push(performance.now());
       written.acknowledged += 1;
       written.value = value;

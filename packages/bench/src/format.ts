@@ -1,12 +1,12 @@
 /** Human-readable formatting of numbers, durations and errors for drills and benchmarks. */
 
 /** As in `1,200`. */
-export function number(value: number): string {
+export function formatNumber(value: number): string {
   return value.toLocaleString('en');
 }
 
 /** As in `1.2 s`. */
-export function seconds(ms: number): string {
+export function formatSeconds(ms: number): string {
   return `${(ms / 1000).toFixed(1)} s`;
 }
 

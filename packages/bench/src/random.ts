@@ -15,8 +15,8 @@ export function seededRandom(seed: number): () => number {
 }
 
 /** Picks `count` different elements, in random order. */
-export function pick<T>(random: () => number, from: readonly T[], count: number): T[] {
-  const rest = [...from];
+export function sample<T>(random: () => number, candidates: readonly T[], count: number): T[] {
+  const rest = [...candidates];
   const picked: T[] = [];
   while (picked.length < count && rest.length > 0)
     picked.push(...rest.splice(Math.floor(random() * rest.length), 1));

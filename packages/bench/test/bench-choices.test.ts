@@ -1,8 +1,8 @@
 /** Tests what `kvctl bench` chooses at random: operations, keys and values. */
 import t from 'tap';
-import { KeySpace, keyChoice } from '../src/load/keys.js';
-import { stampOf, Values } from '../src/load/values.js';
-import { mixer, workloadOf } from '../src/load/workloads.js';
+import { BenchKeys, keyChooser } from '../src/load/keys.js';
+import { timestampOf, ValueGenerator } from '../src/load/values.js';
+import { operationChooser, workloadOf } from '../src/load/workloads.js';
 import { scatteredZipfian, THETA, Zipfian, zetaBetween } from '../src/load/zipfian.js';
 import { seededRandom } from '../src/random.js';
 
@@ -84,35 +84,35 @@ t.test('scattered: popular keys are as popular as in YCSB, and are spread over t
 });
 
 t.test('keys: names sort like numbers, and an inserted key counts once all earlier ones exist', async (t) => {
-  const keys = new KeySpace('bench/x/', 2);
+  const keys = new BenchKeys('bench/x/', 2);
   t.equal(keys.name(12), 'bench/x/0000000012');
   t.ok(keys.name(9) < keys.name(10) && keys.name(99) < keys.name(100));
-  const [a, b] = [keys.insert(), keys.insert()];
+  const [a, b] = [keys.beginInsert(), keys.beginInsert()];
   t.same([a, b, keys.count, keys.end], [2, 3, 2, 4]);
-  keys.inserted(b);
+  keys.finishInsert(b);
   t.equal(keys.count, 2, 'the one before it is under way');
-  keys.inserted(a);
+  keys.finishInsert(a);
   t.equal(keys.count, 4);
 });
 
 t.test("keys: with 'latest' the newest keys are the popular ones", async (t) => {
-  const keys = new KeySpace('', 1_000);
-  const choose = keyChoice('latest', keys, seededRandom(11));
+  const keys = new BenchKeys('', 1_000);
+  const choose = keyChooser('latest', keys, seededRandom(11));
   const zeta = zetaBetween(0, 1_000, THETA);
   t.ok(isLikely(drawn(choose).get(999) ?? 0, 1 / zeta), 'the last of those loaded');
-  for (let i = 0; i < 100; i++) keys.inserted(keys.insert());
+  for (let i = 0; i < 100; i++) keys.finishInsert(keys.beginInsert());
   const later = drawn(choose);
   t.ok(isLikely(later.get(1_099) ?? 0, 1 / zetaBetween(0, 1_100, THETA)), 'the last inserted');
   t.ok(Math.max(...later.keys()) === 1_099 && Math.min(...later.keys()) >= 0);
 });
 
 t.test("keys: 'uniform' uses all keys, and a seed repeats the choices", async (t) => {
-  const keys = new KeySpace('', 50);
-  const counts = drawn(keyChoice('uniform', keys, seededRandom(1)));
+  const keys = new BenchKeys('', 50);
+  const counts = drawn(keyChooser('uniform', keys, seededRandom(1)));
   for (let number = 0; number < 50; number++)
     if (!isLikely(counts.get(number) ?? 0, 1 / 50)) t.fail(`key ${number}`);
   const sequence = (seed: number): number[] => {
-    const choose = keyChoice('zipfian', keys, seededRandom(seed));
+    const choose = keyChooser('zipfian', keys, seededRandom(seed));
     return Array.from({ length: 20 }, choose);
   };
   t.same(sequence(4), sequence(4));
@@ -130,7 +130,7 @@ t.test('workloads: the operation mixes match YCSB', async (t) => {
   } as const;
   for (const [name, mix] of Object.entries(shares)) {
     const workload = workloadOf(name as keyof typeof shares, undefined);
-    const next = mixer(workload.mix, seededRandom(1));
+    const next = operationChooser(workload.mix, seededRandom(1));
     const counts = new Map<string, number>();
     for (let i = 0; i < DRAWS; i++) {
       const kind = next();
@@ -144,12 +144,12 @@ t.test('workloads: the operation mixes match YCSB', async (t) => {
 });
 
 t.test('values: have the given size, differ, and keep their timestamp', async (t) => {
-  const values = new Values(seededRandom(1), 20);
+  const values = new ValueGenerator(seededRandom(1), 20);
   const [one, other] = [values.next(), values.next()];
   t.equal(one.length, 20);
   t.notSame(one, other);
-  const stamped = values.stamped(1234.5678);
+  const stamped = values.timestamped(1234.5678);
   t.equal(stamped.length, 20);
-  t.equal(stampOf(stamped), 1234.5678);
-  t.equal(new Values(seededRandom(1), 0).next().length, 0);
+  t.equal(timestampOf(stamped), 1234.5678);
+  t.equal(new ValueGenerator(seededRandom(1), 0).next().length, 0);
 });

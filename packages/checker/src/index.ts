@@ -30,8 +30,8 @@ export { checkLostWrites } from './findings/lost-writes.js';
 export {
   type Action,
   type ActionResult,
-  type Answer,
-  type Call,
+  type ResponseFields,
+  type OperationRequest,
   type Compare,
   type CompareNumber,
   type Comparison,

@@ -45,13 +45,13 @@ export function sortedBy<T>(items: readonly T[], measure: (item: T) => number): 
 }
 
 /** The minimum of `measure` over the items, or Infinity if there are none. */
-export function least<T>(items: readonly T[], measure: (item: T) => number): number {
+export function minOf<T>(items: readonly T[], measure: (item: T) => number): number {
   return items.reduce((result, item) => Math.min(result, measure(item)), Infinity);
 }
 
 /** The maximum of `measure` over the items, or -Infinity if there are none. */
-export function most<T>(items: readonly T[], measure: (item: T) => number): number {
-  return -least(items, (item) => -measure(item));
+export function maxOf<T>(items: readonly T[], measure: (item: T) => number): number {
+  return -minOf(items, (item) => -measure(item));
 }
 
 /** For each index, the maximum of the numbers up to and including it. */

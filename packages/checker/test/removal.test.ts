@@ -5,7 +5,7 @@
  */
 import { test } from 'tap';
 import { partition } from '../src/linearizability/partition.js';
-import { Problem } from '../src/search/problem.js';
+import { SearchProblem } from '../src/search/problem.js';
 import { effectOf, withoutKeys, withoutUnobserved } from '../src/search/removal.js';
 import { search } from '../src/search/search.js';
 import { linearizableHistory, Random } from './support/random.js';
@@ -41,7 +41,7 @@ test('removing removable steps of a single key preserves linearizability', (t) =
       const byStart = [...steps].sort((a, b) => a.start - b.start);
       const smaller = withoutUnobserved(byStart, ...stretch(random, byStart.length));
       removed += byStart.length - smaller.length;
-      if (search(new Problem(smaller, 1, null), unlimited).answer !== 'yes')
+      if (search(new SearchProblem(smaller, 1, null), unlimited).answer !== 'yes')
         t.fail(`seed ${seed}`, { byStart, smaller });
     }
   }
@@ -74,7 +74,7 @@ test('removing removable steps, preconditions and keys of a group preserves line
       if (fewer.length === 0) continue;
       const smaller = withoutUnobserved(fewer, ...stretch(random, fewer.length));
       removed += fewer.length - smaller.length;
-      const { answer } = search(new Problem(smaller, keys.length, null), unlimited, 1);
+      const { answer } = search(new SearchProblem(smaller, keys.length, null), unlimited, 1);
       if (answer !== 'yes') t.fail(`seed ${seed}: ${answer}`, { byStart, smaller });
     }
   }

@@ -17,16 +17,16 @@ export { type Bytes, copyBytes, type KeyRange, ownedBytes, toBytes, toRange };
  * @throws KvdError KVD_BAD_REQUEST: neither or both are given
  */
 export function toKeys(
-  what: string,
-  given: { key?: Bytes; prefix?: Bytes; from?: Bytes; to?: Bytes },
+  operation: string,
+  bounds: { key?: Bytes; prefix?: Bytes; from?: Bytes; to?: Bytes },
 ): KeyRange {
-  const { key } = given;
-  const isRange = given.prefix !== undefined || given.from !== undefined || given.to !== undefined;
+  const { key } = bounds;
+  const isRange = bounds.prefix !== undefined || bounds.from !== undefined || bounds.to !== undefined;
   if ((key === undefined) !== isRange) {
-    const message = `${what} needs a key, or some of prefix, from and to; { prefix: '' } means every key`;
+    const message = `${operation} needs a key, or some of prefix, from and to; { prefix: '' } means every key`;
     throw new KvdError('KVD_BAD_REQUEST', message);
   }
-  return key === undefined ? toRange(given) : keyRange(toBytes(key));
+  return key === undefined ? toRange(bounds) : keyRange(toBytes(key));
 }
 
 /**

@@ -14,7 +14,7 @@ import type { ConnectOptions, MutationOptions } from './options.js';
 const DEFAULT_TIMEOUT_MS = 5_000;
 
 /** ConnectOptions with all defaults filled in. */
-export interface Settings {
+export interface ClientSettings {
   readonly endpoints: readonly string[];
   /** Null if TLS is not used. */
   readonly tls: TlsDialler | null;
@@ -55,16 +55,16 @@ function checkToken(token: unknown): () => string {
   const read = (): string => {
     const text = get();
     if (typeof text === 'string' && /^[\x21-\x7e]*$/.test(text)) return text;
-    throw bad('token: expected a string without spaces, or a function that returns it');
+    throw badRequest('token: expected a string without spaces, or a function that returns it');
   };
   if (typeof token !== 'function') read();
   return read;
 }
 
 /** @throws KvdError KVD_BAD_REQUEST: an option is unknown or not valid */
-export function toSettings(options: ConnectOptions): Settings {
+export function toSettings(options: ConnectOptions): ClientSettings {
   if (typeof options !== 'object' || options === null)
-    throw bad('connect() needs { endpoints }, HOST:PORT of one or more replicas');
+    throw badRequest('connect() needs { endpoints }, HOST:PORT of one or more replicas');
   checkFields('connect() has no option', options, CONNECT_OPTIONS);
   const timeoutMs = checkTimeout('timeoutMs', options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
   return {
@@ -90,18 +90,19 @@ export function toSettings(options: ConnectOptions): Settings {
  * @throws KvdError KVD_BAD_REQUEST: an entry is not a valid endpoint
  */
 export function parseEndpoints(endpoints: string | readonly string[]): string[] {
-  const given = typeof endpoints === 'string' ? endpoints.split(',') : endpoints;
-  if (!Array.isArray(given) || given.length === 0) throw bad('endpoints: expected at least one HOST:PORT');
-  return [...new Set(given.map(parseEndpoint))];
+  const input = typeof endpoints === 'string' ? endpoints.split(',') : endpoints;
+  if (!Array.isArray(input) || input.length === 0)
+    throw badRequest('endpoints: expected at least one HOST:PORT');
+  return [...new Set(input.map(parseEndpoint))];
 }
 
 function parseEndpoint(endpoint: string): string {
   const text = String(endpoint).trim();
   const address = text.replace(/^https?:\/\//i, '').replace(/\/$/, '');
   const port = Number(/^(?:[^\s:/[\]]+|\[[0-9a-fA-F:.]+\]):(\d{1,5})$/.exec(address)?.[1]);
-  if (!(port >= 1 && port <= 65_535)) throw bad(`endpoints: '${text}' is not HOST:PORT`);
+  if (!(port >= 1 && port <= 65_535)) throw badRequest(`endpoints: '${text}' is not HOST:PORT`);
   if (URL.canParse(`http://${address}/`)) return address;
-  throw bad(`endpoints: '${text}' has no valid host name`);
+  throw badRequest(`endpoints: '${text}' has no valid host name`);
 }
 
 /**
@@ -111,42 +112,42 @@ function parseEndpoint(endpoint: string): string {
  * @throws KvdError KVD_BAD_REQUEST: an option is invalid, or an endpoint contradicts the others
  */
 export function tlsFor({ endpoints, tls }: Pick<ConnectOptions, 'endpoints' | 'tls'>): TlsDialler | null {
-  const given = (typeof endpoints === 'string' ? endpoints.split(',') : endpoints).map((each) =>
+  const input = (typeof endpoints === 'string' ? endpoints.split(',') : endpoints).map((each) =>
     String(each).trim(),
   );
-  if (tls === undefined && !given.some((endpoint) => /^https:/i.test(endpoint))) return null;
-  const plain = given.find((endpoint) => /^http:/i.test(endpoint));
+  if (tls === undefined && !input.some((endpoint) => /^https:/i.test(endpoint))) return null;
+  const plain = input.find((endpoint) => /^http:/i.test(endpoint));
   if (plain !== undefined)
-    throw bad(`endpoints: '${plain}' is a plaintext endpoint, but the client uses TLS`);
+    throw badRequest(`endpoints: '${plain}' is a plaintext endpoint, but the client uses TLS`);
   const options = checkObject('tls', tls ?? {});
   checkFields('tls: there is no option', options, ['ca', 'cert', 'key', 'serverName']);
   try {
     return tlsDialer(options);
   } catch (error) {
-    throw bad(`tls.${error instanceof Error ? error.message : String(error)}`);
+    throw badRequest(`tls.${error instanceof Error ? error.message : String(error)}`);
   }
 }
 
 export function checkTimeout(name: string, ms: number): number {
   if (typeof ms === 'number' && ms > 0 && ms <= TIMEOUT_MS_MAX) return ms;
-  throw bad(`${name}: ${ms} is not a number of ms from 1 to ${TIMEOUT_MS_MAX}`);
+  throw badRequest(`${name}: ${ms} is not a number of ms from 1 to ${TIMEOUT_MS_MAX}`);
 }
 
 export function checkConsistency(consistency: Consistency): Consistency {
   if (consistency === 'linearizable' || consistency === 'stale') return consistency;
-  throw bad(`consistency: '${String(consistency)}' is neither 'linearizable' nor 'stale'`);
+  throw badRequest(`consistency: '${String(consistency)}' is neither 'linearizable' nor 'stale'`);
 }
 
 export function checkLimit(limit: number): number {
   if (Number.isSafeInteger(limit) && limit >= 0) return limit;
-  throw bad(`limit: ${limit} is not a non-negative integer`);
+  throw badRequest(`limit: ${limit} is not a non-negative integer`);
 }
 
 /** Returns 0 for undefined. */
 export function checkRevision(name: string, revision: number | undefined): number {
   if (revision === undefined) return 0;
   if (Number.isSafeInteger(revision) && revision >= 0) return revision;
-  throw bad(`${name}: ${revision} is not a valid revision: expected a non-negative integer`);
+  throw badRequest(`${name}: ${revision} is not a valid revision: expected a non-negative integer`);
 }
 
 /** The author and the reason to record with a mutation; null if the options name neither. */
@@ -159,49 +160,50 @@ export function noteOf(options: MutationOptions | undefined): Note | null {
 }
 
 /** Returns the options that apply to every step of a multi-step call, without those that the call handles itself. */
-export function sharedOf({ timeoutMs, signal, principal, reason }: MutationOptions): MutationOptions {
+export function commonOptionsOf({ timeoutMs, signal, principal, reason }: MutationOptions): MutationOptions {
   return { timeoutMs, signal, principal, reason } as MutationOptions;
 }
 
 /** Rejects values that are not objects, which callers in plain JavaScript may pass. */
-export function checkObject<T extends object>(name: string, given: T): T {
-  if (typeof given === 'object' && given !== null) return given;
-  throw bad(`${name}: expected an object, got ${given === null ? 'null' : typeof given}`);
+export function checkObject<T extends object>(name: string, input: T): T {
+  if (typeof input === 'object' && input !== null) return input;
+  throw badRequest(`${name}: expected an object, got ${input === null ? 'null' : typeof input}`);
 }
 
-/** Rejects any field that is not in `names`. The error message begins with `refusal`. */
-export function checkFields(refusal: string, given: object, names: readonly string[]): void {
-  const unknown = Object.keys(given).find((name) => !names.includes(name));
-  if (unknown !== undefined) throw bad(`${refusal} '${unknown}'; expected one of ${names.join(', ')}`);
+/** Rejects any field that is not in `names`. The error message begins with `messagePrefix`. */
+export function checkFields(messagePrefix: string, input: object, names: readonly string[]): void {
+  const unknown = Object.keys(input).find((name) => !names.includes(name));
+  if (unknown !== undefined)
+    throw badRequest(`${messagePrefix} '${unknown}'; expected one of ${names.join(', ')}`);
 }
 
 export function checkFlag(name: string, flag: boolean = false): boolean {
   if (typeof flag === 'boolean') return flag;
-  throw bad(`${name}: ${String(flag)} is neither true nor false`);
+  throw badRequest(`${name}: ${String(flag)} is neither true nor false`);
 }
 
-export function checkWhole(name: string, value: number): number {
+export function checkNonNegativeInteger(name: string, value: number): number {
   if (Number.isSafeInteger(value) && value >= 0) return value;
-  throw bad(`${name}: ${value} is not a non-negative integer`);
+  throw badRequest(`${name}: ${value} is not a non-negative integer`);
 }
 
 export function checkSignal(signal: AbortSignal | undefined): AbortSignal | undefined {
   // Not instanceof: test runners use a separate realm with its own AbortSignal.
   if (signal === undefined || typeof signal?.addEventListener === 'function') return signal;
-  throw bad('signal: expected an AbortSignal');
+  throw badRequest('signal: expected an AbortSignal');
 }
 
-export function bad(message: string): KvdError {
+export function badRequest(message: string): KvdError {
   return new KvdError('KVD_BAD_REQUEST', message);
 }
 
 function checkCount(name: string, count: number): number {
   if (Number.isSafeInteger(count) && count >= 1) return count;
-  throw bad(`${name}: ${count} is not a positive integer`);
+  throw badRequest(`${name}: ${count} is not a positive integer`);
 }
 
 function checkText(name: string, text: string, bytesMax: number): string {
   const bytes = typeof text === 'string' ? Buffer.byteLength(text) : Number.NaN;
   if (bytes <= bytesMax) return text;
-  throw bad(`${name}: expected a string of at most ${bytesMax} bytes`);
+  throw badRequest(`${name}: expected a string of at most ${bytesMax} bytes`);
 }

@@ -11,10 +11,10 @@ export interface ClientContext {
   readonly writes: Writes;
   readonly leases: Leases;
   /** Fires when the client is closed or no longer usable. Its reason is the error for all later calls. */
-  readonly over: AbortSignal;
+  readonly closedSignal: AbortSignal;
   /** The default timeout of an operation, in ms. */
   readonly timeoutMs: number;
   /** The resources that are released when the client is closed. */
-  readonly belongings: HeldResources;
+  readonly resources: HeldResources;
   watch(options: WatchOptions): Watch;
 }

@@ -6,11 +6,11 @@ import type { TxnParts } from '@kvd/protocol';
 import { HeldResources } from './held-resources.js';
 import type { Bytes } from './bytes.js';
 import { Caller } from './requests/caller.js';
-import { Dispatcher } from './requests/sender-driver.js';
+import { SenderDriver } from './requests/sender-driver.js';
 import { Group } from './groups/group.js';
 import { Election } from './ownership/election.js';
 import type { Entry } from './entry.js';
-import { ClusterVersion } from './jobs/cluster-version.js';
+import { ClusterVersionCache } from './jobs/cluster-version.js';
 import { jobQueryFor } from './jobs/operations.js';
 import { Queue, type QueueOptions } from './jobs/queue.js';
 import { Leases } from './lease.js';
@@ -38,13 +38,13 @@ import type {
   WatchOptions,
 } from './options.js';
 import {
-  bad,
+  badRequest,
   checkFields,
   checkFlag,
   checkObject,
   checkRevision,
   checkSignal,
-  checkWhole,
+  checkNonNegativeInteger,
   toSettings,
 } from './checks.js';
 import { queryOutcome, type OperationName, type OperationOutcome } from './outcome.js';
@@ -105,25 +105,25 @@ export class KvdClient {
   private readonly caller: Caller;
   private readonly reads: Reads;
   private readonly writes: Writes;
-  private readonly parts: ClientContext;
+  private readonly context: ClientContext;
   private readonly resources = new HeldResources();
-  private readonly rooms: SemaphoreWaiters;
-  private readonly clusterVersion: ClusterVersion;
+  private readonly semaphoreWaiters: SemaphoreWaiters;
+  private readonly clusterVersion: ClusterVersionCache;
 
   private constructor(caller: Caller) {
     this.caller = caller;
-    this.clusterVersion = new ClusterVersion(caller);
+    this.clusterVersion = new ClusterVersionCache(caller);
     this.reads = new Reads(caller);
     this.writes = new Writes(caller, this.reads);
     this.lease = new Leases(caller);
     const { reads, writes, lease: leases } = this;
-    const { over } = caller.dispatcher;
+    const { closedSignal } = caller.driver;
     const { resources } = this;
     const { timeoutMs } = caller.settings;
     const watch = (options: WatchOptions): Watch => this.watch(options);
-    this.parts = { reads, writes, leases, over, timeoutMs, belongings: resources, watch };
-    this.lock = new Locks(this.parts);
-    this.rooms = new SemaphoreWaiters(this.parts);
+    this.context = { reads, writes, leases, closedSignal, timeoutMs, resources, watch };
+    this.lock = new Locks(this.context);
+    this.semaphoreWaiters = new SemaphoreWaiters(this.context);
   }
 
   /** As connect(). Tests pass `openSocket` and `random`. */
@@ -139,19 +139,19 @@ export class KvdClient {
       tls === null
         ? openSocket
         : (address, socketOptions, events) => openSocket(address, { ...socketOptions, tls }, events);
-    const dispatcher = new Dispatcher({ ...settings, handshakeTimeoutMs, openSocket: open, random });
+    const driver = new SenderDriver({ ...settings, handshakeTimeoutMs, openSocket: open, random });
     try {
-      await dispatcher.connect({
+      await driver.connect({
         timeoutMs: settings.connectTimeoutMs,
         countsLookups: options.connectTimeoutMs !== undefined,
         failsFast: checkFlag('failFast', options.failFast),
         signal: options.signal,
       });
     } catch (error) {
-      await dispatcher.close();
+      await driver.close();
       throw error;
     }
-    return new KvdClient(new Caller(dispatcher, settings));
+    return new KvdClient(new Caller(driver, settings));
   }
 
   /**
@@ -282,7 +282,7 @@ export class KvdClient {
    */
   watch(options: WatchOptions): Watch {
     const { request, bounds } = toWatchRequest(checkObject('watch', options));
-    return this.caller.dispatcher.watches.open(request, bounds, checkSignal(options.signal));
+    return this.caller.driver.watches.open(request, bounds, checkSignal(options.signal));
   }
 
   /**
@@ -293,7 +293,7 @@ export class KvdClient {
    *     config.get('config/colour')?.text();
    */
   async mirror(options: MirrorOptions): Promise<Mirror> {
-    return Mirror.open(this.parts, options);
+    return Mirror.open(this.context, options);
   }
 
   /**
@@ -314,7 +314,7 @@ export class KvdClient {
    */
   journal(name: string): Journal {
     checkNoOptions('journal', arguments[1]);
-    return new Journal(name, this.caller, this.parts);
+    return new Journal(name, this.caller, this.context);
   }
 
   /** Lists the existing journals in name order. */
@@ -325,7 +325,7 @@ export class KvdClient {
   /** Returns a handle for the leader election with this name. No request is sent yet. */
   election(name: string): Election {
     checkNoOptions('election', arguments[1]);
-    return new Election(this.parts, name);
+    return new Election(this.context, name);
   }
 
   /**
@@ -338,13 +338,13 @@ export class KvdClient {
     name: string,
     options: ReplicateOptions<State, Command, Result>,
   ): Promise<Replicated<State, Command, Result>> {
-    return Replicated.open(this.parts, name, options);
+    return Replicated.open(this.context, name, options);
   }
 
   /** Returns a handle for the group with this name, which tracks group membership. No request is sent yet. */
   group(name: string): Group {
     checkNoOptions('group', arguments[1]);
-    return new Group(this.parts, name);
+    return new Group(this.context, name);
   }
 
   /**
@@ -354,7 +354,7 @@ export class KvdClient {
    */
   semaphore(name: string, n: number): Semaphore {
     checkNoOptions('semaphore', arguments[2]);
-    return new Semaphore(this.parts, this.rooms, name, n);
+    return new Semaphore(this.context, this.semaphoreWaiters, name, n);
   }
 
   /** Returns a handle for the job queue with this name. No request is sent yet. */
@@ -379,16 +379,17 @@ export class KvdClient {
    * @throws KvdError KVD_FUTURE_REVISION: the cluster has not reached the revision
    */
   async compact(revision: number, options?: OperationOptions): Promise<void> {
-    if (checkRevision('revision', revision) === 0) throw bad('revision: compact() needs a revision above 0');
-    await this.caller.repeat({ type: 'compact', revision }, asDone, options);
+    if (checkRevision('revision', revision) === 0)
+      throw badRequest('revision: compact() needs a revision above 0');
+    await this.caller.submitIdempotent({ type: 'compact', revision }, asDone, options);
   }
 
   /** Sets how much history the cluster keeps. */
   async setRetention(retention: Retention, options?: MutationOptions): Promise<void> {
     const { keepRevisions, keepMs } = checkObject('retention', retention);
     checkFields('setRetention has no option', retention, ['keepRevisions', 'keepMs']);
-    checkWhole('keepRevisions', keepRevisions);
-    checkWhole('keepMs', keepMs);
+    checkNonNegativeInteger('keepRevisions', keepRevisions);
+    checkNonNegativeInteger('keepMs', keepMs);
     await this.caller.mutate({ type: 'set-retention', keepRevisions, keepMs }, asDone, options);
   }
 
@@ -405,10 +406,10 @@ export class KvdClient {
     const stageMs = Number.isFinite(timeoutMs) ? timeoutMs / 2 : undefined;
     // An earlier call may have started this with a longer timeout.
     await settlesWithin(
-      this.resources.giveBackAll(() => this.caller.finishWrites(), stageMs),
+      this.resources.releaseAll(() => this.caller.finishWrites(), stageMs),
       timeoutMs,
     );
-    await this.caller.dispatcher.close();
+    await this.caller.driver.close();
   }
 }
 

@@ -9,10 +9,10 @@ import type { Reads } from './reads.js';
 import type { DeleteResult } from './results.js';
 
 /** The maximum number of keys that a cluster deletes in one revision. */
-const WHOLE_KEYS_MAX = 100_000;
+const ATOMIC_KEYS_MAX = 100_000;
 const PART_KEYS = 10_000;
 /** The factor by which the batch size is reduced when a batch has too many bytes. */
-const SHRINK = 8;
+const SHRINK_FACTOR = 8;
 
 export interface DeleteInPartsRequest {
   readonly range: KeyRange;
@@ -27,10 +27,10 @@ export interface DeleteInPartsRequest {
  * @throws KvdError With `outcome` 'unknown' once a batch has been deleted; the message then gives the number of deleted
  *   keys.
  */
-export async function deleteInParts(reads: Reads, parts: DeleteInPartsRequest): Promise<DeleteResult> {
-  const { range, deleteAtOnce } = parts;
-  const { count } = await reads.countFirst(range, WHOLE_KEYS_MAX + 1, parts.options);
-  if (count <= WHOLE_KEYS_MAX) {
+export async function deleteInParts(reads: Reads, request: DeleteInPartsRequest): Promise<DeleteResult> {
+  const { range, deleteAtOnce } = request;
+  const { count } = await reads.countFirst(range, ATOMIC_KEYS_MAX + 1, request.options);
+  if (count <= ATOMIC_KEYS_MAX) {
     try {
       return await deleteAtOnce(range);
     } catch (error) {
@@ -38,7 +38,7 @@ export async function deleteInParts(reads: Reads, parts: DeleteInPartsRequest): 
       if (!isTooLarge(error)) throw error;
     }
   }
-  return deleteEachPart(reads, parts);
+  return deleteEachPart(reads, request);
 }
 
 async function deleteEachPart(
@@ -56,7 +56,7 @@ async function deleteEachPart(
         soFar = { revision, deleted: soFar.deleted + deleted };
       } catch (error) {
         if (!isTooLarge(error) || partKeys === 1) throw error;
-        partKeys = Math.ceil(partKeys / SHRINK);
+        partKeys = Math.ceil(partKeys / SHRINK_FACTOR);
         continue;
       }
       onPart(soFar);

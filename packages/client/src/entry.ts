@@ -1,5 +1,5 @@
 /** The key-value entry type of the public API. */
-import { type Entry as WireEntry, reasonOf } from '@kvd/protocol';
+import { type Entry as WireEntry, fsErrorReason } from '@kvd/protocol';
 import { copyBytes, utf8 } from './bytes.js';
 
 /** A stored value: bytes that can also be read as text or JSON. */
@@ -14,16 +14,18 @@ export interface Value {
   readonly json: <T = unknown>() => T;
 }
 
-/** `where` identifies the value in error messages. */
-export function toValue(value: Uint8Array, where: string): Value {
-  return { value, text: () => utf8(value), json: () => parseValue(value, where) };
+/** `description` identifies the value in error messages. */
+export function toValue(value: Uint8Array, description: string): Value {
+  return { value, text: () => utf8(value), json: () => parseValue(value, description) };
 }
 
-export function parseValue<T>(value: Uint8Array, where: string): T {
+export function parseValue<T>(value: Uint8Array, description: string): T {
   try {
     return JSON.parse(utf8(value)) as T;
   } catch (cause) {
-    throw new SyntaxError(`the value of ${where} is not valid JSON: ${reasonOf(cause)}`, { cause });
+    throw new SyntaxError(`the value of ${description} is not valid JSON: ${fsErrorReason(cause)}`, {
+      cause,
+    });
   }
 }
 

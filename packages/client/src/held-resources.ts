@@ -8,26 +8,26 @@ const RELEASE_TIMEOUT_MS = 1_000;
 
 export class HeldResources {
   private readonly held = new Set<() => Promise<unknown>>();
-  private ending: Promise<void> | null = null;
+  private releasing: Promise<void> | null = null;
 
   /**
    * Registers a callback that releases a resource when the client closes. Returns a function that unregisters it.
    * @throws KvdError KVD_CLOSED: the client is closing
    */
   add(release: () => Promise<unknown>): () => void {
-    if (this.ending !== null) throw new KvdError('KVD_CLOSED', 'the client was closed');
+    if (this.releasing !== null) throw new KvdError('KVD_CLOSED', 'the client was closed');
     this.held.add(release);
     return () => void this.held.delete(release);
   }
 
   /** Waits for `finish`, then releases all resources. Each of the two stages may take `stageMs`. Never rejects. */
-  giveBackAll(finish: () => Promise<void>, stageMs = RELEASE_TIMEOUT_MS): Promise<void> {
-    this.ending ??= (async () => {
+  releaseAll(finish: () => Promise<void>, stageMs = RELEASE_TIMEOUT_MS): Promise<void> {
+    this.releasing ??= (async () => {
       // Jobs added in this turn of the event loop are sent at its end.
       await nextTurn();
       await settlesWithin(finish(), stageMs);
       await settlesWithin(Promise.allSettled([...this.held].map((release) => release())), stageMs);
     })();
-    return this.ending;
+    return this.releasing;
   }
 }

@@ -16,9 +16,9 @@ import {
 } from '@kvd/protocol';
 import { steadyMs } from '@kvd/socket';
 import { copyBytes } from './bytes.js';
-import { type Caller, unexpected } from './requests/caller.js';
+import { type Caller, unexpectedResponse } from './requests/caller.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from './options.js';
-import { bad, checkObject } from './checks.js';
+import { badRequest, checkObject } from './checks.js';
 import { asDeleted, type DeleteResult } from './results.js';
 import { TIMER_MS_MAX } from './timeouts.js';
 
@@ -61,17 +61,17 @@ export class Lease {
   /** Fires when the lease was not renewed in time, so that it has expired or may have. Does not fire on revoke(). */
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
-  private expiry: NodeJS.Timeout | null = null;
-  private keeper: NodeJS.Timeout | null = null;
-  private isOver = false;
+  private expiryTimer: NodeJS.Timeout | null = null;
+  private keepAliveTimer: NodeJS.Timeout | null = null;
+  private isEnded = false;
   /** Set while revoke() is in flight. No keep-alives are sent during that time. */
-  private isEnding = false;
+  private isRevoking = false;
   /** Why keep-alives have failed since the last one that succeeded. */
   private lastError: unknown;
   /** When the next keep-alive is due, or undefined if none is scheduled. */
   private keepAliveDueMs: number | undefined;
   /** The longest delay of a keep-alive since the last successful one. */
-  private lateMs = 0;
+  private keepAliveDelayMs = 0;
 
   /** @internal */
   constructor(
@@ -80,11 +80,11 @@ export class Lease {
     readonly ttlMs: number,
     /** Until this time, the lease certainly exists in the cluster. */
     private heldUntilMs: number,
-    private isKept: boolean,
+    private isKeptAlive: boolean,
   ) {
     this.signal = this.lost.signal;
     this.watchExpiry();
-    if (isKept) this.scheduleKeepAlive(heldUntilMs - ttlMs + ttlMs / KEEP_ALIVES_PER_TTL);
+    if (isKeptAlive) this.scheduleKeepAlive(heldUntilMs - ttlMs + ttlMs / KEEP_ALIVES_PER_TTL);
   }
 
   /**
@@ -97,12 +97,12 @@ export class Lease {
       await this.leases.keepAlive(this.id, options);
     } catch (error) {
       if (error instanceof KvdError && error.code === 'KVD_LEASE_NOT_FOUND')
-        this.lose('it has expired or was revoked');
+        this.markLost('it has expired or was revoked');
       throw error;
     }
     this.heldUntilMs = Math.max(this.heldUntilMs, sentMs + this.ttlMs);
     this.lastError = undefined;
-    if (this.leases.now() < this.heldUntilMs) this.lateMs = 0;
+    if (this.leases.now() < this.heldUntilMs) this.keepAliveDelayMs = 0;
   }
 
   /**
@@ -111,7 +111,7 @@ export class Lease {
    * @throws KvdError KVD_LEASE_NOT_FOUND: it has expired or was revoked
    */
   async revoke(options?: MutationOptions): Promise<DeleteResult> {
-    this.isEnding = true;
+    this.isRevoking = true;
     this.clearKeepAliveTimer();
     try {
       const result = await this.leases.revoke(this.id, options);
@@ -121,8 +121,8 @@ export class Lease {
       const { code = '', outcome = 'unknown' } = error instanceof KvdError ? error : {};
       if (code === 'KVD_LEASE_NOT_FOUND') this.end();
       else if (outcome === 'not-done') {
-        this.isEnding = false;
-        if (this.isKept) this.scheduleKeepAlive(this.leases.now());
+        this.isRevoking = false;
+        if (this.isKeptAlive) this.scheduleKeepAlive(this.leases.now());
       }
       throw error;
     }
@@ -131,56 +131,59 @@ export class Lease {
   /** Stops renewing the lease in the background. It expires at the end of its TTL. */
   stopKeepAlive(): void {
     checkNoOptions('stopKeepAlive', arguments[0]);
-    this.isKept = false;
+    this.isKeptAlive = false;
     this.clearKeepAliveTimer();
   }
 
   private clearKeepAliveTimer(): void {
-    if (this.keeper !== null) clearTimeout(this.keeper);
-    this.keeper = null;
+    if (this.keepAliveTimer !== null) clearTimeout(this.keepAliveTimer);
+    this.keepAliveTimer = null;
     this.keepAliveDueMs = undefined;
   }
 
   /** @internal Stops all timers; the signal no longer fires. */
   end(): void {
-    this.isOver = true;
+    this.isEnded = true;
     this.stopKeepAlive();
-    if (this.expiry !== null) clearTimeout(this.expiry);
-    this.expiry = null;
+    if (this.expiryTimer !== null) clearTimeout(this.expiryTimer);
+    this.expiryTimer = null;
     this.leases.forget(this);
   }
 
   /** @internal */
-  lose(why: string, code: ErrorCode = 'KVD_LEASE_NOT_FOUND', cause?: unknown): void {
-    if (this.isOver) return;
+  markLost(reason: string, code: ErrorCode = 'KVD_LEASE_NOT_FOUND', cause?: unknown): void {
+    if (this.isEnded) return;
     this.end();
-    const error = new KvdError(code, `lease ${this.id} is lost: ${why}`, 'not-done');
+    const error = new KvdError(code, `lease ${this.id} is lost: ${reason}`, 'not-done');
     this.lost.abort(cause === undefined ? error : withCause(error, cause));
   }
 
   /** @internal Checks whether the TTL has elapsed. Timers can be late, as after this process was suspended. */
-  checkTime(): void {
+  checkExpiry(): void {
     const nowMs = this.leases.now();
-    this.lateMs = Math.max(this.lateMs, nowMs - (this.keepAliveDueMs ?? this.heldUntilMs));
+    this.keepAliveDelayMs = Math.max(
+      this.keepAliveDelayMs,
+      nowMs - (this.keepAliveDueMs ?? this.heldUntilMs),
+    );
     if (nowMs >= this.heldUntilMs)
-      this.lose(`it was not kept alive in time${this.whyExpired()}`, undefined, this.lastError);
+      this.markLost(`it was not kept alive in time${this.expiryReason()}`, undefined, this.lastError);
   }
 
-  private whyExpired(): string {
-    if (!this.isKept) return '';
-    if (this.lateMs < Math.max(BLOCKED_MS_MIN, this.ttlMs * BLOCKED_TTL_FRACTION))
+  private expiryReason(): string {
+    if (!this.isKeptAlive) return '';
+    if (this.keepAliveDelayMs < Math.max(BLOCKED_MS_MIN, this.ttlMs * BLOCKED_TTL_FRACTION))
       return `, because the cluster confirmed no keep-alive within ttlMs (${this.ttlMs})`;
     return (
       `, because the event loop of this process was blocked, or the process suspended, for at least ` +
-      `${Math.round(this.lateMs)} ms, and ttlMs is ${this.ttlMs}. Raise ttlMs, or move long synchronous work to a worker thread`
+      `${Math.round(this.keepAliveDelayMs)} ms, and ttlMs is ${this.ttlMs}. Raise ttlMs, or move long synchronous work to a worker thread`
     );
   }
 
   private watchExpiry(): void {
-    if (this.isOver) return;
+    if (this.isEnded) return;
     const leftMs = Math.max(0, Math.min(this.heldUntilMs - this.leases.now(), TIMER_MS_MAX));
-    this.expiry = setTimeout(() => {
-      this.checkTime();
+    this.expiryTimer = setTimeout(() => {
+      this.checkExpiry();
       this.watchExpiry();
     }, leftMs).unref();
   }
@@ -189,14 +192,14 @@ export class Lease {
     this.clearKeepAliveTimer();
     const inMs = Math.max(0, Math.min(atMs - this.leases.now(), TIMER_MS_MAX));
     this.keepAliveDueMs = Math.max(atMs, this.leases.now());
-    this.keeper = setTimeout(() => void this.keepAliveInBackground(), inMs);
+    this.keepAliveTimer = setTimeout(() => void this.keepAliveInBackground(), inMs);
   }
 
   private async keepAliveInBackground(): Promise<void> {
     const sentMs = this.leases.now();
-    this.checkTime();
+    this.checkExpiry();
     this.keepAliveDueMs = undefined;
-    if (!this.isKept || this.isEnding) return;
+    if (!this.isKeptAlive || this.isRevoking) return;
     let nextMs = sentMs + this.ttlMs / KEEP_ALIVES_PER_TTL;
     try {
       await this.keepAliveOnce({ timeoutMs: Math.min(this.heldUntilMs - sentMs, TIMEOUT_MS_MAX) });
@@ -205,7 +208,7 @@ export class Lease {
       nextMs = this.leases.now() + Math.min(RETRY_MS, this.ttlMs / KEEP_ALIVES_PER_TTL);
     }
     // The lease may have been revoked or lost, or the client closed, since the request was sent.
-    if (this.isKept && !this.isEnding) this.scheduleKeepAlive(nextMs);
+    if (this.isKeptAlive && !this.isRevoking) this.scheduleKeepAlive(nextMs);
   }
 }
 
@@ -219,18 +222,27 @@ export class Leases {
     /** @internal */
     readonly now: () => number = steadyMs,
   ) {
-    const { over } = caller.dispatcher;
-    over.addEventListener('abort', () => this.end(over.reason as KvdError), { once: true });
+    const { closedSignal } = caller.driver;
+    closedSignal.addEventListener('abort', () => this.end(closedSignal.reason as KvdError), { once: true });
   }
 
   /** Grants a new lease. Pass its `id` in the options of a put to attach the key. */
-  async grant(given: GrantOptions): Promise<Lease> {
-    const { ttlMs, keepAlive = false, id: chosen, leftMs, ...options } = checkObject('grant', given);
-    if (!Number.isSafeInteger(ttlMs)) throw bad(`ttlMs: ${ttlMs} is not an integer number of ms`);
-    if (leftMs !== undefined && chosen === undefined) throw bad('leftMs: can only be used with an id');
+  async grant(grantOptions: GrantOptions): Promise<Lease> {
+    const {
+      ttlMs,
+      keepAlive = false,
+      id: requestedId,
+      leftMs,
+      ...options
+    } = checkObject('grant', grantOptions);
+    if (!Number.isSafeInteger(ttlMs)) throw badRequest(`ttlMs: ${ttlMs} is not an integer number of ms`);
+    if (leftMs !== undefined && requestedId === undefined)
+      throw badRequest('leftMs: can only be used with an id');
     const terms = {
       ttlMs,
-      ...(chosen !== undefined && { id: BigInt(typeof chosen === 'bigint' ? chosen : checkLease(chosen)) }),
+      ...(requestedId !== undefined && {
+        id: BigInt(typeof requestedId === 'bigint' ? requestedId : checkLease(requestedId)),
+      }),
       ...(leftMs !== undefined && { leftMs }),
     };
     const sentMs = this.now();
@@ -245,7 +257,11 @@ export class Leases {
    * @throws KvdError KVD_LEASE_NOT_FOUND: it has expired, was revoked, or never existed
    */
   async keepAlive(id: number, options?: OperationOptions): Promise<{ readonly ttlMs: number }> {
-    return this.caller.repeat({ type: 'lease-keep-alive', lease: checkLease(id) }, asLease, options);
+    return this.caller.submitIdempotent(
+      { type: 'lease-keep-alive', lease: checkLease(id) },
+      asLease,
+      options,
+    );
   }
 
   /**
@@ -284,7 +300,7 @@ export class Leases {
 
   /** The client is closed: nothing is kept alive any more. */
   private end({ code, message }: KvdError): void {
-    for (const lease of this.held) lease.lose(message, code);
+    for (const lease of this.held) lease.markLost(message, code);
   }
 
   private page(lease: number, after: number, options: ReadOptions | undefined): Promise<LeasesPage> {
@@ -294,12 +310,13 @@ export class Leases {
 }
 
 function asLease(response: Response): { id: number; ttlMs: number } {
-  if (response.type !== 'result' || response.result.type !== 'lease') throw unexpected(response, 'unknown');
+  if (response.type !== 'result' || response.result.type !== 'lease')
+    throw unexpectedResponse(response, 'unknown');
   return { id: response.result.lease, ttlMs: response.result.ttlMs };
 }
 
 function asLeases(response: Response): LeasesPage {
-  if (response.type !== 'leases') throw unexpected(response, 'not-done');
+  if (response.type !== 'leases') throw unexpectedResponse(response, 'not-done');
   return response;
 }
 

@@ -11,10 +11,10 @@ import {
   type Response,
 } from '@kvd/protocol';
 import { type Bytes, toBytes } from './bytes.js';
-import { type Caller, unexpected } from './requests/caller.js';
+import { type Caller, unexpectedResponse } from './requests/caller.js';
 import type { OperationOptions } from './options.js';
-import { bad } from './checks.js';
-import { type OperationDone, toDone } from './txn.js';
+import { badRequest } from './checks.js';
+import { type OperationDone, toOperationResult } from './txn.js';
 
 /** The result of an operation that was applied. */
 export type AppliedResult =
@@ -56,17 +56,18 @@ export async function queryOutcome(
 ): Promise<OperationOutcome> {
   if (typeof operation !== 'string') {
     const idempotencyKey = toBytes(checkOptionNames('outcome', operation, ['idempotencyKey']).idempotencyKey);
-    return caller.repeat({ type: 'keyed-outcome', idempotencyKey }, asOutcome, options);
+    return caller.submitIdempotent({ type: 'keyed-outcome', idempotencyKey }, asOutcome, options);
   }
   const id = parseOperationId(operation);
-  if (id === null) throw bad(`'${operation}' is not a valid operation id: expected SESSION.SEQUENCE`);
-  const outcome = await caller.repeat({ type: 'outcome', ...id }, asOutcome, options);
-  caller.dispatcher.resolved(id.session, id.sequence);
+  if (id === null) throw badRequest(`'${operation}' is not a valid operation id: expected SESSION.SEQUENCE`);
+  const outcome = await caller.submitIdempotent({ type: 'outcome', ...id }, asOutcome, options);
+  caller.driver.markResolved(id.session, id.sequence);
   return outcome;
 }
 
 function asOutcome(response: Response): OperationOutcome {
-  if (response.type !== 'result' || response.result.type !== 'outcome') throw unexpected(response, 'unknown');
+  if (response.type !== 'result' || response.result.type !== 'outcome')
+    throw unexpectedResponse(response, 'unknown');
   const outcome: WireOutcome = response.result.outcome;
   return outcome.status === 'applied' ? { status: 'applied', result: toApplied(outcome.result) } : outcome;
 }
@@ -74,7 +75,7 @@ function asOutcome(response: Response): OperationOutcome {
 function toApplied(result: CommandResult): AppliedResult {
   switch (result.type) {
     case 'txn':
-      return { ...result, results: result.results.map(toDone) };
+      return { ...result, results: result.results.map(toOperationResult) };
     case 'put':
     case 'deleted':
     case 'lease':

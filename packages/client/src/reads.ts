@@ -20,7 +20,7 @@ import {
   toRange,
   utf8,
 } from './bytes.js';
-import { type Caller, unexpected } from './requests/caller.js';
+import { type Caller, unexpectedResponse } from './requests/caller.js';
 import { Entry } from './entry.js';
 import type {
   CountOptions,
@@ -30,7 +30,7 @@ import type {
   ReadOptions,
   ScanOptions,
 } from './options.js';
-import { checkLimit, checkRevision, sharedOf } from './checks.js';
+import { checkLimit, checkRevision, commonOptionsOf } from './checks.js';
 import { WatchEvent } from './watch/watch-event.js';
 
 /** The number of entries per scan page. It is small because a replica does nothing else while it builds a page. */
@@ -52,12 +52,12 @@ export interface HistoryRevision {
 }
 
 /** A range that is read page by page, all at one revision. */
-interface Snapshot {
+interface ScanCursor {
   range: KeyRange;
   /** 0 until the first page determines it. */
   revision: number;
   /** True if the revision is that of the first page; false if the application specified it. */
-  readonly isOwn: boolean;
+  readonly isRevisionImplicit: boolean;
   consistency: 'linearizable' | 'stale';
 }
 
@@ -118,7 +118,7 @@ export class Reads {
     const consistency = this.caller.consistency(options);
     const task = { type: 'revision-at', consistency, atMs, nowMs: Date.now() } as const;
     const interpret = (response: Response) => {
-      if (response.type !== 'revision-at') throw unexpected(response, 'not-done');
+      if (response.type !== 'revision-at') throw unexpectedResponse(response, 'not-done');
       const { revision, madeMs } = response;
       return { revision, madeMs };
     };
@@ -139,13 +139,13 @@ export class Reads {
   }
 
   /**
-   * Reads all entries that `asked` selects, and the revision at which they were read. `shared`: the application's
+   * Reads all entries that `selection` selects, and the revision at which they were read. `shared`: the application's
    * options, which must not include conditions or bounds.
    */
-  async all(asked: ScanOptions, shared?: ReadOptions): Promise<{ entries: Entry[]; revision: number }> {
+  async all(selection: ScanOptions, shared?: ReadOptions): Promise<{ entries: Entry[]; revision: number }> {
     checkOptions(shared);
     const found = { entries: [] as Entry[], revision: 0 };
-    for await (const { entries, revision } of this.pages({ ...shared, ...asked })) {
+    for await (const { entries, revision } of this.pages({ ...shared, ...selection })) {
       found.entries.push(...entries);
       found.revision = revision;
     }
@@ -157,14 +157,14 @@ export class Reads {
     options: ScanOptions,
   ): AsyncGenerator<{ entries: Entry[]; revision: number }, void, void> {
     checkOptions(options, SCAN);
-    let left = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);
+    let remaining = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);
     const { keysOnly = false, reverse = false } = options;
     const snapshot = this.snapshot(options);
-    while (left > 0 && !isEmptyRange(snapshot.range)) {
-      const limit = Math.min(left, SCAN_PAGE_ENTRIES);
+    while (remaining > 0 && !isEmptyRange(snapshot.range)) {
+      const limit = Math.min(remaining, SCAN_PAGE_ENTRIES);
       const page = await this.page(snapshot, options, { limit, keysOnly, countOnly: false, reverse });
       yield { entries: page.entries.map((entry) => new Entry(entry)), revision: page.revision };
-      left -= page.entries.length;
+      remaining -= page.entries.length;
       if (page.next === null) return;
     }
   }
@@ -174,8 +174,8 @@ export class Reads {
     const snapshot = this.snapshot(options);
     let count = 0;
     while (!isEmptyRange(snapshot.range)) {
-      const how = { limit: 0, keysOnly: true, countOnly: true, reverse: false };
-      const page = await this.page(snapshot, options, how);
+      const pageOptions = { limit: 0, keysOnly: true, countOnly: true, reverse: false };
+      const page = await this.page(snapshot, options, pageOptions);
       count += page.count;
       if (page.next === null) break;
     }
@@ -186,14 +186,19 @@ export class Reads {
   async countFirst(
     range: KeyRange,
     keysMax: number,
-    given: OperationOptions,
+    callOptions: OperationOptions,
   ): Promise<{ count: number; next: Uint8Array | null }> {
-    const options = sharedOf(given);
-    const snapshot: Snapshot = { range, revision: 0, isOwn: true, consistency: 'linearizable' };
+    const options = commonOptionsOf(callOptions);
+    const snapshot: ScanCursor = {
+      range,
+      revision: 0,
+      isRevisionImplicit: true,
+      consistency: 'linearizable',
+    };
     let count = 0;
     while (!isEmptyRange(snapshot.range)) {
-      const how = { limit: keysMax - count, keysOnly: true, countOnly: true, reverse: false };
-      const page = await this.page(snapshot, options, how);
+      const pageOptions = { limit: keysMax - count, keysOnly: true, countOnly: true, reverse: false };
+      const page = await this.page(snapshot, options, pageOptions);
       count += page.count;
       if (page.next === null) break;
       if (count >= keysMax) return { count, next: snapshot.range.from };
@@ -205,7 +210,7 @@ export class Reads {
     checkOptions(options, HISTORY);
     const consistency = this.caller.consistency(options);
     const range = options.key === undefined ? toRange(options) : toKeys('history', options);
-    let left = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);
+    let remaining = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);
     let start: HistoryPosition | null = {
       revision: checkRevision('fromRevision', options.fromRevision),
       index: 0,
@@ -216,42 +221,42 @@ export class Reads {
      * The revision at which the first page was read. Later ones are left out, or the history might never end.
      */
     let through = Number.POSITIVE_INFINITY;
-    while (left > 0 && start !== null && start.revision <= through) {
-      const limit = Number.isFinite(left) ? left : 0;
+    while (remaining > 0 && start !== null && start.revision <= through) {
+      const limit = Number.isFinite(remaining) ? remaining : 0;
       const task = { type: 'history', consistency, ...range, start, limit } as const;
       const page: HistoryPage = await this.caller.submit(task, asHistory, options, HISTORY);
       through = Math.min(through, page.revision);
       start = page.next;
       for (const part of page.revisions) {
         if (part.revision > through) return;
-        const whole = joined(partial, toHistoryRevision(part));
+        const merged = joined(partial, toHistoryRevision(part));
         partial = null;
-        if (start?.revision === part.revision) partial = whole;
+        if (start?.revision === part.revision) partial = merged;
         else {
-          yield whole;
-          left -= 1;
+          yield merged;
+          remaining -= 1;
         }
       }
     }
   }
 
-  private snapshot(options: GetOptions & CountOptions): Snapshot {
+  private snapshot(options: GetOptions & CountOptions): ScanCursor {
     const revision = checkRevision('revision', options.revision);
     return {
       range: toRange(options),
       revision,
-      isOwn: revision === 0,
+      isRevisionImplicit: revision === 0,
       consistency: this.caller.consistency(options),
     };
   }
 
   /** Reads the next page, and advances `snapshot` past it. */
   private async page(
-    snapshot: Snapshot,
+    snapshot: ScanCursor,
     options: ReadOptions,
-    how: { limit: number; keysOnly: boolean; countOnly: boolean; reverse: boolean },
+    pageOptions: { limit: number; keysOnly: boolean; countOnly: boolean; reverse: boolean },
   ): Promise<ScanPage> {
-    const task = { type: 'scan', ...snapshot.range, revision: snapshot.revision, ...how } as const;
+    const task = { type: 'scan', ...snapshot.range, revision: snapshot.revision, ...pageOptions } as const;
     const { consistency } = snapshot;
     let page: ScanPage;
     try {
@@ -260,7 +265,8 @@ export class Reads {
       // This replica is behind the one that served the first page of a stale scan. At a fixed revision a
       // linearizable read gives the same result.
       const lags = error instanceof KvdError && error.code === 'KVD_FUTURE_REVISION';
-      if (!lags || consistency !== 'stale' || !snapshot.isOwn || task.revision === 0) throw error;
+      if (!lags || consistency !== 'stale' || !snapshot.isRevisionImplicit || task.revision === 0)
+        throw error;
       snapshot.consistency = 'linearizable';
       page = await this.caller.submit({ ...task, consistency: 'linearizable' }, asPage, options, SCAN);
     }
@@ -268,24 +274,24 @@ export class Reads {
     if (page.next !== null) {
       const next = copyBytes(page.next);
       const { from, to } = snapshot.range;
-      snapshot.range = how.reverse ? { from, to: next } : { from: next, to };
+      snapshot.range = pageOptions.reverse ? { from, to: next } : { from: next, to };
     }
     return page;
   }
 }
 
 function asEntry(response: Response, key?: string): Entry | undefined {
-  if (response.type !== 'entry') throw unexpected(response, 'not-done');
+  if (response.type !== 'entry') throw unexpectedResponse(response, 'not-done');
   return response.entry === null ? undefined : new Entry(response.entry, key);
 }
 
 function asPage(response: Response): ScanPage {
-  if (response.type !== 'page') throw unexpected(response, 'not-done');
+  if (response.type !== 'page') throw unexpectedResponse(response, 'not-done');
   return response;
 }
 
 function asHistory(response: Response): HistoryPage {
-  if (response.type !== 'history') throw unexpected(response, 'not-done');
+  if (response.type !== 'history') throw unexpectedResponse(response, 'not-done');
   return response;
 }
 

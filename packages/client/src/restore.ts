@@ -5,13 +5,13 @@ import {
   type Entry as WireEntry,
   type KeyToRestore,
   KvdError,
-  noRestoreCounts,
+  emptyRestoreCounts,
   type RestoreCounts,
   restoreParts,
   restoreReason,
 } from '@kvd/protocol';
 import { type Bytes, toKeys, utf8 } from './bytes.js';
-import { bad, checkFlag, checkRevision, sharedOf } from './checks.js';
+import { badRequest, checkFlag, checkRevision, commonOptionsOf } from './checks.js';
 import { Entry } from './entry.js';
 import type { Leases } from './lease.js';
 import type { MutationOptions } from './options.js';
@@ -70,17 +70,17 @@ export async function restoreWith(
 ): Promise<RestoreResult> {
   checkOptions(options, ['key', 'prefix', 'revision', 'at', 'dryRun', 'ifUnchangedSince']);
   const dryRun = checkFlag('dryRun', options.dryRun);
-  const shared = { ...sharedOf(options), consistency: 'linearizable' } as const;
+  const shared = { ...commonOptionsOf(options), consistency: 'linearizable' } as const;
   const range = { ...toKeys('restore', options), ...shared };
   const { at, ifUnchangedSince } = options;
   if ((at === undefined) === (options.revision === undefined))
-    throw bad('restore needs either revision or at');
+    throw badRequest('restore needs either revision or at');
   const wanted =
     at === undefined
       ? checkRevision('revision', options.revision)
       : (await kv.revisionAt(at, shared)).revision;
   // A read interprets revision 0 as the current revision.
-  if (wanted === 0 && past === undefined) throw bad('nothing had been stored yet at that point');
+  if (wanted === 0 && past === undefined) throw badRequest('nothing had been stored yet at that point');
   const since = ifUnchangedSince ?? (await kv.revision(shared));
 
   async function* read(revision: number): AsyncGenerator<WireEntry> {
@@ -94,15 +94,15 @@ export async function restoreWith(
     for await (const { events } of kv.history({ ...range, fromRevision: since + 1 }))
       yield* events.map(({ key }) => key);
   }
-  const refuseChanged = async (): Promise<void> => {
+  const rejectIfChanged = async (): Promise<void> => {
     const changed = await changedSince(since, keysChanged());
     if (changed !== null) throw new KvdError('KVD_CONDITION_FALSE', `${changed}; nothing was done`);
   };
   const hasLease = async (lease: number): Promise<boolean> =>
     !isForeign && (await kv.lease.show(lease, shared).catch(unlessForbidden)) !== undefined;
 
-  if (ifUnchangedSince !== undefined && !dryRun) await refuseChanged();
-  const counts = noRestoreCounts();
+  if (ifUnchangedSince !== undefined && !dryRun) await rejectIfChanged();
+  const counts = emptyRestoreCounts();
   const source = { past: past ?? read(wanted), present: read(since), hasLease };
   const reason = options.reason ?? restoreReason(wanted);
   const changes: RestoreResult['changes'][number][] = [];
@@ -116,7 +116,7 @@ export async function restoreWith(
       if (!dryRun) {
         const result = await kv.transact(txn, { ...shared, reason });
         if (!result.succeeded) {
-          await refuseChanged();
+          await rejectIfChanged();
           throw new KvdError(
             'KVD_CONDITION_FALSE',
             'one of the keys was changed concurrently, so nothing was done',

@@ -1,7 +1,7 @@
 /** The result types of mutations, and the functions that extract them from a replica's response. */
 import type { Response } from '@kvd/protocol';
-import { unexpected } from './requests/caller.js';
-import { toDone, type TxnResult } from './txn.js';
+import { unexpectedResponse } from './requests/caller.js';
+import { toOperationResult, type TxnResult } from './txn.js';
 
 /** Result of a put. `revision` is the one that the put made. */
 export interface PutResult {
@@ -25,20 +25,23 @@ export interface AddResult {
 export function asPut(response: Response): PutResult {
   if (response.type === 'result' && response.result.type === 'put')
     return { revision: response.result.revision };
-  throw unexpected(response, 'unknown');
+  throw unexpectedResponse(response, 'unknown');
 }
 
 export function asDeleted(response: Response): DeleteResult {
-  if (response.type !== 'result' || response.result.type !== 'deleted') throw unexpected(response, 'unknown');
+  if (response.type !== 'result' || response.result.type !== 'deleted')
+    throw unexpectedResponse(response, 'unknown');
   return { revision: response.result.revision, deleted: response.result.deleted };
 }
 
 export function asTxn(response: Response): TxnResult {
-  if (response.type !== 'result' || response.result.type !== 'txn') throw unexpected(response, 'unknown');
+  if (response.type !== 'result' || response.result.type !== 'txn')
+    throw unexpectedResponse(response, 'unknown');
   const { revision, succeeded, results } = response.result;
-  return { revision, succeeded, results: results.map(toDone) };
+  return { revision, succeeded, results: results.map(toOperationResult) };
 }
 
 export function asDone(response: Response): void {
-  if (response.type !== 'result' || response.result.type !== 'done') throw unexpected(response, 'unknown');
+  if (response.type !== 'result' || response.result.type !== 'done')
+    throw unexpectedResponse(response, 'unknown');
 }

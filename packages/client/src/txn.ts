@@ -12,7 +12,7 @@ import {
 import { type Bytes, ownedBytes } from './bytes.js';
 import { Entry } from './entry.js';
 import type { MutationOptions } from './options.js';
-import { bad, checkObject } from './checks.js';
+import { badRequest, checkObject } from './checks.js';
 
 export { op };
 
@@ -22,7 +22,7 @@ export { op };
  *
  *     kv.txn().if(compare.exists('a'), compare.version('b', '>', 1))
  */
-export const compare = refusingOptions({
+export const compare = rejectingOptions({
   exists: (key: Bytes): Compare => ({ key: ownedBytes(key), target: 'exists', exists: true }),
   absent: (key: Bytes): Compare => ({ key: ownedBytes(key), target: 'exists', exists: false }),
   value: (key: Bytes, comparison: Comparison, value: Bytes): Compare => ({
@@ -40,10 +40,10 @@ export const compare = refusingOptions({
     if (seen === undefined) return compare.absent(key);
     // An entry may have been through JSON or structuredClone().
     if (!Number.isSafeInteger(seen?.modRevision) || typeof seen.key !== 'string')
-      throw bad('unchanged: expected the result of get(), an entry or undefined');
-    const own = ArrayBuffer.isView(seen.keyBytes) ? seen.keyBytes : ownedBytes(seen.key);
-    if (Buffer.compare(own, ownedBytes(key)) !== 0)
-      throw bad(`unchanged: this is the entry of another key, '${seen.key}'`);
+      throw badRequest('unchanged: expected the result of get(), an entry or undefined');
+    const entryKey = ArrayBuffer.isView(seen.keyBytes) ? seen.keyBytes : ownedBytes(seen.key);
+    if (Buffer.compare(entryKey, ownedBytes(key)) !== 0)
+      throw badRequest(`unchanged: this is the entry of another key, '${seen.key}'`);
     return compare.modRevision(key, '=', seen.modRevision);
   },
 } as const);
@@ -52,14 +52,14 @@ export const compare = refusingOptions({
  * Conditions take no options. Rejects them, so that a caller does not assume that one such as `{ prefix: true }` has an
  * effect.
  */
-function refusingOptions<Builders extends Record<string, (...given: never[]) => Compare>>(
+function rejectingOptions<Builders extends Record<string, (...args: never[]) => Compare>>(
   builders: Builders,
 ): Builders {
   const checked = Object.entries(builders).map(([name, build]) => [
     name,
-    (...given: never[]): Compare => {
-      checkNoOptions(name, given[build.length]);
-      return build(...given);
+    (...args: never[]): Compare => {
+      checkNoOptions(name, args[build.length]);
+      return build(...args);
     },
   ]);
   return Object.fromEntries(checked) as Builders;
@@ -80,7 +80,7 @@ const COMPARISONS: readonly Comparison[] = ['=', '!=', '<', '>'];
 
 function checkComparison(comparison: Comparison): Comparison {
   if (COMPARISONS.includes(comparison)) return comparison;
-  throw bad(`'${String(comparison)}' is not a comparison; expected one of ${COMPARISONS.join(', ')}`);
+  throw badRequest(`'${String(comparison)}' is not a comparison; expected one of ${COMPARISONS.join(', ')}`);
 }
 
 export interface GetDone {
@@ -153,7 +153,7 @@ export class TxnBuilder<
   ): TxnBuilder<[...Then, ...More], Else> {
     // `await builder` would call then() with two functions.
     if (operations.some((operation) => typeof operation === 'function'))
-      throw bad('a transaction cannot be awaited directly: call commit()');
+      throw badRequest('a transaction cannot be awaited directly: call commit()');
     return new TxnBuilder(this.run, this.compares, [...this.success, ...operations], this.failure);
   }
 
@@ -179,7 +179,7 @@ export class TxnBuilder<
   }
 }
 
-export function toDone(result: TxnOperationResult): OperationDone {
+export function toOperationResult(result: TxnOperationResult): OperationDone {
   if (result.type !== 'entry') return result;
   return { type: 'entry', entry: result.entry === null ? undefined : new Entry(result.entry) };
 }

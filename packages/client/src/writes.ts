@@ -13,7 +13,15 @@ import {
   type TxnParts,
 } from '@kvd/protocol';
 import { type Bytes, type KeyRange, toBytes } from './bytes.js';
-import { bad, checkFields, checkFlag, checkObject, checkRevision, noteOf, sharedOf } from './checks.js';
+import {
+  badRequest,
+  checkFields,
+  checkFlag,
+  checkObject,
+  checkRevision,
+  noteOf,
+  commonOptionsOf,
+} from './checks.js';
 import { deleteInParts } from './delete-in-parts.js';
 import type { Caller } from './requests/caller.js';
 import type {
@@ -54,31 +62,31 @@ export class Writes {
     checkKey(task.key);
     checkValue(task.value);
     if (isConditional(options) || options?.lease !== undefined || checkFlag('keepLease', options?.keepLease))
-      return this.caller.trace('put', key, () => putBy(this.transact, key, value, options));
+      return this.caller.trace('put', key, () => putInTransaction(this.transact, key, value, options));
     return this.caller.submit(task, asPut, options);
   }
 
   async delete(key: KeyOrPrefix, options: DeleteOptions | undefined): Promise<DeleteResult> {
     if (isPrefix(key)) return this.deleteRange({ ...key, prefix: toBytes(key.prefix, 'prefix') }, options);
     if (isConditional(options))
-      return this.caller.trace('delete', key, () => deleteBy(this.transact, key, options));
+      return this.caller.trace('delete', key, () => deleteInTransaction(this.transact, key, options));
     const task = { type: 'delete', key: toBytes(key), note: noteOf(options) } as const;
     checkKey(task.key);
     return this.caller.submit(task, asDeleted, options, LEASE);
   }
 
-  async deleteRange(range: RangeOptions, given: DeleteRangeOptions = {}): Promise<DeleteResult> {
-    const whole = toDeleteRange(checkObject('range', range));
-    checkOptions(checkObject('options', given), LEASE);
+  async deleteRange(range: RangeOptions, deleteOptions: DeleteRangeOptions = {}): Promise<DeleteResult> {
+    const fullRange = toDeleteRange(checkObject('range', range));
+    checkOptions(checkObject('options', deleteOptions), LEASE);
     // A reason or timeout given in the same object as the bounds also applies.
-    const options = { ...(range as DeleteRangeOptions), ...given };
+    const options = { ...(range as DeleteRangeOptions), ...deleteOptions };
     const { inParts, onPart = () => {} } = options;
-    if (typeof onPart !== 'function') throw bad('onPart: expected a function');
+    if (typeof onPart !== 'function') throw badRequest('onPart: expected a function');
     const note = noteOf(options);
     const deleteAtOnce = (part: KeyRange): Promise<DeleteResult> =>
-      this.caller.submit({ type: 'delete-range', ...part, note }, asDeleted, sharedOf(options));
-    if (!checkFlag('inParts', inParts)) return deleteAtOnce(whole);
-    return deleteInParts(this.reads, { range: whole, options, deleteAtOnce, onPart });
+      this.caller.submit({ type: 'delete-range', ...part, note }, asDeleted, commonOptionsOf(options));
+    if (!checkFlag('inParts', inParts)) return deleteAtOnce(fullRange);
+    return deleteInParts(this.reads, { range: fullRange, options, deleteAtOnce, onPart });
   }
 
   async add(key: Bytes, delta: number | bigint, options: MutationOptions | undefined): Promise<AddResult> {
@@ -103,7 +111,7 @@ export class Writes {
 }
 
 /** A put as a transaction, with its lease and conditions. */
-export async function putBy(
+export async function putInTransaction(
   transact: Transact,
   key: Bytes,
   value: Bytes,
@@ -111,24 +119,24 @@ export async function putBy(
 ): Promise<PutResult> {
   const { lease, keepLease = false } = options;
   const put = op.put(key, value, lease === undefined ? { keepLease } : { lease, keepLease });
-  const { revision } = await doIf(transact, key, put, options);
+  const { revision } = await applyConditionally(transact, key, put, options);
   return { revision };
 }
 
 /** A deletion as a transaction, with its conditions. */
-export async function deleteBy(
+export async function deleteInTransaction(
   transact: Transact,
   key: KeyOrPrefix,
   options: DeleteOptions = {},
 ): Promise<DeleteResult> {
   const { revision, results } = await (isPrefix(key)
     ? transact({ compares: [], success: [op.deleteRange(key)], failure: [] }, options)
-    : doIf(transact, key, op.delete(key), options));
+    : applyConditionally(transact, key, op.delete(key), options));
   const [result] = results;
   return { revision, deleted: result?.type === 'deleted' ? result.deleted : 0 };
 }
 
-async function doIf(
+async function applyConditionally(
   transact: Transact,
   key: Bytes,
   operation: TxnOperation,
@@ -141,11 +149,11 @@ async function doIf(
   if (checkFlag('ifAbsent', ifAbsent)) compares.push(compare.absent(key));
   if (ifRevision !== undefined)
     compares.push(compare.modRevision(key, '=', checkRevision('ifRevision', ifRevision)));
-  const result = await transact({ compares, success: [operation], failure: [] }, sharedOf(options));
+  const result = await transact({ compares, success: [operation], failure: [] }, commonOptionsOf(options));
   if (result.succeeded) return result;
   const revision = ifUnchanged?.modRevision ?? ifRevision;
-  const why = revision ? `the key was not last changed by revision ${revision}` : 'the key exists';
-  throw new KvdError('KVD_CONDITION_FALSE', why);
+  const message = revision ? `the key was not last changed by revision ${revision}` : 'the key exists';
+  throw new KvdError('KVD_CONDITION_FALSE', message);
 }
 
 function isPrefix(key: KeyOrPrefix): key is { readonly prefix: Bytes } {

@@ -46,7 +46,7 @@ t.test('a leader of another cluster is not used, even if it responds late', asyn
     const socket = openSocket(address, options, {
       onResponse: (...answer) => events.onResponse(...answer),
       onWatchMessage: (...told) => events.onWatchMessage(...told),
-      onMoving: () => events.onMoving(),
+      onTransferProgress: () => events.onTransferProgress(),
       onClosed: (error) => events.onClosed(error),
       onWelcome: (welcome) => {
         // Delay both welcome messages, so that the client dials the second address before the first has responded.

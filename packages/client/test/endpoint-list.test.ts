@@ -14,7 +14,7 @@ function welcome(leaderId: number, ...members: [id: number, address: string][]):
 t.test('the leader is tried first, then configured addresses, then discovered ones', async (t) => {
   const roster = new EndpointList(['a:1', 'b:1'], () => 0);
   t.equal(roster.pick(0, none), 'a:1');
-  roster.learn(welcome(3, [1, 'a:1'], [2, 'b:1'], [3, 'c:1'], [4, 'd:1']));
+  roster.updateMembers(welcome(3, [1, 'a:1'], [2, 'b:1'], [3, 'c:1'], [4, 'd:1']));
   t.equal(roster.leaderAddress, 'c:1');
   const order: string[] = [];
   for (let next = roster.pick(0, none); next !== null; next = roster.pick(0, (a) => order.includes(a)))
@@ -27,7 +27,7 @@ t.test('a failing address is retried with exponential backoff until it succeeds'
   const waits: number[] = [];
   let nowMs = 0;
   for (let i = 0; i < 10; i++) {
-    roster.failed('a:1', nowMs, new Error('refused'));
+    roster.recordFailure('a:1', nowMs, new Error('refused'));
     t.equal(roster.pick(nowMs, none), null);
     const start = nowMs;
     while (roster.pick(nowMs, none) === null) nowMs += 10;
@@ -35,17 +35,17 @@ t.test('a failing address is retried with exponential backoff until it succeeds'
   }
   t.same(waits, [50, 100, 200, 400, 800, 1600, 3200, 5000, 5000, 5000]);
   t.match(roster.errors().get('a:1'), { message: 'refused' });
-  roster.succeeded('a:1', true);
+  roster.recordSuccess('a:1', true);
   t.equal(roster.errors().get('a:1'), undefined);
 });
 
 t.test('the address with the fewest failures is preferred, and an avoided address is not used', async (t) => {
   const roster = new EndpointList(['a:1', 'b:1'], () => 0);
-  roster.failed('a:1', 0, new Error('x'));
+  roster.recordFailure('a:1', 0, new Error('x'));
   t.equal(roster.pick(10_000, none), 'b:1');
   roster.avoid('b:1', 10_000, 500);
   t.equal(roster.pick(10_000, none), 'a:1');
-  roster.failed('b:1', 10_000, new Error('x'));
+  roster.recordFailure('b:1', 10_000, new Error('x'));
   t.equal(roster.mayTry('b:1', 10_100), false, 'a failure does not shorten it');
 });
 
@@ -56,38 +56,38 @@ t.test(
     const gone = new KvdError('KVD_UNAVAILABLE', 'refused');
     const setUp = () => {
       const roster = new EndpointList(['a:1', 'stray:1'], () => 0);
-      roster.succeeded('a:1', true);
-      roster.learn(welcome(1, [1, 'a:1'], [2, 'b:1'], [3, 'c:1']));
+      roster.recordSuccess('a:1', true);
+      roster.updateMembers(welcome(1, [1, 'a:1'], [2, 'b:1'], [3, 'c:1']));
       return roster;
     };
     const most = setUp();
-    most.failed('a:1', 0, foreign);
-    t.equal(most.isDisplaced(0), false);
-    most.failed('b:1', 20, foreign);
-    t.equal(most.isDisplaced(20), true);
+    most.recordFailure('a:1', 0, foreign);
+    t.equal(most.isClusterReplaced(0), false);
+    most.recordFailure('b:1', 20, foreign);
+    t.equal(most.isClusterReplaced(20), true);
 
     const longAgo = setUp();
-    longAgo.failed('a:1', 0, foreign);
-    longAgo.succeeded('c:1', true);
-    longAgo.failed('b:1', 60_000, foreign);
-    t.equal(longAgo.isDisplaced(60_000), false, 'the answer of a:1 is too old to count');
+    longAgo.recordFailure('a:1', 0, foreign);
+    longAgo.recordSuccess('c:1', true);
+    longAgo.recordFailure('b:1', 60_000, foreign);
+    t.equal(longAgo.isClusterReplaced(60_000), false, 'the answer of a:1 is too old to count');
 
     const stray = setUp();
     for (let ms = 0; ms <= 600_000; ms += 5_000) {
-      for (const address of ['a:1', 'b:1', 'c:1']) stray.failed(address, ms, gone);
-      stray.failed('stray:1', ms, foreign);
-      t.equal(stray.isDisplaced(ms), false, 'our cluster was never there, and may come back');
+      for (const address of ['a:1', 'b:1', 'c:1']) stray.recordFailure(address, ms, gone);
+      stray.recordFailure('stray:1', ms, foreign);
+      t.equal(stray.isClusterReplaced(ms), false, 'our cluster was never there, and may come back');
     }
 
     const smaller = setUp();
     const tryAll = (ms: number): boolean => {
-      smaller.failed('a:1', ms, foreign);
-      for (const address of ['b:1', 'c:1']) smaller.failed(address, ms, gone);
-      return smaller.isDisplaced(ms);
+      smaller.recordFailure('a:1', ms, foreign);
+      for (const address of ['b:1', 'c:1']) smaller.recordFailure(address, ms, gone);
+      return smaller.isClusterReplaced(ms);
     };
     t.equal(tryAll(0), false);
     t.equal(tryAll(9_000), false);
-    smaller.succeeded('b:1', true);
+    smaller.recordSuccess('b:1', true);
     t.equal(tryAll(11_000), false, 'our cluster has answered since');
     t.equal(tryAll(21_000), true);
   },

@@ -7,14 +7,14 @@ import { Leases } from '../src/lease.js';
 t.test('a lease is lost when its TTL elapses', async (t) => {
   let nowMs = 1_000;
   const caller = {
-    dispatcher: { over: new AbortController().signal },
+    driver: { closedSignal: new AbortController().signal },
     mutate: async () => ({ id: 7, ttlMs: 10_000 }),
-    repeat: async () => ({ ttlMs: 10_000 }),
+    submitIdempotent: async () => ({ ttlMs: 10_000 }),
   } as unknown as Caller;
   const lease = await new Leases(caller, () => nowMs).grant({ ttlMs: 10_000 });
   const pass = (ms: number): void => {
     nowMs += ms;
-    lease.checkTime();
+    lease.checkExpiry();
   };
   pass(9_999);
   t.notOk(lease.signal.aborted);
@@ -28,12 +28,12 @@ t.test('a lease is lost when its TTL elapses', async (t) => {
 t.test('after a failed revocation, the lease is still kept alive', async (t) => {
   let kept = 0;
   const caller = {
-    dispatcher: { over: new AbortController().signal },
+    driver: { closedSignal: new AbortController().signal },
     mutate: async ({ type }: { type: string }) => {
       if (type === 'lease-grant') return { id: 7, ttlMs: 1_500 };
       throw new KvdError('KVD_UNAVAILABLE', 'no leader');
     },
-    repeat: async () => {
+    submitIdempotent: async () => {
       kept += 1;
       return { ttlMs: 1_500 };
     },

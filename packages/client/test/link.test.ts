@@ -27,9 +27,9 @@ function setUp(): Scene {
     send: (_id, asked) => sent.push(asked),
     watch: () => undefined,
     unwatch: () => undefined,
-    isMoving: () => line.isMoving,
+    isTransferring: () => line.isMoving,
     close: () => undefined,
-    gone: Promise.resolve(),
+    whenClosed: Promise.resolve(),
   });
   link.welcome = {
     type: 'welcome',
@@ -39,7 +39,7 @@ function setUp(): Scene {
     leaderId: 1,
     members: [],
   };
-  return { link, sent, alive: (nowMs) => link.checkLife(nowMs, () => 99), line };
+  return { link, sent, alive: (nowMs) => link.checkLiveness(nowMs, () => 99), line };
 }
 
 t.test('a replica may be silent while nothing is expected of it', async (t) => {
@@ -65,15 +65,15 @@ t.test('a replica that sends no watch progress is pinged, and then considered de
 t.test('progress messages and ping responses count as signs of liveness', async (t) => {
   const { link, sent, alive } = setUp();
   link.watch(1, request, target);
-  t.equal(link.takeWatchMessage(1, 10_000), target);
+  t.equal(link.targetOfWatchMessage(1, 10_000), target);
   t.ok(alive(24_999));
   t.equal(sent.length, 0);
   t.ok(alive(25_000));
-  link.hear(25_100);
+  link.recordActivity(25_100);
   t.ok(alive(26_500));
   t.notOk(link.isSilent(26_500));
   link.unwatch(1);
-  t.equal(link.takeWatchMessage(1, 27_000), undefined, 'a later message has no receiver');
+  t.equal(link.targetOfWatchMessage(1, 27_000), undefined, 'a later message has no receiver');
   t.ok(alive(1_000_000));
 });
 
@@ -82,7 +82,7 @@ t.test('a replica may be silent while a large message is in transit', async (t) 
   link.watch(1, request, target);
   line.isMoving = true;
   for (let nowMs = 0; nowMs <= 60_000; nowMs += 1_000) t.ok(alive(nowMs));
-  t.equal(link.usefulMs, 60_000);
+  t.equal(link.lastProgressMs, 60_000);
   t.equal(sent.length, 0);
   line.isMoving = false;
   t.ok(alive(75_000), 'asked');

@@ -1,7 +1,7 @@
 /** Tests that a consumer of a mirror's changes converges to the mirror's contents, however slowly it reads. */
 import fc from 'fast-check';
 import t from 'tap';
-import { MirrorCopy } from '../src/mirror/mirror-cache.js';
+import { MirrorCache } from '../src/mirror/mirror-cache.js';
 import { LatestChanges } from '../src/mirror/latest-changes.js';
 import { WatchEvent } from '../src/watch/watch-event.js';
 
@@ -25,7 +25,7 @@ t.test(
     fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         const changes = new LatestChanges();
-        const copy = new MirrorCopy((name, before, entry) => changes.note(name, before, entry));
+        const copy = new MirrorCache((name, before, entry) => changes.record(name, before, entry));
         const reader = new Map<string, string>();
         const take = (): boolean => {
           const change = changes.take();
@@ -48,7 +48,7 @@ t.test(
 
 t.test('a key created and deleted between two reads is not buffered for the reader', async (t) => {
   const changes = new LatestChanges();
-  const copy = new MirrorCopy((name, before, entry) => changes.note(name, before, entry));
+  const copy = new MirrorCache((name, before, entry) => changes.record(name, before, entry));
   for (let i = 0; i < 3; i += 1) {
     copy.advance([event('put', Buffer.from(`k${i}`), 2 * i + 1)], 2 * i + 1);
     copy.advance([event('delete', Buffer.from(`k${i}`), 2 * i + 2)], 2 * i + 2);

@@ -27,7 +27,7 @@ function setUp() {
         sent.push({
           command: decodeCommand(request.command),
           answer: (result) =>
-            sender.onAnswer(line, operation.requestId, { type: 'result', result }, clock.nowMs),
+            sender.onResponse(line, operation.requestId, { type: 'result', result }, clock.nowMs),
         });
       },
     };
@@ -36,8 +36,8 @@ function setUp() {
   const host = {
     current: newLine(),
     nextRequestId: () => ++lastId,
-    useful: () => undefined,
-    refused: () => false,
+    onProgress: () => undefined,
+    onRefused: () => false,
   };
   const bounds = { inFlightMax: 100, inFlightBytesMax: 1e6, queueMax: 100, queueBytesMax: 1e6 };
   const options = {
@@ -49,7 +49,7 @@ function setUp() {
   };
   const sender = new Sender(host, options);
   const next = (): Sent => sent.shift() as Sent;
-  sender.onLineReady(host.current, false, clock.nowMs);
+  sender.onLinkReady(host.current, false, clock.nowMs);
   sender.openSession(clock.nowMs);
   next().answer({ type: 'session', session: 7 });
   const begin = (): Sent => {
@@ -61,8 +61,8 @@ function setUp() {
   const breakLine = (): void => {
     const lost = host.current;
     host.current = newLine();
-    sender.onLineLost(lost, clock.nowMs);
-    sender.onLineReady(host.current, false, clock.nowMs);
+    sender.onLinkLost(lost, clock.nowMs);
+    sender.onLinkReady(host.current, false, clock.nowMs);
   };
   return { sent, ends, clock, sender, begin, next, breakLine };
 }
@@ -133,6 +133,6 @@ test('the sequence number of an unknown outcome stays unacknowledged until it is
   t.ok(ends[0] instanceof KvdError);
   t.match(ends, [{ code: 'KVD_OUTCOME_UNKNOWN', operationId: '7.1' }]);
   t.match(begin().command, { origin: { sequence: 2, lowestUnanswered: 1 } });
-  sender.session?.resolved(1);
+  sender.session?.markResolved(1);
   t.match(begin().command, { origin: { sequence: 3, lowestUnanswered: 2 } });
 });

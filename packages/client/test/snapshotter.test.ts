@@ -8,7 +8,7 @@ import { ObjectStateMachine } from '../src/replicate/machine.js';
 import { type SnapshotHead, ObjectKeys } from '../src/replicate/object-keys.js';
 
 const places = new ObjectKeys('x');
-const machine = ObjectStateMachine.begin(() => null, {}, 1);
+const machine = ObjectStateMachine.create(() => null, {}, 1);
 
 function entryOf(key: string, value: string): Entry {
   const parts = { createRevision: 7, modRevision: 7, version: 1, lease: 1 };
@@ -59,7 +59,7 @@ t.test('an instance that skipped its own snapshot marker still takes later snaps
   t.equal(wrote('append'), 1, 'a mark');
   await countThousand();
   t.equal(wrote('append'), 1, 'one mark at a time');
-  caretaker.loaded();
+  caretaker.onSnapshotLoaded();
   await caretaker.saveIfDue(head);
   t.equal(wrote('append'), 1, 'a snapshot was just made');
   await countThousand();

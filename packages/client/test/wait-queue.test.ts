@@ -9,7 +9,7 @@ import {
   type QueuedContender,
   countAdmitted,
   keyOf,
-  markOf,
+  sharedMarkerOf,
   blockerOf,
   queueOf,
   SHARED,
@@ -25,11 +25,11 @@ interface Contender extends QueuedContender {
 }
 
 const kind = fc.constantFrom(
-  { room: 1, isOld: true },
-  { room: 1, isOld: false },
-  { room: SHARED, isOld: false },
-  { room: 2, isOld: false },
-  { room: 3, isOld: false },
+  { capacity: 1, isOld: true },
+  { capacity: 1, isOld: false },
+  { capacity: SHARED, isOld: false },
+  { capacity: 2, isOld: false },
+  { capacity: 3, isOld: false },
 );
 /** Each step is chosen at random: a contender enqueues, checks whether it may acquire, or leaves. */
 const step = fc.record({ type: fc.constantFrom('queue', 'look', 'look', 'leave'), kind, whom: fc.nat(9) });
@@ -48,14 +48,14 @@ function keysOf(there: readonly Contender[]): { key: string; createRevision: num
 
 /** Runs the steps with contenders of these kinds. Returns false if there are ever too many holders. */
 function isKept(
-  steps: readonly { type: string; kind: { room: number; isOld: boolean }; whom: number }[],
+  steps: readonly { type: string; kind: { capacity: number; isOld: boolean }; whom: number }[],
 ): boolean {
   let there: Contender[] = [];
   for (const [i, { type, kind: chosen, whom }] of steps.entries()) {
     const one = there[whom % Math.max(1, there.length)];
     if (type === 'queue') {
-      const key = keyOf(PREFIX, i + 1, chosen.room);
-      const mark = markOf(key, chosen.room);
+      const key = keyOf(PREFIX, i + 1, chosen.capacity);
+      const mark = sharedMarkerOf(key, chosen.capacity);
       there.push({ key, mark, createRevision: i + 1, ...chosen, isInside: false });
     } else if (one !== undefined && type === 'leave') there = there.filter((each) => each !== one);
     else if (one !== undefined) {
@@ -64,7 +64,7 @@ function isKept(
       one.isInside ||= one.isOld ? mayEnterByOldRule(there, one) : blockerOf(queue, at).type === 'none';
     }
     const inside = there.filter(({ isInside }) => isInside);
-    if (inside.some(({ room }) => inside.length > room)) return false;
+    if (inside.some(({ capacity }) => inside.length > capacity)) return false;
   }
   return true;
 }
@@ -73,8 +73,8 @@ t.test(
   'holders never exceed the capacity of any holder, even with old clients contending for a lock',
   async () => {
     // Old clients do not support semaphores, so none of them requests one.
-    const isOfLock = ({ kind: { room } }: { kind: { room: number } }): boolean =>
-      room === 1 || room === SHARED;
+    const isOfLock = ({ kind: { capacity } }: { kind: { capacity: number } }): boolean =>
+      capacity === 1 || capacity === SHARED;
     const isOfSemaphore = ({ kind: { isOld } }: { kind: { isOld: boolean } }): boolean => !isOld;
     const steps = fc.array(step, { maxLength: 60 });
     fc.assert(
@@ -94,7 +94,7 @@ t.test(
     const rooms = fc.array(fc.constantFrom(1, 2, 3, SHARED), { minLength: 1, maxLength: 12 });
     fc.assert(
       fc.property(rooms, (all) => {
-        const queue = all.map((room, i) => ({ key: String(i), createRevision: i + 1, room }));
+        const queue = all.map((capacity, i) => ({ key: String(i), createRevision: i + 1, capacity }));
         return queue.every((_, at) => {
           const obstacle = blockerOf(queue, at);
           if (at < countAdmitted(queue)) return obstacle.type === 'none';
@@ -112,7 +112,7 @@ t.test(
 t.test('old clients see a shared contender as an ordinary one that they must wait for', async (t) => {
   const key = keyOf(PREFIX, 26, SHARED);
   t.equal(key, 'kvd/lock/x/000000000000001a');
-  t.equal(markOf(key, SHARED), 'kvd/lock/x/000000000000001a-shared');
+  t.equal(sharedMarkerOf(key, SHARED), 'kvd/lock/x/000000000000001a-shared');
   t.equal(keyOf(PREFIX, 26, 1), key);
   t.equal(keyOf(PREFIX, 26, 5), 'kvd/lock/x/000000000000001a-5');
 });

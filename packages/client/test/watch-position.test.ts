@@ -22,7 +22,7 @@ function events(previous: number, revision: number, more: boolean, ...all: KvEve
 
 function take(position: WatchPosition, message: WatchMessage): WatchDelivery | null | 'broken' {
   if (message.type === 'ended') throw new Error('an end is for the subscription');
-  return position.take(message);
+  return position.accept(message);
 }
 
 t.test('a watch without a start revision begins at the revision that the replica reports', async (t) => {

@@ -5,15 +5,15 @@ import { ClusterView } from './cluster/cluster-view.js';
 import { CoordinationView } from './coordination/coordination-view.js';
 import { DataView } from './data/data-view.js';
 import { Command } from './ui/command.js';
-import { Button, Field, Form } from './ui/controls.js';
-import { Empty, Help, Problem } from './ui/text.js';
-import { HelpBubble } from './ui/tooltip.js';
-import { useUntilAborted } from './ui/hooks.js';
+import { Button, TextField, Form } from './ui/controls.js';
+import { EmptyState, HelpText, ErrorMessage } from './ui/text.js';
+import { Tooltip } from './ui/tooltip.js';
+import { useAbortableEffect } from './ui/hooks.js';
 import { ThemeButton } from './ui/theme.js';
 import { whileVisible } from './ui/page-visibility.js';
 import { ProtocolView } from './protocol/protocol-view.js';
 import { LearnView } from './learn/learn-view.js';
-import { follow, problems } from './state/cluster.js';
+import { followCluster, problems } from './state/cluster.js';
 import { hrefOf, route } from './state/route.js';
 import { isAdmin, session, logIn, tokenName } from './state/session.js';
 import { Notices, Announcer } from './notices.js';
@@ -22,55 +22,55 @@ interface View {
   readonly name: string;
   readonly title: string;
   readonly needsAdmin: boolean;
-  readonly show: () => preact.JSX.Element;
+  readonly Component: () => preact.JSX.Element;
 }
 
 const VIEWS: readonly [View, ...View[]] = [
-  { name: 'cluster', title: 'Cluster', needsAdmin: false, show: ClusterView },
-  { name: 'protocol', title: 'Protocol', needsAdmin: true, show: ProtocolView },
-  { name: 'data', title: 'Data', needsAdmin: false, show: DataView },
-  { name: 'coordination', title: 'Coordination', needsAdmin: true, show: CoordinationView },
-  { name: 'learn', title: 'Learn', needsAdmin: false, show: LearnView },
+  { name: 'cluster', title: 'Cluster', needsAdmin: false, Component: ClusterView },
+  { name: 'protocol', title: 'Protocol', needsAdmin: true, Component: ProtocolView },
+  { name: 'data', title: 'Data', needsAdmin: false, Component: DataView },
+  { name: 'coordination', title: 'Coordination', needsAdmin: true, Component: CoordinationView },
+  { name: 'learn', title: 'Learn', needsAdmin: false, Component: LearnView },
 ];
 
 export function App() {
-  const now = session.value;
-  if (now.phase === 'asking') return <p class="connecting">Connecting…</p>;
-  if (now.phase === 'token-needed') return <LogIn refusal={now.refusal} />;
-  return <Shell problem={now.problem} />;
+  const current = session.value;
+  if (current.phase === 'asking') return <p class="connecting">Connecting…</p>;
+  if (current.phase === 'token-needed') return <LogIn refusal={current.loginError} />;
+  return <Shell problem={current.problem} />;
 }
 
 function Shell({ problem }: { readonly problem: string }) {
   const admin = isAdmin.value;
-  useUntilAborted((signal) => whileVisible(signal, follow), [admin]);
-  const offered = VIEWS.filter(({ needsAdmin }) => admin || !needsAdmin);
+  useAbortableEffect((signal) => whileVisible(signal, followCluster), [admin]);
+  const permittedViews = VIEWS.filter(({ needsAdmin }) => admin || !needsAdmin);
   const view = VIEWS.find(({ name }) => name === route.value.view) ?? VIEWS[0];
   useEffect(() => {
     document.title = `${view.title} · kvd`;
   }, [view]);
   return (
     <>
-      <Header views={offered} now={view.name} />
+      <Header views={permittedViews} now={view.name} />
       <main id="main">
         <Notices />
-        <Problem text={problem} />
-        {offered.includes(view) ? (
-          <view.show key={view.name} />
+        <ErrorMessage text={problem} />
+        {permittedViews.includes(view) ? (
+          <view.Component key={view.name} />
         ) : (
           <section>
             <h1>{view.title}</h1>
-            <Empty>This view requires an admin token.</Empty>
+            <EmptyState>This view requires an admin token.</EmptyState>
           </section>
         )}
       </main>
       <Announcer />
-      <HelpBubble />
+      <Tooltip />
     </>
   );
 }
 
-function Header({ views, now }: { readonly views: readonly View[]; readonly now: string }) {
-  const alarms = problems.value.filter(({ severity }) => severity !== 'note').length;
+function Header({ views, now: current }: { readonly views: readonly View[]; readonly now: string }) {
+  const problemCount = problems.value.filter(({ severity }) => severity !== 'note').length;
   const isAlarm = problems.value.some(({ severity }) => severity === 'alarm');
   return (
     <header class="app-header">
@@ -79,10 +79,10 @@ function Header({ views, now }: { readonly views: readonly View[]; readonly now:
       </a>
       <nav aria-label="Views">
         {views.map(({ name, title }) => (
-          <a key={name} href={hrefOf(name)} aria-current={name === now ? 'page' : undefined}>
+          <a key={name} href={hrefOf(name)} aria-current={name === current ? 'page' : undefined}>
             {title}
-            {name === 'cluster' && alarms > 0 && (
-              <span class={isAlarm ? 'badge alarm' : 'badge warning'}>{alarms}</span>
+            {name === 'cluster' && problemCount > 0 && (
+              <span class={isAlarm ? 'badge alarm' : 'badge warning'}>{problemCount}</span>
             )}
           </a>
         ))}
@@ -108,15 +108,15 @@ function LogIn({ refusal }: { readonly refusal: string }) {
       <Form onSend={() => logIn(text.value)}>
         <h1>This cluster requires a token</h1>
         <label for="token">Token</label>
-        <Field id="token" type="password" autocomplete="off" autofocus placeholder="kvd_…" text={text} />
-        <Problem text={refusal} />
+        <TextField id="token" type="password" autocomplete="off" autofocus placeholder="kvd_…" text={text} />
+        <ErrorMessage text={refusal} />
         <button type="submit" class="primary" disabled={text.value.trim() === ''}>
           Log in
         </button>
-        <Help>
+        <HelpText>
           The token's permissions determine what you can read and write. It is stored until this tab is
           closed. An admin can create a token with:
-        </Help>
+        </HelpText>
         <Command text="kvctl token create NAME --read PREFIX" />
       </Form>
     </main>

@@ -1,5 +1,5 @@
 /** The console components that the playground reuses. The console's own entry point is main.tsx. */
-export { HelpBubble } from './ui/tooltip.js';
+export { Tooltip } from './ui/tooltip.js';
 export { ThemeButton } from './ui/theme.js';
 export { SequenceDiagram } from './protocol/sequence-diagram.js';
 export { PlayerButtons } from './protocol/player.js';

@@ -2,9 +2,9 @@
 import { render } from 'preact';
 import { App } from './app.js';
 import { registerServiceWorker } from './service-worker/register-worker.js';
-import { begin } from './state/session.js';
+import { startSession } from './state/session.js';
 
 const root = document.getElementById('app');
 if (root !== null) render(<App />, root);
-void begin();
+void startSession();
 void registerServiceWorker();

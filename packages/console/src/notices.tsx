@@ -1,12 +1,12 @@
 /** Notices shown on every view: the data is stale, or now comes from a different replica. */
-import { asked, reachability } from './api/call.js';
+import { endpointUrl, reachability } from './api/call.js';
 import { Command } from './ui/command.js';
-import type { Parent } from './ui/text.js';
+import type { ChildrenProps } from './ui/text.js';
 import { isPageCached } from './service-worker/register-worker.js';
 import {
-  askedId,
+  endpointId,
   connection,
-  isKnown,
+  isClusterKnown,
   isDataStale,
   leadership,
   problems,
@@ -45,8 +45,8 @@ function StaleDataNotice() {
   const alarm = problems.value.find(({ severity }) => severity === 'alarm');
   return (
     <Notice>
-      <b>This data may be stale.</b> Replica {askedId.value} has no leader, so it serves its local state and
-      cannot accept writes.{' '}
+      <b>This data may be stale.</b> Replica {endpointId.value} has no leader, so it serves its local state
+      and cannot accept writes.{' '}
       {alarm !== undefined && (
         <>
           {alarm.sentence} {alarm.command !== '' && <Command text={alarm.command} />}
@@ -61,18 +61,18 @@ function StaleDataNotice() {
  * reloading.
  */
 function FailoverNotice() {
-  const isBack = replicas.value.get(servedBy.value)?.silent === false;
+  const isOriginReachable = replicas.value.get(servedBy.value)?.silent === false;
   const { view, query } = route.value;
-  if (asked.value === '' || isBack) return null;
+  if (endpointUrl.value === '' || isOriginReachable) return null;
   return (
     <p class="failover-notice" role="status">
       Replica {servedBy.value}, which served this page, is not responding. The page failed over to replica{' '}
-      {askedId.value}.
+      {endpointId.value}.
       {!isPageCached.value && (
         <>
           {' '}
           To reload it,{' '}
-          <a href={`${asked.value}/${hrefOf(view, Object.fromEntries(query))}`}>open it there</a>.
+          <a href={`${endpointUrl.value}/${hrefOf(view, Object.fromEntries(query))}`}>open it there</a>.
         </>
       )}
     </p>
@@ -83,10 +83,10 @@ function FailoverNotice() {
 export function Announcer() {
   // Non-admins see only the status reported by the current endpoint.
   const leader =
-    (isAdmin.value ? leadership.value : replicas.value.get(askedId.value)?.last.status)?.leader ?? 0;
+    (isAdmin.value ? leadership.value : replicas.value.get(endpointId.value)?.lastEvent.status)?.leader ?? 0;
   return (
     <p class="visually-hidden" role="status">
-      {!isKnown.value || connection.value !== 'open'
+      {!isClusterKnown.value || connection.value !== 'open'
         ? ''
         : leader === 0
           ? 'There is no leader.'
@@ -95,7 +95,7 @@ export function Announcer() {
   );
 }
 
-function Notice({ children }: Parent) {
+function Notice({ children }: ChildrenProps) {
   return (
     <section class="notice" role="alert">
       <p>{children}</p>

@@ -1,6 +1,6 @@
 /** Tests that the commands shown in the console target the console's own cluster. */
 import { test } from 'tap';
-import { commandAt, type ClusterTarget } from '../src/ui/command-text.js';
+import { withClusterFlags, type ClusterTarget } from '../src/ui/command-text.js';
 
 const HERE: ClusterTarget = {
   endpoints: ['10.0.0.1:15000', '10.0.0.2:15000'],
@@ -10,8 +10,8 @@ const HERE: ClusterTarget = {
 };
 
 function typed(command: string, place: Partial<ClusterTarget> = {}): string {
-  const { start, where, rest } = commandAt(command, { ...HERE, ...place });
-  return `${start}${where}${rest}`;
+  const { start, clusterFlags, rest } = withClusterFlags(command, { ...HERE, ...place });
+  return `${start}${clusterFlags}${rest}`;
 }
 
 test('a command includes the flags that select its cluster', async (t) => {

@@ -1,15 +1,22 @@
 /** Tests how keys and values with arbitrary bytes are displayed and sent. */
 import { test } from 'tap';
-import { bytesField, bytesIn, bytesOf, encoded, shown, textOf } from '../src/api/bytes.js';
+import {
+  bytesField,
+  readBytesField,
+  bytesOf,
+  percentEncode,
+  escapeForDisplay,
+  textOf,
+} from '../src/api/bytes.js';
 import { occupancyOf, capacityOf } from '../src/coordination/holders.js';
-import { editable, jsonSyntaxError } from '../src/data/editable-text.js';
-import { readJson } from '../src/data/json-text.js';
+import { toEditable, jsonSyntaxError } from '../src/data/editable-text.js';
+import { tokenizeJson } from '../src/data/json-text.js';
 import {
   folderOf,
-  isIn,
+  isInSpan,
   type KeyRange,
-  onlyKeyOf,
-  rangeText,
+  singleKeyOf,
+  describeRange,
   spanOf,
   spansWithin,
 } from '../src/state/key-range.js';
@@ -18,48 +25,48 @@ test('keys keep all their bytes through every encoding', async (t) => {
   for (const key of ['a/ä€𝄞', '', '\0', '<b>', '\ufeffa']) {
     const bytes = bytesOf(key);
     t.equal(textOf(bytes), key);
-    t.equal(bytesIn(bytesField('key', bytes), 'key'), bytes);
+    t.equal(readBytesField(bytesField('key', bytes), 'key'), bytes);
   }
   const binary = '\x00\xff/\x80';
   t.same(bytesField('key', binary), { keyBase64: btoa(binary) });
-  t.equal(bytesIn({ keyBase64: btoa(binary) }, 'key'), binary);
-  t.equal(encoded(binary), '%00%FF/%80');
+  t.equal(readBytesField({ keyBase64: btoa(binary) }, 'key'), binary);
+  t.equal(percentEncode(binary), '%00%FF/%80');
 });
 
 test('invisible characters are escaped, so that no key looks like another', async (t) => {
-  t.equal(shown(bytesOf('a\nb')), String.raw`a\x0ab`);
-  t.equal(shown(bytesOf('a\u202eb')), String.raw`a\u{202e}b`, 'it would turn the text around');
-  t.equal(shown('\xff\x00a'), String.raw`\xff\x00a`);
-  t.equal(shown(bytesOf('<b>ä</b>')), '<b>ä</b>');
+  t.equal(escapeForDisplay(bytesOf('a\nb')), String.raw`a\x0ab`);
+  t.equal(escapeForDisplay(bytesOf('a\u202eb')), String.raw`a\u{202e}b`, 'it would turn the text around');
+  t.equal(escapeForDisplay('\xff\x00a'), String.raw`\xff\x00a`);
+  t.equal(escapeForDisplay(bytesOf('<b>ä</b>')), '<b>ä</b>');
 });
 
 test('JSON is pretty-printed without changing a digit', async (t) => {
   const text = '{"a":12345678901234567890,"a":[1.50,{}, "x\\"{,"],"e":[]}';
-  const laidOut = readJson(text)
+  const laidOut = tokenizeJson(text)
     ?.map((token) => token.text)
     .join('');
   t.equal(
     laidOut,
     '{\n  "a": 12345678901234567890,\n  "a": [\n    1.50,\n    {},\n    "x\\"{,"\n  ],\n  "e": []\n}',
   );
-  for (const other of ['12', '"a"', '{"a":', 'text', '']) t.equal(readJson(other), null);
+  for (const other of ['12', '"a"', '{"a":', 'text', '']) t.equal(tokenizeJson(other), null);
 });
 
 test('JSON is pretty-printed for editing and saved in its original format', async (t) => {
   const stored = '{"a":1.50,"b":[]}\n';
-  const { text, save } = editable(stored);
+  const { text, toStored } = toEditable(stored);
   t.equal(text, '{\n  "a": 1.50,\n  "b": []\n}');
-  t.equal(save(text), stored, 'what nobody changed stays as it is');
-  t.equal(save('{ "a": 2,\n "b": [ "x y" ] }'), '{"a":2,"b":["x y"]}\n', 'in one line again');
-  t.equal(save('{ "a": '), '{ "a": \n');
+  t.equal(toStored(text), stored, 'what nobody changed stays as it is');
+  t.equal(toStored('{ "a": 2,\n "b": [ "x y" ] }'), '{"a":2,"b":["x y"]}\n', 'in one line again');
+  t.equal(toStored('{ "a": '), '{ "a": \n');
   t.match(jsonSyntaxError(stored, '{ "a": '), /JSON/);
   t.equal(jsonSyntaxError(stored, '[1]'), '');
   const own = '{\n\t"a": 1\n}';
-  t.equal(editable(own).text, own, 'somebody has laid it out already');
+  t.equal(toEditable(own).text, own, 'somebody has laid it out already');
   t.equal(jsonSyntaxError('text', 'other'), '');
-  const windows = editable('a=1\r\nb=2\r\n');
+  const windows = toEditable('a=1\r\nb=2\r\n');
   t.equal(windows.text, 'a=1\nb=2\n');
-  t.equal(windows.save('a=1\nb=3\n'), 'a=1\r\nb=3\r\n', 'lines end as before');
+  t.equal(windows.toStored('a=1\nb=3\n'), 'a=1\r\nb=3\r\n', 'lines end as before');
 });
 
 test('the holders of a lock or semaphore are derived from the capacities of its contenders', async (t) => {
@@ -77,11 +84,14 @@ test('the holders of a lock or semaphore are derived from the capacities of its 
 
 test('a permission may cover a single key or a key range', async (t) => {
   const one: KeyRange = { access: 'read', from: 'a', to: 'a\0' };
-  t.same([isIn('a', one), isIn('ab', one), onlyKeyOf(one), rangeText(one)], [true, false, 'a', 'a']);
+  t.same(
+    [isInSpan('a', one), isInSpan('ab', one), singleKeyOf(one), describeRange(one)],
+    [true, false, 'a', 'a'],
+  );
   const some: KeyRange = { access: 'read', from: 'a', to: 'c' };
-  t.same([isIn('bz', some), isIn('c', some), onlyKeyOf(some)], [true, false, null]);
-  t.equal(rangeText(some), 'keys from a to c (exclusive)');
-  t.ok(isIn('z', { ...some, to: '' }), 'without an end');
+  t.same([isInSpan('bz', some), isInSpan('c', some), singleKeyOf(some)], [true, false, null]);
+  t.equal(describeRange(some), 'keys from a to c (exclusive)');
+  t.ok(isInSpan('z', { ...some, to: '' }), 'without an end');
 });
 
 test('a directory shows only the key ranges that the user may read', async (t) => {

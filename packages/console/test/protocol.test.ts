@@ -1,10 +1,10 @@
 /** Tests how the console presents the protocol steps of replicas: the board, the path of a request, and traces. */
 import { test } from 'tap';
-import { Board, furthest } from '../src/protocol/board.js';
-import { electionStory } from '../src/protocol/election-text.js';
-import { applyLine } from '../src/protocol/slot-lines.js';
+import { Board, stageOf } from '../src/protocol/board.js';
+import { describeElection } from '../src/protocol/election-text.js';
+import { applySlotLine } from '../src/protocol/slot-lines.js';
 import type { Step } from '../src/protocol/step.js';
-import { isOver, traceRequest } from '../src/protocol/request-trace.js';
+import { isTraceComplete, traceRequest } from '../src/protocol/request-trace.js';
 import { boardAt, readTrace } from '../src/protocol/trace.js';
 
 /** A put that replica 2 forwards to the leader, replica 1. The disk of replica 3 is stalled. */
@@ -36,18 +36,18 @@ test('while a follower\'s disk is stalled, its cell does not reach "on disk"', a
   const [column] = board.columns;
   if (column?.type !== 'slot') throw new Error('no slot');
   t.same(
-    [1, 2, 3].map((id) => furthest(column.cells.get(id))),
+    [1, 2, 3].map((id) => stageOf(column.cells.get(id))),
     ['applied', 'durable', 'accepted'],
   );
   t.match(column, { slot: 7, leader: 1, commandSummaries: ['put a'], revision: 3 });
   board.apply({ type: 'chosen', at: 12, replica: 3, slot: 7 });
   board.apply({ type: 'applied', at: 13, replica: 3, slot: 7, revision: 3 });
-  t.equal(furthest(column.cells.get(3)), 'accepted', 'also when it hears that the others chose it');
+  t.equal(stageOf(column.cells.get(3)), 'accepted', 'also when it hears that the others chose it');
   board.apply({ type: 'accepted', at: 20, replica: 2, slot: 7, ballot: '2.3' });
-  t.equal(furthest(column.cells.get(2)), 'accepted', 'a later leader proposes it again: it is written anew');
+  t.equal(stageOf(column.cells.get(2)), 'accepted', 'a later leader proposes it again: it is written anew');
   board.apply({ type: 'accepted', at: 20, replica: 1, slot: 7, ballot: '2.3' });
   board.apply({ type: 'durable', at: 21, replica: 1, slot: 7 });
-  t.equal(furthest(column.cells.get(1)), 'applied', 'what it knew before still holds');
+  t.equal(stageOf(column.cells.get(1)), 'applied', 'what it knew before still holds');
 });
 
 test('an election is shown as a column with its promises', async (t) => {
@@ -69,14 +69,14 @@ test('a step that a replica must have taken but did not report is marked as unre
     return found;
   };
   board.apply({ type: 'accepted', at: 5, replica: 2, slot: 7, ballot: '1.1' });
-  t.ok(board.isUntold(column(7), 1), 'it led, so it had proposed the slot');
-  t.notOk(board.isUntold(column(7), 3));
+  t.ok(board.isUnreported(column(7), 1), 'it led, so it had proposed the slot');
+  t.notOk(board.isUnreported(column(7), 3));
   board.apply({ type: 'proposed', at: 4, replica: 1, slot: 7, ballot: '1.1' });
-  t.notOk(board.isUntold(column(7), 1));
+  t.notOk(board.isUnreported(column(7), 1));
   board.apply({ type: 'chosen', at: 6, replica: 2, slot: 7 });
-  t.ok(board.isUntold(column(7), 1), 'others know from it that the slot is chosen');
+  t.ok(board.isUnreported(column(7), 1), 'others know from it that the slot is chosen');
   board.apply({ type: 'applied', at: 9, replica: 3, slot: 8, revision: 4 });
-  t.ok(board.isUntold(column(7), 3), 'it applies slots in order');
+  t.ok(board.isUnreported(column(7), 3), 'it applies slots in order');
 });
 
 test('backfilled slot data adds to the observed steps and erases none', async (t) => {
@@ -84,7 +84,7 @@ test('backfilled slot data adds to the observed steps and erases none', async (t
   board.apply({ type: 'proposed', at: 4, replica: 1, slot: 7, ballot: '1.1', value: 'batch', commands: 1 });
   board.apply({ type: 'durable', at: 6, replica: 2, slot: 7, ballot: '1.1' });
   const line = { slot: 7, ballot: '1.1', value: 'batch', commands: [], bytes: 1, revision: 3 } as const;
-  applyLine(board, {
+  applySlotLine(board, {
     ...line,
     replicas: [{ id: 2, accepted: 5, durable: null, chosen: null, applied: null }],
   });
@@ -109,11 +109,11 @@ test('a request is traced from the client to the response, regardless of the ord
   t.match(scenes[1], { from: 2, to: [1] }, 'which asks the leader');
   t.match(scenes.at(-1), { from: 2, to: [0] }, 'and answers');
   const members = [1, 2, 3];
-  t.notOk(isOver(scenes, members), 'replicas 2 and 3 have not applied it');
+  t.notOk(isTraceComplete(scenes, members), 'replicas 2 and 3 have not applied it');
   const rest = [2, 3].map((replica) => ({ type: 'applied', at: 30, replica, slot: 7, revision: 3 }));
-  t.notOk(isOver(traceRequest([...PUT, ...rest], '2:1'), members), 'the disk of replica 3 is held');
+  t.notOk(isTraceComplete(traceRequest([...PUT, ...rest], '2:1'), members), 'the disk of replica 3 is held');
   const held = { type: 'durable', at: 40, replica: 3, slot: 7 };
-  t.ok(isOver(traceRequest([...PUT, ...rest, held], '2:1'), members));
+  t.ok(isTraceComplete(traceRequest([...PUT, ...rest, held], '2:1'), members));
   const ofLeader = PUT.filter(({ replica, request }) => replica === 1 && request !== '2:1');
   const leads = traceRequest(ofLeader, '2:f1', members);
   t.same(
@@ -121,9 +121,9 @@ test('a request is traced from the client to the response, regardless of the ord
     [2, 3],
     'it asks all, also who is not heard',
   );
-  t.notOk(isOver(leads, members), 'the others have not told anything yet');
+  t.notOk(isTraceComplete(leads, members), 'the others have not told anything yet');
   t.notOk(
-    isOver(
+    isTraceComplete(
       traceRequest(
         PUT.filter(({ replica }) => replica === 2),
         '2:1',
@@ -152,19 +152,19 @@ test("an election's majority is based on the voters, not on all replicas on the 
     ballot: '2.1',
     candidate: 1,
     at: 1,
-    place: 0,
+    sortKey: 0,
     why: '',
     phase: 'preparing',
     wonAt: null,
     promises: new Map([[1, 2]]),
   } as const;
   t.match(
-    electionStory(column, 3),
+    describeElection(column, 3),
     /No promise from another .* promises from 2 of 3\.$/,
     'a fourth replica only learns',
   );
-  t.match(electionStory(column, 3, 2), /It lost the election/, 'another one leads');
-  t.match(electionStory({ ...column, wonAt: 5 }, 3), /^A majority promised; .* no longer known/);
+  t.match(describeElection(column, 3, 2), /It lost the election/, 'another one leads');
+  t.match(describeElection({ ...column, wonAt: 5 }, 3), /^A majority promised; .* no longer known/);
   const won = {
     ...column,
     wonAt: 5,
@@ -174,7 +174,7 @@ test("an election's majority is based on the voters, not on all replicas on the 
     ]),
   };
   t.match(
-    electionStory(won, 3),
+    describeElection(won, 3),
     /^Replica 3 promised. With its own promise, that makes 2 of 3\. It has been the leader/,
   );
 });

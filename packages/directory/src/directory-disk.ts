@@ -3,7 +3,7 @@
  * memory for the simulator.
  */
 import type { Incarnation } from '@kvd/paxos';
-import type { CompactableStore, OrderedStore, SideFile, WalFile } from '@kvd/storage';
+import type { CompactableStore, OrderedStore, AckFile, WalFile } from '@kvd/storage';
 
 export type StorePart = 'log' | 'state';
 
@@ -46,7 +46,7 @@ export interface DirectoryDisk {
   readonly name: string;
   exists(part: DataDirectoryPart): boolean;
   /** Names of subdirectories that no replica created. */
-  strangers(): readonly string[];
+  unknownSubdirectories(): readonly string[];
   /** @throws StoreError damaged: it exists and cannot be read */
   readText(part: DataDirectoryPart): string | null;
   /** Writes the text atomically, and syncs it. */
@@ -56,16 +56,16 @@ export interface DirectoryDisk {
   /** If there is a state, moves state/ and values/ to state-dropped/, replacing any earlier one. */
   dropState(): void;
   /** Quarantines `parts` in a new subdirectory of set-aside/, with a copy of the identity, and returns its name. */
-  setAside(parts: readonly DataDirectoryPart[], label: string, reason: string): string;
+  quarantine(parts: readonly DataDirectoryPart[], label: string, reason: string): string;
   /** @throws StoreError */
   openLog(createIfMissing: boolean): Promise<CompactableStore>;
   /** @throws StoreError */
   openState(createIfMissing: boolean): Promise<OrderedStore>;
   /** Synced. */
-  createSide(bytes: Buffer): void;
+  createAckFile(bytes: Buffer): void;
   /** @throws StoreError damaged */
-  openSide(): SideFile;
-  aheadFile(): WalFile;
+  openAckFile(): AckFile;
+  walFile(): WalFile;
   /**
    * Verifies parts, without a time limit. Their databases must be closed. If the log is intact, its WAL has been
    * replayed into its database afterwards.
@@ -76,7 +76,7 @@ export interface DirectoryDisk {
    * Checks that the disk is responsive. Call it before marking anything as corrupt.
    * @throws StoreError away: nothing is known about the data
    */
-  mustAnswer(): Promise<void>;
+  assertResponsive(): Promise<void>;
   newIncarnation(): Incarnation;
   /** The clock of the machine. */
   nowMs(): number;

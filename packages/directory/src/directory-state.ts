@@ -3,10 +3,10 @@ import { damaged, type LoadedLog, loadFrom, type OrderedStore, writeAll } from '
 import { formatStateOps, freshState, type LoadedState, loadState } from '@kvd/state';
 import type { DirectoryDisk } from './directory-disk.js';
 import { recordRepair } from './repairs.js';
-import { damageIn, readMarkerFile, opening } from './open-helpers.js';
+import { damageReasonOf, readMarkerFile, openDatabase } from './open-helpers.js';
 
 /** Prefix of the text in `state-condemned` once the state has been dropped: state/ is then incomplete. */
-const DROPPED = 'dropped: ';
+const DROPPED_PREFIX = 'dropped: ';
 
 export interface OpenedState {
   readonly store: OrderedStore;
@@ -16,57 +16,57 @@ export interface OpenedState {
 export async function createState(disk: DirectoryDisk): Promise<OpenedState> {
   // Values of an earlier state must not be mistaken for this one's.
   disk.remove(['values']);
-  const store = await opening(disk, () => disk.openState(true));
+  const store = await openDatabase(disk, () => disk.openState(true));
   await writeAll(store, formatStateOps());
   return { store, loaded: freshState() };
 }
 
 /**
  * Opens the state. A state that is missing, damaged or marked as corrupt (condemned) is dropped, and then rebuilt from
- * the log or from another replica. `damage` is what verification found. A dropped state is reported in `setAside`.
+ * the log or from another replica. `damage` is what verification found. A dropped state is reported in `notices`.
  */
 export async function openState(
   disk: DirectoryDisk,
-  setAside: string[],
+  notices: string[],
   damage: string | null,
   log: LoadedLog,
 ): Promise<OpenedState> {
-  const condemned = readMarkerFile(disk, 'state-condemned');
-  let reason = condemned ?? damage;
+  const corruptionMark = readMarkerFile(disk, 'state-condemned');
+  let reason = corruptionMark ?? damage;
   if (reason === null) {
     try {
-      const store = await opening(disk, () => disk.openState(false));
+      const store = await openDatabase(disk, () => disk.openState(false));
       return { store, loaded: await loadFrom(store, loadState) };
     } catch (error) {
-      reason = damageIn(error);
+      reason = damageReasonOf(error);
     }
   }
-  if (!condemned?.startsWith(DROPPED) && !canBeRebuilt(log)) {
+  if (!corruptionMark?.startsWith(DROPPED_PREFIX) && !canBeRebuilt(log)) {
     const why = 'its log does not reach back to the beginning, and no other member keeps one';
     const remedy = 'it was left as it is: kvctl recover plan shows what can still be read';
     throw damaged(`the state is damaged (${reason}), ${why}; ${remedy}`);
   }
-  await disk.mustAnswer();
+  await disk.assertResponsive();
   // The dropped state is kept until the next one is dropped, in case all replicas wrongly dropped theirs. After a crash
   // at this point, state/ is incomplete and must not replace the one that was kept.
-  if (condemned?.startsWith(DROPPED)) {
+  if (corruptionMark?.startsWith(DROPPED_PREFIX)) {
     disk.remove(['state', 'values']);
   } else {
     recordRepair(disk, 'state', reason);
     disk.dropState();
-    disk.writeText('state-condemned', DROPPED + reason);
+    disk.writeText('state-condemned', DROPPED_PREFIX + reason);
   }
   const created = await createState(disk);
   disk.remove(['state-condemned']);
-  const why = reason.startsWith(DROPPED) ? reason.slice(DROPPED.length) : reason;
-  setAside.push(`the state was dropped and is being rebuilt: ${why}`);
+  const why = reason.startsWith(DROPPED_PREFIX) ? reason.slice(DROPPED_PREFIX.length) : reason;
+  notices.push(`the state was dropped and is being rebuilt: ${why}`);
   return created;
 }
 
 /** True if the log goes back to the beginning, or another member keeps a state. */
 function canBeRebuilt({ head, recovered }: LoadedLog): boolean {
   const latest = recovered.configurations.at(-1)?.configuration;
-  if (head.cutThrough === 0 || latest === undefined) return true;
+  if (head.truncatedThrough === 0 || latest === undefined) return true;
   const { replicaId } = recovered.identity;
   return latest.members.some((member) => member.replicaId !== replicaId && member.role !== 'witness');
 }

@@ -6,16 +6,16 @@
  * Its files are described at `DataDirectoryPart` (directory-disk.ts).
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
-import { foundingMembers, LEVEL, namesMembers } from '@kvd/protocol';
+import { foundingMembers, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
 import {
-  closed,
+  closeStore,
   type CompactableStore,
   damaged,
   DirectoryError,
   formatLogOps,
-  formatSide,
-  freshLog,
+  formatAckFile,
+  emptyLog,
   type LoadedLog,
   loadFrom,
   loadLog,
@@ -31,13 +31,13 @@ import {
   type DirectoryIdentity,
   decodeIdentity,
   encodeIdentity,
-  FORMAT_OF_LEVEL_0,
+  FORMAT_OF_CLUSTER_VERSION_0,
   FORMAT_VERSION,
 } from './identity-file.js';
-import { recordRepair, type Repair, repairsIn } from './repairs.js';
-import { damageIn, readMarkerFile, opening, withReserveFallback } from './open-helpers.js';
+import { recordRepair, type Repair, readRepairs } from './repairs.js';
+import { damageReasonOf, readMarkerFile, openDatabase, withReserveFallback } from './open-helpers.js';
 
-export interface DirectoryRequest {
+export interface OpenDirectoryOptions {
   readonly replicaId: ReplicaId;
   /**
    * The founding members as `ID=HOST:PORT,…`, needed to format a directory. If empty, a new directory joins an existing
@@ -68,24 +68,24 @@ export interface OpenedDirectory {
   /** True if the directory was formatted at this startup. */
   readonly isNew: boolean;
   /** Human-readable messages: what was quarantined or dropped at this startup, and why. */
-  readonly setAside: readonly string[];
+  readonly repairNotices: readonly string[];
   /** What was quarantined or dropped at this and earlier startups, oldest first. */
   readonly repairs: readonly Repair[];
   /** Records that the state was rebuilt while the replica was running. Returns all repairs. Synced. */
-  noteRebuilt(reason: string): readonly Repair[];
+  recordStateRebuild(reason: string): readonly Repair[];
   /**
    * Writes the cluster id. Synced.
    * @throws DirectoryError foreign: the directory has a different cluster id
    */
   setClusterId(clusterId: ClusterId): void;
   /** Makes the next startup drop the state, because a scrub failed or a majority contradicts it. Synced. */
-  condemnState(reason: string): void;
+  markStateCorrupt(reason: string): void;
   /** Makes the next startup quarantine everything, because the log lost a promise (S5). Synced. */
-  condemnLog(reason: string): void;
+  markLogCorrupt(reason: string): void;
   /** Makes the next startup quarantine everything and join another cluster. Synced. */
   leaveCluster(reason: string): void;
   /** Records that the replica was removed. From now on, opening the directory fails with `message`. Synced. */
-  noteRemoved(message: string): void;
+  recordRemoval(message: string): void;
   /** Allocates the reserve file (true), or releases it (false). Throws if there is not enough disk space. */
   setReserve(held: boolean): void;
   /** False while the disk is so full that the reserve has been released. */
@@ -94,19 +94,22 @@ export interface OpenedDirectory {
 }
 
 /** The parts that formatting creates before the identity file. */
-const FORMATTED = ['log', 'state', 'values', 'acknowledged'] as const;
+const FORMATTED_PARTS = ['log', 'state', 'values', 'acknowledged'] as const;
 /**
  * The parts that are quarantined. `identity.json` is only copied, because it must identify the directory's owner until
  * a new one replaces it.
  */
-const QUARANTINED_PARTS = [...FORMATTED, 'state-condemned', 'log-condemned'] as const;
+const QUARANTINED_PARTS = [...FORMATTED_PARTS, 'state-condemned', 'log-condemned'] as const;
 const NO_CLUSTER = '';
 
 /**
  * @throws DirectoryError the directory cannot be used; nothing in it was changed
  * @throws StoreError the disk failed
  */
-export async function openOnDisk(disk: DirectoryDisk, request: DirectoryRequest): Promise<OpenedDirectory> {
+export async function openOnDisk(
+  disk: DirectoryDisk,
+  request: OpenDirectoryOptions,
+): Promise<OpenedDirectory> {
   const { founding, witness } = request;
   const context: OpenContext = {
     disk,
@@ -115,28 +118,28 @@ export async function openOnDisk(disk: DirectoryDisk, request: DirectoryRequest)
     witness,
     clusterId: NO_CLUSTER,
     mayFound: true,
-    setAside: [],
+    repairNotices: [],
   };
-  const present = await inspectDirectory(context);
-  if (present === null) return format(context);
+  const existing = await inspectDirectory(context);
+  if (existing === null) return format(context);
   const parts: readonly StorePart[] = isWitness(context) ? ['log'] : ['log', 'state'];
   const { logDamage, stateDamage } = await withReserveFallback(disk, () => disk.verify(parts));
   return logDamage === null
-    ? open(context, present, stateDamage)
+    ? open(context, existing, stateDamage)
     : quarantineAndFormat(context, 'log-damaged', logDamage);
 }
 
 /** The state of one attempt to open a directory. */
 interface OpenContext {
   readonly disk: DirectoryDisk;
-  readonly request: DirectoryRequest;
+  readonly request: OpenDirectoryOptions;
   /** The founding list recorded in the directory, otherwise the requested one. */
   founding: string | null;
   witness: boolean | undefined;
   clusterId: ClusterId;
   /** False as soon as something shows that the directory was used before. */
   mayFound: boolean;
-  readonly setAside: string[];
+  readonly repairNotices: string[];
 }
 
 function isWitness({ witness }: OpenContext): boolean {
@@ -150,11 +153,11 @@ async function inspectDirectory(context: OpenContext): Promise<DirectoryIdentity
     // The replica sends no promise before formatting completes, so nothing is lost. If another process is formatting,
     // it holds the lock.
     await refuseIfLocked(disk);
-    disk.remove(FORMATTED);
+    disk.remove(FORMATTED_PARTS);
     adoptAfterInterruptedFormat(context);
     return null;
   }
-  const used = FORMATTED.some((part) => disk.exists(part));
+  const used = FORMATTED_PARTS.some((part) => disk.exists(part));
   const hasIdentity = disk.exists('identity.json');
   if (!hasIdentity && !disk.exists('acknowledged')) refuseUnknownSubdirectories(disk);
   if (!hasIdentity && !used) return null;
@@ -163,7 +166,7 @@ async function inspectDirectory(context: OpenContext): Promise<DirectoryIdentity
     const text = disk.readText('identity.json');
     if (text !== null) {
       const identity = decodeIdentity(text);
-      adopt(context, identity);
+      adoptIdentity(context, identity);
       const condemned = readMarkerFile(disk, 'log-condemned');
       if (disk.exists('log') && condemned === null) return identity;
       reason = condemned ?? 'log/ is missing';
@@ -181,11 +184,11 @@ async function inspectDirectory(context: OpenContext): Promise<DirectoryIdentity
 /** Rejects a directory that has unknown subdirectories, unless something shows that a replica has used it. */
 function refuseUnknownSubdirectories(disk: DirectoryDisk): void {
   if (disk.exists('set-aside') || disk.exists('removed')) return;
-  const strangers = disk.strangers();
-  if (strangers.length === 0) return;
-  const [first, second, ...more] = strangers;
-  const named = [first, second].filter(Boolean).join(', ') + (more.length > 0 ? ' and more' : '');
-  const message = `${disk.name} is not a kvd data directory: it contains other directories (${named}); use an empty or new directory`;
+  const unknown = disk.unknownSubdirectories();
+  if (unknown.length === 0) return;
+  const [first, second, ...others] = unknown;
+  const listed = [first, second].filter(Boolean).join(', ') + (others.length > 0 ? ' and more' : '');
+  const message = `${disk.name} is not a kvd data directory: it contains other directories (${listed}); use an empty or new directory`;
   throw new DirectoryError('foreign', message);
 }
 
@@ -193,7 +196,7 @@ function refuseUnknownSubdirectories(disk: DirectoryDisk): void {
 function adoptAfterInterruptedFormat(context: OpenContext): void {
   try {
     const text = context.disk.readText('identity.json');
-    if (text !== null) adopt(context, decodeIdentity(text));
+    if (text !== null) adoptIdentity(context, decodeIdentity(text));
   } catch (error) {
     if (!(error instanceof StoreError)) throw error;
   }
@@ -203,10 +206,10 @@ function adoptAfterInterruptedFormat(context: OpenContext): void {
  * Fills in from the identity file whatever the request does not specify.
  * @throws DirectoryError foreign, and others
  */
-function adopt(context: OpenContext, identity: DirectoryIdentity): void {
+function adoptIdentity(context: OpenContext, identity: DirectoryIdentity): void {
   checkOwner(context.disk, context.request, identity);
   context.witness ??= identity.witness;
-  checkKind(context, identity);
+  checkWitnessRole(context, identity);
   refuseIfRemoved(context.disk);
   context.founding = identity.founding;
   context.clusterId = identity.clusterId;
@@ -214,10 +217,10 @@ function adopt(context: OpenContext, identity: DirectoryIdentity): void {
 }
 
 async function quarantine(context: OpenContext, label: string, reason: string): Promise<void> {
-  await context.disk.mustAnswer();
+  await context.disk.assertResponsive();
   recordRepair(context.disk, 'log', reason);
-  const quarantinePath = context.disk.setAside(QUARANTINED_PARTS, label, reason);
-  context.setAside.push(`${reason}; what there was is kept in ${quarantinePath}`);
+  const quarantinePath = context.disk.quarantine(QUARANTINED_PARTS, label, reason);
+  context.repairNotices.push(`${reason}; what there was is kept in ${quarantinePath}`);
 }
 
 async function refuseIfLocked(disk: DirectoryDisk): Promise<void> {
@@ -231,20 +234,20 @@ function refuseIfRemoved(disk: DirectoryDisk): void {
 }
 
 /** A directory of another replica or format is rejected, not quarantined. */
-function checkOwner(disk: DirectoryDisk, request: DirectoryRequest, identity: DirectoryIdentity): void {
-  if (identity.format < FORMAT_OF_LEVEL_0) {
+function checkOwner(disk: DirectoryDisk, request: OpenDirectoryOptions, identity: DirectoryIdentity): void {
+  if (identity.format < FORMAT_OF_CLUSTER_VERSION_0) {
     const what = `${disk.name} has format ${identity.format}, which no release of kvd wrote; nothing was changed`;
     const remedy =
       'start release 0.1.0 (8ece245) on it once to convert formats 2 to 5, or use an empty directory';
     throw new DirectoryError('older-format', `${what}: ${remedy}`);
   }
   if (identity.format > FORMAT_VERSION) {
-    const known = `formats ${FORMAT_OF_LEVEL_0} to ${FORMAT_VERSION}`;
+    const known = `formats ${FORMAT_OF_CLUSTER_VERSION_0} to ${FORMAT_VERSION}`;
     const message = `${disk.name} has format ${identity.format}, but this release supports ${known}`;
     throw new DirectoryError('newer-format', message);
   }
-  if (identity.level > LEVEL) {
-    const message = `${disk.name} requires cluster version ${identity.level}, but this release supports only up to ${LEVEL}`;
+  if (identity.level > CLUSTER_VERSION) {
+    const message = `${disk.name} requires cluster version ${identity.level}, but this release supports only up to ${CLUSTER_VERSION}`;
     throw new DirectoryError('newer-format', message);
   }
   if (identity.replicaId !== request.replicaId) {
@@ -261,14 +264,14 @@ function checkFounding(
 ): void {
   if (!request.founding) return;
   const members = log?.recovered.configurations.at(-1)?.configuration.members ?? [];
-  const given = foundingMembers(request.founding);
-  if (given === foundingMembers(founding) || namesMembers(given, members)) return;
+  const requested = foundingMembers(request.founding);
+  if (requested === foundingMembers(founding) || matchesMembers(requested, members)) return;
   const written =
     founding === ''
       ? `${disk.name} joined an existing cluster`
       : `${disk.name} belongs to a cluster founded by '${founding}'`;
-  const now = members.map(({ replicaId }) => replicaId).join(', ');
-  const known = now === '' ? '' : `, and its known members are ${now}`;
+  const memberIds = members.map(({ replicaId }) => replicaId).join(', ');
+  const known = memberIds === '' ? '' : `, and its known members are ${memberIds}`;
   const message = `${written}, but the founding members given are '${request.founding}'${known}`;
   throw new DirectoryError('founding-differs', message);
 }
@@ -277,7 +280,7 @@ function checkFounding(
  * A witness and other replicas cannot take over each other's directory. A witness's log cannot rebuild a
  * state, and a witness would not keep an existing state up to date.
  */
-function checkKind(context: OpenContext, identity: DirectoryIdentity): void {
+function checkWitnessRole(context: OpenContext, identity: DirectoryIdentity): void {
   const { witness } = identity;
   if (witness === isWitness(context)) return;
   checkFounding(context, identity);
@@ -301,16 +304,16 @@ async function format(context: OpenContext): Promise<OpenedDirectory> {
   const { replicaId } = context.request;
   const incarnation = disk.newIncarnation();
   const witness = isWitness(context);
-  const format = FORMAT_OF_LEVEL_0;
+  const format = FORMAT_OF_CLUSTER_VERSION_0;
   const identity = { format, replicaId, incarnation, clusterId, founding, mayFound, witness, level: 0 };
   disk.writeText('formatting', '');
   // Remove these marker files, because they referred to the old log and state.
   disk.remove(['state-condemned', 'log-condemned']);
-  const logStore = await opening(disk, () => disk.openLog(true));
-  const loaded = freshLog({ replicaId, incarnation });
+  const logStore = await openDatabase(disk, () => disk.openLog(true));
+  const loaded = emptyLog({ replicaId, incarnation });
   await writeAll(logStore, formatLogOps(loaded.recovered.identity));
   const state = witness ? null : await createState(disk);
-  disk.createSide(formatSide(loaded.recovered.marker));
+  disk.createAckFile(formatAckFile(loaded.recovered.marker));
   if (context.request.reserve !== false) disk.setReserve(true);
   disk.writeText('identity.json', encodeIdentity(identity));
   disk.remove(['formatting']);
@@ -333,21 +336,23 @@ async function open(
   stateDamage: string | null,
 ): Promise<OpenedDirectory> {
   const { disk } = context;
-  const logStore = await opening(disk, () => disk.openLog(false));
-  const loaded = await loadFrom(logStore, loadLog).catch(damageIn);
+  const logStore = await openDatabase(disk, () => disk.openLog(false));
+  const loaded = await loadFrom(logStore, loadLog).catch(damageReasonOf);
   if (typeof loaded === 'string') return quarantineAndFormat(context, 'log-damaged', loaded);
   try {
     checkFounding(context, identity, loaded);
     const { replicaId, incarnation } = loaded.recovered.identity;
     if (incarnation === identity.incarnation && replicaId === identity.replicaId) {
-      const state = isWitness(context) ? null : await openState(disk, context.setAside, stateDamage, loaded);
+      const state = isWitness(context)
+        ? null
+        : await openState(disk, context.repairNotices, stateDamage, loaded);
       return assemble(context, identity, { logStore, loaded, state }, false);
     }
   } catch (error) {
-    await closed(logStore);
+    await closeStore(logStore);
     throw error;
   }
-  await closed(logStore);
+  await closeStore(logStore);
   return quarantineAndFormat(context, 'log-foreign', 'log/ and identity.json were not formatted together');
 }
 
@@ -364,7 +369,7 @@ function assemble(
   parts: OpenedStores,
   isNew: boolean,
 ): OpenedDirectory {
-  const { disk, request, setAside } = context;
+  const { disk, request, repairNotices } = context;
   const verify = (done: Done<void>): void => {
     disk.verify(['log']).then(
       ({ logDamage }) => done(logDamage === null ? null : damaged(logDamage), undefined),
@@ -378,18 +383,18 @@ function assemble(
     written = next;
   };
   /** Synced before the log holds anything that a release with a lower maximum cluster version cannot read. */
-  const noteLevel = (level: number): number => {
-    if (level > written.level) updateIdentity({ format: FORMAT_VERSION, level });
+  const recordClusterVersion = (clusterVersion: number): number => {
+    if (clusterVersion > written.level) updateIdentity({ format: FORMAT_VERSION, level: clusterVersion });
     return written.level;
   };
-  const logParts = {
+  const logDependencies = {
     store: parts.logStore,
-    side: disk.openSide(),
-    ahead: disk.aheadFile(),
+    ackFile: disk.openAckFile(),
+    walFile: disk.walFile(),
     verify,
-    noteLevel,
+    recordClusterVersion,
   };
-  const log = new OrderedLogStore(logParts, parts.loaded);
+  const log = new OrderedLogStore(logDependencies, parts.loaded);
   const state =
     parts.state === null
       ? new WitnessState(log)
@@ -402,9 +407,9 @@ function assemble(
     foundingList: identity.founding,
     mayFound: identity.mayFound && !disk.exists('set-aside'),
     isNew,
-    setAside,
-    repairs: repairsIn(disk),
-    noteRebuilt: (reason) => recordRepair(disk, 'state', reason),
+    repairNotices,
+    repairs: readRepairs(disk),
+    recordStateRebuild: (reason) => recordRepair(disk, 'state', reason),
     setClusterId(clusterId) {
       if (written.clusterId === clusterId) return;
       if (written.clusterId !== NO_CLUSTER) {
@@ -413,19 +418,19 @@ function assemble(
       }
       updateIdentity({ clusterId });
     },
-    condemnState: (reason) => disk.writeText('state-condemned', reason),
-    condemnLog: (reason) => disk.writeText('log-condemned', reason),
+    markStateCorrupt: (reason) => disk.writeText('state-condemned', reason),
+    markLogCorrupt: (reason) => disk.writeText('log-condemned', reason),
     leaveCluster(reason) {
       // Clear the cluster id first, because a quarantined directory keeps it.
       updateIdentity({ clusterId: NO_CLUSTER });
       disk.writeText('log-condemned', reason);
     },
-    noteRemoved: (message) => disk.writeText('removed', message),
+    recordRemoval: (message) => disk.writeText('removed', message),
     setReserve: (held) => disk.setReserve(held && context.request.reserve !== false),
     hasReserve: () => context.request.reserve === false || disk.hasReserve(),
     async close() {
-      await closed(log);
-      await closed(state);
+      await closeStore(log);
+      await closeStore(state);
     },
   };
 }

@@ -20,13 +20,13 @@ import {
   asStoreError,
   damaged,
   DirectoryError,
-  DiskSideFile,
+  DiskAckFile,
   DiskWalFile,
   LevelStore,
   type LevelStoreOptions,
   type OrderedStore,
   readText,
-  type SideFile,
+  type AckFile,
   StoreError,
   syncDirectory,
   type WalFile,
@@ -36,7 +36,7 @@ import { StateStore } from '@kvd/state';
 import type { DiskWaitOptions } from './verify/reader-process.js';
 import { assertDiskResponds, waitUntilDiskResponds, verifyInChild } from './verify/verify-child.js';
 import type { DirectoryDisk, DataDirectoryPart, StorePart, VerificationResult } from './directory-disk.js';
-import { type DirectoryRequest, type OpenedDirectory, openOnDisk } from './directory.js';
+import { type OpenDirectoryOptions, type OpenedDirectory, openOnDisk } from './directory.js';
 
 const MIB = 1024 * 1024;
 /** Permissions of a directory that holds data, and of its parents. */
@@ -46,13 +46,13 @@ const DEFAULT_MODE = 0o777;
 const RESERVE_BYTES = 80 * MIB;
 const RESERVE = 'reserve';
 /** Files of a LevelDB that hold data. */
-const LEVEL_DATA = /\.(ldb|sst|log)$|^MANIFEST-/;
+const LEVELDB_DATA_FILE = /\.(ldb|sst|log)$|^MANIFEST-/;
 
 /**
  * Maximum number of obsolete values in a state. Their keys are kept on disk and in memory. They are deleted in bulk,
  * because each deletion creates a table that overlaps others.
  */
-const OUTDATED_MAX = 4096;
+const OBSOLETE_VALUES_MAX = 4096;
 const DEAD_BYTES_MAX = 64 * MIB;
 
 /** Subdirectories that a replica or a file system creates. */
@@ -87,7 +87,7 @@ const UNREACHABLE_RETRY_MS = 5_000;
  * @throws DirectoryError it cannot be used by this replica; nothing in it was changed
  * @throws StoreError the disk failed
  */
-export async function openDirectory(path: string, request: DirectoryRequest): Promise<OpenedDirectory> {
+export async function openDirectory(path: string, request: OpenDirectoryOptions): Promise<OpenedDirectory> {
   const disk = new FileDisk(resolve(path), request.replicaId, request.diskWait);
   for (;;) {
     try {
@@ -128,7 +128,7 @@ export class FileDisk implements DirectoryDisk {
   }
 
   /** Includes a log or state directory that holds no LevelDB. Ignores files, because operators may keep notes there. */
-  strangers(): readonly string[] {
+  unknownSubdirectories(): readonly string[] {
     return readdirSync(this.name, { withFileTypes: true })
       .filter(
         (entry) => entry.isDirectory() && !entry.name.startsWith('.') && !KNOWN_DIRECTORIES.has(entry.name),
@@ -137,8 +137,8 @@ export class FileDisk implements DirectoryDisk {
       .filter((name) => !STORES.has(name) || !this.isLevelDb(name));
   }
 
-  private isLevelDb(folder: string): boolean {
-    const names = readdirSync(join(this.name, folder));
+  private isLevelDb(directory: string): boolean {
+    const names = readdirSync(join(this.name, directory));
     return names.length === 0 || names.some((name) => name === 'CURRENT' || name.startsWith('MANIFEST-'));
   }
 
@@ -162,8 +162,8 @@ export class FileDisk implements DirectoryDisk {
     const state = this.path('state');
     const dropped = this.path('state-dropped');
     // An attempt to open a missing state leaves behind a directory without data.
-    const isThere = existsSync(state) && readdirSync(state).some((name) => LEVEL_DATA.test(name));
-    if (isThere) {
+    const hasData = existsSync(state) && readdirSync(state).some((name) => LEVELDB_DATA_FILE.test(name));
+    if (hasData) {
       rmSync(dropped, { recursive: true, force: true });
       renameSync(state, dropped);
     }
@@ -176,14 +176,14 @@ export class FileDisk implements DirectoryDisk {
     this.remove(['state', 'values']);
   }
 
-  setAside(parts: readonly DataDirectoryPart[], label: string, reason: string): string {
-    const aside = this.path('set-aside');
-    mkdirSync(aside, { recursive: true });
-    const numbers = readdirSync(aside).map((name) => Number.parseInt(name, 10) || 0);
-    const quarantinePath = join(aside, `${Math.max(0, ...numbers) + 1}-${label}`);
+  quarantine(parts: readonly DataDirectoryPart[], label: string, reason: string): string {
+    const quarantineRoot = this.path('set-aside');
+    mkdirSync(quarantineRoot, { recursive: true });
+    const numbers = readdirSync(quarantineRoot).map((name) => Number.parseInt(name, 10) || 0);
+    const quarantinePath = join(quarantineRoot, `${Math.max(0, ...numbers) + 1}-${label}`);
     mkdirSync(quarantinePath);
     writeSynced(join(quarantinePath, 'REASON'), Buffer.from(`${reason}\n`));
-    syncDirectory(aside);
+    syncDirectory(quarantineRoot);
     this.copyIdentity(join(quarantinePath, 'identity.json'));
     for (const part of parts) if (this.exists(part)) renameSync(this.path(part), join(quarantinePath, part));
     syncDirectory(quarantinePath);
@@ -192,7 +192,7 @@ export class FileDisk implements DirectoryDisk {
   }
 
   async openLog(createIfMissing: boolean): Promise<LevelStore> {
-    const store = await LevelStore.open(this.path('log'), { ...levelOptions('log'), createIfMissing });
+    const store = await LevelStore.open(this.path('log'), { ...levelDbOptions('log'), createIfMissing });
     if (createIfMissing) syncDirectory(this.path('log'));
     return store;
   }
@@ -201,17 +201,17 @@ export class FileDisk implements DirectoryDisk {
     return openStateStore(this.name, { createIfMissing, mayCreate: true }, this.replicaId);
   }
 
-  createSide(bytes: Buffer): void {
+  createAckFile(bytes: Buffer): void {
     writeSynced(this.path('acknowledged'), bytes);
     this.sync();
   }
 
-  openSide(): SideFile {
+  openAckFile(): AckFile {
     if (!this.exists('acknowledged')) throw damaged('the ack file is missing');
-    return new DiskSideFile(this.path('acknowledged'));
+    return new DiskAckFile(this.path('acknowledged'));
   }
 
-  aheadFile(): WalFile {
+  walFile(): WalFile {
     return new DiskWalFile(this.path('log'));
   }
 
@@ -223,7 +223,7 @@ export class FileDisk implements DirectoryDisk {
     return verifyInChild(this.name, parts, this.diskWait);
   }
 
-  mustAnswer(): Promise<void> {
+  assertResponsive(): Promise<void> {
     return assertDiskResponds(this.name, this.diskWait);
   }
 
@@ -277,7 +277,7 @@ export function openStateStore(
   replicaId: ReplicaId = 0,
 ): Promise<StateStore> {
   const open = async (part: 'state' | 'values', create: boolean): Promise<LevelStore> => {
-    const options = { ...levelOptions(part, replicaId), createIfMissing: create };
+    const options = { ...levelDbOptions(part, replicaId), createIfMissing: create };
     const store = await LevelStore.open(join(directory, part), options);
     if (create) for (const path of [join(directory, part), directory]) syncDirectory(path);
     return store;
@@ -285,7 +285,7 @@ export function openStateStore(
   return StateStore.open({
     mayCreate,
     paced: true,
-    outdatedMax: OUTDATED_MAX,
+    outdatedMax: OBSOLETE_VALUES_MAX,
     deadBytesMax: DEAD_BYTES_MAX,
     hasValues: () => existsSync(join(directory, 'values', 'CURRENT')),
     openRecords: () => open('state', createIfMissing),
@@ -294,7 +294,7 @@ export function openStateStore(
 }
 
 /** The options of a LevelDB. The verification uses the same ones as the replica. */
-export function levelOptions(part: StorePart | 'values', replicaId: ReplicaId = 0): LevelStoreOptions {
+export function levelDbOptions(part: StorePart | 'values', replicaId: ReplicaId = 0): LevelStoreOptions {
   const options = { ...STORE_OPTIONS[part], createIfMissing: false };
   if (part !== 'state') return options;
   const sizes = STATE_WRITE_BUFFER_BYTES;
@@ -308,8 +308,8 @@ export function levelOptions(part: StorePart | 'values', replicaId: ReplicaId = 
 function isEmptyAndOurs(path: string): boolean {
   const found = statSync(path, { throwIfNoEntry: false });
   if (found === undefined || !found.isDirectory() || found.uid !== process.getuid?.()) return false;
-  const isForAll = (found.mode & 0o005) !== 0 && (found.mode & 0o002) === 0;
-  return isForAll && readdirSync(path).every((name) => name === 'lost+found');
+  const isWorldReadable = (found.mode & 0o005) !== 0 && (found.mode & 0o002) === 0;
+  return isWorldReadable && readdirSync(path).every((name) => name === 'lost+found');
 }
 
 function restrictToOwner(path: string): void {

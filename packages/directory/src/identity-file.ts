@@ -21,7 +21,7 @@ export const FORMAT_VERSION = 7;
  * The format while the cluster version is 0, which release 0.1.0 can open. A higher cluster version changes it to
  * FORMAT_VERSION.
  */
-export const FORMAT_OF_LEVEL_0 = 6;
+export const FORMAT_OF_CLUSTER_VERSION_0 = 6;
 
 export interface DirectoryIdentity extends Identity {
   readonly format: number;
@@ -60,7 +60,7 @@ export function encodeIdentity(identity: DirectoryIdentity): string {
   const storedFields = Object.fromEntries(
     fieldsOf(identity).filter(([name, value]) => value !== DEFAULTS[name]),
   );
-  return `${JSON.stringify({ ...storedFields, check: checkOf(storedFields) })}\n`;
+  return `${JSON.stringify({ ...storedFields, check: checksumOf(storedFields) })}\n`;
 }
 
 /** @throws StoreError damaged. A newer format is returned as far as it can be read. */
@@ -76,7 +76,7 @@ export function decodeIdentity(text: string): DirectoryIdentity {
   const fields = fieldsOf({ ...DEFAULTS, ...storedFields });
   if (fields.some(([name, value]) => typeof value !== FIELDS[name]))
     throw damaged('the identity file lacks a field');
-  if (check !== checkOf(storedFields)) throw damaged('the identity file fails its checksum');
+  if (check !== checksumOf(storedFields)) throw damaged('the identity file fails its checksum');
   return Object.fromEntries(fields) as unknown as DirectoryIdentity;
 }
 
@@ -85,6 +85,6 @@ function fieldsOf(identity: Partial<Record<Field, unknown>>): (readonly [Field, 
 }
 
 /** The checksum of all fields in order. Later formats must keep this rule, so that corruption can be detected. */
-function checkOf(storedFields: object): string {
+function checksumOf(storedFields: object): string {
   return crc32(JSON.stringify(storedFields)).toString(16).padStart(8, '0');
 }

@@ -1,11 +1,11 @@
 /** @kvd/directory: opens, formats and verifies a replica's data directory, which holds its log and its state. */
 export type { OpenedDirectory } from './directory.js';
-export { FileDisk, levelOptions, makeDirectory, openDirectory, openStateStore } from './file-disk.js';
+export { FileDisk, levelDbOptions, makeDirectory, openDirectory, openStateStore } from './file-disk.js';
 export {
   decodeIdentity,
   type DirectoryIdentity,
   encodeIdentity,
-  FORMAT_OF_LEVEL_0,
+  FORMAT_OF_CLUSTER_VERSION_0,
   FORMAT_VERSION,
 } from './identity-file.js';
 export { createMemoryLog, MemoryDisk, type MemoryProcessPorts, openMemoryDirectory } from './memory-disk.js';

@@ -12,10 +12,10 @@ import {
   asStoreError,
   DirectoryError,
   formatLogOps,
-  formatSide,
-  freshLog,
+  formatAckFile,
+  emptyLog,
   MemoryContent,
-  MemorySideFile,
+  MemoryAckFile,
   MemoryStore,
   OrderedLogStore,
   type OrderedStore,
@@ -29,7 +29,7 @@ import {
 import { type CheckOutcome, type PartCheckReport, Verification } from './verify/verification.js';
 import { verifyLogPart, verifyStatePart } from './verify/verify-parts.js';
 import type { DirectoryDisk, DataDirectoryPart, StorePart, VerificationResult } from './directory-disk.js';
-import { type DirectoryRequest, type OpenedDirectory, openOnDisk } from './directory.js';
+import { type OpenDirectoryOptions, type OpenedDirectory, openOnDisk } from './directory.js';
 
 /** The values of the state have a database of their own (state-store.ts). */
 export type MemoryDatabaseName = StorePart | 'values';
@@ -43,16 +43,16 @@ export class MemoryDisk {
   readonly stores = new Map<MemoryDatabaseName | 'ahead', MemoryContent>();
   readonly texts = new Map<DataDirectoryPart, string>();
   /** The ack file; null if there is none. */
-  side: Buffer | null = null;
+  ackFile: Buffer | null = null;
   /** What was quarantined, and why. */
-  readonly aside: { readonly label: string; readonly reason: string }[] = [];
+  readonly quarantined: { readonly label: string; readonly reason: string }[] = [];
   private process: MemoryProcess | null = null;
 
   get log(): MemoryContent | undefined {
     return this.stores.get('log');
   }
 
-  get ahead(): MemoryContent | undefined {
+  get wal(): MemoryContent | undefined {
     return this.stores.get('ahead');
   }
 
@@ -72,8 +72,8 @@ export class MemoryDisk {
     this.crash();
     this.stores.clear();
     this.texts.clear();
-    this.side = null;
-    this.aside.length = 0;
+    this.ackFile = null;
+    this.quarantined.length = 0;
   }
 
   /** @throws DirectoryError locked */
@@ -91,13 +91,13 @@ export class MemoryDisk {
 export interface MemoryProcessPorts {
   after(ms: number, task: () => void): void;
   /** True if this check is to be terminated early, for a reason unrelated to the disk. */
-  isCutShort(): boolean;
+  shouldKillCheck(): boolean;
 }
 
 /** Initial inactivity timeout for a check on a MemoryDisk. */
-const SILENT_MS_MAX = 100;
+const INACTIVITY_TIMEOUT_MS = 100;
 /** Ports without timers: the disk responds immediately. */
-const NO_TIMERS: MemoryProcessPorts = { after: () => undefined, isCutShort: () => false };
+const NO_TIMERS: MemoryProcessPorts = { after: () => undefined, shouldKillCheck: () => false };
 
 /**
  * Opens the disk as a process does at startup. After a crash() of the disk, open it again. `newIncarnation` is called
@@ -106,7 +106,7 @@ const NO_TIMERS: MemoryProcessPorts = { after: () => undefined, isCutShort: () =
  */
 export async function openMemoryDirectory(
   disk: MemoryDisk,
-  request: DirectoryRequest & { readonly newIncarnation: () => Incarnation },
+  request: OpenDirectoryOptions & { readonly newIncarnation: () => Incarnation },
   schedule: Schedule = scheduleMicrotask,
   stateSchedule: Schedule = schedule,
   ports: MemoryProcessPorts = NO_TIMERS,
@@ -133,13 +133,13 @@ export async function openMemoryDirectory(
 export function createMemoryLog(identity: Identity, schedule: Schedule = scheduleMicrotask): OrderedLogStore {
   const content = new MemoryContent();
   content.apply(formatLogOps(identity));
-  const loaded = freshLog(identity);
-  const side = new MemorySideFile(formatSide(loaded.recovered.marker));
+  const loaded = emptyLog(identity);
+  const ackFile = new MemoryAckFile(formatAckFile(loaded.recovered.marker));
   const store = new MemoryStore(content, schedule);
   const verify = (done: Done<void>): void => {
-    verifyLogPart(new MemoryStore(content, schedule), side, undefined, done);
+    verifyLogPart(new MemoryStore(content, schedule), ackFile, undefined, done);
   };
-  return new OrderedLogStore({ store, side, verify }, loaded);
+  return new OrderedLogStore({ store, ackFile, verify }, loaded);
 }
 
 function sectorOps(sectors: Buffer, position: number): StoreOp[] {
@@ -158,9 +158,9 @@ class MemoryProcess implements DirectoryDisk {
   readonly name = 'the memory disk';
   private readonly opened: MemoryStore[] = [];
   /** Number of operations that the disk has completed. */
-  private answers = 0;
+  private completedOps = 0;
   /** The torn write that a crash would leave of the WAL write in flight. */
-  private torn: readonly StoreOp[] = [];
+  private tornWrite: readonly StoreOp[] = [];
 
   constructor(
     private readonly disk: MemoryDisk,
@@ -171,17 +171,17 @@ class MemoryProcess implements DirectoryDisk {
 
   crash(): void {
     for (const store of this.opened) store.crash();
-    if (this.torn.length > 0) this.disk.ahead?.apply(this.torn);
+    if (this.tornWrite.length > 0) this.disk.wal?.apply(this.tornWrite);
   }
 
   exists(part: DataDirectoryPart): boolean {
     if (isDatabase(part)) return this.disk.stores.has(part);
-    if (part === 'acknowledged') return this.disk.side !== null;
-    if (part === 'set-aside') return this.disk.aside.length > 0;
+    if (part === 'acknowledged') return this.disk.ackFile !== null;
+    if (part === 'set-aside') return this.disk.quarantined.length > 0;
     return this.disk.texts.has(part);
   }
 
-  strangers(): readonly string[] {
+  unknownSubdirectories(): readonly string[] {
     return [];
   }
 
@@ -198,7 +198,7 @@ class MemoryProcess implements DirectoryDisk {
       // The WAL file is in the log's directory.
       if (part === 'log') this.disk.stores.delete('ahead');
       if (isDatabase(part)) this.disk.stores.delete(part);
-      else if (part === 'acknowledged') this.disk.side = null;
+      else if (part === 'acknowledged') this.disk.ackFile = null;
       else this.disk.texts.delete(part);
     }
   }
@@ -207,10 +207,10 @@ class MemoryProcess implements DirectoryDisk {
     this.remove(['state', 'values']);
   }
 
-  setAside(parts: readonly DataDirectoryPart[], label: string, reason: string): string {
+  quarantine(parts: readonly DataDirectoryPart[], label: string, reason: string): string {
     this.remove(parts);
-    this.disk.aside.push({ label, reason });
-    return `set-aside/${this.disk.aside.length}-${label}`;
+    this.disk.quarantined.push({ label, reason });
+    return `set-aside/${this.disk.quarantined.length}-${label}`;
   }
 
   async openLog(createIfMissing: boolean): Promise<MemoryStore> {
@@ -240,7 +240,7 @@ class MemoryProcess implements DirectoryDisk {
     const schedule = this.schedules[name === 'log' || name === 'ahead' ? 'log' : 'state'];
     const store = new MemoryStore(content, (task, kind) =>
       schedule(() => {
-        this.answers += 1;
+        this.completedOps += 1;
         task();
       }, kind),
     );
@@ -248,35 +248,35 @@ class MemoryProcess implements DirectoryDisk {
     return store;
   }
 
-  createSide(bytes: Buffer): void {
-    this.disk.side = bytes;
+  createAckFile(bytes: Buffer): void {
+    this.disk.ackFile = bytes;
   }
 
-  openSide(): MemorySideFile {
-    if (this.disk.side === null) throw new StoreError('damaged', 'the side file is missing');
-    return new MemorySideFile(this.disk.side);
+  openAckFile(): MemoryAckFile {
+    if (this.disk.ackFile === null) throw new StoreError('damaged', 'the side file is missing');
+    return new MemoryAckFile(this.disk.ackFile);
   }
 
-  aheadFile(): WalFile {
+  walFile(): WalFile {
     const bytes = WAL_SECTORS * SECTOR_BYTES;
     let open: MemoryStore | null = null;
     return {
       bytes,
       read: () => {
-        const sectors = this.disk.ahead?.slice(ALL_KEYS);
+        const sectors = this.disk.wal?.slice(ALL_KEYS);
         return sectors === undefined ? null : Buffer.concat(sectors.map(([, sector]) => sector));
       },
-      make: () => {
+      create: () => {
         const content = new MemoryContent();
         content.apply(sectorOps(Buffer.alloc(bytes), 0));
         this.disk.stores.set('ahead', content);
       },
       write: (sectors, position, done) => {
         // A crash leaves every sector intact except the first, of which only the envelope survives.
-        this.torn = sectorOps(Buffer.from(sectors).fill(0xff, 32, SECTOR_BYTES), position);
+        this.tornWrite = sectorOps(Buffer.from(sectors).fill(0xff, 32, SECTOR_BYTES), position);
         open ??= this.database('ahead', false);
         open.batch(sectorOps(sectors, position), (error) => {
-          this.torn = [];
+          this.tornWrite = [];
           done(error, undefined);
         });
       },
@@ -289,15 +289,15 @@ class MemoryProcess implements DirectoryDisk {
   verify(parts: readonly StorePart[]): Promise<VerificationResult> {
     const { ports } = this;
     const verification = new Verification({
-      silentMsMax: SILENT_MS_MAX,
-      run: (some, _how, silentMsMax) => this.check(some, silentMsMax),
+      inactivityTimeoutMs: INACTIVITY_TIMEOUT_MS,
+      run: (selectedParts, _how, inactivityTimeoutMs) => this.check(selectedParts, inactivityTimeoutMs),
       pause: (ms) => new Promise((resolve) => ports.after(ms, resolve)),
       onWait: () => undefined,
     });
-    return verification.verdict(parts);
+    return verification.run(parts);
   }
 
-  async mustAnswer(): Promise<void> {}
+  async assertResponsive(): Promise<void> {}
 
   nowMs(): number {
     return 0;
@@ -310,24 +310,25 @@ class MemoryProcess implements DirectoryDisk {
   }
 
   /** Simulates a check in a child process, which is killed if the disk stops responding. */
-  private check(parts: readonly StorePart[], silentMsMax: number): Promise<CheckOutcome> {
+  private check(parts: readonly StorePart[], inactivityTimeoutMs: number): Promise<CheckOutcome> {
     const reports: PartCheckReport[] = [];
-    if (this.ports.isCutShort()) return Promise.resolve({ reports, wasSilent: false, how: 'it was killed' });
+    if (this.ports.shouldKillCheck())
+      return Promise.resolve({ reports, timedOut: false, reason: 'it was killed' });
     const first = this.opened.length;
     return new Promise((resolve, reject) => {
       let isOver = false;
-      const end = (wasSilent: boolean): void => {
+      const end = (timedOut: boolean): void => {
         isOver = true;
-        resolve({ reports, wasSilent, how: wasSilent ? 'the disk did not answer' : '' });
+        resolve({ reports, timedOut, reason: timedOut ? 'the disk did not answer' : '' });
       };
-      const watch = (answers: number): void =>
-        this.ports.after(silentMsMax, () => {
+      const watch = (completedOps: number): void =>
+        this.ports.after(inactivityTimeoutMs, () => {
           if (isOver) return;
-          if (answers !== this.answers) return watch(this.answers);
+          if (completedOps !== this.completedOps) return watch(this.completedOps);
           for (const store of this.opened.splice(first)) store.crash();
           end(true);
         });
-      watch(this.answers);
+      watch(this.completedOps);
       this.checkParts(parts, reports).then(
         () => end(false),
         (error: Error) => {
@@ -353,7 +354,7 @@ class MemoryProcess implements DirectoryDisk {
       const store = part === 'log' ? this.database('log', false) : await this.openState(false, false);
       await asPromise<void>((done) => {
         if (part === 'state') verifyStatePart(store, true, done);
-        else verifyLogPart(store, { read: () => this.openSide().read() }, this.aheadFile(), done);
+        else verifyLogPart(store, { read: () => this.openAckFile().read() }, this.walFile(), done);
       });
       return null;
     } catch (error) {

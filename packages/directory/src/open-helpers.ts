@@ -3,7 +3,7 @@ import { DirectoryError, StoreError } from '@kvd/storage';
 import type { DirectoryDisk } from './directory-disk.js';
 
 /** Runs `open`, which opens a database. @throws DirectoryError locked; StoreError */
-export async function opening<T>(disk: DirectoryDisk, open: () => Promise<T>): Promise<T> {
+export async function openDatabase<T>(disk: DirectoryDisk, open: () => Promise<T>): Promise<T> {
   try {
     return await withReserveFallback(disk, open);
   } catch (error) {
@@ -18,7 +18,7 @@ export async function opening<T>(disk: DirectoryDisk, open: () => Promise<T>): P
  * Returns the message of a `damaged` error.
  * @throws any other error
  */
-export function damageIn(error: unknown): string {
+export function damageReasonOf(error: unknown): string {
   if (error instanceof StoreError && error.kind === 'damaged') return error.message;
   throw error;
 }
@@ -42,6 +42,6 @@ export function readMarkerFile(
   try {
     return disk.readText(part);
   } catch (error) {
-    return damageIn(error);
+    return damageReasonOf(error);
   }
 }

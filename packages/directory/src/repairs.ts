@@ -20,7 +20,7 @@ export interface Repair {
 const REPAIRS_MAX = 20;
 
 /** Oldest first. Unreadable entries are left out. */
-export function repairsIn(disk: DirectoryDisk): readonly Repair[] {
+export function readRepairs(disk: DirectoryDisk): readonly Repair[] {
   try {
     const text = disk.readText('repairs') ?? '[]';
     const parsed: unknown = JSON.parse(text);
@@ -36,7 +36,7 @@ export function repairsIn(disk: DirectoryDisk): readonly Repair[] {
  * repair, that is recorded only once.
  */
 export function recordRepair(disk: DirectoryDisk, part: Repair['part'], reason: string): readonly Repair[] {
-  const before = repairsIn(disk);
+  const before = readRepairs(disk);
   const last = before.at(-1);
   const others = last?.part === part && last.reason === reason ? before.slice(0, -1) : before;
   const repairs = [...others, { atMs: disk.nowMs(), part, reason }].slice(-REPAIRS_MAX);

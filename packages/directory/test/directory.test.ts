@@ -3,7 +3,7 @@
  * must detect.
  */
 import type { RecoveredLog } from '@kvd/paxos';
-import { type Command, type Entry, LEVEL } from '@kvd/protocol';
+import { type Command, type Entry, CLUSTER_VERSION } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
@@ -30,7 +30,7 @@ import { crc32 } from 'node:zlib';
 import t, { type Test, test } from 'tap';
 import {
   DirectoryError,
-  DiskSideFile,
+  DiskAckFile,
   LevelStore,
   type LoadedLog,
   loadLog,
@@ -38,8 +38,8 @@ import {
   type Pair,
   type StoreOp,
 } from '@kvd/storage';
-import { type DirectoryRequest, type OpenedDirectory, openOnDisk } from '../src/directory.js';
-import { FileDisk, levelOptions, openDirectory } from '../src/file-disk.js';
+import { type OpenDirectoryOptions, type OpenedDirectory, openOnDisk } from '../src/directory.js';
+import { FileDisk, levelDbOptions, openDirectory } from '../src/file-disk.js';
 import { decodeIdentity, encodeIdentity } from '../src/identity-file.js';
 import {
   ALL_VALUES,
@@ -152,7 +152,7 @@ async function refused(promise: Promise<OpenedDirectory>): Promise<DirectoryErro
 test('a nonexistent directory is formatted and may bootstrap a cluster', async (t) => {
   const path = join(scratch(t), 'a', 'b');
   const opened = await openDirectory(path, REQUEST);
-  t.match(opened, { isNew: true, mayFound: true, setAside: [], clusterId: '', foundingList: FOUNDING });
+  t.match(opened, { isNew: true, mayFound: true, repairNotices: [], clusterId: '', foundingList: FOUNDING });
   t.match(opened.identity.incarnation, /^[0-9a-f]{32}$/);
   t.match(opened.log.recovered, { chosenThrough: 0, marker: 1, accepted: [] });
   t.equal(opened.state.appliedThrough, 0);
@@ -161,7 +161,13 @@ test('a nonexistent directory is formatted and may bootstrap a cluster', async (
   await opened.close();
 
   const again = await openDirectory(path, { replicaId: 1, founding: null });
-  t.match(again, { isNew: false, mayFound: true, setAside: [], clusterId: CLUSTER, foundingList: FOUNDING });
+  t.match(again, {
+    isNew: false,
+    mayFound: true,
+    repairNotices: [],
+    clusterId: CLUSTER,
+    foundingList: FOUNDING,
+  });
   t.equal(again.identity.incarnation, opened.identity.incarnation);
   await again.close();
 });
@@ -195,8 +201,8 @@ test('a new directory is readable only by its owner, and one already in use keep
 test('promises and accepted, chosen and applied slots survive a restart', async (t) => {
   const { path, incarnation } = await used(t);
   const opened = await openDirectory(path, REQUEST);
-  const { log, state, identity, setAside } = opened;
-  t.same(setAside, []);
+  const { log, state, identity, repairNotices } = opened;
+  t.same(repairNotices, []);
   t.equal(identity.incarnation, incarnation);
   t.same(log.recovered.promised, BALLOT);
   t.equal(log.recovered.chosenThrough, 30);
@@ -249,7 +255,7 @@ test('a directory in a format that was never released is refused and left unchan
   }
   writeFileSync(file, present);
   const directory = await openDirectory(path, REQUEST);
-  t.strictSame(directory.setAside, [], 'nothing was lost');
+  t.strictSame(directory.repairNotices, [], 'nothing was lost');
   await directory.close();
 });
 
@@ -259,7 +265,7 @@ test('a directory in a format that was never released is refused and left unchan
  */
 async function toOlderDirectory(path: string): Promise<void> {
   const open = (part: 'state' | 'values'): Promise<LevelStore> =>
-    LevelStore.open(join(path, part), levelOptions(part));
+    LevelStore.open(join(path, part), levelDbOptions(part));
   const [state, values] = [await open('state'), await open('values')];
   const pairs = await call<readonly Pair[]>((done) => values.range(ALL_VALUES).next(1000, done));
   const ops: StoreOp[] = pairs.map(([key, value]) => ({ key, value }));
@@ -272,7 +278,7 @@ test('an older state that stores values in the state database remains usable, an
   const { path } = await used(t);
   await toOlderDirectory(path);
   const opened = await openDirectory(path, REQUEST);
-  t.strictSame(opened.setAside, [], 'nothing was lost');
+  t.strictSame(opened.repairNotices, [], 'nothing was lost');
   const state = kept(opened.state);
   const read = (slot: number): string => text(state.get(Buffer.from(`key ${slot}`))?.value ?? Buffer.of());
   const whole = async (what: string): Promise<void> => {
@@ -299,12 +305,12 @@ test('an older state that stores values in the state database remains usable, an
   await whole('compacted');
   await opened.close();
 
-  const store = await LevelStore.open(join(path, 'state'), levelOptions('state'));
+  const store = await LevelStore.open(join(path, 'state'), levelDbOptions('state'));
   const left = await call<readonly Pair[]>((done) => store.range(ALL_VALUES).next(1000, done));
   t.equal(left.length, 29, 'the value of key 1 is deleted');
   await call<void>((done) => store.close(done));
   const again = await openDirectory(path, REQUEST);
-  t.strictSame(again.setAside, []);
+  t.strictSame(again.repairNotices, []);
   t.equal(text(again.state.get(Buffer.from('key 1'))?.value ?? Buffer.of()), valueOf(31));
   await again.close();
 });
@@ -320,7 +326,7 @@ function toEarlierRelease(path: string): void {
 test('a deleted key that was resurrected under an earlier release is detected at the first start', async (t) => {
   const { path } = await used(t);
   const readState = async <T>(task: (store: LevelStore) => Promise<T>): Promise<T> => {
-    const store = await LevelStore.open(join(path, 'state'), levelOptions('state'));
+    const store = await LevelStore.open(join(path, 'state'), levelDbOptions('state'));
     try {
       return await task(store);
     } finally {
@@ -347,7 +353,7 @@ test('a deleted key that was resurrected under an earlier release is detected at
   );
   toEarlierRelease(path);
   const again = await openDirectory(path, REQUEST);
-  t.match(again.setAside, [
+  t.match(again.repairNotices, [
     /^the state was dropped and is being rebuilt: .*(keys with hash|values stored apart)/,
   ]);
   t.equal(again.state.get(Buffer.from('key 7')), null);
@@ -398,7 +404,7 @@ test('a directory of another replica, with other founding members, or in a newer
   );
   const { message } = await refused(openDirectory(path, REQUEST));
   t.ok(
-    message.endsWith(`requires cluster version 99, but this release supports only up to ${LEVEL}`),
+    message.endsWith(`requires cluster version 99, but this release supports only up to ${CLUSTER_VERSION}`),
     message,
   );
   writeFileSync(join(path, 'identity.json'), before);
@@ -460,7 +466,7 @@ test('the founding list check compares member roles but ignores addresses', asyn
 test('the directory of a removed replica is refused, damaged or not', async (t) => {
   const { path } = await used(t);
   const opened = await openDirectory(path, REQUEST);
-  opened.noteRemoved('replica 1 was removed from the cluster (configuration of slot 17)');
+  opened.recordRemoval('replica 1 was removed from the cluster (configuration of slot 17)');
   await opened.close();
   const removed = /^replica 1 was removed from the cluster \(configuration of slot 17\)$/;
   t.match(await refused(openDirectory(path, REQUEST)), { kind: 'removed', message: removed });
@@ -511,8 +517,8 @@ for (const [name, damage] of Object.entries(LOG_DAMAGES)) {
     damage(path);
     const opened = await openDirectory(path, REQUEST);
     t.match(opened, { isNew: true, mayFound: false, foundingList: FOUNDING });
-    t.equal(opened.setAside.length, 1);
-    t.match(opened.setAside[0], /set-aside/);
+    t.equal(opened.repairNotices.length, 1);
+    t.match(opened.repairNotices[0], /set-aside/);
     t.not(opened.identity.incarnation, incarnation);
     t.equal(opened.log.recovered.marker, 1);
     t.equal(opened.state.appliedThrough, 0);
@@ -524,7 +530,7 @@ for (const [name, damage] of Object.entries(LOG_DAMAGES)) {
     await opened.close();
 
     const again = await openDirectory(path, { replicaId: 1, founding: null });
-    t.match(again, { isNew: false, mayFound: false, setAside: [], repairs });
+    t.match(again, { isNew: false, mayFound: false, repairNotices: [], repairs });
     t.equal(again.identity.incarnation, opened.identity.incarnation);
     await again.close();
   });
@@ -599,7 +605,7 @@ for (const [name, damage] of Object.entries(STATE_DAMAGES)) {
     damage(path);
     const opened = await openDirectory(path, REQUEST);
     t.match(opened, { isNew: false, mayFound: true });
-    t.match(opened.setAside, [/the state was dropped/]);
+    t.match(opened.repairNotices, [/the state was dropped/]);
     t.match(opened.repairs, [{ part: 'state', atMs: Number }]);
     t.equal(opened.identity.incarnation, incarnation);
     t.equal(opened.log.recovered.chosenThrough, 30);
@@ -622,7 +628,7 @@ for (const size of ['small', 'large'] as const) {
     await filled.close();
     // Opening the directory writes LevelDB's WAL files out as tables.
     const whole = await openDirectory(path, REQUEST);
-    t.strictSame(whole.setAside, []);
+    t.strictSame(whole.repairNotices, []);
     await whole.close();
     for (const part of ['state', 'values']) {
       const copy = join(scratch(t), 'copy');
@@ -630,7 +636,7 @@ for (const size of ['small', 'large'] as const) {
       const table = fileOf(copy, part, /\.ldb$/);
       flip(table, Math.floor(Math.random() * (statSync(table).size - 48)));
       const opened = await openDirectory(copy, REQUEST);
-      t.match(opened.setAside, [/the state was dropped .*\.ldb: the block at \d+ fails its checksum/]);
+      t.match(opened.repairNotices, [/the state was dropped .*\.ldb: the block at \d+ fails its checksum/]);
       t.equal(opened.state.appliedThrough, 0);
       await opened.close();
     }
@@ -640,15 +646,15 @@ for (const size of ['small', 'large'] as const) {
 test('a state marked as corrupt is dropped once, at the next start', async (t) => {
   const { path, incarnation } = await used(t);
   const opened = await openDirectory(path, REQUEST);
-  opened.condemnState("its hash is not the majority's");
+  opened.markStateCorrupt("its hash is not the majority's");
   await opened.close();
   const again = await openDirectory(path, REQUEST);
   t.equal(again.state.appliedThrough, 0);
   t.equal(again.identity.incarnation, incarnation);
-  t.match(again.setAside, [/majority/]);
+  t.match(again.repairNotices, [/majority/]);
   await again.close();
   const third = await openDirectory(path, REQUEST);
-  t.same(third.setAside, []);
+  t.same(third.repairNotices, []);
   await third.close();
 });
 
@@ -675,7 +681,7 @@ test('a damaged state is not dropped if nothing can rebuild it', async (t) => {
     rmSync(current);
     if (isDropped) {
       const again = await openDirectory(path, REQUEST);
-      t.match(again.setAside, [/the state was dropped/]);
+      t.match(again.repairNotices, [/the state was dropped/]);
       await again.close();
       continue;
     }
@@ -722,7 +728,7 @@ test('interrupted formatting starts over', async (t) => {
   rmSync(join(path, 'identity.json'));
   writeFileSync(join(path, 'formatting'), '');
   const opened = await openDirectory(path, REQUEST);
-  t.match(opened, { isNew: true, mayFound: true, setAside: [] });
+  t.match(opened, { isNew: true, mayFound: true, repairNotices: [] });
   t.equal(opened.log.recovered.marker, 1);
   t.notOk(existsSync(join(path, 'formatting')));
   await opened.close();
@@ -738,19 +744,19 @@ test('a log copied from another data directory is detected', async (t) => {
   cpSync(join(other, 'acknowledged'), join(mine.path, 'acknowledged'));
   const opened = await openDirectory(mine.path, REQUEST);
   t.equal(opened.mayFound, false);
-  t.match(opened.setAside, [/were not formatted together/]);
+  t.match(opened.repairNotices, [/were not formatted together/]);
   t.notOk([mine.incarnation, stranger.identity.incarnation].includes(opened.identity.incarnation));
   await opened.close();
 });
 
 test('a log is verified by a child process after a failed write, and can be written again', async (t) => {
   const { path } = await used(t);
-  const store = await LevelStore.open(join(path, 'log'), levelOptions('log'));
+  const store = await LevelStore.open(join(path, 'log'), levelDbOptions('log'));
   const loaded = await call<LoadedLog | null>((done) => loadLog(store, done));
   if (loaded === null) throw new Error('nothing was loaded');
   const parts = {
     store,
-    side: new DiskSideFile(join(path, 'acknowledged')),
+    ackFile: new DiskAckFile(join(path, 'acknowledged')),
     verify(done: Done<void>) {
       verifyInChild(path, ['log']).then(
         ({ logDamage }) => done(logDamage === null ? null : new Error(logDamage), undefined),
@@ -778,7 +784,7 @@ test('a log is verified by a child process after a failed write, and can be writ
   t.equal(await write(42), marker + 1);
   failNext();
   await t.rejects(write(43));
-  parts.side.write(marker + 9);
+  parts.ackFile.write(marker + 9);
   await t.rejects(
     call<RecoveredLog>((done) => log.reload(done)),
     /was acknowledged/,
@@ -821,7 +827,7 @@ test('the disk space reserve can be released and allocated again', async (t) => 
 /** Opens the directory with a disk on which `method` throws after `times` successful calls. */
 async function crashAt(
   path: string,
-  request: DirectoryRequest,
+  request: OpenDirectoryOptions,
   method: keyof FileDisk,
   times = 0,
 ): Promise<void> {
@@ -846,13 +852,13 @@ async function crashAt(
 
 test('a crash while a directory is quarantined and reformatted preserves its replica identity and cluster id', async (t) => {
   const asWritten = { replicaId: 1, founding: null };
-  for (const method of ['writeText', 'openLog', 'createSide', 'setReserve'] as const) {
+  for (const method of ['writeText', 'openLog', 'createAckFile', 'setReserve'] as const) {
     const path = join(scratch(t), 'data');
     const first = await openDirectory(path, { ...REQUEST, witness: true });
     first.setClusterId(CLUSTER);
-    first.condemnLog('it forgot a promise');
+    first.markLogCorrupt('it forgot a promise');
     await first.close();
-    // At createSide and setReserve the log is already open, and only a process exit would unlock it.
+    // At createAckFile and setReserve the log is already open, and only a process exit would unlock it.
     if (method === 'writeText' || method === 'openLog') await crashAt(path, asWritten, method);
     else await crashInChild(path, method);
     const opened = await openDirectory(path, asWritten);
@@ -861,7 +867,11 @@ test('a crash while a directory is quarantined and reformatted preserves its rep
     const { incarnation } = opened.identity;
     await opened.close();
     const again = await openDirectory(path, asWritten);
-    t.match(again, { isNew: false, setAside: [], mayFound: false }, 'the new directory is used from then on');
+    t.match(
+      again,
+      { isNew: false, repairNotices: [], mayFound: false },
+      'the new directory is used from then on',
+    );
     t.equal(again.identity.incarnation, incarnation);
     await again.close();
   }
@@ -871,7 +881,7 @@ test('a crash while a state is being dropped preserves the copy of the dropped s
   for (const method of ['writeText', 'openState'] as const) {
     const { path } = await used(t);
     const opened = await openDirectory(path, REQUEST);
-    opened.condemnState("its hash is not the majority's");
+    opened.markStateCorrupt("its hash is not the majority's");
     await opened.close();
     // Startup crashes once before it has written anything, and once between dropping the state and creating a new one.
     await crashAt(path, REQUEST, method);
@@ -887,7 +897,7 @@ test('a crash while a state is being dropped preserves the copy of the dropped s
 
 /** The number of keys in a state database that is not open. */
 async function keysOf(path: string): Promise<number> {
-  const store = await LevelStore.open(path, levelOptions('state'));
+  const store = await LevelStore.open(path, levelDbOptions('state'));
   const loaded = await call<LoadedState | null>((done) => loadState(store, done));
   await call<void>((done) => store.close(done));
   return loaded?.head.keys ?? 0;

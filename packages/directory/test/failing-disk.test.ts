@@ -7,7 +7,7 @@ import { appendFileSync, existsSync, renameSync, symlinkSync, writeFileSync } fr
 import { join } from 'node:path';
 import { test } from 'tap';
 import { openOnDisk } from '../src/directory.js';
-import { FileDisk, levelOptions, openDirectory } from '../src/file-disk.js';
+import { FileDisk, levelDbOptions, openDirectory } from '../src/file-disk.js';
 import { LevelStore, StoreError } from '@kvd/storage';
 import { FOUNDING, scratch } from '../../state/test/helpers.js';
 
@@ -28,7 +28,7 @@ test('a write reported as successful is on disk, even if earlier writes failed',
   const script = `
     import { execFileSync } from 'node:child_process';
     import { LevelStore } from '${PACKAGES}storage/dist/leveldb/level-store.js';
-    const store = await LevelStore.open(${JSON.stringify(path)}, ${JSON.stringify({ ...levelOptions('state'), createIfMissing: true })});
+    const store = await LevelStore.open(${JSON.stringify(path)}, ${JSON.stringify({ ...levelDbOptions('state'), createIfMissing: true })});
     const limit = (bytes) => execFileSync('prlimit', ['--pid', String(process.pid), '--fsize=' + bytes + ':']);
     const put = (name, bytes) => new Promise((resolve) =>
       store.batch([{ key: Buffer.from(name), value: Buffer.alloc(bytes, 1) }], (error) => {
@@ -55,7 +55,7 @@ test('a write reported as successful is on disk, even if earlier writes failed',
   );
   t.equal(outcomes.get('large'), 'io', 'the disk refused a write');
   t.equal(outcomes.get('reopened'), 'ok', 'it works after it was opened again');
-  const store = await LevelStore.open(path, levelOptions('state'));
+  const store = await LevelStore.open(path, levelDbOptions('state'));
   for (const [name, outcome] of outcomes)
     if (outcome === 'ok') t.ok(store.get(Buffer.from(name)), `${name} was reported as written`);
   await new Promise<void>((resolve) => store.close(() => resolve()));
@@ -75,7 +75,7 @@ test('the log is not quarantined when the disk rejects writes', { skip }, async 
   const again = await openDirectory(path, REQUEST);
   t.equal(again.isNew, false);
   t.equal(again.identity.incarnation, first.identity.incarnation);
-  t.strictSame(again.setAside, []);
+  t.strictSame(again.repairNotices, []);
   await again.close();
 });
 

@@ -3,14 +3,14 @@
  * one.
  */
 import { test } from 'tap';
-import type { DirectoryRequest, OpenedDirectory } from '../src/directory.js';
+import type { OpenDirectoryOptions, OpenedDirectory } from '../src/directory.js';
 import { MemoryDisk, openMemoryDirectory } from '../src/memory-disk.js';
 import { BALLOT, call, entry, FOUNDING, flush, persist, put, run, text } from '../../state/test/helpers.js';
 
-const REQUEST: DirectoryRequest = { replicaId: 1, founding: FOUNDING };
+const REQUEST: OpenDirectoryOptions = { replicaId: 1, founding: FOUNDING };
 
 /** Returns a function that opens the disk. Incarnations are numbered so that they can be distinguished. */
-function opener(disk: MemoryDisk): (request?: Partial<DirectoryRequest>) => Promise<OpenedDirectory> {
+function opener(disk: MemoryDisk): (request?: Partial<OpenDirectoryOptions>) => Promise<OpenedDirectory> {
   let incarnations = 0;
   const newIncarnation = (): string => {
     incarnations += 1;
@@ -48,7 +48,7 @@ test('a crash loses only what was not synced', async (t) => {
   t.same(second.log.recovered.promised, BALLOT);
   t.equal(second.state.appliedThrough, 10);
   t.equal(text(second.state.get(Buffer.from('key 3'))?.value ?? Buffer.of()), 'v');
-  t.same(second.setAside, []);
+  t.same(second.repairNotices, []);
 });
 
 test('an open disk is locked, and a wiped disk opens as new', async (t) => {
@@ -61,7 +61,7 @@ test('an open disk is locked, and a wiped disk opens as new', async (t) => {
   const second = await open({ founding: null });
   disk.wipe();
   const third = await open();
-  t.match(third, { isNew: true, mayFound: true, setAside: [] });
+  t.match(third, { isNew: true, mayFound: true, repairNotices: [] });
   t.not(third.identity.incarnation, second.identity.incarnation);
 });
 
@@ -69,7 +69,7 @@ test('a replica loses its vote if its log or ack file is corrupt, but not if its
   const damages: Record<string, (disk: MemoryDisk) => void> = {
     'a sync that lied': (disk) => disk.log?.loseTail(1),
     'a flipped bit': (disk) => disk.log?.corrupt(disk.log.keys()[4] ?? Buffer.of(), 20),
-    'no ack file': (disk) => (disk.side = null),
+    'no ack file': (disk) => (disk.ackFile = null),
     'no log': (disk) => disk.stores.delete('log'),
   };
   for (const [name, damage] of Object.entries(damages)) {
@@ -82,7 +82,7 @@ test('a replica loses its vote if its log or ack file is corrupt, but not if its
     const second = await open({ founding: null });
     t.match(second, { isNew: true, mayFound: false, foundingList: FOUNDING }, name);
     t.equal(second.state.appliedThrough, 0);
-    t.equal(disk.aside.length, 1);
+    t.equal(disk.quarantined.length, 1);
   }
   const disk = new MemoryDisk();
   const open = opener(disk);
@@ -92,7 +92,7 @@ test('a replica loses its vote if its log or ack file is corrupt, but not if its
   disk.state?.corrupt(disk.state.keys()[2] ?? Buffer.of(), 45);
   const second = await open();
   t.match(second, { isNew: false, mayFound: true });
-  t.match(second.setAside, [/the state was dropped/]);
+  t.match(second.repairNotices, [/the state was dropped/]);
   t.equal(second.state.appliedThrough, 0);
   t.equal(second.log.recovered.chosenThrough, 9);
 });
@@ -117,7 +117,7 @@ test('corruption while the directory is being opened has the same effect as earl
             task();
           }),
       );
-      const noticed = second.setAside.length > 0;
+      const noticed = second.repairNotices.length > 0;
       t.equal(second.isNew, noticed && part === 'log', `${part}, read ${at}`);
       t.equal(second.state.appliedThrough, noticed ? 0 : 10);
       if (noticed) late += 1;

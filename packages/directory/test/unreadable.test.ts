@@ -181,7 +181,7 @@ test('startup waits for a file whose read hangs', { skip: process.platform === '
     const opening = openDirectory(path, REQUEST);
     await untilRead(pipe, () => renameSync(`${file}.kept`, file));
     const opened = await opening;
-    t.match(opened, { identity: { incarnation }, isNew: false, setAside: [] }, basename(file));
+    t.match(opened, { identity: { incarnation }, isNew: false, repairNotices: [] }, basename(file));
     await opened.close();
   }
 });

@@ -5,25 +5,25 @@
 import { connect, type KvdClient } from '@kvd/client';
 import type { MemberChange, MembersQuery, MembersReport } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { pick, seededRandom } from '@kvd/bench';
-import type { DrillCluster, ReplicaState, Test } from './cluster/drill-cluster.js';
+import { sample, seededRandom } from '@kvd/bench';
+import type { DrillCluster, ReplicaState, Condition } from './cluster/drill-cluster.js';
 import { errorOf, request } from './cluster/http.js';
-import { Network } from './cluster/network.js';
+import { DrillNetwork } from './cluster/network.js';
 import { CONNECT_MS } from './load/drill-client.js';
-import { Load } from './load/load.js';
+import { LoadGenerator } from './load/load.js';
 import type { LiveProgress } from './report/live-progress.js';
-import type { Check, DrillSetting, Injection } from './report/result.js';
+import type { DrillCheck, DrillSetting, Injection } from './report/result.js';
 
 export interface DrillContextOptions {
   /** Receives progress updates. */
-  readonly watcher: LiveProgress;
+  readonly progress: LiveProgress;
   /** Drills change the membership with the code of `kvctl member`, and so test that code as well. */
   readonly members: {
     readonly MembersClient: new (
       endpoints: readonly string[],
       timeoutMs: number,
     ) => {
-      ask(): Promise<MembersReport>;
+      list(): Promise<MembersReport>;
       request(query: MembersQuery): Promise<MembersReport>;
     };
     progressOf(
@@ -38,14 +38,14 @@ const CALL_MS = 1_000;
 const LEADER_MS = 20_000;
 const READY_MS = 30_000;
 
-export class Stage {
-  readonly network = new Network();
-  readonly load: Load;
+export class DrillContext {
+  readonly network = new DrillNetwork();
+  readonly load: LoadGenerator;
   readonly random: () => number;
   readonly injections: Injection[] = [];
-  readonly checks: Check[] = [];
+  readonly checks: DrillCheck[] = [];
   /** The origin of all timestamps. It is reset when the load begins. */
-  beganMs = performance.now();
+  startMs = performance.now();
 
   constructor(
     readonly setting: DrillSetting,
@@ -53,11 +53,11 @@ export class Stage {
     readonly options: DrillContextOptions,
   ) {
     this.random = seededRandom(setting.seed);
-    this.load = new Load(setting, cluster.endpoints, () => this.now);
+    this.load = new LoadGenerator(setting, cluster.endpoints, () => this.now);
   }
 
   get now(): number {
-    return performance.now() - this.beganMs;
+    return performance.now() - this.startMs;
   }
 
   msSince(fromMs: number): number {
@@ -69,15 +69,15 @@ export class Stage {
   }
 
   /** The number of voters that can fail without loss of availability. */
-  get tolerated(): number {
+  get toleratedFailures(): number {
     return Math.floor((this.ids.length - 1) / 2);
   }
 
   /** Reports a fault, right before it is injected. */
-  inject(what: string): void {
+  recordInjection(what: string): void {
     const injection = { atMs: this.now, what };
     this.injections.push(injection);
-    this.options.watcher.injected(injection);
+    this.options.progress.injected(injection);
   }
 
   /**
@@ -85,16 +85,16 @@ export class Stage {
    * result.
    */
   check(name: string, ok: boolean, detail: string): void {
-    const known = this.checks.find((check) => check.name === name);
-    if (known === undefined) this.checks.push({ name, ok, detail });
-    else if (known.ok) Object.assign(known, { ok, detail });
+    const existing = this.checks.find((check) => check.name === name);
+    if (existing === undefined) this.checks.push({ name, ok, detail });
+    else if (existing.ok) Object.assign(existing, { ok, detail });
   }
 
   // Fault injection and recovery
 
   /** Kills replicas (kill -9). */
   async kill(...ids: readonly number[]): Promise<void> {
-    this.inject(`kill -9 of ${this.named(ids)}`);
+    this.recordInjection(`kill -9 of ${this.describeReplicas(ids)}`);
     await this.cluster.kill(...ids);
   }
 
@@ -104,15 +104,15 @@ export class Stage {
   }
 
   /** Restarts replicas and waits until they are ready. */
-  async startAgain(...ids: readonly number[]): Promise<void> {
-    this.inject(`${this.named(ids)} restarted`);
+  async restartAndWait(...ids: readonly number[]): Promise<void> {
+    this.recordInjection(`${this.describeReplicas(ids)} restarted`);
     this.restart(...ids);
-    await this.ready(...ids);
+    await this.waitUntilReady(...ids);
   }
 
   /** Heals all network links. */
   heal(): void {
-    this.inject('links healed');
+    this.recordInjection('links healed');
     this.network.heal();
   }
 
@@ -151,16 +151,16 @@ export class Stage {
   // Random choices
 
   pick(count: number, from: readonly number[] = this.ids): number[] {
-    return pick(this.random, from, count);
+    return sample(this.random, from, count);
   }
 
   /** Picks any replica but these. */
-  pickOne(...but: readonly number[]): number {
-    return this.pick(1, this.others(...but))[0] ?? 1;
+  pickOne(...excluded: readonly number[]): number {
+    return this.pick(1, this.others(...excluded))[0] ?? 1;
   }
 
-  others(...than: readonly number[]): number[] {
-    return this.ids.filter((id) => !than.includes(id));
+  others(...excluded: readonly number[]): number[] {
+    return this.ids.filter((id) => !excluded.includes(id));
   }
 
   // Waiting. Methods that wait for a condition throw an Error on timeout.
@@ -173,17 +173,17 @@ export class Stage {
   }
 
   /** Waits until the drill's time is over. */
-  rest(): Promise<void> {
+  sleepUntilEnd(): Promise<void> {
     return sleep(Math.max(0, this.setting.durationMs - this.now));
   }
 
   /** Waits for a random time from `fromMs` to `toMs`. */
-  pause(fromMs: number, toMs = fromMs): Promise<void> {
+  sleep(fromMs: number, toMs = fromMs): Promise<void> {
     return sleep(fromMs + this.random() * (toMs - fromMs));
   }
 
   /** Waits for a leader that a majority agrees on, and returns its id. */
-  async leader(): Promise<number> {
+  async waitForLeader(): Promise<number> {
     let leader = 0;
     await this.cluster.expect(
       LEADER_MS,
@@ -200,21 +200,21 @@ export class Stage {
   }
 
   /** Waits until the replicas are ready to serve requests. */
-  ready(...ids: readonly number[]): Promise<void> {
+  waitUntilReady(...ids: readonly number[]): Promise<void> {
     return this.until(`replicas ${ids.join(', ')} are ready`, () =>
-      this.cluster.areAll((state) => state.ready, ids),
+      this.cluster.allSatisfy((state) => state.ready, ids),
     );
   }
 
   untilState(id: number, what: string, predicate: (state: ReplicaState) => boolean): Promise<void> {
-    return this.until(`replica ${id} ${what}`, () => this.cluster.areAll(predicate, [id]));
+    return this.until(`replica ${id} ${what}`, () => this.cluster.allSatisfy(predicate, [id]));
   }
 
-  until(what: string, predicate: Test): Promise<void> {
+  until(what: string, predicate: Condition): Promise<void> {
     return this.cluster.expect(READY_MS, predicate, () => `timed out waiting until ${what} (${READY_MS} ms)`);
   }
 
-  private named(ids: readonly number[]): string {
+  private describeReplicas(ids: readonly number[]): string {
     if (ids.length === 1) return `replica ${ids[0]}`;
     return ids.length === this.ids.length ? 'all replicas' : `replicas ${ids.join(' and ')}`;
   }

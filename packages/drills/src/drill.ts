@@ -2,13 +2,13 @@
  * The definition of a drill (a fault-injection test): its name, the faults it injects into a cluster under load, and
  * what must hold afterward.
  */
-import type { Effect } from './cluster/link-proxy.js';
-import type { Stage } from './drill-context.js';
+import type { LinkEffect } from './cluster/link-proxy.js';
+import type { DrillContext } from './drill-context.js';
 
 /** Thrown by `prepare` if this machine does not support the drill, which is then skipped. */
 export class DrillUnsupportedError extends Error {}
 
-export interface DrillRow {
+export interface DrillDefinition {
   readonly name: string;
   /** One sentence on what the drill does and what must hold. */
   readonly about: string;
@@ -19,28 +19,28 @@ export interface DrillRow {
   /** True if the cluster may lack a majority for a while. In other drills, operations may pause only briefly. */
   readonly mayStall?: boolean;
   /** The effects that the link proxies must have had by the end. Without them, the drill would prove nothing. */
-  readonly links?: readonly Effect[];
+  readonly expectedLinkEffects?: readonly LinkEffect[];
   /** Returns the reason that the drill cannot run on this machine, or null. */
-  readonly whyNot?: () => string | null;
+  readonly unsupportedReason?: () => string | null;
   /**
    * Runs before the replicas start.
    * @throws `DrillUnsupportedError`
    */
-  readonly prepare?: (stage: Stage) => void;
+  readonly prepare?: (context: DrillContext) => void;
   /** Injects the fault until the drill's time is up, and at least once. */
-  readonly inflict: (stage: Stage) => Promise<void>;
+  readonly injectFaults: (context: DrillContext) => Promise<void>;
   /** Runs the checks specific to this drill, after the load has stopped. The replicas are still running. */
-  readonly examine?: (stage: Stage) => Promise<void>;
+  readonly verify?: (context: DrillContext) => Promise<void>;
   /** Runs at the end, whatever happened. */
-  readonly cleanUp?: (stage: Stage) => void;
+  readonly cleanUp?: (context: DrillContext) => void;
 }
 
-export interface Drill extends DrillRow {
+export interface Drill extends DrillDefinition {
   readonly replicas: number;
   readonly replicasMin: number;
 }
 
-/** An `inflict` that repeats `round`. */
-export function rounds(round: (stage: Stage) => Promise<void>): Drill['inflict'] {
-  return (stage) => stage.repeat(() => round(stage));
+/** An `injectFaults` that repeats `round`. */
+export function repeatedly(round: (context: DrillContext) => Promise<void>): Drill['injectFaults'] {
+  return (context) => context.repeat(() => round(context));
 }

@@ -3,13 +3,13 @@
  * the clients observed.
  */
 import type { Drill } from './drill.js';
-import { CLOCKS } from './catalog/clocks.js';
-import { DISKS } from './catalog/disks.js';
-import { LINKS } from './catalog/links.js';
-import { MEMBERS } from './catalog/members.js';
-import { PROCESSES } from './catalog/processes.js';
-import { PROGRAMS } from './catalog/applications.js';
-import { PROPOSERS } from './catalog/proposers.js';
+import { CLOCK_DRILLS } from './catalog/clocks.js';
+import { DISK_DRILLS } from './catalog/disks.js';
+import { NETWORK_DRILLS } from './catalog/links.js';
+import { MEMBERSHIP_DRILLS } from './catalog/members.js';
+import { PROCESS_DRILLS } from './catalog/processes.js';
+import { APPLICATION_DRILLS } from './catalog/applications.js';
+import { CHAOS_DRILLS } from './catalog/proposers.js';
 
 export { Templates } from './cluster/templates.js';
 export type { Drill } from './drill.js';
@@ -20,6 +20,14 @@ export { type DrillResult, type DrillSetting, resultLine } from './report/result
 export { runDrill } from './run-drill.js';
 
 /** All drills, in the order in which they are listed and run. */
-export const DRILLS: readonly Drill[] = [PROCESSES, LINKS, DISKS, MEMBERS, PROPOSERS, CLOCKS, PROGRAMS]
+export const DRILLS: readonly Drill[] = [
+  PROCESS_DRILLS,
+  NETWORK_DRILLS,
+  DISK_DRILLS,
+  MEMBERSHIP_DRILLS,
+  CHAOS_DRILLS,
+  CLOCK_DRILLS,
+  APPLICATION_DRILLS,
+]
   .flat()
   .map((drill) => ({ replicas: 5, replicasMin: 3, ...drill }));

@@ -13,15 +13,15 @@ import { EFFECTS } from './cluster/link-proxy.js';
 import type { Templates } from './cluster/templates.js';
 import { type Drill, DrillUnsupportedError } from './drill.js';
 import { staleScan } from './load/drill-client.js';
-import { OWN_PREFIX, SHARED_PREFIX } from './load/workload.js';
+import { WRITE_ONCE_PREFIX, SHARED_PREFIX } from './load/workload.js';
 import type { DrillResult, DrillSetting, FinishedDrill } from './report/result.js';
-import { Stage, type DrillContextOptions } from './drill-context.js';
+import { DrillContext, type DrillContextOptions } from './drill-context.js';
 
 /** The longest tolerated unavailability of a cluster whose majority is always up and connected. */
 const GAP_MS_MAX = 5_000;
 /** Time allowed after all faults are cleared for every client to be served, and for all states to converge. */
 const RECOVERY_MS_MAX = 30_000;
-const CALM_MS = 300;
+const WARM_UP_MS = 300;
 const CHECK_MS_MAX = 60_000;
 const PROGRESS_MS = 200;
 /** A replica logs this when the state hashes of the others show that its state has diverged. */
@@ -33,7 +33,7 @@ export interface RunOptions extends DrillContextOptions {
   readonly templates: Templates;
 }
 
-/** @throws `TrialSetupError` if the template cluster cannot be bootstrapped */
+/** @throws `RunSetupError` if the template cluster cannot be bootstrapped */
 export async function runDrill(
   drill: Drill,
   setting: DrillSetting,
@@ -41,15 +41,15 @@ export async function runDrill(
 ): Promise<DrillResult> {
   const dir = path.join(options.dir, drill.name);
   mkdirSync(dir);
-  options.watcher.phase('starting');
-  const template = await options.templates.of(setting.replicas);
-  const stage = new Stage(setting, new DrillCluster(dir, template.port, setting.replicas), options);
-  const { cluster, network, load } = stage;
+  options.progress.phase('starting');
+  const template = await options.templates.get(setting.replicas);
+  const context = new DrillContext(setting, new DrillCluster(dir, template.port, setting.replicas), options);
+  const { cluster, network, load } = context;
   let finished: FinishedDrill;
   try {
-    await network.open(cluster.ids, (id) => cluster.address(id), stage.random);
-    drill.prepare?.(stage);
-    finished = await checkDrill(drill, stage, await injectFaultsUnderLoad(drill, stage, template.dir));
+    await network.open(cluster.ids, (id) => cluster.address(id), context.random);
+    drill.prepare?.(context);
+    finished = await checkDrill(drill, context, await injectFaultsUnderLoad(drill, context, template.dir));
   } catch (error) {
     if (!(error instanceof DrillUnsupportedError)) throw error;
     return { ...setting, verdict: 'skipped', reason: error.message };
@@ -57,7 +57,7 @@ export async function runDrill(
     await load.close();
     await cluster.close();
     network.close();
-    drill.cleanUp?.(stage);
+    drill.cleanUp?.(context);
   }
   if (finished.verdict === 'passed') rmSync(dir, { recursive: true, force: true });
   else await writeFile(path.join(dir, 'history.jsonl'), linesOf(finished.history));
@@ -70,39 +70,41 @@ export async function runDrill(
  */
 async function injectFaultsUnderLoad(
   drill: Drill,
-  stage: Stage,
+  context: DrillContext,
   templateDir: string,
 ): Promise<[fromMs: number, toMs: number]> {
-  const { cluster, network, load } = stage;
+  const { cluster, network, load } = context;
   const onAborted = (error: unknown): void =>
-    stage.check('the drill was done', false, `aborted: ${messageOf(error)}`);
+    context.check('the drill was done', false, `aborted: ${messageOf(error)}`);
   let loadedMs = 0;
   let progress: NodeJS.Timeout | undefined;
   try {
-    cluster.adopt(templateDir);
-    stage.restart(...stage.ids);
-    await stage.ready(...stage.ids);
-    stage.beganMs = performance.now();
+    cluster.copyTemplate(templateDir);
+    context.restart(...context.ids);
+    await context.waitUntilReady(...context.ids);
+    context.startMs = performance.now();
     await load.start();
-    loadedMs = stage.now;
-    progress = setInterval(() => stage.options.watcher.progress(load, stage.now), PROGRESS_MS);
-    await stage.pause(CALM_MS);
-    await drill.inflict(stage);
-    if (drill.links !== undefined) {
-      const detail = drill.links.map((effect) => `${network.count(effect)} ${EFFECTS[effect]}`).join(', ');
-      stage.check(
+    loadedMs = context.now;
+    progress = setInterval(() => context.options.progress.progress(load, context.now), PROGRESS_MS);
+    await context.sleep(WARM_UP_MS);
+    await drill.injectFaults(context);
+    if (drill.expectedLinkEffects !== undefined) {
+      const detail = drill.expectedLinkEffects
+        .map((effect) => `${network.count(effect)} ${EFFECTS[effect]}`)
+        .join(', ');
+      context.check(
         'the links did as they were told',
-        drill.links.every((effect) => network.count(effect) > 0),
+        drill.expectedLinkEffects.every((effect) => network.count(effect) > 0),
         detail,
       );
     }
-    stage.check('the drill was done', true, `${stage.injections.length} injections`);
+    context.check('the drill was done', true, `${context.injections.length} injections`);
   } catch (error) {
     onAborted(error);
   }
   try {
-    const endedMs = await recover(stage);
-    await drill.examine?.(stage).catch(onAborted);
+    const endedMs = await recover(context);
+    await drill.verify?.(context).catch(onAborted);
     await load.stop();
     return [loadedMs, endedMs];
   } finally {
@@ -111,48 +113,49 @@ async function injectFaultsUnderLoad(
 }
 
 /** Clears all faults and waits until all clients are served. Returns the time at which that happened. */
-async function recover(stage: Stage): Promise<number> {
-  const { cluster, network, load } = stage;
+async function recover(context: DrillContext): Promise<number> {
+  const { cluster, network, load } = context;
   network.heal();
-  for (const id of stage.ids) cluster.resume(id);
-  stage.restart(...stage.others(...cluster.running));
-  const healedMs = stage.now;
+  for (const id of context.ids) cluster.resume(id);
+  context.restart(...context.others(...cluster.running));
+  const healedMs = context.now;
   const served = await cluster.waitFor(RECOVERY_MS_MAX, () => load.allSucceededSince(healedMs));
-  const tookMs = stage.msSince(healedMs);
-  stage.check(
+  const tookMs = context.msSince(healedMs);
+  context.check(
     'every client was served again',
     served,
     served ? `${tookMs} ms after the last fault` : `not within ${tookMs} ms`,
   );
-  return stage.now;
+  return context.now;
 }
 
 async function checkDrill(
   drill: Drill,
-  stage: Stage,
+  context: DrillContext,
   [loadedMs, tookMs]: [number, number],
 ): Promise<FinishedDrill> {
-  const { cluster, load, injections, checks } = stage;
-  stage.options.watcher.phase('comparing states, checking the history');
-  const stateHash = await compareStates(stage);
+  const { cluster, load, injections, checks } = context;
+  context.options.progress.phase('comparing states, checking the history');
+  const stateHash = await checkConvergence(context);
   for (const id of cluster.running)
-    await readFinals(stage, id).catch((error) =>
-      stage.check('every replica can be read', false, `replica ${id}: ${messageOf(error)}`),
+    await recordFinalValues(context, id).catch((error) =>
+      context.check('every replica can be read', false, `replica ${id}: ${messageOf(error)}`),
     );
   const longestGap = load.longestGap(loadedMs, tookMs);
   if (!drill.mayStall) {
     const detail = `longest gap ${Math.round(longestGap.ms)} ms, at most ${GAP_MS_MAX} ms`;
-    stage.check('operations went on', longestGap.ms <= GAP_MS_MAX, detail);
+    context.check('operations went on', longestGap.ms <= GAP_MS_MAX, detail);
   }
-  for (const surprise of cluster.surprises) stage.check('no replica ended by itself', false, surprise);
+  for (const unexpectedExit of cluster.unexpectedExits)
+    context.check('no replica ended by itself', false, unexpectedExit);
   const history = load.recorder.history();
-  const data = await load.judgeData(history.operations);
+  const data = await load.checkData(history.operations);
 
   // A drill without writes would lose nothing and prove nothing.
   const done = (op: string): number =>
     history.operations.filter((each) => each.op === op && each.outcome === 'ok').length;
   const [puts, gets, transactions] = [done('put'), done('get'), data.bank.transfers + data.counter.value];
-  stage.check(
+  context.check(
     'there was something to lose',
     Math.min(puts, gets, transactions) > 0,
     `${puts} puts, ${gets} gets, ${transactions} transactions`,
@@ -161,7 +164,7 @@ async function checkDrill(
   const report = checkHistory(history, { timeLimitMs: CHECK_MS_MAX, now: () => performance.now() });
   const ok = report.verdict === 'ok' && data.findings.length === 0 && checks.every((check) => check.ok);
   return {
-    ...stage.setting,
+    ...context.setting,
     verdict: ok ? 'passed' : 'failed',
     tookMs,
     injections,
@@ -180,8 +183,8 @@ async function checkDrill(
  * The convergence check: waits until all replicas have applied the same slots. Returns their common state hash, or
  * null.
  */
-async function compareStates(stage: Stage): Promise<string | null> {
-  const { cluster, ids } = stage;
+async function checkConvergence(context: DrillContext): Promise<string | null> {
+  const { cluster, ids } = context;
   let found = 'not all replicas responded';
   let hash: string | null = null;
   await cluster.waitFor(RECOVERY_MS_MAX, async () => {
@@ -200,7 +203,7 @@ async function compareStates(stage: Stage): Promise<string | null> {
   // failure.
   const diverged = ids.filter((id) => cluster.log(id).includes(DIVERGED));
   if (diverged.length > 0) found = `the state of replica ${diverged.join(', ')} diverged and was replaced`;
-  stage.check('all replicas hold the same', hash === found, found);
+  context.check('all replicas hold the same', hash === found, found);
   return hash;
 }
 
@@ -208,10 +211,10 @@ async function compareStates(stage: Stage): Promise<string | null> {
  * Records a replica's final value of every key that a client may have written.
  * @throws Error if the replica does not respond
  */
-async function readFinals({ cluster, load }: Stage, id: number): Promise<void> {
+async function recordFinalValues({ cluster, load }: DrillContext, id: number): Promise<void> {
   const scan = (prefix: string) => staleScan(cluster.address(id), prefix);
   const entries = new Map(
-    [...(await scan(SHARED_PREFIX)), ...(await scan(OWN_PREFIX))].map((entry) => [entry.key, entry]),
+    [...(await scan(SHARED_PREFIX)), ...(await scan(WRITE_ONCE_PREFIX))].map((entry) => [entry.key, entry]),
   );
   for (const key of load.keys)
     load.recorder.final({ replica: String(id), key, value: null, ...entries.get(key) });

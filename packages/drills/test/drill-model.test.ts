@@ -6,37 +6,37 @@ import type { HistoryRevision, WatchEvent } from '@kvd/client';
 import t from 'tap';
 import {
   ACCOUNT_KEYS,
-  ACCOUNT_START,
+  INITIAL_BALANCE,
   COUNTER_KEY,
   nextDataCall,
   type Transfer,
 } from '../src/load/workload.js';
-import { guardedWrites } from '../src/catalog/applications.js';
+import { checkFencedWrites } from '../src/catalog/applications.js';
 import { DataInvariantChecker } from '../src/checks/invariant-checker.js';
 import { Ledger } from '../src/checks/ledger.js';
-import { difference, type SeenEvent, EventDigest } from '../src/checks/event-digest.js';
+import { firstDifference, type ObservedEvent, EventDigest } from '../src/checks/event-digest.js';
 import { seededRandom } from '@kvd/bench';
 
 const [FIRST = '', SECOND = ''] = ACCOUNT_KEYS;
 const TRANSFER: Transfer = { op: 'transfer', from: FIRST, to: SECOND, amount: 5, how: 'add' };
-const OPENING = revision(1, ...ACCOUNT_KEYS.map((key) => put(key, String(ACCOUNT_START))));
+const OPENING = revision(1, ...ACCOUNT_KEYS.map((key) => put(key, String(INITIAL_BALANCE))));
 const MOVED = revision(2, put(FIRST, '95'), put(SECOND, '105'));
 
 t.test('a correct history has no findings', (t) => {
   const ledger = new Ledger();
-  ledger.noteTxn(TRANSFER, done(2));
-  ledger.noteTxn({ op: 'add' }, { ...done(3), sum: '1' });
-  ledger.noteAudit(2, balances({ [FIRST]: '95', [SECOND]: '105' }), 2);
-  ledger.noteAudit(0, balances({}), 1);
+  ledger.recordTxn(TRANSFER, done(2));
+  ledger.recordTxn({ op: 'add' }, { ...done(3), sum: '1' });
+  ledger.recordAudit(2, balances({ [FIRST]: '95', [SECOND]: '105' }), 2);
+  ledger.recordAudit(0, balances({}), 1);
   t.same(judged(ledger, [OPENING, MOVED, revision(3, put(COUNTER_KEY, '1'))]), []);
   t.end();
 });
 
 t.test('money lost from the bank is detected in the history and in scans', (t) => {
   const ledger = new Ledger();
-  ledger.noteTxn(TRANSFER, done(2));
-  ledger.noteAudit(0, balances({ [FIRST]: '96' }), 0);
-  ledger.noteAudit(1, balances({ [FIRST]: '99' }), 0);
+  ledger.recordTxn(TRANSFER, done(2));
+  ledger.recordAudit(0, balances({ [FIRST]: '96' }), 0);
+  ledger.recordAudit(1, balances({ [FIRST]: '99' }), 0);
   const found = judged(ledger, [OPENING, revision(2, put(FIRST, '95'))]);
   t.match(found, [
     /^bank: a scan found 1996 on 20 accounts, not 2000 on 20/,
@@ -51,9 +51,9 @@ t.test('money lost from the bank is detected in the history and in scans', (t) =
 
 t.test('a lost transfer or addition is detected, and so is one that no client requested', (t) => {
   const ledger = new Ledger();
-  ledger.noteTxn(TRANSFER, done(9));
-  ledger.noteTxn({ op: 'add' }, { ...done(10), sum: '1' });
-  ledger.noteTxn({ op: 'add' }, { ...done(3), sum: '7' });
+  ledger.recordTxn(TRANSFER, done(9));
+  ledger.recordTxn({ op: 'add' }, { ...done(10), sum: '1' });
+  ledger.recordTxn({ op: 'add' }, { ...done(3), sum: '7' });
   const found = judged(ledger, [OPENING, MOVED, revision(3, put(COUNTER_KEY, '2'))]);
   t.match(found, [
     /^counter: an addition returned 7, the history has 2 at revision 3/,
@@ -67,10 +67,10 @@ t.test('a lost transfer or addition is detected, and so is one that no client re
 
 t.test('a transaction that began after an acknowledgment must have a later revision', (t) => {
   const ledger = new Ledger();
-  ledger.noteTxn(TRANSFER, done(2), 0);
-  t.equal(ledger.highest, 2);
-  ledger.noteTxn({ op: 'add' }, { ...done(3), sum: '1' }, 3);
-  ledger.noteAudit(0, balances({}), 2);
+  ledger.recordTxn(TRANSFER, done(2), 0);
+  t.equal(ledger.highestRevision, 2);
+  ledger.recordTxn({ op: 'add' }, { ...done(3), sum: '1' }, 3);
+  ledger.recordAudit(0, balances({}), 2);
   t.same(judged(ledger, [OPENING, MOVED, revision(3, put(COUNTER_KEY, '1'))]), [
     'bank: a transaction that began after revision 3 was acknowledged took revision 3',
     'bank: a scan that began after revision 2 found the accounts in a stale state, last valid at revision 1',
@@ -80,10 +80,10 @@ t.test('a transaction that began after an acknowledgment must have a later revis
 
 t.test('a history that contradicts the responses to a client is detected', (t) => {
   const judge = new DataInvariantChecker(new Ledger());
-  judge.take(OPENING);
-  judge.take(revision(2, put('drill/1', 'a')));
-  judge.take(revision(3, remove('drill/1')));
-  judge.take(revision(4, put('drill/2', 'b')));
+  judge.replay(OPENING);
+  judge.replay(revision(2, put('drill/1', 'a')));
+  judge.replay(revision(3, remove('drill/1')));
+  judge.replay(revision(4, put('drill/2', 'b')));
   const told = { start: 1, end: 2, client: 'c', outcome: 'ok' } as const;
   judge.finish([
     { ...told, op: 'put', key: 'drill/1', value: 'a', revision: 2 },
@@ -105,29 +105,29 @@ t.test('a history that contradicts the responses to a client is detected', (t) =
 t.test('unknown outcomes account for unacknowledged changes until they are resolved', async (t) => {
   const ledger = new Ledger();
   const unknown = { outcome: 'unknown', error: 'no answer' } as const;
-  ledger.noteTxn(TRANSFER, { ...unknown, name: '7.1' });
-  ledger.noteTxn({ op: 'add' }, { ...unknown, name: '7.2' });
-  ledger.noteTxn({ op: 'add' }, { ...unknown, name: '7.3' });
+  ledger.recordTxn(TRANSFER, { ...unknown, name: '7.1' });
+  ledger.recordTxn({ op: 'add' }, { ...unknown, name: '7.2' });
+  ledger.recordTxn({ op: 'add' }, { ...unknown, name: '7.3' });
   const history = [OPENING, MOVED, revision(3, put(COUNTER_KEY, '1'))];
   t.same(judged(ledger, history), []);
-  await ledger.settle(async (name) => {
+  await ledger.resolveUnknown(async (name) => {
     if (name === '7.1') throw new Error('nobody says');
     if (name === '7.2') return { status: 'never' };
     return { status: 'applied', result: { type: 'txn', revision: 3, succeeded: true, results: [] } };
   });
   t.same(judged(ledger, history), []);
-  t.match(ledger.books.transfer, { unknown: 1, unknownDone: 0, open: 1 }, 'one is still open');
-  t.match(ledger.books.add, { unknown: 2, unknownDone: 1, open: 0 });
+  t.match(ledger.tallies.transfer, { unknown: 1, unknownDone: 0, open: 1 }, 'one is still open');
+  t.match(ledger.tallies.add, { unknown: 2, unknownDone: 1, open: 0 });
   const more = [...history, revision(4, put(COUNTER_KEY, '2'))];
   t.match(judged(ledger, more), [/^counter: 1 additions were applied without an acknowledgment/]);
 });
 
 t.test('an operation with two revisions is detected, and so is a revision without an operation', (t) => {
   const judge = new DataInvariantChecker(new Ledger());
-  judge.take({ ...OPENING, operationId: '5.1' });
-  judge.take({ ...revision(2, put('drill/1', 'a')), operationId: '5.2' });
-  judge.take({ ...revision(3, put('drill/1', 'a')), operationId: '5.2' });
-  judge.take({ ...revision(5, put('drill/1', 'b')), idempotencyKey: 'k' });
+  judge.replay({ ...OPENING, operationId: '5.1' });
+  judge.replay({ ...revision(2, put('drill/1', 'a')), operationId: '5.2' });
+  judge.replay({ ...revision(3, put('drill/1', 'a')), operationId: '5.2' });
+  judge.replay({ ...revision(5, put('drill/1', 'b')), idempotencyKey: 'k' });
   const times = { start: 1, end: 2, client: 'c' };
   judge.finish([{ ...times, op: 'put', key: 'drill/1', value: 'a', outcome: 'ok' }]);
   t.match(
@@ -145,7 +145,7 @@ t.test('an operation with two revisions is detected, and so is a revision withou
 t.test('a watcher that misses an event, sees one twice or sees a wrong one is detected', (t) => {
   const events = [1, 2, 2, 3].map((modRevision, index) => event(modRevision, `k${index}`));
   const [first = event(1, ''), second = first, third = first, last = first] = events;
-  const cases: readonly [string, readonly SeenEvent[], RegExp | null][] = [
+  const cases: readonly [string, readonly ObservedEvent[], RegExp | null][] = [
     ['all', events, null],
     ['more than is asked for', [...events, event(4, 'later')], null],
     [
@@ -164,7 +164,7 @@ t.test('a watcher that misses an event, sees one twice or sees a wrong one is de
     ['another order', [first, third, second, last], /at revision 2 it saw an event other than event 1/],
   ];
   for (const [name, seen, wrong] of cases) {
-    const found = difference(sighting(seen), sighting(events), 3, (index) => `event ${index}`);
+    const found = firstDifference(sighting(seen), sighting(events), 3, (index) => `event ${index}`);
     if (wrong === null) t.equal(found, null, name);
     else t.match(found, wrong, name);
   }
@@ -175,16 +175,16 @@ t.test('a write by any client other than the lock holder is detected', async (t)
   const queue = [revision(1, put('lock/a', '', 1)), revision(2, put('lock/b', '', 2))];
   const right = [...queue, revision(3, put('guarded', '1 x')), revision(4, remove('lock/a'))];
   const next = revision(5, put('guarded', '2 x'));
-  t.same(await guardedWrites(each([...right, next]), 'lock/', 'guarded'), {
+  t.same(await checkFencedWrites(each([...right, next]), 'lock/', 'guarded'), {
     writes: 2,
     tokens: 2,
     wrong: null,
   });
   const late = revision(5, put('guarded', '1 y'));
-  const { wrong } = await guardedWrites(each([...right, late]), 'lock/', 'guarded');
+  const { wrong } = await checkFencedWrites(each([...right, late]), 'lock/', 'guarded');
   t.equal(wrong, "the write of revision 5 carries token 1, the holder's was 2");
   const early = revision(3, put('guarded', '2 y'));
-  t.match(await guardedWrites(each([...queue, early]), 'lock/', 'guarded'), {
+  t.match(await checkFencedWrites(each([...queue, early]), 'lock/', 'guarded'), {
     wrong: /token 2, the holder's was 1/,
   });
 });
@@ -209,9 +209,9 @@ t.test('the same seed produces the same transactions', (t) => {
 
 function judged(ledger: Ledger, history: readonly HistoryRevision[]): string[] {
   const judge = new DataInvariantChecker(ledger);
-  for (const each of history) judge.take(each);
+  for (const each of history) judge.replay(each);
   judge.finish([]);
-  return judge.report.findings.map(({ about, text }) => `${about}: ${text}`);
+  return judge.report.findings.map(({ subject, text }) => `${subject}: ${text}`);
 }
 
 function done(at: number) {
@@ -219,7 +219,7 @@ function done(at: number) {
 }
 
 function balances(other: Readonly<Record<string, string>>) {
-  const entries = ACCOUNT_KEYS.map((key) => ({ key, value: other[key] ?? String(ACCOUNT_START) }));
+  const entries = ACCOUNT_KEYS.map((key) => ({ key, value: other[key] ?? String(INITIAL_BALANCE) }));
   return { outcome: 'ok', entries } as const;
 }
 
@@ -247,11 +247,11 @@ function revision(at: number, ...events: readonly Told[]): HistoryRevision {
   return { revision: at, ...note, events: told as unknown as WatchEvent[] };
 }
 
-function event(modRevision: number, key: string): SeenEvent {
+function event(modRevision: number, key: string): ObservedEvent {
   return { type: 'put', key, value: 'v', createRevision: 1, modRevision, version: 1 };
 }
 
-function sighting(events: readonly SeenEvent[]): EventDigest {
+function sighting(events: readonly ObservedEvent[]): EventDigest {
   const made = new EventDigest();
   for (const each of events) made.add(each);
   return made;

@@ -5,14 +5,14 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { checkHistory, type History } from '@kvd/checker';
 import t, { type Test } from 'tap';
 import { LinkProxy } from '../src/cluster/link-proxy.js';
-import { Network } from '../src/cluster/network.js';
+import { DrillNetwork } from '../src/cluster/network.js';
 import { PinnedHttpClient } from '../src/load/drill-client.js';
-import { Load } from '../src/load/load.js';
+import { LoadGenerator } from '../src/load/load.js';
 import { SHARED_KEYS, Workload } from '../src/load/workload.js';
 import { reportPage } from '../src/report/report-html.js';
 import { resultText, summaryText } from '../src/report/report-text.js';
 import { type DrillResult, type FinishedDrill, resultLine } from '../src/report/result.js';
-import { pick, seededRandom } from '@kvd/bench';
+import { sample, seededRandom } from '@kvd/bench';
 import { serve } from '../../kvctl/test/serve.js';
 
 const PEER = 'GET /peer HTTP/1.1\r\n';
@@ -83,7 +83,7 @@ t.test('dialing a proxy whose target is not listening fails', async (t) => {
 
 t.test('a replica dials the proxies of its own links', async (t) => {
   const addressOf = (id: number): string => `127.0.0.1:${9_000 + id}`;
-  const network = new Network();
+  const network = new DrillNetwork();
   await network.open([1, 2, 3], addressOf, Math.random);
   t.teardown(() => network.close());
   const lists = [1, 2, 3].map((id) => network.dialOf(id).split(','));
@@ -176,7 +176,7 @@ t.test('the same seed produces the same operations, and no value is written twic
     'keys of their own are written once',
   );
   t.same(
-    pick(seededRandom(1), [1, 2, 3], 5).sort((a, b) => a - b),
+    sample(seededRandom(1), [1, 2, 3], 5).sort((a, b) => a - b),
     [1, 2, 3],
     'all there are, when there are no more',
   );
@@ -184,7 +184,7 @@ t.test('the same seed produces the same operations, and no value is written twic
 });
 
 t.test('the longest gap between successes includes the gaps at the start and the end of the run', (t) => {
-  const load = new Load({ clients: 2, seed: 1 }, [], () => 0);
+  const load = new LoadGenerator({ clients: 2, seed: 1 }, [], () => 0);
   t.same(load.longestGap(0, 1_000), { ms: 1_000, atMs: 0 }, 'nothing ever succeeded');
   load.successes.push(100, 150, 700, 900);
   t.same(load.longestGap(0, 1_000), { ms: 550, atMs: 150 });
@@ -282,13 +282,13 @@ function finished(): FinishedDrill {
     history,
     report: checkHistory(history),
     data: {
-      isJudged: true,
+      isChecked: true,
       revision: 12,
       repeated: 1,
       bank: { transfers: 5, conflicts: 1, refused: 0, unknown: 2, unknownDone: 1, audits: 3 },
       counter: { acknowledged: 4, unknown: 1, unknownDone: 1, open: 0, value: 5 },
       watchers: [{ name: 'w', events: 14, moves: 2 }],
-      findings: [{ about: 'bank', text: `after revision 7 ${HOSTILE} is gone` }],
+      findings: [{ subject: 'bank', text: `after revision 7 ${HOSTILE} is gone` }],
     },
     errors: new Map([['KVD_UNAVAILABLE', 2]]),
     stateHash: null,

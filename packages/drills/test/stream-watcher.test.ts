@@ -21,6 +21,6 @@ test("a watcher parses a large event without blocking the process, which also ru
   t.teardown(() => watcher.close());
   // Rescanning the whole buffer for each new chunk would take minutes.
   const deadlineMs = performance.now() + 20_000;
-  while (watcher.sighting.last === 0 && performance.now() < deadlineMs) await sleep(5);
-  t.strictSame(watcher.sighting.revisions, [7]);
+  while (watcher.digest.lastRevision === 0 && performance.now() < deadlineMs) await sleep(5);
+  t.strictSame(watcher.digest.revisions, [7]);
 });

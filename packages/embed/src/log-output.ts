@@ -23,15 +23,15 @@ export class LogOutput {
     return this.#fd ?? 'pipe';
   }
 
-  read(stderr: Readable): void {
-    let rest = '';
+  consume(stderr: Readable): void {
+    let partialLine = '';
     stderr.setEncoding('utf8').on('data', (text: string) => {
-      const lines = (rest + text).split('\n');
-      rest = lines.pop() ?? '';
-      for (const line of lines) this.#take(line);
+      const lines = (partialLine + text).split('\n');
+      partialLine = lines.pop() ?? '';
+      for (const line of lines) this.#onLine(line);
     });
     stderr.on('end', () => {
-      if (rest !== '') this.#take(rest);
+      if (partialLine !== '') this.#onLine(partialLine);
     });
   }
 
@@ -48,7 +48,7 @@ export class LogOutput {
     if (this.#fd !== null) closeSync(this.#fd);
   }
 
-  #take(line: string): void {
+  #onLine(line: string): void {
     this.#tail = [...this.#tail, line].slice(-TAIL_LINES);
     if (typeof this.#target === 'function') this.#target(line);
   }

@@ -1,14 +1,14 @@
 /** The child process that runs the embedded replica. replica.ts decides what happens after it exits. */
-import type { FromReplica, GivenOptions, ToReplica } from '@kvd/kvd';
+import type { FromReplica, EmbeddedOptions, ToReplica } from '@kvd/kvd';
 import { type ErrorCode, KvdError, MEMORY_SETTINGS } from '@kvd/protocol';
 import { type ChildProcess, fork } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import type { LogOutput } from './log-output.js';
 
-const PROGRAM = fileURLToPath(new URL('../../../bin/kvd-embedded', import.meta.url));
+const EXECUTABLE = fileURLToPath(new URL('../../../bin/kvd-embedded', import.meta.url));
 /** How long after a stop request the process is killed. It normally exits by itself before that. */
-const STOP_MS_MAX = 10_000;
+const STOP_TIMEOUT_MS = 10_000;
 /** Maps the exit codes of kvd (docs/OPERATIONS.md) to the error codes that the host program sees. */
 const ERROR_CODE_BY_EXIT_CODE: Readonly<Record<number, ErrorCode>> = {
   2: 'KVD_BAD_REQUEST',
@@ -18,9 +18,9 @@ const ERROR_CODE_BY_EXIT_CODE: Readonly<Record<number, ErrorCode>> = {
   6: 'KVD_UNAVAILABLE',
 };
 
-export type Ready = Extract<FromReplica, { readonly type: 'ready' }>;
-type Failed = Extract<FromReplica, { readonly type: 'failed' }>;
-type Report = Extract<FromReplica, { readonly type: 'status' }>;
+export type ReadyMessage = Extract<FromReplica, { readonly type: 'ready' }>;
+type FailedMessage = Extract<FromReplica, { readonly type: 'failed' }>;
+type StatusMessage = Extract<FromReplica, { readonly type: 'status' }>;
 
 /** How the process exited. */
 export interface ProcessExit {
@@ -32,26 +32,26 @@ export interface ProcessExit {
 export class ReplicaProcess {
   readonly #child: ChildProcess;
   readonly #log: LogOutput;
-  readonly #reports = new Map<number, (status: Report['status']) => void>();
-  #failed: Failed | null = null;
-  #lastNumber = 0;
+  readonly #pendingStatusRequests = new Map<number, (status: StatusMessage['status']) => void>();
+  #failedMessage: FailedMessage | null = null;
+  #lastRequestId = 0;
   #hasWarned = false;
   /** Rejects if the process exits before it is ready. */
-  readonly ready: Promise<Ready>;
-  readonly ended: Promise<ProcessExit>;
+  readonly ready: Promise<ReadyMessage>;
+  readonly exited: Promise<ProcessExit>;
 
   /** @throws KvdError if the process cannot be spawned at all */
-  constructor(options: GivenOptions, cwd: string, log: LogOutput) {
-    if (!existsSync(PROGRAM))
+  constructor(options: EmbeddedOptions, cwd: string, log: LogOutput) {
+    if (!existsSync(EXECUTABLE))
       throw new KvdError(
         'KVD_INTERNAL',
-        `${PROGRAM} is missing: configure your bundler to treat kvd as an external package`,
+        `${EXECUTABLE} is missing: configure your bundler to treat kvd as an external package`,
         'not-done',
       );
     this.#log = log;
     // The child inherits all Node.js options except debugger flags. Plug'n'Play needs them to resolve packages.
     const NODE_OPTIONS = (process.env['NODE_OPTIONS'] ?? '').replace(/--inspect\S*/g, '');
-    this.#child = fork(PROGRAM, {
+    this.#child = fork(EXECUTABLE, {
       cwd,
       env: { ...MEMORY_SETTINGS, ...process.env, NODE_OPTIONS },
       execArgv: [],
@@ -59,8 +59,8 @@ export class ReplicaProcess {
       detached: true,
       stdio: ['ignore', 'ignore', log.stderr, 'ipc'],
     });
-    if (this.#child.stderr !== null) log.read(this.#child.stderr);
-    this.ended = new Promise((resolve) => {
+    if (this.#child.stderr !== null) log.consume(this.#child.stderr);
+    this.exited = new Promise((resolve) => {
       this.#child.once('error', (error) => resolve(this.#describeExit(error.message)));
       this.#child.once('close', (code, signal) =>
         resolve(this.#describeExit(signal === null ? `exit code ${code}` : `killed by ${signal}`)),
@@ -69,12 +69,12 @@ export class ReplicaProcess {
     this.ready = new Promise((resolve, reject) => {
       this.#child.on('message', (message: FromReplica) => {
         if (message.type === 'ready') resolve(message);
-        else if (message.type === 'failed') this.#failed = message;
+        else if (message.type === 'failed') this.#failedMessage = message;
         else if (message.type === 'waits')
           this.#warn(`the replica is waiting for its disk: ${message.reason}`);
-        else this.#reports.get(message.number)?.(message.status);
+        else this.#pendingStatusRequests.get(message.number)?.(message.status);
       });
-      void this.ended.then(({ error }) => reject(error));
+      void this.exited.then(({ error }) => reject(error));
     });
     this.#send({ type: 'start', options });
   }
@@ -84,27 +84,29 @@ export class ReplicaProcess {
   }
 
   /** @throws KvdError if the process exits before it responds */
-  async status(): Promise<Report['status']> {
-    this.#lastNumber += 1;
-    const number = this.#lastNumber;
-    const answer = new Promise<Report['status']>((resolve) => this.#reports.set(number, resolve));
+  async status(): Promise<StatusMessage['status']> {
+    this.#lastRequestId += 1;
+    const number = this.#lastRequestId;
+    const response = new Promise<StatusMessage['status']>((resolve) =>
+      this.#pendingStatusRequests.set(number, resolve),
+    );
     this.#send({ type: 'status', number });
     try {
       return await Promise.race([
-        answer,
-        this.ended.then(({ error }) => {
+        response,
+        this.exited.then(({ error }) => {
           throw error;
         }),
       ]);
     } finally {
-      this.#reports.delete(number);
+      this.#pendingStatusRequests.delete(number);
     }
   }
 
   async stop(): Promise<void> {
     this.#send({ type: 'stop' });
-    const timer = setTimeout(() => this.kill(), STOP_MS_MAX);
-    await this.ended;
+    const timer = setTimeout(() => this.kill(), STOP_TIMEOUT_MS);
+    await this.exited;
     clearTimeout(timer);
   }
 
@@ -123,8 +125,8 @@ export class ReplicaProcess {
     if (this.#child.connected) this.#child.send(message, () => undefined);
   }
 
-  #describeExit(how: string): ProcessExit {
-    const failed = this.#failed;
+  #describeExit(cause: string): ProcessExit {
+    const failed = this.#failedMessage;
     if (failed !== null) {
       const code = ERROR_CODE_BY_EXIT_CODE[failed.exitCode];
       return {
@@ -134,7 +136,7 @@ export class ReplicaProcess {
     }
     const tail = this.#log.tail();
     const lines = tail === '' ? '' : `. The last lines of its log:\n${tail}`;
-    const error = new KvdError('KVD_UNAVAILABLE', `the replica process exited: ${how}${lines}`);
+    const error = new KvdError('KVD_UNAVAILABLE', `the replica process exited: ${cause}${lines}`);
     return { error, isCrash: true };
   }
 }

@@ -1,22 +1,22 @@
 /** The host program's handle to an embedded replica. Supervises the replica process and restarts it after a crash. */
 import { type CloseOptions, type ConnectOptions, connectByPipe, type KvdClient } from '@kvd/client';
-import type { GivenOptions } from '@kvd/kvd';
+import type { EmbeddedOptions } from '@kvd/kvd';
 import {
   checkNoOptions,
   closeTimeoutOf,
   KvdError,
-  reasonOf,
+  fsErrorReason,
   TIMEOUT_MS_MAX,
-  whyNoReplicaOn,
+  unsupportedPlatformReason,
 } from '@kvd/protocol';
 import { LogOutput } from './log-output.js';
 import type { ReplicaOptions } from './options.js';
-import { type Ready, ReplicaProcess } from './replica-process.js';
+import { type ReadyMessage, ReplicaProcess } from './replica-process.js';
 import type { ReplicaReport } from './report.js';
 
 /** Crash loop limit: more crashes than this within the window have a cause that a restart does not fix. */
 const CRASHES_MAX = 5;
-const CRASHES_MS = 60_000;
+const CRASH_WINDOW_MS = 60_000;
 
 /** Options of replica.connect(): those of connect(), except the ones that locate the cluster. */
 export type ProgramClientOptions = Omit<ConnectOptions, 'endpoints' | 'tls'>;
@@ -29,19 +29,19 @@ export type ProgramClientOptions = Omit<ConnectOptions, 'endpoints' | 'tls'>;
  *   directory is in use or unusable. KVD_UNAVAILABLE: the port is in use, or the replica was removed from its cluster.
  */
 export async function startReplica(options: ReplicaOptions): Promise<Replica> {
-  const unsupported = whyNoReplicaOn(process.platform);
+  const unsupported = unsupportedPlatformReason(process.platform);
   if (unsupported !== null) throw new KvdError('KVD_BAD_REQUEST', unsupported);
   if (typeof options !== 'object' || options === null)
     throw new KvdError(
       'KVD_BAD_REQUEST',
       'startReplica() requires an options object with { data }, the path of the data directory',
     );
-  const { log: target, ...others } = options;
-  const given = copyOf(others);
+  const { log: target, ...kvdOptions } = options;
+  const hostOptions = cloneOptions(kvdOptions);
   const log = openLog(target);
   try {
-    const first = new ReplicaProcess(given, process.cwd(), log);
-    return new RunningReplica(given, log, first, await first.ready);
+    const first = new ReplicaProcess(hostOptions, process.cwd(), log);
+    return new RunningReplica(hostOptions, log, first, await first.ready);
   } catch (error) {
     log.close();
     throw error;
@@ -49,11 +49,11 @@ export async function startReplica(options: ReplicaOptions): Promise<Replica> {
 }
 
 /** The child process receives a copy of the options, so they cannot contain functions or other uncloneable values. */
-function copyOf(options: GivenOptions): GivenOptions {
+function cloneOptions(options: EmbeddedOptions): EmbeddedOptions {
   try {
     return structuredClone(options);
   } catch (error) {
-    throw new KvdError('KVD_BAD_REQUEST', `startReplica(): ${reasonOf(error)}`);
+    throw new KvdError('KVD_BAD_REQUEST', `startReplica(): ${fsErrorReason(error)}`);
   }
 }
 
@@ -63,7 +63,7 @@ function openLog(target: ReplicaOptions['log']): LogOutput {
   try {
     return new LogOutput(target);
   } catch (error) {
-    throw new KvdError('KVD_BAD_REQUEST', `log: ${reasonOf(error)}`);
+    throw new KvdError('KVD_BAD_REQUEST', `log: ${fsErrorReason(error)}`);
   }
 }
 
@@ -88,24 +88,24 @@ export interface Replica extends AsyncDisposable {
 class RunningReplica implements Replica {
   readonly id: number;
   readonly address: string | null;
-  readonly #options: GivenOptions;
+  readonly #options: EmbeddedOptions;
   readonly #cwd = process.cwd();
   readonly #log: LogOutput;
   readonly #failure = new AbortController();
   /** The clients of this replica, held weakly so that closed, unreferenced ones can be garbage collected. */
   #clients: readonly WeakRef<KvdClient>[] = [];
   #process: ReplicaProcess;
-  #pipe: string;
-  #crashesMs: number[] = [];
+  #socketPath: string;
+  #crashTimesMs: number[] = [];
   #stopping: Promise<void> | null = null;
 
-  constructor(given: GivenOptions, log: LogOutput, first: ReplicaProcess, ready: Ready) {
+  constructor(hostOptions: EmbeddedOptions, log: LogOutput, first: ReplicaProcess, ready: ReadyMessage) {
     this.id = ready.id;
     this.address = ready.address;
-    this.#options = withPort(given, ready.address);
+    this.#options = withBoundPort(hostOptions, ready.address);
     this.#log = log;
     this.#process = first;
-    this.#pipe = ready.pipe;
+    this.#socketPath = ready.pipe;
     void this.#supervise();
   }
 
@@ -118,7 +118,7 @@ class RunningReplica implements Replica {
   }
 
   async connect(options: ProgramClientOptions = {}): Promise<KvdClient> {
-    const client = await this.#withProcess(() => connectByPipe(options, () => this.#pipe));
+    const client = await this.#withProcess(() => connectByPipe(options, () => this.#socketPath));
     this.#clients = [...this.#clients.filter((each) => each.deref()), new WeakRef(client)];
     if (this.#hasEnded) await client.close();
     return client;
@@ -187,22 +187,22 @@ class RunningReplica implements Replica {
    */
   async #supervise(): Promise<void> {
     for (;;) {
-      const { error, isCrash } = await this.#process.ended;
+      const { error, isCrash } = await this.#process.exited;
       if (this.#stopping !== null) return;
       const nowMs = performance.now();
-      this.#crashesMs = [...this.#crashesMs.filter((ms) => nowMs - ms < CRASHES_MS), nowMs];
-      if (!isCrash || this.#crashesMs.length > CRASHES_MAX) return this.#giveUp(error);
+      this.#crashTimesMs = [...this.#crashTimesMs.filter((ms) => nowMs - ms < CRASH_WINDOW_MS), nowMs];
+      if (!isCrash || this.#crashTimesMs.length > CRASHES_MAX) return this.#failPermanently(error);
       try {
         this.#process = new ReplicaProcess(this.#options, this.#cwd, this.#log);
       } catch (reason) {
-        return this.#giveUp(reason as KvdError);
+        return this.#failPermanently(reason as KvdError);
       }
       // If the process exits before it is ready, the next iteration handles that.
-      await this.#process.ready.then(({ pipe }) => (this.#pipe = pipe)).catch(() => undefined);
+      await this.#process.ready.then(({ pipe }) => (this.#socketPath = pipe)).catch(() => undefined);
     }
   }
 
-  #giveUp(error: KvdError): void {
+  #failPermanently(error: KvdError): void {
     this.#failure.abort(error);
     this.#log.close();
     void this.#closeClients();
@@ -210,11 +210,11 @@ class RunningReplica implements Replica {
 }
 
 /** Replaces port 0 with the port that the first process bound, so that a restarted process uses the same one. */
-function withPort(given: GivenOptions, address: string | null): GivenOptions {
+function withBoundPort(hostOptions: EmbeddedOptions, address: string | null): EmbeddedOptions {
   const port = /:\d+$/.exec(address ?? '')?.[0] ?? '';
   const changed = ['listen', 'advertise'].flatMap((name) => {
-    const value = given[name];
+    const value = hostOptions[name];
     return typeof value === 'string' ? [[name, value.replace(/:0$/, port)]] : [];
   });
-  return { ...given, ...Object.fromEntries(changed) };
+  return { ...hostOptions, ...Object.fromEntries(changed) };
 }

@@ -47,7 +47,7 @@ export interface KeyChange {
 /** Password authentication. If a client sends too many logins, some are rejected with KVD_OVERLOADED. */
 export interface Logins {
   /** Returns the token id for a login credential, or null if the string is not a login credential. */
-  idOf(shown: string): TokenId | Promise<TokenId> | null;
+  idOf(credential: string): TokenId | Promise<TokenId> | null;
   /**
    * Returns a credential to send with each call, or null if the user does not exist or the password is wrong.
    * @throws KvdError
@@ -58,8 +58,8 @@ export interface Logins {
 }
 
 export interface EtcdPorts {
-  readonly replica: Pick<ReplicaApi, 'watch' | 'unwatch' | 'forgetWatches' | 'watchedThrough' | 'status'>;
-  readonly askerOf: (token: TokenId) => ReplicaClient;
+  readonly replica: Pick<ReplicaApi, 'watch' | 'unwatch' | 'dropWatches' | 'deliveredThrough' | 'status'>;
+  readonly replicaClientOf: (token: TokenId) => ReplicaClient;
   readonly logins: Logins;
   /** True if TLS is on, so that clients can present certificates. */
   readonly hasTls: boolean;
@@ -67,9 +67,9 @@ export interface EtcdPorts {
    * Returns the reason why authorization would currently protect nothing, for example because anyone can impersonate a
    * replica. Null if it is effective.
    */
-  whyRightsAreWorthless(): Promise<string | null>;
+  authIneffectiveReason(): Promise<string | null>;
   /** Returns the identity that the client presented when it connected. */
-  proofOf(socket: Socket): CertificateIdentity;
+  certificateIdentityOf(socket: Socket): CertificateIdentity;
   /** Records which token watches which keys, if reads are logged. */
   onWatch(token: TokenId, remoteAddress: string, request: Parameters<ReplicaApi['watch']>[2]): void;
   /**
@@ -77,7 +77,7 @@ export interface EtcdPorts {
    * returns false, a response has already been sent.
    * @throws KvdError
    */
-  admits(request: IncomingMessage, response: ServerResponse): boolean;
+  checkOrigin(request: IncomingMessage, response: ServerResponse): boolean;
   /**
    * Returns the reason for rejecting this token, or null if it is valid or none is required. Returns a promise only if
    * the check cannot be completed synchronously.
@@ -86,14 +86,14 @@ export interface EtcdPorts {
   /** Like `refusalOf()`, for admin-only operations. */
   adminRefusalOf(token: TokenId): Promise<Refusal | null> | null;
   /** Called when the client of this connection has presented a valid token, or needs none. */
-  onKnown(socket: Socket, token: TokenId): void;
+  onAuthenticated(socket: Socket, token: TokenId): void;
   /**
-   * Called when a client was denied access to a method. `isKnown` is true if its token is valid but lacks the
+   * Called when a client was denied access to a method. `isAuthenticated` is true if its token is valid but lacks the
    * permission.
    */
-  onRefused(remoteAddress: string, method: string, reason: string, isKnown: boolean): void;
+  onRefused(remoteAddress: string, method: string, reason: string, isAuthenticated: boolean): void;
   /** The number of changes to users, roles and permissions that this replica has applied. */
-  rightsChanges(): number;
+  authChangeCount(): number;
   /** The replica's metrics under etcd's names, in the Prometheus text format. */
   metrics(): Promise<string>;
   /** The size of the data directory. 0: it was not measured yet. */
@@ -101,7 +101,7 @@ export interface EtcdPorts {
   /** The free space on its disk. */
   diskFreeBytes(): number;
   /** The members that have no disk space left for their log, according to this replica's latest information. */
-  fullMembers(): readonly number[];
+  membersWithFullDisk(): readonly number[];
   /**
    * Hashes the keys of this replica at `revision`, or at the current revision if it is null. Fails with KVD_TIMEOUT
    * once `isWanted` returns false.
@@ -125,22 +125,22 @@ export interface Caller {
   readonly ports: EtcdPorts;
   readonly headers: ResponseHeaders;
   readonly token: TokenId;
-  readonly asker: ReplicaClient;
+  readonly replicaClient: ReplicaClient;
   readonly remoteAddress: string;
   /** An opaque object that identifies the connection. */
   readonly connection: object;
   readonly timeoutMs: number;
   /** True if the client wants the call to fail when this replica has no leader (etcd's require-leader option). */
-  readonly needsLeader: boolean;
+  readonly requiresLeader: boolean;
   /** True if the client has disconnected. */
-  isGone(): boolean;
+  isDisconnected(): boolean;
   /**
    * Calls back once the client has disconnected, or immediately if it already has. Returns a function that cancels
    * this.
    */
-  readonly whenGone: (callback: () => void) => () => void;
+  readonly onDisconnect: (callback: () => void) => () => void;
   /** True if the client has read most of the responses sent to it. False signals backpressure. */
-  hasRoom(): boolean;
+  isWritable(): boolean;
   /** Calls back once the client has read most of its responses, or has disconnected. */
-  whenRoom(callback: () => void): void;
+  whenWritable(callback: () => void): void;
 }

@@ -16,23 +16,23 @@ const key = Buffer.from('a');
 /** Returns a caller for which every write succeeds with this result and every read fails. */
 function callerWith(result: CommandResult, code: 'KVD_COMPACTED' | 'KVD_UNAVAILABLE'): Caller {
   const failed: Response = { type: 'error', code, message: 'it cannot be read', outcome: 'not-done' };
-  const asker = {
+  const replicaClient = {
     request: () => Promise.resolve(failed),
     session: { mutate: () => Promise.resolve<Response>({ type: 'result', result }) },
   };
   return {
     ports: {} as EtcdPorts,
     headers,
-    needsLeader: false,
-    isGone: () => false,
+    requiresLeader: false,
+    isDisconnected: () => false,
     token: NO_TOKEN,
-    asker,
+    replicaClient,
     remoteAddress: '',
     connection: {},
     timeoutMs: 1_000,
-    whenGone: () => () => undefined,
-    hasRoom: () => true,
-    whenRoom: (callback) => callback(),
+    onDisconnect: () => () => undefined,
+    isWritable: () => true,
+    whenWritable: (callback) => callback(),
   };
 }
 
@@ -61,7 +61,7 @@ test('a write that would return data the client may not read is rejected before 
   const caller: Caller = {
     ...callerWith({ type: 'put', revision: 7 }, 'KVD_UNAVAILABLE'),
     token: tokenIdOf('a token'),
-    asker: {
+    replicaClient: {
       request: () => Promise.resolve(forbidden),
       session: { mutate: () => Promise.reject(new Error('it was done')) },
     },

@@ -1,6 +1,6 @@
 /** A gRPC client for the tests that reads a streamed response message by message, so that flow control applies. */
 import type { ClientHttp2Session, ClientHttp2Stream, IncomingHttpHeaders } from 'node:http2';
-import { FRAME_HEADER_BYTES, FrameReader, sealFrame } from '../src/server/grpc-frames.js';
+import { FRAME_HEADER_BYTES, GrpcFrameReader, writeFrameHeader } from '../src/server/grpc-frames.js';
 import type { Message } from '../src/codec/message.js';
 
 export class GrpcCall<Request, Response> {
@@ -27,12 +27,12 @@ export class GrpcCall<Request, Response> {
       if (code !== undefined) this.status = `${String(code)} ${String(message)}`.trim();
     };
     this.stream.on('response', onHeaders).on('trailers', onHeaders);
-    this.stream.end(sealFrame(method.request.encode(request, FRAME_HEADER_BYTES)));
+    this.stream.end(writeFrameHeader(method.request.encode(request, FRAME_HEADER_BYTES)));
   }
 
   /** May be called once. */
   async *responses(): AsyncGenerator<Response> {
-    const frames = new FrameReader(16 * 1024 * 1024);
+    const frames = new GrpcFrameReader(16 * 1024 * 1024);
     for await (const bytes of this.stream)
       for (const message of frames.push(bytes as Buffer)) yield this.#response.decode(message);
   }

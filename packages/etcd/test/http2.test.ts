@@ -14,7 +14,7 @@ import type { EtcdPorts } from '../src/ports.js';
 import { CallAuthenticator } from '../src/server/call-authenticator.js';
 import { EtcdServer } from '../src/server/etcd-server.js';
 import { JsonGateway } from '../src/server/json-gateway.js';
-import { Uploads } from '../src/server/upload-limiter.js';
+import { UploadLimiter } from '../src/server/upload-limiter.js';
 
 const OK = encodeHeaders([[':status', '200']]);
 const END = encodeHeaders([['end', 'yes']]);
@@ -266,7 +266,7 @@ test('an incomplete HTTP/1.1 request times out', async (t) => {
   const times = { headersTimeout: 50, requestTimeout: 50, connectionsCheckingInterval: 10 };
   const ports = { replica: new FakeReplica() } as unknown as EtcdPorts;
   const gateway = new JsonGateway(
-    { ports, methods: [], callers: new CallAuthenticator(ports), uploads: new Uploads() },
+    { ports, methods: [], authenticator: new CallAuthenticator(ports), uploads: new UploadLimiter() },
     async () => '',
     times,
   );

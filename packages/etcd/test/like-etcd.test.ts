@@ -12,7 +12,7 @@ import { startCluster } from '../../../test/support/cluster.js';
 import { until } from '../../../test/support/kvd-process.js';
 import { freePorts } from '../../../test/support/ports.js';
 import { RangeRequest, WatchRequest } from '../src/codec/kv-messages.js';
-import { FRAME_HEADER_BYTES, sealFrame } from '../src/server/grpc-frames.js';
+import { FRAME_HEADER_BYTES, writeFrameHeader } from '../src/server/grpc-frames.js';
 
 const ETCD = process.env['KVD_TEST_ETCD'];
 const onlyKvd = { skip: ETCD === undefined ? false : 'etcd differs here' };
@@ -183,8 +183,8 @@ test('a follower responds as an etcd follower does', async (t) => {
       });
       const key = Buffer.from('later');
       if (method === 'KV/Range')
-        call.end(sealFrame(RangeRequest.encode({ key, serializable: true }, FRAME_HEADER_BYTES)));
-      else call.write(sealFrame(WatchRequest.encode({ create_request: { key } }, FRAME_HEADER_BYTES)));
+        call.end(writeFrameHeader(RangeRequest.encode({ key, serializable: true }, FRAME_HEADER_BYTES)));
+      else call.write(writeFrameHeader(WatchRequest.encode({ create_request: { key } }, FRAME_HEADER_BYTES)));
       return new Promise((resolve) => {
         const onHeaders = (headers: Readonly<Record<string, string | undefined>>): void => {
           if (headers['grpc-status'] !== undefined)

@@ -12,7 +12,7 @@ import { freePorts } from '../../../test/support/ports.js';
 import { FakeReplica } from '../../kvd/test/fake-replica.js';
 import type { EtcdPorts } from '../src/ports.js';
 import { EtcdServer } from '../src/server/etcd-server.js';
-import { FRAME_HEADER_BYTES, sealFrame } from '../src/server/grpc-frames.js';
+import { FRAME_HEADER_BYTES, writeFrameHeader } from '../src/server/grpc-frames.js';
 import { HashKVRequest, HashKVResponse } from '../src/services/maintenance-service.js';
 
 interface Hash {
@@ -43,7 +43,7 @@ async function hashByGrpc(port: number, revision: number, token = ''): Promise<u
   };
   stream.on('response', note);
   stream.on('trailers', note);
-  stream.end(sealFrame(HashKVRequest.encode({ revision }, FRAME_HEADER_BYTES)));
+  stream.end(writeFrameHeader(HashKVRequest.encode({ revision }, FRAME_HEADER_BYTES)));
   const parts: Buffer[] = [];
   for await (const part of stream) parts.push(part as Buffer);
   session.close();
@@ -207,15 +207,15 @@ test('a replica whose disk is full raises a NOSPACE alarm', async (t) => {
   const ports = {
     replica: new FakeReplica(),
     logins: { idOf: () => null },
-    proofOf: () => ({ token: '', refusal: null }),
-    askerOf: () => ({}),
+    certificateIdentityOf: () => ({ token: '', refusal: null }),
+    replicaClientOf: () => ({}),
     refusalOf: () => null,
     adminRefusalOf: () => null,
-    onKnown: () => undefined,
-    admits: () => true,
+    onAuthenticated: () => undefined,
+    checkOrigin: () => true,
     diskBytes: () => 1,
     diskFreeBytes: () => 0,
-    fullMembers: () => full,
+    membersWithFullDisk: () => full,
   } as unknown as EtcdPorts;
   const etcd = new EtcdServer(ports);
   const { server } = etcd;

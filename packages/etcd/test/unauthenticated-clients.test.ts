@@ -17,7 +17,7 @@ import { FakeReplica } from '../../kvd/test/fake-replica.js';
 import { WatchRequest } from '../src/codec/kv-messages.js';
 import type { EtcdPorts } from '../src/ports.js';
 import { type EtcdLimits, EtcdServer, LIMITS } from '../src/server/etcd-server.js';
-import { sealFrame } from '../src/server/grpc-frames.js';
+import { writeFrameHeader } from '../src/server/grpc-frames.js';
 
 const MEMBERS = '/etcdserverpb.Cluster/MemberList';
 const WATCH = '/etcdserverpb.Watch/Watch';
@@ -27,17 +27,17 @@ async function serve(t: Test, ports: Partial<EtcdPorts>, limits: Partial<EtcdLim
   const all = {
     replica: new FakeReplica(),
     logins: { idOf: () => null },
-    proofOf: () => ({ token: '', refusal: null }),
-    askerOf: () => ({}),
+    certificateIdentityOf: () => ({ token: '', refusal: null }),
+    replicaClientOf: () => ({}),
     refusalOf: () => null,
-    onKnown: () => undefined,
+    onAuthenticated: () => undefined,
     onRefused: () => undefined,
-    admits: () => true,
+    checkOrigin: () => true,
     peerUrlOf: String,
     clientUrlsOf: () => [],
     ...ports,
   } as unknown as EtcdPorts;
-  const etcd = new EtcdServer(all, { ...LIMITS, lookMs: 20, ...limits });
+  const etcd = new EtcdServer(all, { ...LIMITS, checkIntervalMs: 20, ...limits });
   const { server } = etcd;
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
@@ -97,7 +97,7 @@ test('data that a client sends while it is being authorized is not lost', async 
     judge.pass = () => resolve(null);
   });
   let known = 0;
-  const url = await serve(t, { refusalOf: () => judged, onKnown: () => (known += 1) });
+  const url = await serve(t, { refusalOf: () => judged, onAuthenticated: () => (known += 1) });
   const session = dial(t, url);
   const whole = call(session, MEMBERS);
   whole.end(beginningOf(0, 0));
@@ -121,7 +121,7 @@ test('data that a client sends while it is being authorized is not lost', async 
 });
 
 test('incomplete messages share a fixed memory budget, and the oldest are evicted', async (t) => {
-  const url = await serve(t, {}, { knownBytes: 200_000 });
+  const url = await serve(t, {}, { authenticatedBytes: 200_000 });
   const sessions = [dial(t, url), dial(t, url)];
   const ended: number[] = [];
   const streams: ClientHttp2Stream[] = [];
@@ -146,7 +146,7 @@ test('incomplete messages share a fixed memory budget, and the oldest are evicte
 });
 
 test('an incomplete message times out, but an idle watch does not', async (t) => {
-  const url = await serve(t, {}, { wholeMs: 100 });
+  const url = await serve(t, {}, { timeoutMs: 100 });
   const session = dial(t, url);
   const watch = call(session, WATCH);
   let isOver = false;
@@ -168,7 +168,7 @@ test('an incomplete message times out, but an idle watch does not', async (t) =>
 class Counting extends FakeReplica {
   asked = 0;
 
-  override watchedThrough(): number {
+  override deliveredThrough(): number {
     this.asked += 1;
     return 1;
   }
@@ -181,7 +181,7 @@ test('a client that does not read its responses gets backpressure, and receives 
   const replica = new Counting();
   const url = await serve(t, { replica });
   const watch = call(dial(t, url), WATCH);
-  watch.write(Buffer.concat(Array<Buffer>(ASKED).fill(sealFrame(PROGRESS))));
+  watch.write(Buffer.concat(Array<Buffer>(ASKED).fill(writeFrameHeader(PROGRESS))));
   await once(watch, 'response');
   await until(() => replica.asked > 5_000, 'the first questions to be answered');
   // Each round trip gives the replica time to read what has arrived.
@@ -198,7 +198,7 @@ test('a client that never reads is disconnected', async (t) => {
   const url = await serve(t, { replica }, { ms: 200, waitingBytes: 100_000 });
   const session = dial(t, url);
   const watch = call(session, WATCH);
-  watch.write(Buffer.concat(Array<Buffer>(ASKED).fill(sealFrame(PROGRESS))));
+  watch.write(Buffer.concat(Array<Buffer>(ASKED).fill(writeFrameHeader(PROGRESS))));
   await once(session, 'close');
   t.ok(replica.asked < ASKED / 4, `${replica.asked} answers`);
 });
@@ -246,7 +246,7 @@ test('unauthenticated connections do not crowd out other clients', {
   t.teardown(() => cluster.close());
   const known = dial(t, `http://127.0.0.1:${port}`);
   const asked = call(known, '/etcdserverpb.KV/Range');
-  asked.end(sealFrame(Buffer.from([0, 0, 0, 0, 0, 0x0a, 1, 0x61])));
+  asked.end(writeFrameHeader(Buffer.from([0, 0, 0, 0, 0, 0x0a, 1, 0x61])));
   await once(asked, 'response');
   for (let i = 0; i < 150; i += 1) {
     const socket = connect(port, '127.0.0.1');

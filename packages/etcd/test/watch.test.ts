@@ -10,7 +10,7 @@ import type { Caller, EtcdPorts } from '../src/ports.js';
 import { ResponseHeaders } from '../src/services/id-mapping.js';
 import type { StreamListener } from '../src/services/method.js';
 import { WATCHES } from '../src/services/watch-service.js';
-import { Watch, type WatchResponseBody } from '../src/services/watch.js';
+import { EtcdWatch, type WatchResponseBody } from '../src/services/watch.js';
 
 const caller = { token: NO_TOKEN } as Caller;
 const NO_PUT = 0;
@@ -21,10 +21,10 @@ function watchWith(
 ): { readonly told: WatchResponseBody[]; readonly tell: (message: WatchMessage) => void } {
   const told: WatchResponseBody[] = [];
   const request = WatchCreateRequest.decode(WatchCreateRequest.encode({ key: Buffer.from('a'), ...fields }));
-  const watch = new Watch(1, request, caller, {
+  const watch = new EtcdWatch(1, request, caller, {
     open: () => undefined,
-    answer: (answer) => void told.push(answer),
-    giveUp: () => t.fail('it goes on'),
+    respond: (answer) => void told.push(answer),
+    abortStream: () => t.fail('it goes on'),
     close: () => t.fail('it goes on'),
   });
   watch.begin(5);
@@ -93,7 +93,7 @@ function streamWith(answerTo: (request: Request) => Promise<Response>): {
     ...caller,
     ports,
     headers: new ResponseHeaders(replica),
-    asker: { request: answerTo },
+    replicaClient: { request: answerTo },
   } as unknown as Caller;
   return { conversation: method.open(asking, answers), told, opened };
 }
@@ -117,7 +117,7 @@ test('a watch that is canceled while it reads history stays canceled', async (t)
     request({ create_request: { key: Buffer.from('a'), start_revision: 6, watch_id: 3 } }),
   );
   t.match(opened, [{ fromRevision: 5 }]);
-  opened[0]?.sink.tell(opened[0].id, { ...COMPACTED, resumeRevision: 6 });
+  opened[0]?.sink.notify(opened[0].id, { ...COMPACTED, resumeRevision: 6 });
   conversation.onMessage(request({ cancel_request: { watch_id: 3 } }));
   answer({ type: 'entry', entry, revision: 5 });
   for (let i = 0; i < 5; i += 1) await new Promise(setImmediate);
@@ -147,7 +147,7 @@ test('if the changes of the compact revision are unavailable, only a single key 
       revision: 5,
     }));
     conversation.onMessage(request({ create_request: { key, start_revision: 6, ...fields } }));
-    opened[0]?.sink.tell(opened[0].id, { ...COMPACTED, resumeRevision: 6 });
+    opened[0]?.sink.notify(opened[0].id, { ...COMPACTED, resumeRevision: 6 });
     await until(() => told.length > 0, 'the watch to be created');
     t.match(told, expected);
     t.equal(told.length, expected.length);
@@ -162,8 +162,8 @@ test('a watch that starts at a future revision is not notified of a revision tha
   const { conversation, told, opened } = streamWith(() => Promise.reject(new Error('nothing is read')));
   const create_request = { key: Buffer.from('a'), start_revision: 1_000_001, progress_notify: true };
   conversation.onMessage(request({ create_request }));
-  opened[0]?.sink.tell(opened[0].id, { type: 'created', revision: 999_999 });
-  opened[0]?.sink.tell(opened[0].id, { type: 'progress', revision: 999_999, behind: false });
+  opened[0]?.sink.notify(opened[0].id, { type: 'created', revision: 999_999 });
+  opened[0]?.sink.notify(opened[0].id, { type: 'progress', revision: 999_999, behind: false });
   t.equal(told.length, 1);
   t.end();
 });
@@ -180,11 +180,11 @@ test('a watch below the compaction gets the compact revision, and nothing after 
   const { conversation, told, opened } = streamWith(() => Promise.reject(new Error('nothing is read')));
   conversation.onMessage(request({ create_request: { key: Buffer.from('a'), start_revision: 3 } }));
   const [watch] = opened;
-  watch?.sink.tell(watch.id, { ...COMPACTED, resumeRevision: 6 });
+  watch?.sink.notify(watch.id, { ...COMPACTED, resumeRevision: 6 });
   // kvd's revision 5, through which history is compacted, is revision 6 in the etcd API.
   t.match(told, [{ created: true }, { canceled: true, compact_revision: 6 }]);
-  watch?.sink.tell(watch.id, { type: 'events', previous: 5, revision: 6, more: false, events: [] });
-  watch?.sink.tell(watch.id, { ...COMPACTED, resumeRevision: 6 });
+  watch?.sink.notify(watch.id, { type: 'events', previous: 5, revision: 6, more: false, events: [] });
+  watch?.sink.notify(watch.id, { ...COMPACTED, resumeRevision: 6 });
   t.equal(told.length, 2, 'it is forgotten');
 });
 
@@ -192,7 +192,7 @@ test('a watch from etcd revision 1 is canceled as compacted after a compaction a
   const { conversation, told, opened } = streamWith(() => Promise.reject(new Error('nothing is read')));
   conversation.onMessage(request({ create_request: { key: Buffer.from('a'), start_revision: 1 } }));
   const [watch] = opened;
-  watch?.sink.tell(watch.id, { ...COMPACTED, resumeRevision: 2 });
+  watch?.sink.notify(watch.id, { ...COMPACTED, resumeRevision: 2 });
   t.match(told, [{ created: true }, { canceled: true, compact_revision: 2 }]);
   t.end();
 });
@@ -202,9 +202,9 @@ test('progress requested before a watch has started is reported once it has', as
   conversation.onMessage(request({ create_request: { key: Buffer.from('a') } }));
   conversation.onMessage(request({ progress_request: {} }));
   t.strictSame(told, [], 'the replica still asks its leader what now is');
-  opened[0]?.sink.tell(opened[0].id, { type: 'created', revision: 4 });
+  opened[0]?.sink.notify(opened[0].id, { type: 'created', revision: 4 });
   await until(() => told.length > 1, 'the progress');
   t.match(told, [{ created: true }, { watch_id: -1 }]);
-  opened[0]?.sink.tell(opened[0].id, { type: 'progress', revision: 5, behind: false });
+  opened[0]?.sink.notify(opened[0].id, { type: 'progress', revision: 5, behind: false });
   t.equal(told.length, 2, 'and only once');
 });

@@ -1,14 +1,14 @@
 /** Findings about replicas that are stuck because applying a slot fails every time (`applyFailure` in their status). */
 import {
   alarm,
-  type Fields,
+  type StatusFields,
   fieldsIn,
   type Finding,
-  listed,
+  formatReplicaIds,
   listIn,
   numberIn,
   type ReplicaHealth,
-  textIn,
+  stringIn,
 } from './health.js';
 
 export function isStuck({ status }: ReplicaHealth): boolean {
@@ -24,14 +24,14 @@ export function checkApplyFailures(replicas: readonly ReplicaHealth[]): Finding[
     const ids = affected.map(({ id }) => id);
     const replica = ids.length === 1 ? (ids[0] ?? 0) : 0;
     const failure = fieldsIn(affected[0]?.status ?? {}, 'applyFailure');
-    const problem = `A bug in kvd, not a disk failure, stops ${listed(ids)} at slot ${slot}: ${failureText(failure)}.`;
-    const past = replicas.filter(
-      ({ status }) => textIn(status, 'role') !== 'witness' && numberIn(status, 'appliedThrough') >= slot,
+    const problem = `A bug in kvd, not a disk failure, stops ${formatReplicaIds(ids)} at slot ${slot}: ${failureText(failure)}.`;
+    const replicasPastSlot = replicas.filter(
+      ({ status }) => stringIn(status, 'role') !== 'witness' && numberIn(status, 'appliedThrough') >= slot,
     );
-    if (past.length > 0)
+    if (replicasPastSlot.length > 0)
       return alarm(
         replica,
-        `${problem} The slot was applied by ${listed(past.map(({ id }) => id))}, so a snapshot from there will repair this. Compare the versions of kvd and Node.js, and report the bug.`,
+        `${problem} The slot was applied by ${formatReplicaIds(replicasPastSlot.map(({ id }) => id))}, so a snapshot from there will repair this. Compare the versions of kvd and Node.js, and report the bug.`,
       );
     return alarm(
       replica,
@@ -41,28 +41,28 @@ export function checkApplyFailures(replicas: readonly ReplicaHealth[]): Finding[
   });
 }
 
-function failureText(failure: Fields): string {
+function failureText(failure: StatusFields): string {
   const details = fieldsIn(failure, 'details');
   const command = loggedCommandText({ type: failure.type, ...fieldsIn(details, 'command') });
-  const what =
+  const subjectText =
     typeof failure.index === 'number'
       ? `command ${numberIn(failure, 'slot')}:${failure.index} (${command})`
       : 'processing of the batch as a whole';
-  const more = 'details' in failure ? '' : ' (use an admin token to see details)';
-  return `${what} fails with ${applyErrorText(failure)}${more}`;
+  const hint = 'details' in failure ? '' : ' (use an admin token to see details)';
+  return `${subjectText} fails with ${applyErrorText(failure)}${hint}`;
 }
 
 /** Returns the exception's class and, if the failure includes details, its message. */
-export function applyErrorText(failure: Fields): string {
-  const message = textIn(fieldsIn(failure, 'details'), 'message');
-  return withoutControls(textIn(failure, 'error') + (message === '' ? '' : `: ${message}`));
+export function applyErrorText(failure: StatusFields): string {
+  const message = stringIn(fieldsIn(failure, 'details'), 'message');
+  return stripControlCharacters(stringIn(failure, 'error') + (message === '' ? '' : `: ${message}`));
 }
 
 /** Describes the command of an apply failure: `put "a/b", token "shop", operation 131072.4`. */
-export function loggedCommandText(command: Fields): string {
+export function loggedCommandText(command: StatusFields): string {
   const keys = [command, ...listIn(command, 'keys')].flatMap((fields) => keyText(fields, 'key'));
   const range = [...keyText(command, 'from'), ...keyText(command, 'to')].join(' to ');
-  const subject = [textIn(command, 'type'), ...keys, range, command.more === true ? '…' : ''];
+  const subject = [stringIn(command, 'type'), ...keys, range, command.more === true ? '…' : ''];
   const parts = [
     subject.filter((word) => word !== '').join(' '),
     namesText('queues', command.queues),
@@ -70,16 +70,16 @@ export function loggedCommandText(command: Fields): string {
     namesText('lease', command.lease),
     namesText('token', command.token),
     namesText('principal', command.principal),
-    'operation' in command ? `operation ${textIn(command, 'operation')}` : '',
+    'operation' in command ? `operation ${stringIn(command, 'operation')}` : '',
     ...keyText(command, 'idempotencyKey').map((key) => `Idempotency-Key ${key}`),
   ];
-  return withoutControls(parts.filter((part) => part !== '').join(', '));
+  return stripControlCharacters(parts.filter((part) => part !== '').join(', '));
 }
 
 /** Formats the key in this field, which is either text or base64. Returns an empty list if the field is absent. */
-function keyText(fields: Fields, name: string): string[] {
-  if (name in fields) return [JSON.stringify(textIn(fields, name))];
-  return `${name}Base64` in fields ? [`base64:${textIn(fields, `${name}Base64`)}`] : [];
+function keyText(fields: StatusFields, name: string): string[] {
+  if (name in fields) return [JSON.stringify(stringIn(fields, name))];
+  return `${name}Base64` in fields ? [`base64:${stringIn(fields, `${name}Base64`)}`] : [];
 }
 
 function namesText(label: string, value: unknown): string {
@@ -88,6 +88,6 @@ function namesText(label: string, value: unknown): string {
 }
 
 /** Clients choose keys and names, and must not be able to send escape sequences to an operator's terminal. */
-function withoutControls(text: string): string {
+function stripControlCharacters(text: string): string {
   return text.replace(/\p{Cc}/gu, ' ');
 }

@@ -10,30 +10,30 @@ import {
   hasBadCertificate,
   type Health,
   isDiskFull,
-  listed,
+  formatReplicaIds,
   listIn,
   note,
   numberIn,
   type ReplicaHealth,
   roleOf,
   type Severity,
-  textIn,
+  stringIn,
   warning,
 } from './health.js';
-import { checkReplica, RENEW, type ClusterHealthContext } from './replica-findings.js';
+import { checkReplica, RENEW_COMMAND, type ClusterHealthContext } from './replica-findings.js';
 
-const ORDER: readonly Severity[] = ['alarm', 'warning', 'note'];
-const RECOVER = 'kvctl recover plan DIRECTORY';
+const SEVERITY_ORDER: readonly Severity[] = ['alarm', 'warning', 'note'];
+const RECOVER_COMMAND = 'kvctl recover plan DIRECTORY';
 
 /** Returns the findings, most severe first. An empty list means that the cluster is healthy. */
 export function findings({ replicas, nowMs }: Health): Finding[] {
   const duplicates = duplicateIncarnationsIn(replicas);
   const voters = votersIn(replicas);
-  const missing = voters.filter((id) => !replicas.some((each) => each.id === id && canVote(each)));
+  const missingVoters = voters.filter((id) => !replicas.some((each) => each.id === id && canVote(each)));
   const isLocal = replicas.some(({ status }) => status['local'] === true);
   const majority = Math.floor(voters.length / 2) + 1;
-  const up = voters.length - missing.length;
-  const cluster = { replicas, nowMs, isLocal, voters, missing, up, majority };
+  const availableVoters = voters.length - missingVoters.length;
+  const cluster = { replicas, nowMs, isLocal, voters, missingVoters, availableVoters, majority };
   return [
     ...checkApplyFailures(replicas),
     ...checkQuorum(cluster),
@@ -44,40 +44,50 @@ export function findings({ replicas, nowMs }: Health): Finding[] {
     ...replicas
       .filter(({ id }) => !duplicates.has(id))
       .flatMap((replica) => [...checkReplica(replica, cluster)]),
-  ].sort((a, b) => ORDER.indexOf(a.severity) - ORDER.indexOf(b.severity));
+  ].sort((a, b) => SEVERITY_ORDER.indexOf(a.severity) - SEVERITY_ORDER.indexOf(b.severity));
 }
 
 /** Checks that there is a leader, and how many more replica failures the quorum can tolerate. */
-function checkQuorum({ replicas, isLocal, voters, missing, up, majority }: ClusterHealthContext): Finding[] {
-  const which = (isSo: (replica: ReplicaHealth) => boolean, ids = missing): number[] =>
-    ids.filter((id) => replicas.some((each) => each.id === id && isSo(each)));
-  const hasLeader = replicas.some((replica) => leads(replica) || follows(replica));
-  const wiped = which(hasLostDisk, voters);
-  if (!hasLeader && voters.length - wiped.length < majority && voters.length > 0)
+function checkQuorum({
+  replicas,
+  isLocal,
+  voters,
+  missingVoters,
+  availableVoters,
+  majority,
+}: ClusterHealthContext): Finding[] {
+  const idsWhere = (predicate: (replica: ReplicaHealth) => boolean, ids = missingVoters): number[] =>
+    ids.filter((id) => replicas.some((each) => each.id === id && predicate(each)));
+  const hasLeader = replicas.some((replica) => isLeader(replica) || isConnectedFollower(replica));
+  const withLostDisk = idsWhere(hasLostDisk, voters);
+  if (!hasLeader && voters.length - withLostDisk.length < majority && voters.length > 0)
     return [
       alarm(
         0,
-        `Reads and writes are unavailable: ${listed(wiped)} lost their disks, and too few others remain to determine what was acknowledged. Recover a new cluster from the remaining data.`,
-        RECOVER,
+        `Reads and writes are unavailable: ${formatReplicaIds(withLostDisk)} lost their disks, and too few others remain to determine what was acknowledged. Recover a new cluster from the remaining data.`,
+        RECOVER_COMMAND,
       ),
     ];
-  if (voters.length > 0 && up < majority) {
-    const [full, ended] = [which(isDiskFull), which(hasBadCertificate)];
-    const away = missing.filter((id) => !full.includes(id) && !ended.includes(id));
+  if (voters.length > 0 && availableVoters < majority) {
+    const [withFullDisk, withBadCertificate] = [idsWhere(isDiskFull), idsWhere(hasBadCertificate)];
+    const unreachable = missingVoters.filter(
+      (id) => !withFullDisk.includes(id) && !withBadCertificate.includes(id),
+    );
     const remedies = [
-      away.length > 0 && `start ${listed(away)}`,
-      ended.length > 0 && `renew the certificate of ${listed(ended)}`,
-      full.length > 0 &&
-        `free up space on the full ${full.length === 1 ? 'disk' : 'disks'} of ${listed(full)}`,
+      unreachable.length > 0 && `start ${formatReplicaIds(unreachable)}`,
+      withBadCertificate.length > 0 && `renew the certificate of ${formatReplicaIds(withBadCertificate)}`,
+      withFullDisk.length > 0 &&
+        `free up space on the full ${withFullDisk.length === 1 ? 'disk' : 'disks'} of ${formatReplicaIds(withFullDisk)}`,
     ].filter(Boolean);
-    const sentence = `Reads and writes are unavailable: only ${up} of ${voters.length} voting replicas ${away.length < missing.length ? 'can vote' : 'are running'}, and a quorum needs ${majority}. No data is lost as long as their disks are intact: ${remedies.join(', and ')}.`;
-    if (isLocal && away.length > 0) return [alarm(0, sentence, 'kvctl cluster up')];
-    if (voters.length - away.length >= majority) return [alarm(0, sentence, ended.length > 0 ? RENEW : '')];
+    const sentence = `Reads and writes are unavailable: only ${availableVoters} of ${voters.length} voting replicas ${unreachable.length < missingVoters.length ? 'can vote' : 'are running'}, and a quorum needs ${majority}. No data is lost as long as their disks are intact: ${remedies.join(', and ')}.`;
+    if (isLocal && unreachable.length > 0) return [alarm(0, sentence, 'kvctl cluster up')];
+    if (voters.length - unreachable.length >= majority)
+      return [alarm(0, sentence, withBadCertificate.length > 0 ? RENEW_COMMAND : '')];
     return [
       alarm(
         0,
         `${sentence} If they are permanently lost, recover a new cluster from the remaining data.`,
-        RECOVER,
+        RECOVER_COMMAND,
       ),
     ];
   }
@@ -90,11 +100,11 @@ function checkQuorum({ replicas, isLocal, voters, missing, up, majority }: Clust
         'There is no leader, so nothing can be written. An election usually takes less than a second. If this persists, the replicas cannot reach each other.',
       ),
     ];
-  if (missing.length === 0 || up > majority) return [];
+  if (missingVoters.length === 0 || availableVoters > majority) return [];
   return [
     warning(
       0,
-      `The cluster is available, but cannot tolerate another failure: ${up} of ${voters.length} voting replicas are running, and a quorum needs ${majority}.`,
+      `The cluster is available, but cannot tolerate another failure: ${availableVoters} of ${voters.length} voting replicas are running, and a quorum needs ${majority}.`,
     ),
   ];
 }
@@ -102,7 +112,7 @@ function checkQuorum({ replicas, isLocal, voters, missing, up, majority }: Clust
 function votersIn(replicas: readonly ReplicaHealth[]): number[] {
   const members = replicas.map(({ status }) => listIn(status, 'members')).find((each) => each.length > 0);
   return (members ?? [])
-    .filter((member) => textIn(member, 'role') !== 'learner')
+    .filter((member) => stringIn(member, 'role') !== 'learner')
     .map((member) => numberIn(member, 'id'));
 }
 
@@ -111,22 +121,22 @@ function votersIn(replicas: readonly ReplicaHealth[]): number[] {
  * different disk.
  */
 function hasLostDisk({ id, status }: ReplicaHealth): boolean {
-  const own = textIn(status, 'incarnation');
-  const known = listIn(status, 'members').find((member) => numberIn(member, 'id') === id);
-  return own !== '' && known !== undefined && ![own, ''].includes(textIn(known, 'incarnation'));
+  const ownValue = stringIn(status, 'incarnation');
+  const member = listIn(status, 'members').find((member) => numberIn(member, 'id') === id);
+  return ownValue !== '' && member !== undefined && ![ownValue, ''].includes(stringIn(member, 'incarnation'));
 }
 
-function leads(replica: ReplicaHealth): boolean {
+function isLeader(replica: ReplicaHealth): boolean {
   return roleOf(replica) === 'leader';
 }
 
 /** True if the replica is in contact with a leader, even if no other replica is. */
-function follows(replica: ReplicaHealth): boolean {
+function isConnectedFollower(replica: ReplicaHealth): boolean {
   return canVote(replica) && roleOf(replica) === 'follower' && numberIn(replica.status, 'leader') > 0;
 }
 
 function canVote({ error, status }: ReplicaHealth): boolean {
-  return error === '' && !['stopped', 'founding'].includes(textIn(status, 'role'));
+  return error === '' && !['stopped', 'founding'].includes(stringIn(status, 'role'));
 }
 
 /** Returns the replicas that are running twice (duplicate incarnations), with the addresses of both processes. */
@@ -153,7 +163,7 @@ function checkStateHashes(replicas: readonly ReplicaHealth[]): Finding[] {
   const seen = new Map<number, { id: number; hash: string }>();
   for (const { id, status } of replicas) {
     const applied = numberIn(status, 'appliedThrough');
-    const hash = textIn(status, 'stateHash');
+    const hash = stringIn(status, 'stateHash');
     if (applied === 0 || hash === '') continue;
     const other = seen.get(applied);
     if (other !== undefined && other.hash !== hash)
@@ -174,11 +184,11 @@ function checkStateHashes(replicas: readonly ReplicaHealth[]): Finding[] {
  * cannot detect this itself.
  */
 function checkClusterVersion(replicas: readonly ReplicaHealth[]): Finding[] {
-  const leader = replicas.find(leads);
+  const leader = replicas.find(isLeader);
   if (leader === undefined) return [];
-  const levelOf = ({ status }: ReplicaHealth): number => numberIn(status, 'ownLevel');
-  const own = levelOf(leader);
-  if (own === 0 || !replicas.some((each) => levelOf(each) > own)) return [];
+  const supportedClusterVersionOf = ({ status }: ReplicaHealth): number => numberIn(status, 'ownLevel');
+  const ownValue = supportedClusterVersionOf(leader);
+  if (ownValue === 0 || !replicas.some((each) => supportedClusterVersionOf(each) > ownValue)) return [];
   const sentence = `Replica ${leader.id}, the leader, runs an older release than other replicas. The cluster version stays at ${numberIn(leader.status, 'level')} until it is upgraded, too.`;
   return [note(leader.id, sentence)];
 }
@@ -187,13 +197,13 @@ function checkClusterVersion(replicas: readonly ReplicaHealth[]): Finding[] {
 function checkExposure(replicas: readonly ReplicaHealth[]): Finding[] {
   const byReason = new Map<string, number[]>();
   for (const { id, status } of replicas) {
-    const reason = textIn(status, 'exposure');
+    const reason = stringIn(status, 'exposure');
     if (reason !== '') byReason.set(reason, [...(byReason.get(reason) ?? []), id]);
   }
   return [...byReason].map(([reason, ids]) =>
     warning(
       ids.length === 1 ? (ids[0] ?? 0) : 0,
-      `Unauthenticated clients can use ${listed(ids)}: ${reason}.`,
+      `Unauthenticated clients can use ${formatReplicaIds(ids)}: ${reason}.`,
     ),
   );
 }

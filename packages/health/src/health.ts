@@ -19,7 +19,7 @@ export const alarm = finding('alarm');
 export const warning = finding('warning');
 export const note = finding('note');
 
-export type Fields = Readonly<Record<string, unknown>>;
+export type StatusFields = Readonly<Record<string, unknown>>;
 
 /** The information collected about one replica. */
 export interface ReplicaHealth {
@@ -28,9 +28,9 @@ export interface ReplicaHealth {
   /** Why the replica is unreachable. Empty if it is reachable. */
   readonly error: string;
   /** The replica's response to `GET /v1/status`. Empty if it did not respond. */
-  readonly status: Fields;
+  readonly status: StatusFields;
   /** From `GET /v1/live`. Absent if it was not requested. */
-  readonly load?: Fields | null;
+  readonly load?: StatusFields | null;
   /** The state of the replica's process in a local development cluster. Absent if unknown. */
   readonly process?: 'running' | 'stopped' | 'paused' | 'cut-off' | undefined;
   /** What the leader reports about this replica. */
@@ -44,32 +44,32 @@ export interface Health {
 
 // Accessors for fields of unvalidated responses. A missing field reads as empty or 0.
 
-export function textIn(fields: Fields, name: string): string {
+export function stringIn(fields: StatusFields, name: string): string {
   const value = fields[name];
   return typeof value === 'string' ? value : '';
 }
 
-export function numberIn(fields: Fields, name: string): number {
+export function numberIn(fields: StatusFields, name: string): number {
   const value = fields[name];
   return typeof value === 'number' ? value : 0;
 }
 
-export function listIn(fields: Fields, name: string): readonly Fields[] {
+export function listIn(fields: StatusFields, name: string): readonly StatusFields[] {
   const value = fields[name];
   return Array.isArray(value) ? value.filter(isFields) : [];
 }
 
-export function fieldsIn(fields: Fields, name: string): Fields {
+export function fieldsIn(fields: StatusFields, name: string): StatusFields {
   const value = fields[name];
   return isFields(value) ? value : {};
 }
 
-function isFields(value: unknown): value is Fields {
+function isFields(value: unknown): value is StatusFields {
   return typeof value === 'object' && value !== null;
 }
 
 export function roleOf({ status }: ReplicaHealth): string {
-  return textIn(status, 'role');
+  return stringIn(status, 'role');
 }
 
 /** True if the replica has released its reserved disk space because its disk is full. */
@@ -83,7 +83,7 @@ export function hasBadCertificate({ error }: ReplicaHealth): boolean {
 }
 
 /** Formats replica ids for use in a sentence: "replicas 1, 2 and 3". */
-export function listed(ids: readonly number[]): string {
+export function formatReplicaIds(ids: readonly number[]): string {
   const name = ids.length === 1 ? 'replica' : 'replicas';
   return `${name} ${ids.join(', ').replace(/, (\d+)$/, ' and $1')}`;
 }

@@ -12,12 +12,12 @@ import {
   numberIn,
   type ReplicaHealth,
   roleOf,
-  textIn,
+  stringIn,
   warning,
 } from './health.js';
 
 /** A few slots are always in flight. A replica that lags by more than this is catching up. */
-const BEHIND_SLOTS = 100;
+const LAG_SLOTS_MAX = 100;
 /** The reserve file, which is released when the disk is full, is 80 MiB. */
 const FREE_BYTES_ALARM = 512 * 1024 * 1024;
 const FREE_BYTES_WARNING = 4 * 1024 * 1024 * 1024;
@@ -26,22 +26,22 @@ const CLOCK_WARNING_MS = 5_000;
 const DAY_MS = 86_400_000;
 const EXPIRY_WARNING_DAYS = 30;
 const EXPIRY_ALARM_DAYS = 3;
-const NAMES = { certExpires: 'certificate', caExpires: 'CA' };
-export const RENEW = 'kvctl cert renew --dir tls';
+const EXPIRY_FIELD_LABELS = { certExpires: 'certificate', caExpires: 'CA' };
+export const RENEW_COMMAND = 'kvctl cert renew --dir tls';
 
 /** The cluster-wide information that the checks of a replica need. */
 export interface ClusterHealthContext extends Health {
   /** True for a local cluster started by `kvctl cluster` or `npm start`. */
   readonly isLocal: boolean;
   readonly voters: number[];
-  /** `missing` lists the voters that cannot vote, `up` counts those that can, and `majority` is the quorum size. */
-  readonly missing: number[];
-  readonly up: number;
+  /** `missingVoters` lists the voters that cannot vote, `availableVoters` counts those that can, and `majority` is the quorum size. */
+  readonly missingVoters: number[];
+  readonly availableVoters: number;
   readonly majority: number;
 }
 
 export function* checkReplica(replica: ReplicaHealth, cluster: ClusterHealthContext): Iterable<Finding> {
-  if (replica.error !== '') return yield unreachable(replica, cluster);
+  if (replica.error !== '') return yield unreachableFinding(replica, cluster);
   if (!isStuck(replica)) yield* checkProgress(replica, cluster);
   yield* checkDisk(replica, cluster);
   yield* checkThrottledTokens(replica);
@@ -60,9 +60,9 @@ const LOCAL_PROCESS_ADVICE: Readonly<Record<string, readonly [why: string, comma
   'cut-off': ['is partitioned from the others. Reconnect it', 'cluster reconnect ID'],
 };
 
-function unreachable(
+function unreachableFinding(
   replica: ReplicaHealth,
-  { isLocal, voters, up, majority }: ClusterHealthContext,
+  { isLocal, voters, availableVoters, majority }: ClusterHealthContext,
 ): Finding {
   const { id, address, error, process = '', note: leaderNote = '' } = replica;
   const name = id === 0 ? address : `Replica ${id}`;
@@ -70,24 +70,24 @@ function unreachable(
   const [, starting] = /^KVD_UNAVAILABLE: (.*)$/.exec(error) ?? [];
   if (starting !== undefined) return warning(id, `${name}: ${starting}.`);
   if (hasBadCertificate(replica))
-    return alarm(id, `${name} is running at ${address}, but ${error}. Issue it a new one.`, RENEW);
-  const [why, command] = LOCAL_PROCESS_ADVICE[process] ?? [];
+    return alarm(id, `${name} is running at ${address}, but ${error}. Issue it a new one.`, RENEW_COMMAND);
+  const [explanation, command] = LOCAL_PROCESS_ADVICE[process] ?? [];
   if (command !== undefined)
-    return warning(id, `Replica ${id} ${why}.`, `kvctl ${command.replace('ID', String(id))}`);
-  const more =
+    return warning(id, `Replica ${id} ${explanation}.`, `kvctl ${command.replace('ID', String(id))}`);
+  const leaderSuffix =
     leaderNote === '' || leaderNote === 'cannot be reached' ? '' : ` The leader reports: ${leaderNote}.`;
   if (isLocal)
     return warning(
       id,
-      `${name} is not responding (${error}). Restart it.${more}`,
+      `${name} is not responding (${error}). Restart it.${leaderSuffix}`,
       `kvctl cluster restart ${id}`,
     );
   const sentence = `${name} is not responding at ${address} (${error}). Restart it on its machine.`;
   // A membership change requires a majority.
-  if (voters.length > 0 && up < majority) return warning(id, sentence + more);
+  if (voters.length > 0 && availableVoters < majority) return warning(id, sentence + leaderSuffix);
   return warning(
     id,
-    `${sentence} If the machine is permanently lost, replace it with a new one.${more}`,
+    `${sentence} If the machine is permanently lost, replace it with a new one.${leaderSuffix}`,
     `kvctl member replace ${id} NEW`,
   );
 }
@@ -96,9 +96,9 @@ function* checkProgress(
   { id, status, note: leaderNote = '' }: ReplicaHealth,
   { replicas }: Health,
 ): Iterable<Finding> {
-  const isStopped = textIn(status, 'role') === 'stopped';
-  const own = textIn(status, 'reason');
-  const reason = leaderNote === '' || (isStopped && own !== '') ? own : leaderNote;
+  const isStopped = stringIn(status, 'role') === 'stopped';
+  const ownReason = stringIn(status, 'reason');
+  const reason = leaderNote === '' || (isStopped && ownReason !== '') ? ownReason : leaderNote;
   const { down, ready } = status;
   if (isStopped) yield alarm(id, `Replica ${id} is not participating: ${reason}.`);
   else if (reason !== '') yield (ready === false ? warning : note)(id, `Replica ${id}: ${reason}.`);
@@ -114,20 +114,20 @@ function* checkProgress(
   if ('from' in copying)
     yield note(
       id,
-      `Replica ${id} is receiving a snapshot from replica ${numberIn(copying, 'from')}: ${copied(copying)}.`,
+      `Replica ${id} is receiving a snapshot from replica ${numberIn(copying, 'from')}: ${transferProgressText(copying)}.`,
     );
   // Without a token, a replica leaves this field out of its status.
-  else if (lag > BEHIND_SLOTS && 'appliedThrough' in status)
+  else if (lag > LAG_SLOTS_MAX && 'appliedThrough' in status)
     yield note(
       id,
       `Replica ${id} ${applied === 0 ? 'has no data yet' : `is ${lag} slots behind the others`}, and is catching up automatically.`,
     );
 }
 
-function copied(copying: Readonly<Record<string, unknown>>): string {
+function transferProgressText(copying: Readonly<Record<string, unknown>>): string {
   const done = mebibytes(numberIn(copying, 'bytes'));
   if (typeof copying.ofBytes !== 'number') return `${done} so far`;
-  return `${done} of about ${mebibytes(copying.ofBytes)}, ${duration(numberIn(copying, 'leftMs'))} left`;
+  return `${done} of about ${mebibytes(copying.ofBytes)}, ${formatDuration(numberIn(copying, 'leftMs'))} left`;
 }
 
 export function mebibytes(bytes: number): string {
@@ -135,22 +135,22 @@ export function mebibytes(bytes: number): string {
 }
 
 function* checkThrottledTokens({ id, status }: ReplicaHealth): Iterable<Finding> {
-  for (const use of listIn(status, 'busiest').filter(({ heldBack }) => heldBack === true))
+  for (const usage of listIn(status, 'busiest').filter(({ heldBack }) => heldBack === true))
     yield note(
       id,
-      `The token ${textIn(use, 'token')} sends ${numberIn(use, 'requestsPerSecond')} requests and ${Math.ceil(numberIn(use, 'bytesPerSecond') / 1024)} KiB per second. It is being throttled so that other clients are not starved. Limit it with --rate and --rate-bytes.`,
+      `The token ${stringIn(usage, 'token')} sends ${numberIn(usage, 'requestsPerSecond')} requests and ${Math.ceil(numberIn(usage, 'bytesPerSecond') / 1024)} KiB per second. It is being throttled so that other clients are not starved. Limit it with --rate and --rate-bytes.`,
       'kvctl token update --help',
     );
 }
 
-function* checkDisk(replica: ReplicaHealth, { up }: ClusterHealthContext): Iterable<Finding> {
+function* checkDisk(replica: ReplicaHealth, { availableVoters }: ClusterHealthContext): Iterable<Finding> {
   const { id, status, load } = replica;
   if (isDiskFull(replica)) {
-    const next =
+    const consequence =
       roleOf(replica) === 'stopped' ? 'and it will resume automatically' : 'before it stops voting';
     yield alarm(
       id,
-      `The disk of replica ${id} is full: ${mebibytes(numberIn(status, 'roomLeftBytes'))} are left, and it is using its reserved space. Free up disk space, ${next}.`,
+      `The disk of replica ${id} is full: ${mebibytes(numberIn(status, 'roomLeftBytes'))} are left, and it is using its reserved space. Free up disk space, ${consequence}.`,
     );
   }
   const repair = listIn(status, 'repairs').at(-1);
@@ -158,7 +158,7 @@ function* checkDisk(replica: ReplicaHealth, { up }: ClusterHealthContext): Itera
     const date = new Date(numberIn(repair, 'atMs')).toISOString().slice(0, 10);
     yield warning(
       id,
-      `Replica ${id} found its ${textIn(repair, 'part')} corrupted on ${date}, and repaired it: ${textIn(repair, 'reason')}. Its disk may fail soon, so check it. To clear this warning, delete the file repairs in its data directory.`,
+      `Replica ${id} found its ${stringIn(repair, 'part')} corrupted on ${date}, and repaired it: ${stringIn(repair, 'reason')}. Its disk may fail soon, so check it. To clear this warning, delete the file repairs in its data directory.`,
     );
   }
   if (!load) return;
@@ -174,7 +174,7 @@ function* checkDisk(replica: ReplicaHealth, { up }: ClusterHealthContext): Itera
   const slow = `The disk of replica ${id} is slow: a write takes ${Math.round(syncMs)} ms.`;
   if (roleOf(replica) !== 'leader')
     yield warning(id, `${slow} It is not the leader, so the others do not wait for it.`);
-  else if (up === 1) yield warning(id, `${slow} All writes wait for it.`);
+  else if (availableVoters === 1) yield warning(id, `${slow} All writes wait for it.`);
   else
     yield warning(
       id,
@@ -188,9 +188,9 @@ function* checkDisk(replica: ReplicaHealth, { up }: ClusterHealthContext): Itera
  * against its own clock.
  */
 function checkClockSkew({ id, status }: ReplicaHealth): Finding[] {
-  const aheadMs = numberIn(status, 'clockOffsetMs');
-  if (Math.abs(aheadMs) < CLOCK_WARNING_MS) return [];
-  const sentence = `The clock of replica ${id} is ${duration(Math.abs(aheadMs))} ${aheadMs > 0 ? 'ahead of' : 'behind'} those of the others. Times in the history may be wrong, and certificates may appear expired or not yet valid. Correct the clock, and keep it synchronized with NTP.`;
+  const offsetMs = numberIn(status, 'clockOffsetMs');
+  if (Math.abs(offsetMs) < CLOCK_WARNING_MS) return [];
+  const sentence = `The clock of replica ${id} is ${formatDuration(Math.abs(offsetMs))} ${offsetMs > 0 ? 'ahead of' : 'behind'} those of the others. Times in the history may be wrong, and certificates may appear expired or not yet valid. Correct the clock, and keep it synchronized with NTP.`;
   return [warning(id, sentence)];
 }
 
@@ -199,18 +199,18 @@ function checkClockSkew({ id, status }: ReplicaHealth): Finding[] {
  */
 export function historySentence(status: ReplicaHealth['status']): string {
   if (status['compactRevision'] === undefined) return '';
-  const gone = numberIn(status, 'compactRevision');
+  const compactRevision = numberIn(status, 'compactRevision');
   const history = fieldsIn(status, 'history');
   const [ms, systemCompactRevision] = [numberIn(history, 'ms'), numberIn(history, 'programsCompactRevision')];
-  const age = ms > 0 ? `, ${duration(ms)} or more ago` : '';
+  const age = ms > 0 ? `, ${formatDuration(ms)} or more ago` : '';
   const systemSentence =
-    systemCompactRevision > gone
+    systemCompactRevision > compactRevision
       ? ` For the system keyspace (kvd/), and for reads of all keys at once, it goes back to revision ${systemCompactRevision + 1}.`
       : '';
-  return `The history goes back to ${gone === 0 ? 'the first revision' : `revision ${gone + 1}${age}`}.${systemSentence}`;
+  return `The history goes back to ${compactRevision === 0 ? 'the first revision' : `revision ${compactRevision + 1}${age}`}.${systemSentence}`;
 }
 
-function duration(ms: number): string {
+function formatDuration(ms: number): string {
   const seconds = Math.round(ms / 1000);
   if (seconds < 120) return `${seconds} s`;
   const minutes = Math.round(seconds / 60);
@@ -220,15 +220,15 @@ function duration(ms: number): string {
 
 function* checkTls({ id, status }: ReplicaHealth, { nowMs }: Health): Iterable<Finding> {
   const tls = fieldsIn(status, 'tls');
-  const problem = textIn(tls, 'problem');
-  if (problem !== '') yield alarm(id, `The certificate of replica ${id}: ${problem}.`, RENEW);
-  for (const [field, name] of Object.entries(NAMES)) {
-    const days = Math.floor((Date.parse(textIn(tls, field)) - nowMs) / DAY_MS);
+  const problem = stringIn(tls, 'problem');
+  if (problem !== '') yield alarm(id, `The certificate of replica ${id}: ${problem}.`, RENEW_COMMAND);
+  for (const [field, name] of Object.entries(EXPIRY_FIELD_LABELS)) {
+    const days = Math.floor((Date.parse(stringIn(tls, field)) - nowMs) / DAY_MS);
     if (days < EXPIRY_WARNING_DAYS)
       yield (days < EXPIRY_ALARM_DAYS ? alarm : warning)(
         id,
         `The ${name} of replica ${id} ${days < 0 ? 'has expired' : `expires in ${days} ${days === 1 ? 'day' : 'days'}`}.`,
-        RENEW,
+        RENEW_COMMAND,
       );
   }
 }

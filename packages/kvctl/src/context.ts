@@ -16,10 +16,10 @@ import { hostname, userInfo } from 'node:os';
 import { describeError, type ExitCode, usage } from './errors.js';
 import { splitAddress } from './http.js';
 import { type Encoding, parseBytes, printableAs } from './io/bytes.js';
-import { type Format, Output } from './io/output.js';
+import { type OutputFormat, Output } from './io/output.js';
 import { fetchReplicaReports, type ReplicaReport } from './replicas.js';
-import { ownToken, takeTokenFrom } from './auth/current-token.js';
-import { type Stop, stoppable } from './stop.js';
+import { getToken, loadTokenFrom } from './auth/current-token.js';
+import { type StopHandler, stoppable } from './stop.js';
 
 /** Global options as yargs parses them. */
 export interface GlobalArgs {
@@ -28,7 +28,7 @@ export interface GlobalArgs {
   readonly tlsCa?: string | undefined;
   readonly tlsCert?: string | undefined;
   readonly tlsKey?: string | undefined;
-  readonly output: Format;
+  readonly output: OutputFormat;
   readonly tokenFile?: string | undefined;
   readonly timeout?: number | undefined;
   readonly consistency: Consistency;
@@ -63,13 +63,13 @@ export class Context {
   readonly out: Output;
   readonly timeoutMs: number;
   /** False when timeoutMs is the default. */
-  readonly isTimeoutGiven: boolean;
+  readonly hasExplicitTimeout: boolean;
   readonly consistency: Consistency;
   readonly encoding: Encoding;
   /** The author recorded in the history for changes. Empty records none. */
   readonly principal: string;
   /** The reason for changes, if one was given. */
-  readonly note: { readonly reason?: string };
+  readonly changeOptions: { readonly reason?: string };
 
   /** @throws CliError usage if options conflict */
   constructor(
@@ -78,14 +78,14 @@ export class Context {
     out = new Output(args.output),
   ) {
     if (args.hex && args.base64) throw usage('--hex and --base64 are mutually exclusive');
-    if (args.tokenFile !== undefined) takeTokenFrom(args.tokenFile);
+    if (args.tokenFile !== undefined) loadTokenFrom(args.tokenFile);
     this.out = out;
     this.timeoutMs = args.timeout ?? DEFAULT_TIMEOUT_MS;
-    this.isTimeoutGiven = args.timeout !== undefined;
+    this.hasExplicitTimeout = args.timeout !== undefined;
     this.consistency = args.consistency;
     this.encoding = args.hex ? 'hex' : args.base64 ? 'base64' : 'text';
     this.principal = args.principal ?? defaultPrincipal();
-    this.note = args.reason === undefined ? {} : { reason: args.reason };
+    this.changeOptions = args.reason === undefined ? {} : { reason: args.reason };
   }
 
   /**
@@ -121,7 +121,7 @@ export class Context {
   }
 
   /** The message for when nothing listens at the endpoints, with a hint. */
-  get nobody(): string {
+  get noListenerMessage(): string {
     const { endpoints } = this;
     const other =
       this.args.endpoints === DEFAULT_ENDPOINT
@@ -138,14 +138,14 @@ export class Context {
    * replica.
    * @throws KvdError KVD_UNAVAILABLE
    */
-  async refuseNobody(): Promise<void> {
-    if (!this.isTimeoutGiven && (await Promise.all(this.endpoints.map(isRefused))).every(Boolean))
-      throw new KvdError('KVD_UNAVAILABLE', this.nobody, 'not-done');
+  async failIfNoListener(): Promise<void> {
+    if (!this.hasExplicitTimeout && (await Promise.all(this.endpoints.map(isRefused))).every(Boolean))
+      throw new KvdError('KVD_UNAVAILABLE', this.noListenerMessage, 'not-done');
   }
 
   /** How long fetchReplicaReports() waits for unresponsive replicas. An explicit --timeout applies in full. */
   get stragglersMs(): number {
-    return this.isTimeoutGiven ? this.timeoutMs : STRAGGLERS_MS;
+    return this.hasExplicitTimeout ? this.timeoutMs : STRAGGLERS_MS;
   }
 
   /** The status of every replica. */
@@ -176,7 +176,7 @@ export class Context {
   }
 
   /** Formats a key or a value for a terminal. */
-  shown(bytes: Uint8Array): string {
+  display(bytes: Uint8Array): string {
     return printableAs(this.encoding, bytes);
   }
 
@@ -192,25 +192,37 @@ export class Context {
   /** Contexts with equal keys can share a client. */
   get clientKey(): string {
     const { timeoutMs, consistency, principal, tlsOptions } = this;
-    return JSON.stringify([this.args.endpoints, timeoutMs, consistency, principal, tlsOptions, ownToken()]);
+    return JSON.stringify([this.args.endpoints, timeoutMs, consistency, principal, tlsOptions, getToken()]);
   }
 
   async connect(): Promise<KvdClient> {
     const { tls, timeoutMs, consistency, principal } = this;
     const limit = defined({ connectTimeoutMs: this.args.timeout });
     // Validated through the getters, so that the error names the flag.
-    const where = { endpoints: this.endpoints, ...(tls !== null && { tls: this.tlsOptions.tls ?? {} }) };
-    const who = { principal, name: `kvctl-${process.pid}`, ...defined({ token: ownToken() || undefined }) };
+    const target = { endpoints: this.endpoints, ...(tls !== null && { tls: this.tlsOptions.tls ?? {} }) };
+    const identity = {
+      principal,
+      name: `kvctl-${process.pid}`,
+      ...defined({ token: getToken() || undefined }),
+    };
     // The check runs only if there is no connection yet. Usually there is one by then.
-    const gone = new AbortController();
-    const look = (): void => void this.refuseNobody().catch((error: unknown) => gone.abort(error));
-    const timer = setTimeout(look, LISTENER_CHECK_DELAY_MS);
+    const noListener = new AbortController();
+    const checkListener = (): void =>
+      void this.failIfNoListener().catch((error: unknown) => noListener.abort(error));
+    const timer = setTimeout(checkListener, LISTENER_CHECK_DELAY_MS);
     try {
-      return await connect({ ...where, ...who, timeoutMs, consistency, ...limit, signal: gone.signal });
+      return await connect({
+        ...target,
+        ...identity,
+        timeoutMs,
+        consistency,
+        ...limit,
+        signal: noListener.signal,
+      });
     } catch (error) {
       // The failFast hint is for library users. kvctl already fails fast unless it has a --timeout.
       if (error instanceof KvdError) error.message = error.message.replace(/; [^;]*failFast.*/, '');
-      throw gone.signal.aborted ? gone.signal.reason : error;
+      throw noListener.signal.aborted ? noListener.signal.reason : error;
     } finally {
       clearTimeout(timer);
     }
@@ -231,7 +243,7 @@ export class Context {
   }
 
   /** Like withClient(), for work that runs until a signal stops it. */
-  untilStopped(work: (client: KvdClient, stop: Stop) => Promise<ExitCode>): Promise<ExitCode> {
+  untilStopped(work: (client: KvdClient, stop: StopHandler) => Promise<ExitCode>): Promise<ExitCode> {
     return stoppable(this.stop, (stop) => this.withClient((client) => work(client, stop)));
   }
 }
@@ -247,7 +259,7 @@ export function withHint(error: unknown, context: Context): unknown {
     error.message = `${error.message}; pass one with --token-file or KVCTL_TOKEN`;
   const isConnectionRefused = error instanceof Error && /ECONNREFUSED|connection refused/.test(error.message);
   if (isConnectionRefused && context.args.endpoints === DEFAULT_ENDPOINT)
-    error.message = `${error.message}; ${context.nobody}`;
+    error.message = `${error.message}; ${context.noListenerMessage}`;
   return error;
 }
 

@@ -2,7 +2,7 @@
 import { ERRORS, KvdError } from '@kvd/client';
 import { errorMessage } from '@kvd/protocol';
 
-export { reasonOf } from '@kvd/protocol';
+export { fsErrorReason } from '@kvd/protocol';
 
 export const EXIT = { done: 0, negative: 1, usage: 2, unavailable: 3, refused: 4, unknown: 5 } as const;
 /** A value of EXIT, or the exit code of a program that kvctl ran. */

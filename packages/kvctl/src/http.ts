@@ -1,11 +1,11 @@
 /** Sends a single HTTP request to a replica, with a timeout and a size limit. Connections are not reused. */
 import type { TlsDialler } from '@kvd/client';
-import { errorMessage, type JsonFields, tokenHeaders, whyNoKvd } from '@kvd/protocol';
+import { errorMessage, type JsonFields, tokenHeaders, describeWrongEndpoint } from '@kvd/protocol';
 import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
 import { isIP } from 'node:net';
-import { ownToken } from './auth/current-token.js';
+import { getToken } from './auth/current-token.js';
 
 export type Method = 'GET' | 'PUT' | 'POST';
 
@@ -56,8 +56,12 @@ export async function httpCall(
   const timedOut = new AbortController();
   const abortIn = (ms: number): NodeJS.Timeout => setTimeout(() => timedOut.abort(), ms);
   const signal = stop === undefined ? timedOut.signal : AbortSignal.any([timedOut.signal, stop]);
-  const ofBody = body !== undefined && { 'content-type': 'application/json' };
-  const request = openRequest(address, path, tls, { method, headers: { ...ofBody, ...headers }, signal });
+  const contentType = body !== undefined && { 'content-type': 'application/json' };
+  const request = openRequest(address, path, tls, {
+    method,
+    headers: { ...contentType, ...headers },
+    signal,
+  });
   let timer = abortIn(isIP(splitAddress(address).host) === 0 ? LOOKUP_MS_MAX : timeoutMs);
   request.on('socket', (socket) =>
     socket.once('lookup', () => {
@@ -72,7 +76,7 @@ export async function httpCall(
     const error = thrown as NodeJS.ErrnoException;
     if (!signal.aborted)
       throw new HttpError(
-        whyNoKvd(error) ?? connectionErrorText(error, address),
+        describeWrongEndpoint(error) ?? connectionErrorText(error, address),
         error.code === 'ECONNREFUSED',
       );
     throw new HttpError(
@@ -91,7 +95,7 @@ export function openRequest(
   tls: CallOptions['tls'],
   options: http.RequestOptions,
 ): http.ClientRequest {
-  const headers = Object.assign({}, tokenHeaders(ownToken()), options.headers);
+  const headers = Object.assign({}, tokenHeaders(getToken()), options.headers);
   return (tls ? https : http)
     .request(`${tls ? 'https' : 'http'}://${address}${path}`, {
       ...options,
@@ -130,7 +134,7 @@ function connectionErrorText(error: NodeJS.ErrnoException, address: string): str
 }
 
 /** The error message for a response that cannot have come from kvd. */
-export function notKvd({ status }: { readonly status: number }): string {
+export function notKvdMessage({ status }: { readonly status: number }): string {
   return `this is not kvd: it responded with HTTP ${status}${status === 200 ? ' and an unexpected body' : ''}`;
 }
 

@@ -1,18 +1,19 @@
 /** The entry point of kvctl: runs the command and exits with its exit code. Never prints a stack trace. */
-import { isRead } from './cli/operands.js';
+import { isReadOnlyCommand } from './cli/operands.js';
 import { runCli } from './cli/run-cli.js';
 import { EXIT, type ExitCode, exitCodeOf } from './errors.js';
-import { endOnBrokenPipe, Output } from './io/output.js';
+import { exitOnBrokenPipe, Output } from './io/output.js';
 
 async function main(argv: readonly string[]): Promise<ExitCode> {
   try {
     return await runCli(argv);
   } catch (error) {
     // Option parsing itself may have failed, so look for --output by hand.
-    const own = argv.includes('--') ? argv.slice(0, argv.indexOf('--')) : argv;
-    const json = own.some(
+    const kvctlArgs = argv.includes('--') ? argv.slice(0, argv.indexOf('--')) : argv;
+    const json = kvctlArgs.some(
       (word, index) =>
-        /^(-o|--output)=?json$/.test(word) || (/^(-o|--output)$/.test(word) && own[index + 1] === 'json'),
+        /^(-o|--output)=?json$/.test(word) ||
+        (/^(-o|--output)$/.test(word) && kvctlArgs[index + 1] === 'json'),
     );
     new Output(json ? 'json' : 'text').error(error);
     return exitCodeOf(error);
@@ -20,7 +21,7 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
 }
 
 /** Exits on an internal error. The operation in progress may have been applied, so the outcome is unknown. */
-function endOnFault(error: unknown): void {
+function exitOnInternalError(error: unknown): void {
   new Output('text').error(error);
   process.exit(EXIT.unknown);
 }
@@ -28,6 +29,6 @@ function endOnFault(error: unknown): void {
 const words = process.argv.slice(2);
 /** `kvctl help put` is `kvctl put --help`. */
 const argv = words[0] === 'help' ? [...words.slice(1), '--help'] : words;
-endOnBrokenPipe(isRead(argv) ? EXIT.refused : EXIT.unknown);
-process.on('uncaughtException', endOnFault).on('unhandledRejection', endOnFault);
+exitOnBrokenPipe(isReadOnlyCommand(argv) ? EXIT.refused : EXIT.unknown);
+process.on('uncaughtException', exitOnInternalError).on('unhandledRejection', exitOnInternalError);
 process.exitCode = await main(argv);

@@ -1,5 +1,5 @@
 /** Refuses the commands that this operating system cannot run. */
-import { whyNoReplicaOn } from '@kvd/protocol';
+import { unsupportedPlatformReason } from '@kvd/protocol';
 import { refused } from './errors.js';
 
 /**
@@ -7,6 +7,6 @@ import { refused } from './errors.js';
  * @throws CliError refused
  */
 export function requireReplicaPlatform(): void {
-  const reason = whyNoReplicaOn(process.platform);
+  const reason = unsupportedPlatformReason(process.platform);
   if (reason !== null) throw refused(reason);
 }

@@ -12,7 +12,7 @@ import {
   httpCall,
   HttpError,
   type Method,
-  notKvd,
+  notKvdMessage,
   objectsIn,
   parseObject,
 } from './http.js';
@@ -25,7 +25,7 @@ export interface ClusterAccess {
 }
 
 /** How long to wait for an endpoint once another one has reported its cluster id. */
-const OTHERS_MS = 300;
+const OTHER_ENDPOINTS_TIMEOUT_MS = 300;
 
 /** The status of a replica, or why there is none. */
 export interface ReplicaReport {
@@ -66,23 +66,24 @@ export async function fetchReplicaReports(
   const nameOf = (report: ReplicaReport, id = report.id): string => `${id} ${textOf(report, 'clusterId')}`;
   const byName = new Map<string, ReplicaReport>();
   for (const report of reports) if (report.reachable) byName.set(nameOf(report), report);
-  const answered = new Set([...byName.values()].map(({ address }) => address));
+  const reachableAddresses = new Set([...byName.values()].map(({ address }) => address));
   const missing = new Map<string, { readonly id: number; readonly address: string }>();
   for (const report of reports) {
     for (const member of membersOf(report)) {
       const name = nameOf(report, member.id);
-      if (!byName.has(name) && !answered.has(member.address)) missing.set(name, member);
+      if (!byName.has(name) && !reachableAddresses.has(member.address)) missing.set(name, member);
     }
   }
-  const more = await Promise.all(
+  const memberReports = await Promise.all(
     [...missing].map(async ([name, { id, address }]) => {
       // An endpoint that did not respond is not queried again.
-      const asked = reports.find((report) => !report.reachable && report.address === address);
-      const report = asked ?? (await fetchReport(address, id, Math.min(timeoutMs, stragglersMs), tls));
+      const earlierReport = reports.find((report) => !report.reachable && report.address === address);
+      const report =
+        earlierReport ?? (await fetchReport(address, id, Math.min(timeoutMs, stragglersMs), tls));
       return [name, report.reachable ? report : { ...report, id }] as const;
     }),
   );
-  for (const [name, report] of more) if (!byName.has(nameOf(report))) byName.set(name, report);
+  for (const [name, report] of memberReports) if (!byName.has(nameOf(report))) byName.set(name, report);
   const known = new Set([...byName.values()].map((report) => report.address));
   const unidentified = reports.filter((report) => !report.reachable && !known.has(report.address));
   // If others responded, an unresponsive endpoint is most likely a member that is already listed.
@@ -96,14 +97,14 @@ async function fetchEndpointReports(
   stragglersMs: number,
   tls: TlsDialler | null,
 ): Promise<ReplicaReport[]> {
-  const late = new AbortController();
+  const stragglers = new AbortController();
   let timer: NodeJS.Timeout | undefined;
-  const onAnswer = (): void => {
-    timer ??= setTimeout(() => late.abort(), stragglersMs);
+  const onResponse = (): void => {
+    timer ??= setTimeout(() => stragglers.abort(), stragglersMs);
   };
   const reports = await Promise.all(
     [...new Set(endpoints)].map((address) =>
-      fetchReport(address, 0, timeoutMs, tls, { onAnswer, stop: late.signal }),
+      fetchReport(address, 0, timeoutMs, tls, { onResponse, stop: stragglers.signal }),
     ),
   );
   clearTimeout(timer);
@@ -128,7 +129,7 @@ export function clustersIn(reports: readonly ReplicaReport[]): ReplicaReport[][]
 }
 
 /** The error for replicas that belong to several clusters. */
-export function severalClusters(clusters: readonly (readonly ReplicaReport[])[]): KvdError {
+export function multipleClustersError(clusters: readonly (readonly ReplicaReport[])[]): KvdError {
   const each = clusters.map((reports) => reports.map(({ address }) => address).join(', '));
   const help =
     'specify the endpoints of only one. If a replica lost its disk, MEMBERS.md, "A disk died", says what to do';
@@ -136,30 +137,35 @@ export function severalClusters(clusters: readonly (readonly ReplicaReport[])[])
 }
 
 /** @throws KvdError KVD_WRONG_CLUSTER when the endpoints belong to different clusters */
-export async function refuseSeveralClusters({ endpoints, timeoutMs, tls }: ClusterAccess): Promise<void> {
+export async function checkSingleCluster({ endpoints, timeoutMs, tls }: ClusterAccess): Promise<void> {
   if (endpoints.length < 2) return;
-  const reports = await fetchEndpointReports(endpoints, timeoutMs, Math.min(timeoutMs, OTHERS_MS), tls);
+  const reports = await fetchEndpointReports(
+    endpoints,
+    timeoutMs,
+    Math.min(timeoutMs, OTHER_ENDPOINTS_TIMEOUT_MS),
+    tls,
+  );
   const clusters = clustersIn(reports.filter(({ reachable }) => reachable));
-  if (clusters.length > 1) throw severalClusters(clusters);
+  if (clusters.length > 1) throw multipleClustersError(clusters);
 }
 
-/** `among.stop` aborts when the other replicas responded long enough ago. */
+/** `group.stop` aborts when the other replicas responded long enough ago. */
 async function fetchReport(
   address: string,
   id: number,
   timeoutMs: number,
   tls: TlsDialler | null,
-  among?: { readonly onAnswer: () => void; readonly stop: AbortSignal },
+  group?: { readonly onResponse: () => void; readonly stop: AbortSignal },
 ): Promise<ReplicaReport> {
   const deadlineMs = performance.now() + timeoutMs;
   try {
-    const answer = await httpCall('GET', address, '/v1/status', timeoutMs, undefined, {
-      stop: among?.stop,
+    const response = await httpCall('GET', address, '/v1/status', timeoutMs, undefined, {
+      stop: group?.stop,
       tls,
     });
-    const fields = statusIn(answer);
-    among?.onAnswer();
-    const reason = await whyNotReady(address, fields, deadlineMs - performance.now(), tls);
+    const fields = statusIn(response);
+    group?.onResponse();
+    const reason = await fetchNotReadyReason(address, fields, deadlineMs - performance.now(), tls);
     return { id: fields.id, address, reachable: true, error: '', status: { ...fields, ...reason } };
   } catch (error) {
     return {
@@ -173,18 +179,18 @@ async function fetchReport(
 }
 
 /** @throws Error if the response is not a status, with kvd's error or a message that the server is not kvd */
-function statusIn(answer: HttpCallResponse): JsonFields & { readonly id: number } {
-  const fields = fieldsIn(answer.body);
+function statusIn(response: HttpCallResponse): JsonFields & { readonly id: number } {
+  const fields = fieldsIn(response.body);
   const { id, code, message } = fields;
-  if (answer.status === 200 && typeof id === 'number') return { ...fields, id };
-  throw new Error(typeof code === 'string' ? `${code}: ${String(message)}` : notKvd(answer));
+  if (response.status === 200 && typeof id === 'number') return { ...fields, id };
+  throw new Error(typeof code === 'string' ? `${code}: ${String(message)}` : notKvdMessage(response));
 }
 
 /**
  * Queries /readyz for the reason that a replica is not ready. The status includes a reason only if the fault is the
  * replica's own.
  */
-async function whyNotReady(
+async function fetchNotReadyReason(
   address: string,
   { ready, reason }: JsonFields,
   timeoutMs: number,
@@ -192,10 +198,10 @@ async function whyNotReady(
 ): Promise<{ readonly reason?: string }> {
   if (ready !== false || (typeof reason === 'string' && reason !== '')) return {};
   // The status without a reason is still worth showing.
-  const answer = await httpCall('GET', address, '/readyz', Math.max(1, Math.ceil(timeoutMs)), undefined, {
+  const response = await httpCall('GET', address, '/readyz', Math.max(1, Math.ceil(timeoutMs)), undefined, {
     tls,
   }).catch(() => null);
-  const { message } = answer?.status === 503 ? fieldsIn(answer.body) : ({} as JsonFields);
+  const { message } = response?.status === 503 ? fieldsIn(response.body) : ({} as JsonFields);
   return typeof message === 'string' ? { reason: message } : {};
 }
 
@@ -233,15 +239,15 @@ export async function requestCluster<T>(
   headers: Readonly<Record<string, string>> = {},
 ): Promise<T> {
   const { endpoints, timeoutMs, tls } = access;
-  await refuseSeveralClusters(access);
+  await checkSingleCluster(access);
   const failures: string[] = [];
   for (const address of endpoints) {
     try {
-      const answer = await httpCall(method, address, target, timeoutMs, body, { headers, tls });
-      if (answer.status === 200) return read(answer.body);
-      const error = readErrorJson(parseObject(answer.body));
+      const response = await httpCall(method, address, target, timeoutMs, body, { headers, tls });
+      if (response.status === 200) return read(response.body);
+      const error = readErrorJson(parseObject(response.body));
       if (error !== null) throw new KvdError(error.code, error.message);
-      failures.push(`${address}: ${notKvd(answer)}`);
+      failures.push(`${address}: ${notKvdMessage(response)}`);
     } catch (error) {
       if (!(error instanceof HttpError || error instanceof SyntaxError)) throw error;
       failures.push(`${address}: ${error.message}`);

@@ -13,15 +13,15 @@ import { etcdPortOf } from './cluster/layout.js';
 import { LiveView } from './cluster/live-view.js';
 import type { LocalCluster } from './cluster/local-cluster.js';
 import { openForStart } from './cluster/open.js';
-import { takeOwnership } from './cluster/process-file.js';
+import { lockClusterDirectory } from './cluster/process-file.js';
 import { EXIT, type ExitCode, exitCodeOf, usage } from './errors.js';
 import { plural } from './io/bytes.js';
-import { endOnBrokenPipe, Output } from './io/output.js';
+import { exitOnBrokenPipe, Output } from './io/output.js';
 import { FileLoad } from './load/file-load.js';
 import { dataDir, sampleFile } from './paths.js';
 import { leaderOf } from './replicas.js';
-import { ownToken } from './auth/current-token.js';
-import { until } from './stop.js';
+import { getToken } from './auth/current-token.js';
+import { pollUntil } from './stop.js';
 
 const READY_MS = 60_000;
 /** How long to wait for slow replicas once a majority is ready. */
@@ -36,7 +36,7 @@ const RESTART_MS = 3_000;
 /** A key that does not exist. Deleting it verifies that the cluster accepts writes. */
 const PROBE_KEY = new Uint8Array([0]);
 
-class Foreground {
+class ForegroundCluster {
   private readonly stopping = new AbortController();
   private readonly view: LiveView;
   private readonly out = new Output('text');
@@ -61,7 +61,7 @@ class Foreground {
         if (!cluster.isDown) aliveMs = performance.now();
         await sleep(WATCH_MS, undefined, { signal: this.stopping.signal });
       }
-      if (!this.stopped) this.view.say('no replica is running any more');
+      if (!this.stopped) this.view.print('no replica is running any more');
     } catch (error) {
       if (!this.stopped) throw error;
     } finally {
@@ -78,13 +78,13 @@ class Foreground {
     const { cluster } = this;
     const running = cluster.processes().filter((replica) => replica.state !== 'stopped');
     for (const { id, pid, state } of running) {
-      this.out.note(
+      this.out.log(
         `replica ${id} is already running (pid ${pid}${state === 'paused' ? ', paused' : ''}); adopting it`,
       );
       if (state === 'paused') cluster.signal(id, 'SIGCONT');
     }
     await cluster.start(cluster.idsOf('stopped'));
-    this.out.note(`starting ${plural(cluster.ids.length, 'replica')}, data in ${cluster.dir}`);
+    this.out.log(`starting ${plural(cluster.ids.length, 'replica')}, data in ${cluster.dir}`);
     await this.waitReady();
   }
 
@@ -94,7 +94,7 @@ class Foreground {
     const failures: unknown[] = [];
     const { ids } = this.cluster;
     for (const id of ids)
-      this.cluster.waitReady(id, { timeoutMs: READY_MS, isWithStart: false }, this.stopping.signal).then(
+      this.cluster.waitReady(id, { timeoutMs: READY_MS, includesStartup: false }, this.stopping.signal).then(
         () => ready.add(id),
         (error: unknown) => {
           failures.push(error);
@@ -102,7 +102,7 @@ class Foreground {
         },
       );
     const startMs = performance.now();
-    await until(Number.POSITIVE_INFINITY, () => {
+    await pollUntil(Number.POSITIVE_INFINITY, () => {
       const isSettled = ready.size + failures.length === ids.length;
       // Founding requires all replicas. If one has exited, the cluster will never become ready.
       if (failures.length > 0 && ready.size === 0 && (isSettled || !this.cluster.layout.sampleLoaded))
@@ -118,8 +118,8 @@ class Foreground {
   private async announce(): Promise<void> {
     const { signal } = this.stopping;
     const { addresses: endpoints, secrets } = this.cluster;
-    await this.cluster.secure();
-    const secured = { ...(secrets !== null && { tls: { ca: secrets.caFile }, token: ownToken() }) };
+    await this.cluster.enableAuth();
+    const secured = { ...(secrets !== null && { tls: { ca: secrets.caFile }, token: getToken() }) };
     const client = await connect({ endpoints, timeoutMs: READY_MS, name: 'npm start', signal, ...secured });
     try {
       await this.loadSample(client);
@@ -129,16 +129,16 @@ class Foreground {
       await client.close();
     }
     let leader = 0;
-    await until(
+    await pollUntil(
       Number.POSITIVE_INFINITY,
       async () => (leader = leaderOf(await this.cluster.reports())) !== 0 || this.stopped,
     );
     const { ids } = this.cluster;
     const address = this.cluster.addressOf(ids[0] ?? 1);
-    this.view.say(
+    this.view.print(
       `kvd cluster ready: ${plural(ids.length, 'replica')}, leader ${leader}, ${secrets === null ? 'http' : 'https'}://${address}`,
     );
-    if (secrets !== null) this.view.say(`run kvctl with ${secrets.kvctlFlags}`);
+    if (secrets !== null) this.view.print(`run kvctl with ${secrets.kvctlFlags}`);
   }
 
   /**
@@ -151,21 +151,21 @@ class Foreground {
     await sample.run(client);
     this.cluster.reload();
     this.cluster.save({ ...this.cluster.layout, sampleLoaded: true });
-    this.out.note(`loaded ${sample.loaded} entries of data/sample.jsonl`);
+    this.out.log(`loaded ${sample.loaded} entries of data/sample.jsonl`);
   }
 
   private async stopAll(): Promise<void> {
     this.cluster.reload();
     if (this.cluster.isDown) return;
-    this.out.note('stopping the replicas');
+    this.out.log('stopping the replicas');
     for (const id of await this.cluster.stopAll())
-      this.out.note(`replica ${id} did not exit after SIGTERM and was killed`);
+      this.out.log(`replica ${id} did not exit after SIGTERM and was killed`);
   }
 }
 
 async function main(argv: readonly string[]): Promise<ExitCode> {
   const separator = argv.indexOf('--');
-  const own = separator < 0 ? argv : argv.slice(0, separator);
+  const startArgs = separator < 0 ? argv : argv.slice(0, separator);
   const flags = separator < 0 ? undefined : argv.slice(separator + 1);
   const args = await yargs()
     .locale('en')
@@ -212,21 +212,21 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
     .fail((message, error) => {
       throw error === undefined || error.name === 'YError' ? usage(message ?? error?.message ?? '') : error;
     })
-    .parseAsync([...own]);
+    .parseAsync([...startArgs]);
   if ('help' in args && args.help) return EXIT.done;
   const { dir, replicas, port, secure, f: failRate } = args;
   // Passed in the environment, because flags are saved for later starts.
   if (failRate !== undefined) process.env.KVD_CHAOS_FAIL_RATE = failRate || '0.25';
   const cluster = openForStart(dir, { replicas, port, secure, etcd: etcdPortOf(args.etcd), flags });
-  const release = takeOwnership(cluster.dir);
+  const release = lockClusterDirectory(cluster.dir);
   try {
-    return await new Foreground(cluster).run();
+    return await new ForegroundCluster(cluster).run();
   } finally {
     release();
   }
 }
 
-endOnBrokenPipe();
+exitOnBrokenPipe();
 try {
   process.exitCode = await main(process.argv.slice(2));
 } catch (error) {

@@ -9,12 +9,12 @@ import type { ExitCode } from './errors.js';
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const;
 export type StopSignal = (typeof SIGNALS)[number];
 
-/** Handles the signals from construction until end(). During that time they do not terminate the process. */
-export class Stop {
+/** Handles the signals from construction until dispose(). During that time they do not terminate the process. */
+export class StopHandler {
   readonly signal: AbortSignal;
   private readonly controller = new AbortController();
   private stoppedBy: StopSignal | null = null;
-  private readonly tasks = new Set<(name: StopSignal) => void>();
+  private readonly listeners = new Set<(name: StopSignal) => void>();
   private readonly onSignal = (name: NodeJS.Signals): void => this.stop(name as StopSignal);
   private readonly onParent = (): void => this.stop('SIGINT');
 
@@ -26,7 +26,7 @@ export class Stop {
   }
 
   /** The first signal received, or null. */
-  get by(): StopSignal | null {
+  get receivedSignal(): StopSignal | null {
     return this.stoppedBy;
   }
 
@@ -38,13 +38,13 @@ export class Stop {
   /**
    * Calls `task` for every signal, and immediately if one has already arrived. Returns a function that unsubscribes.
    */
-  each(task: (name: StopSignal) => void): () => void {
-    this.tasks.add(task);
+  subscribe(task: (name: StopSignal) => void): () => void {
+    this.listeners.add(task);
     if (this.stoppedBy !== null) task(this.stoppedBy);
-    return () => this.tasks.delete(task);
+    return () => this.listeners.delete(task);
   }
 
-  end(): void {
+  dispose(): void {
     for (const name of SIGNALS) process.off(name, this.onSignal);
     this.parent?.removeEventListener('abort', this.onParent);
   }
@@ -52,7 +52,7 @@ export class Stop {
   private stop(name: StopSignal): void {
     this.stoppedBy ??= name;
     this.controller.abort();
-    for (const task of this.tasks) task(name);
+    for (const task of this.listeners) task(name);
   }
 }
 
@@ -62,16 +62,16 @@ export class Stop {
  */
 export async function stoppable(
   parent: AbortSignal | undefined,
-  work: (stop: Stop) => Promise<ExitCode>,
+  work: (stop: StopHandler) => Promise<ExitCode>,
 ): Promise<ExitCode> {
-  const stop = new Stop(parent);
+  const stop = new StopHandler(parent);
   try {
     return await work(stop);
   } catch (error) {
-    if (stop.by !== null) return stop.exitCode;
+    if (stop.receivedSignal !== null) return stop.exitCode;
     throw error;
   } finally {
-    stop.end();
+    stop.dispose();
   }
 }
 
@@ -99,7 +99,7 @@ export function anyAborted(...signals: readonly AbortSignal[]): Promise<void> {
 }
 
 /** Polls until `isDone` returns true. Returns false on timeout. */
-export async function until(
+export async function pollUntil(
   timeoutMs: number,
   isDone: () => boolean | Promise<boolean>,
   pollMs = 50,

@@ -3,7 +3,7 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'nod
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { test } from 'tap';
-import { tellArchiveStory } from '../../../test/support/archive-story.js';
+import { runArchiveScenario } from '../../../test/support/archive-story.js';
 import { Archiver, contentOf, restored } from '../../../test/support/archiver.js';
 import { jsonLines, kvctlBin, kvdBin, runProgram, startCluster } from '../../../test/support/cluster.js';
 import { http, until } from '../../../test/support/kvd-process.js';
@@ -11,7 +11,7 @@ import { freePorts } from '../../../test/support/ports.js';
 import { testSeed } from '../../../test/support/random.js';
 
 test('an archiver that is killed under load still archives every revision', async (t) => {
-  await tellArchiveStory(t, { seed: testSeed(), kills: 2, revisions: 2, writes: 200 });
+  await runArchiveScenario(t, { seed: testSeed(), kills: 2, revisions: 2, writes: 200 });
 });
 
 test('a restore point is selected by timestamp; a gap is reported, and no revision within it can be restored', async (t) => {

@@ -7,7 +7,7 @@ import { Meter } from '../../bench/src/load/meter.js';
 import { ClosedLoop, OpenLoop } from '../../bench/src/load/pacer.js';
 import { Progress } from '../../bench/src/load/progress.js';
 import { benchFields, benchText } from '../../bench/src/load/report.js';
-import { type BenchArgs, toSetting } from '../src/commands/bench-setting.js';
+import { type BenchArgs, toBenchSetting } from '../src/commands/bench-setting.js';
 import { runCli } from '../src/cli/run-cli.js';
 import { exitCodeOf } from '../src/errors.js';
 
@@ -24,26 +24,26 @@ t.test('a closed loop starts operations immediately, and counts them only after 
   let nowMs = 0;
   const bounds = { beginMs: 0, measureMs: 10, endMs: 100, count: 2 };
   const pacer = new ClosedLoop(bounds, () => nowMs);
-  t.equal(pacer.take(), 0);
-  t.equal(pacer.take(), 0, 'warming up as often as it likes');
+  t.equal(pacer.nextStartMs(), 0);
+  t.equal(pacer.nextStartMs(), 0, 'warming up as often as it likes');
   nowMs = 10;
-  t.same([pacer.take(), pacer.take(), pacer.take()], [10, 10, null]);
+  t.same([pacer.nextStartMs(), pacer.nextStartMs(), pacer.nextStartMs()], [10, 10, null]);
   const timed = new ClosedLoop({ ...bounds, count: Number.POSITIVE_INFINITY }, () => nowMs);
   nowMs = 99;
-  t.equal(timed.take(), 99);
+  t.equal(timed.nextStartMs(), 99);
   nowMs = 100;
-  t.equal(timed.take(), null, 'time is over');
+  t.equal(timed.nextStartMs(), null, 'time is over');
   nowMs = 50;
   timed.stop();
-  t.equal(timed.take(), null, 'stopped');
+  t.equal(timed.nextStartMs(), null, 'stopped');
 });
 
 t.test('an open loop starts operations when they are due', async (t) => {
   let nowMs = 1_000;
   const bounds = { beginMs: 1_000, measureMs: 1_000, endMs: 1_050, count: Number.POSITIVE_INFINITY };
   const pacer = new OpenLoop(bounds, 100, () => nowMs);
-  t.equal(pacer.take(), 1_000);
-  const waiting = [pacer.take(), pacer.take()];
+  t.equal(pacer.nextStartMs(), 1_000);
+  const waiting = [pacer.nextStartMs(), pacer.nextStartMs()];
   pacer.tick();
   nowMs = 1_010;
   pacer.tick();
@@ -58,11 +58,11 @@ t.test('an open loop measures late operations from when they were due', async (t
   let nowMs = 0;
   const bounds = { beginMs: 0, measureMs: 0, endMs: 100, count: Number.POSITIVE_INFINITY };
   const pacer = new OpenLoop(bounds, 100, () => nowMs);
-  t.equal(pacer.take(), 0, 'the only lane is busy until 55 ms are over');
+  t.equal(pacer.nextStartMs(), 0, 'the only lane is busy until 55 ms are over');
   nowMs = 55;
-  t.same([pacer.take(), pacer.take(), pacer.take()], [10, 20, 30]);
+  t.same([pacer.nextStartMs(), pacer.nextStartMs(), pacer.nextStartMs()], [10, 20, 30]);
   nowMs = 100;
-  t.equal(pacer.take(), null, 'time is over');
+  t.equal(pacer.nextStartMs(), null, 'time is over');
   t.equal(pacer.skipped, 6, 'what was due at 40, 50, … 90 never began');
 });
 
@@ -74,14 +74,17 @@ t.test('an open loop ends after its count, or when it is stopped', async (t) => 
     () => nowMs,
   );
   nowMs = 500;
-  t.same([counted.take(), counted.take(), counted.take(), counted.take()], [0, 10, 20, null]);
+  t.same(
+    [counted.nextStartMs(), counted.nextStartMs(), counted.nextStartMs(), counted.nextStartMs()],
+    [0, 10, 20, null],
+  );
   t.equal(counted.skipped, 0, 'there is nothing more that was due');
   const stopped = new OpenLoop({ beginMs: 500, measureMs: 500, endMs: 900, count: 9 }, 100, () => nowMs);
-  t.equal(stopped.take(), 500);
-  const waiting = stopped.take();
+  t.equal(stopped.nextStartMs(), 500);
+  const waiting = stopped.nextStartMs();
   stopped.stop();
   t.equal(await waiting, null);
-  t.equal(stopped.take(), null);
+  t.equal(stopped.nextStartMs(), null);
   t.equal(stopped.skipped, 0);
 });
 
@@ -91,19 +94,19 @@ t.test(
     const meter = new Meter();
     t.equal(meter.measuredMs, 0);
     meter.open(1_000);
-    meter.succeeded('put', 900, 950);
-    meter.succeeded('put', 990, 1_010);
-    for (let i = 1; i <= 1_000; i++) meter.succeeded('put', 1_000, 1_000 + i);
-    meter.succeeded('get', 1_500, 1_501, false);
-    meter.failed('put', 1_700, new KvdError('KVD_OUTCOME_UNKNOWN', ''));
-    meter.failed('get', 1_700, new KvdError('KVD_TIMEOUT', ''));
-    meter.failed('get', 1_800, new KvdError('KVD_TIMEOUT', ''));
-    meter.failed('get', 900, new KvdError('KVD_TIMEOUT', ''));
+    meter.recordSuccess('put', 900, 950);
+    meter.recordSuccess('put', 990, 1_010);
+    for (let i = 1; i <= 1_000; i++) meter.recordSuccess('put', 1_000, 1_000 + i);
+    meter.recordSuccess('get', 1_500, 1_501, false);
+    meter.recordFailure('put', 1_700, new KvdError('KVD_OUTCOME_UNKNOWN', ''));
+    meter.recordFailure('get', 1_700, new KvdError('KVD_TIMEOUT', ''));
+    meter.recordFailure('get', 1_800, new KvdError('KVD_TIMEOUT', ''));
+    meter.recordFailure('get', 900, new KvdError('KVD_TIMEOUT', ''));
     meter.close(2_000);
-    meter.succeeded('put', 1_999, 3_999);
-    meter.succeeded('put', 2_000, 2_001);
+    meter.recordSuccess('put', 1_999, 3_999);
+    meter.recordSuccess('put', 2_000, 2_001);
     t.equal(meter.measuredMs, 1_000);
-    const put = meter.figures(['put']);
+    const put = meter.stats(['put']);
     t.equal(put.throughput, 1_001);
     t.equal(put.count, 1_001);
     const near = (value: number | null, expected: number): boolean =>
@@ -112,13 +115,13 @@ t.test(
     t.ok(near(put['p99.9'], 1_000) && near(put.max, 2_000), 'the slow one at the end is there');
     t.ok(near(put.mean, (500_500 + 2_000) / 1_001));
     t.same(put.errors, { KVD_OUTCOME_UNKNOWN: 1 });
-    const all = meter.figures();
+    const all = meter.stats();
     t.equal(all.count, 1_002);
     t.equal(all.throughput, 1_002);
     t.equal(all.absent, 1);
     t.same(all.errors, { KVD_OUTCOME_UNKNOWN: 1, KVD_TIMEOUT: 2 });
     t.same(meter.kinds, ['put', 'get']);
-    t.throws(() => meter.failed('put', 1_500, new TypeError('ours')), TypeError, 'a bug is no figure');
+    t.throws(() => meter.recordFailure('put', 1_500, new TypeError('ours')), TypeError, 'a bug is no figure');
   },
 );
 
@@ -127,7 +130,7 @@ t.test('the meter reports no latencies without operations', async (t) => {
   meter.open(1_000, 2_000);
   meter.close(500);
   t.equal(meter.measuredMs, 0, 'closed before it was open');
-  const { throughput, count, p50, max, errors } = meter.figures();
+  const { throughput, count, p50, max, errors } = meter.stats();
   t.same(
     { throughput, count, p50, max, errors },
     { throughput: 0, count: 0, p50: null, max: null, errors: {} },
@@ -136,19 +139,19 @@ t.test('the meter reports no latencies without operations', async (t) => {
 
 t.test('settings: defaults depend on other options', async (t) => {
   const infinity = Number.POSITIVE_INFINITY;
-  t.match(toSetting(given), {
+  t.match(toBenchSetting(given), {
     inFlight: 64,
     valueBytes: 100,
     rate: null,
     durationMs: 10_000,
     count: infinity,
   });
-  t.match(toSetting({ ...given, rate: 5 }), { inFlight: 1_024, rate: 5 });
-  t.match(toSetting({ ...given, count: 5 }), { durationMs: infinity, count: 5 });
-  t.match(toSetting({ ...given, count: 5, duration: 700 }), { durationMs: 700, count: 5 });
-  t.match(toSetting({ ...given, workload: 'ycsb-a' }), { valueBytes: 1_000, watchers: 0 });
-  t.match(toSetting({ ...given, workload: 'watch' }), { watchers: 1 });
-  t.match(toSetting({ ...given, connections: 100 }), { inFlight: 100 });
+  t.match(toBenchSetting({ ...given, rate: 5 }), { inFlight: 1_024, rate: 5 });
+  t.match(toBenchSetting({ ...given, count: 5 }), { durationMs: infinity, count: 5 });
+  t.match(toBenchSetting({ ...given, count: 5, duration: 700 }), { durationMs: 700, count: 5 });
+  t.match(toBenchSetting({ ...given, workload: 'ycsb-a' }), { valueBytes: 1_000, watchers: 0 });
+  t.match(toBenchSetting({ ...given, workload: 'watch' }), { watchers: 1 });
+  t.match(toBenchSetting({ ...given, connections: 100 }), { inFlight: 100 });
 });
 
 /** Runs kvctl in this process. Nothing listens at the endpoint. */
@@ -208,7 +211,7 @@ t.test('valid arguments get as far as contacting the cluster', async (t) => {
 });
 
 t.test('the report has all figures', async (t) => {
-  const setting = toSetting({ ...given, workload: 'ycsb-a', rate: 50, keys: 1_000 });
+  const setting = toBenchSetting({ ...given, workload: 'ycsb-a', rate: 50, keys: 1_000 });
   const facts = {
     target: { replicas: 3, reachable: 2, leader: 1, versions: ['0.1.0'] },
     consistency: 'stale',
@@ -221,9 +224,9 @@ t.test('the report has all figures', async (t) => {
   };
   const meter = new Meter();
   meter.open(0, 1_000);
-  meter.succeeded('put', 0, 10);
-  meter.succeeded('get', 0, 1, false);
-  meter.failed('get', 5, new KvdError('KVD_TIMEOUT', ''));
+  meter.recordSuccess('put', 0, 10);
+  meter.recordSuccess('get', 0, 1, false);
+  meter.recordFailure('get', 5, new KvdError('KVD_TIMEOUT', ''));
   const text = benchText(setting, facts, meter);
   for (const said of [
     /ycsb-a on 3 replicas, 1 of them unreachable \(kvd 0\.1\.0; leader: replica 1\)/,
@@ -259,11 +262,11 @@ t.test('the report has all figures', async (t) => {
 });
 
 t.test('for the watch workload, the top-level figures are those of its events', async (t) => {
-  const setting = toSetting({ ...given, workload: 'watch', watchers: 2 });
+  const setting = toBenchSetting({ ...given, workload: 'watch', watchers: 2 });
   const meter = new Meter();
   meter.open(0, 1_000);
-  meter.succeeded('put', 0, 1);
-  for (let i = 0; i < 2; i++) meter.succeeded('event', 0, 5);
+  meter.recordSuccess('put', 0, 1);
+  for (let i = 0; i < 2; i++) meter.recordSuccess('event', 0, 5);
   const facts = {
     target: { replicas: 1, reachable: 1, leader: null, versions: [] },
     consistency: 'linearizable',

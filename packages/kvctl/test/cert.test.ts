@@ -12,7 +12,7 @@ import { connect, type ConnectionOptions, createServer, type SecureVersion, type
 import { test, type Test } from 'tap';
 import { root } from '../../../test/support/cluster.js';
 import { freePorts } from '../../../test/support/ports.js';
-import { Authority } from '../src/cert/authority.js';
+import { CertificateAuthority } from '../src/cert/authority.js';
 import { CertificateFiles } from '../src/cert/files.js';
 import { runCli } from '../src/cli/run-cli.js';
 import { Context } from '../src/context.js';
@@ -295,7 +295,7 @@ async function makeOld(dir: string, daysAgo: number): Promise<string> {
   fs.mkdirSync(dir, { recursive: true });
   const files = new CertificateFiles(dir);
   const nowMs = Date.now() - daysAgo * DAY_MS;
-  const authority = await Authority.create(await files.createKey('ca', false), nowMs);
+  const authority = await CertificateAuthority.create(await files.createKey('ca', false), nowMs);
   await files.createCertificate('ca', authority.certificate, false);
   const host = { typed: 'a', type: 'dns', name: 'a' } as const;
   const certificate = await authority.issueForHost(

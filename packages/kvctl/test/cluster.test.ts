@@ -6,10 +6,10 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import t, { type Test } from 'tap';
 import { decideLayout, type Layout, readLayout, writeLayout } from '../src/cluster/layout.js';
-import { changes, LiveView } from '../src/cluster/live-view.js';
+import { describeChanges, LiveView } from '../src/cluster/live-view.js';
 import { LocalCluster } from '../src/cluster/local-cluster.js';
 import { openForStart } from '../src/cluster/open.js';
-import { readProcessFile, takeOwnership, writeProcessFile } from '../src/cluster/process-file.js';
+import { readProcessFile, lockClusterDirectory, writeProcessFile } from '../src/cluster/process-file.js';
 import { findingsText, statusLine, statusTable, versionText } from '../src/commands/status.js';
 import { Context } from '../src/context.js';
 import { exitCodeOf, refused, usage } from '../src/errors.js';
@@ -94,7 +94,7 @@ t.test('a joining replica gets the next ID, and removed replicas are not listed'
   mkdirSync(path.join(dir, 'replica-4'));
   writeFileSync(path.join(dir, 'replica-4', 'removed'), 'removed');
   t.same(cluster.ids, [1, 2, 3, 5]);
-  t.throws(() => cluster.check(4), { exitCode: 2, message: /was removed/ });
+  t.throws(() => cluster.checkReplicaId(4), { exitCode: 2, message: /was removed/ });
   t.equal(new LocalCluster(dir, readLayout(dir) ?? five).add(false), 6);
 });
 
@@ -124,10 +124,10 @@ t.test('a second npm start in the same directory is refused while the first one 
   const child = spawn(process.execPath, ['-e', 'setInterval(() => {}, 1000)'], { stdio: 'ignore' });
   t.teardown(() => child.kill('SIGKILL'));
   writeProcessFile(path.join(dir, 'start.pid'), child.pid ?? 0);
-  t.throws(() => takeOwnership(dir), { exitCode: 4, message: /already up/ });
+  t.throws(() => lockClusterDirectory(dir), { exitCode: 4, message: /already up/ });
   child.kill('SIGKILL');
   await once(child, 'exit');
-  const release = takeOwnership(dir);
+  const release = lockClusterDirectory(dir);
   t.ok(existsSync(path.join(dir, 'start.pid')));
   release();
   t.notOk(existsSync(path.join(dir, 'start.pid')));
@@ -144,20 +144,19 @@ t.test('the live view reports replica exits and leader changes', async (t) => {
     processes: [replica(1, 'running', 11), replica(2, 'running', 12)],
     reports: [report(1, 'leader'), report(2, 'follower')],
   };
-  t.same(changes(before, before), []);
+  t.same(describeChanges(before, before), []);
   const after = {
     processes: [replica(1, 'stopped', null), replica(2, 'running', 12)],
     reports: [report(2, 'leader')],
   };
-  t.same(changes(before, after), [
+  t.same(describeChanges(before, after), [
     'replica 1 exited; start it with: kvctl cluster restart 1',
     'leader is replica 2',
   ]);
-  t.same(changes(after, { processes: [replica(1, 'running', 13), replica(2, 'paused', 12)], reports: [] }), [
-    'replica 1 is running (pid 13)',
-    'replica 2 is paused',
-    'no leader',
-  ]);
+  t.same(
+    describeChanges(after, { processes: [replica(1, 'running', 13), replica(2, 'paused', 12)], reports: [] }),
+    ['replica 1 is running (pid 13)', 'replica 2 is paused', 'no leader'],
+  );
 });
 
 t.test('a status line has all fields, whether or not the replica is reachable', async (t) => {

@@ -1,6 +1,6 @@
 /** Tests the text output of `kvctl explain`, given lines as `GET /v1/slots` returns them. */
 import t from 'tap';
-import { type ReplicaTimes, type SlotLine, timelineText } from '../src/explain/slot-timeline.js';
+import { type ReplicaTimes, type SlotReport, timelineText } from '../src/explain/slot-timeline.js';
 
 const AT = Date.UTC(2026, 0, 2, 3, 4, 5);
 const NOWHERE = { arrived: null, proposed: null, accepted: null, durable: null, chosen: null, applied: null };
@@ -14,7 +14,7 @@ const leader: ReplicaTimes = {
   applied: AT + 3.5,
 };
 const put = { kind: 'put', key: 'a', operation: '65536.7', principal: 'ada', reason: 'why\u001b[2Jnot' };
-const line: SlotLine = {
+const line: SlotReport = {
   slot: 12,
   ballot: '3.1',
   value: 'batch',

@@ -4,7 +4,7 @@
  */
 import type { MemberReport, MembersReport, Tolerance } from '@kvd/protocol';
 import t, { type Test } from 'tap';
-import { readChange } from '../src/cli/define/member.js';
+import { parseChange } from '../src/cli/define/member.js';
 import { MembersClient } from '../src/members/members-client.js';
 import { progressOf } from '../src/members/members-goal.js';
 import { membersText, planText, toleranceText } from '../src/members/members-text.js';
@@ -60,19 +60,19 @@ function report(members: readonly MemberReport[], more: Partial<MembersReport> =
 const three = [member(1), member(2), member(3)];
 
 t.test('membership changes are parsed from the arguments', async (t) => {
-  t.same(readChange(['add', '6'], false), { type: 'add', replicaId: 6, promote: true, replaces: 0 });
-  t.same(readChange(['add', '6'], true), { type: 'add', replicaId: 6, promote: false, replaces: 0 });
-  t.same(readChange(['replace', '3', '6'], false), {
+  t.same(parseChange(['add', '6'], false), { type: 'add', replicaId: 6, promote: true, replaces: 0 });
+  t.same(parseChange(['add', '6'], true), { type: 'add', replicaId: 6, promote: false, replaces: 0 });
+  t.same(parseChange(['replace', '3', '6'], false), {
     type: 'add',
     replicaId: 6,
     promote: true,
     replaces: 3,
   });
-  t.same(readChange(['readmit', '2'], false), { type: 'readmit', replicaId: 2 });
-  t.same(readChange(['quorum', 'majority'], false), { type: 'accept-quorum', size: 0 });
-  t.same(readChange(['quorum', '0'], false), { type: 'accept-quorum', size: 0 }, 'as majority');
-  t.same(readChange(['quorum', '2'], false), { type: 'accept-quorum', size: 2 });
-  t.same(readChange(['move-leader'], false), { type: 'move-leader', replicaId: 0 });
+  t.same(parseChange(['readmit', '2'], false), { type: 'readmit', replicaId: 2 });
+  t.same(parseChange(['quorum', 'majority'], false), { type: 'accept-quorum', size: 0 });
+  t.same(parseChange(['quorum', '0'], false), { type: 'accept-quorum', size: 0 }, 'as majority');
+  t.same(parseChange(['quorum', '2'], false), { type: 'accept-quorum', size: 2 });
+  t.same(parseChange(['move-leader'], false), { type: 'move-leader', replicaId: 0 });
   for (const words of [
     [],
     ['frob'],
@@ -84,13 +84,13 @@ t.test('membership changes are parsed from the arguments', async (t) => {
     ['quorum', 'most'],
     ['quorum', '65'],
   ])
-    t.throws(() => readChange(words, false), { code: 'KVCTL_USAGE' }, words.join(' '));
-  t.throws(() => readChange(['remove', '3'], true), { code: 'KVCTL_USAGE' }, '--learner is of add');
-  t.throws(() => readChange(['replace', '3', '6'], true), { code: 'KVCTL_USAGE' });
+    t.throws(() => parseChange(words, false), { code: 'KVCTL_USAGE' }, words.join(' '));
+  t.throws(() => parseChange(['remove', '3'], true), { code: 'KVCTL_USAGE' }, '--learner is of add');
+  t.throws(() => parseChange(['replace', '3', '6'], true), { code: 'KVCTL_USAGE' });
 });
 
 t.test('an add is complete when the replica votes and a quorum knows the new configuration', async (t) => {
-  const change = readChange(['add', '4'], false);
+  const change = parseChange(['add', '4'], false);
   const with4 = (more: Partial<MemberReport>, rest: Partial<MembersReport> = {}): MembersReport =>
     report([...three, member(4, more)], rest);
   t.match(progressOf(change, report(three), 1), { isDone: false, stage: /becomes a member/ });
@@ -106,12 +106,12 @@ t.test('an add is complete when the replica votes and a quorum knows the new con
   t.match(progressOf(change, with4({}, { done: false }), 1), { isDone: false, stage: /known to a quorum/ });
   t.equal(progressOf(change, with4({}), 1).isDone, true);
   t.equal(progressOf(change, with4({ role: 'witness' }), 1).isDone, true, 'a witness votes, too');
-  t.equal(progressOf(readChange(['add', '4'], true), with4({ role: 'learner' }), 1).isDone, true);
+  t.equal(progressOf(parseChange(['add', '4'], true), with4({ role: 'learner' }), 1).isDone, true);
 });
 
 t.test('other changes are complete when the membership matches the request', async (t) => {
   const isDone = (words: readonly string[], now: MembersReport, before = 1): boolean =>
-    progressOf(readChange(words, false), now, before).isDone;
+    progressOf(parseChange(words, false), now, before).isDone;
   t.equal(isDone(['remove', '3'], report(three)), false);
   t.equal(isDone(['remove', '4'], report(three)), true);
   t.equal(isDone(['replace', '3', '4'], report([...three, member(4)])), false, '3 has not left');
@@ -201,7 +201,7 @@ t.test('a replica times out before its client does, and reports the reason', asy
       setTimeout(() => response.writeHead(503).end(JSON.stringify(body)), waitMs);
     });
   });
-  const change = readChange(['remove', '3'], false);
+  const change = parseChange(['remove', '3'], false);
   // The error of an unreachable replica is less informative than a replica's response, even if it is tried last.
   const client = new MembersClient([address, '127.0.0.1:1'], 1_200);
   await t.rejects(client.request({ change, plan: false, force: false }), {
@@ -217,10 +217,10 @@ t.test('a replica times out before its client does, and reports the reason', asy
 
 t.test('an error names an address once', async (t) => {
   const address = await serve(t, () => undefined);
-  await t.rejects(new MembersClient([address], 100).ask(), {
+  await t.rejects(new MembersClient([address], 100).list(), {
     message: new RegExp(`^${address}: did not respond within \\d+ ms$`),
   });
-  await t.rejects(new MembersClient(['127.0.0.1:1'], 100).ask(), {
+  await t.rejects(new MembersClient(['127.0.0.1:1'], 100).list(), {
     message: '127.0.0.1:1: connection refused',
   });
 });
@@ -233,9 +233,9 @@ t.test('the next endpoint is tried when one fails, and a rejection is reported',
     return [200, report(three)];
   });
   const client = new MembersClient(['127.0.0.1:1', none, good], 2_000);
-  const change = readChange(['remove', '3'], false);
+  const change = parseChange(['remove', '3'], false);
   t.equal((await client.request({ change, plan: false, force: true })).slot, 7);
-  t.equal((await client.ask()).leader, 1);
+  t.equal((await client.list()).leader, 1);
   t.same(asked, ['POST {"change":{"type":"remove","id":3},"plan":false,"force":true}', 'GET ']);
 
   const no = await endpoint(t, () => [409, { code: 'KVD_MEMBERS_REFUSED', message: 'it would lose' }]);
@@ -243,12 +243,12 @@ t.test('the next endpoint is tried when one fails, and a rejection is reported',
     code: 'KVD_MEMBERS_REFUSED',
     message: 'it would lose',
   });
-  await t.rejects(new MembersClient([none], 150).ask(), { code: 'KVD_UNAVAILABLE', message: 'no leader' });
+  await t.rejects(new MembersClient([none], 150).list(), { code: 'KVD_UNAVAILABLE', message: 'no leader' });
 });
 
 t.test('a change that gets no response has an unknown outcome, but a plan request does not', async (t) => {
   const address = await serve(t, (request) => request.socket.destroy());
-  const change = readChange(['remove', '3'], false);
+  const change = parseChange(['remove', '3'], false);
   const lost = { code: 'KVD_OUTCOME_UNKNOWN' };
   await t.rejects(new MembersClient([address], 150).request({ change, plan: false, force: false }), lost);
   const nothing = { code: 'KVD_UNAVAILABLE' };

@@ -16,14 +16,14 @@ class ScriptedCluster {
     private readonly failure: KvdError | null = null,
   ) {}
 
-  async ask(): Promise<MembersReport> {
+  async list(): Promise<MembersReport> {
     const leader = [1, ...this.leaders][this.requests];
     if (leader === undefined) throw new KvdError('KVD_TIMEOUT', 'no quorum answered');
     return { leader, message: '' } as MembersReport;
   }
 
   async request(): Promise<MembersReport> {
-    const before = await this.ask();
+    const before = await this.list();
     this.requests += 1;
     if (this.failure !== null) throw this.failure;
     return before;

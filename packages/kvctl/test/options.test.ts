@@ -11,7 +11,7 @@ import { root, startCluster, type TestCluster } from '../../../test/support/clus
 import { COMMAND_NAMES } from '../src/cli/commands.js';
 import type { GlobalOption } from '../src/cli/define/globals.js';
 import { runCli } from '../src/cli/run-cli.js';
-import { mayBeUnused, usedBy } from '../src/cli/usage-errors.js';
+import { mayBeUnused, globalOptionsOf } from '../src/cli/usage-errors.js';
 import { Context } from '../src/context.js';
 import { exitCodeOf } from '../src/errors.js';
 import { Output } from '../src/io/output.js';
@@ -403,7 +403,7 @@ t.test('every option has a row in the table', async (t) => {
     const own = names.filter((name) => ![...GLOBALS, ...EVERYWHERE].includes(name));
     found.push(...own.map((name) => `${command} --${name}`));
     const globals = names.filter((name) => (GLOBALS as readonly string[]).includes(name));
-    if (command !== 'completion') t.same(globals.sort(), [...usedBy(command)].sort(), command);
+    if (command !== 'completion') t.same(globals.sort(), [...globalOptionsOf(command)].sort(), command);
   }
   t.same(Object.keys(OWN).sort(), found.sort());
 });
@@ -468,7 +468,7 @@ t.test(
       const words = WORKING[command] ?? [];
       for (const name of GLOBALS) {
         const shown = `${command} --${name}`;
-        if (!usedBy(command).includes(name)) {
+        if (!globalOptionsOf(command).includes(name)) {
           if (mayBeUnused(name, command)) continue;
           const needed = words.length > 0 ? words : [...command.split(' '), ...(NEEDED[command] ?? [])];
           const { exitCode, text } = await bed.run([...values[name], ...needed]);
@@ -559,7 +559,7 @@ t.test('--consistency stale reads without a majority', async (t) => {
   await bed.cluster.kill(2);
   bed.place('KEY', 'o/1');
   bed.file('OPERATIONS', 'GET o/1\n');
-  const reads = COMMAND_NAMES.filter((name) => usedBy(name).includes('consistency'));
+  const reads = COMMAND_NAMES.filter((name) => globalOptionsOf(name).includes('consistency'));
   for (const command of reads) {
     // `bench` would show the difference only in its measurements, and `shell` reads stdin.
     if (command === 'bench' || command === 'shell') continue;

@@ -2,11 +2,11 @@
 import type { KvdClient } from '@kvd/client';
 import { bytesField } from '@kvd/protocol';
 import t from 'tap';
-import { shield, splitFlags } from '../src/cli/operands.js';
+import { escapeOperands, splitFlags } from '../src/cli/operands.js';
 import { parseScript, ScriptError } from '../src/script/parse-script.js';
 import { parseBytes, printable } from '../src/io/bytes.js';
 import { readLines } from '../src/io/input.js';
-import { Executor, parseLine, parseOperation } from '../src/script/operations.js';
+import { ScriptExecutor, parseLine, parseOperation } from '../src/script/operations.js';
 import { readWords, splitWords } from '../src/script/words.js';
 
 t.test('words are split as in a shell', async (t) => {
@@ -112,37 +112,37 @@ t.test('the JSON of a TXN takes the rest of its line and keeps its quotes', asyn
 t.test(
   'a program to run is passed to the parser as one word, and other words after -- stay separate',
   async (t) => {
-    t.same(shield(['put', '--', '-k', '-']), ['put', '\0-k', '\0-']);
-    t.same(shield(['put', 'lock', '--', '-v']), ['put', 'lock', '\0-v']);
-    t.same(shield(['put', '--', '-hello', 'v']), ['put', '\0-hello', '\0v']);
-    t.same(shield(['lock', 'm', '--', 'sh', '-c', 'exit 3']), ['lock', 'm', '\0\0sh\0-c\0exit 3']);
+    t.same(escapeOperands(['put', '--', '-k', '-']), ['put', '\0-k', '\0-']);
+    t.same(escapeOperands(['put', 'lock', '--', '-v']), ['put', 'lock', '\0-v']);
+    t.same(escapeOperands(['put', '--', '-hello', 'v']), ['put', '\0-hello', '\0v']);
+    t.same(escapeOperands(['lock', 'm', '--', 'sh', '-c', 'exit 3']), ['lock', 'm', '\0\0sh\0-c\0exit 3']);
     const watch = ['-e', 'h:1', '-o', 'json', 'watch'];
-    t.same(shield([...watch, '--', 'cat']), [...watch, '\0\0cat']);
-    t.same(shield(['--reason=lock', 'put', 'a', '--', '-v']), ['--reason=lock', 'put', 'a', '\0-v']);
-    t.same(shield(['lock', 'm', '--']), ['lock', 'm']);
+    t.same(escapeOperands([...watch, '--', 'cat']), [...watch, '\0\0cat']);
+    t.same(escapeOperands(['--reason=lock', 'put', 'a', '--', '-v']), ['--reason=lock', 'put', 'a', '\0-v']);
+    t.same(escapeOperands(['lock', 'm', '--']), ['lock', 'm']);
     const token = ['--token-file', 'F', 'lock', 'm'];
-    t.same(shield([...token, '--', 'cat']), [...token, '\0\0cat']);
+    t.same(escapeOperands([...token, '--', 'cat']), [...token, '\0\0cat']);
   },
 );
 
 t.test('a word that cannot be an option is an operand', async (t) => {
   const pem = '-----BEGIN CERTIFICATE-----\nMIIB=\n-----END CERTIFICATE-----\n';
   for (const word of [pem, '--- title', '---', '- item', '-1.5', '-5a', '-a b', '-e x', '--a b=1', '-'])
-    t.same(shield(['put', 'k', word]), ['put', 'k', `\0${word}`]);
+    t.same(escapeOperands(['put', 'k', word]), ['put', 'k', `\0${word}`]);
   for (const word of ['-v', '--x=1', '--frob', '--reason=- typo', '-o=json', '--x=a\nb'])
-    t.same(shield(['put', 'k', word]), ['put', 'k', word]);
-  t.same(shield(['get', 'k', '-ojson', '-eh:1']), ['get', 'k', '-o', 'json', '-e', 'h:1']);
+    t.same(escapeOperands(['put', 'k', word]), ['put', 'k', word]);
+  t.same(escapeOperands(['get', 'k', '-ojson', '-eh:1']), ['get', 'k', '-o', 'json', '-e', 'h:1']);
   for (const word of ['-hello', '-dash'])
-    t.throws(() => shield(['put', word, 'v']), {
+    t.throws(() => escapeOperands(['put', word, 'v']), {
       message: new RegExp(`unknown option ${word}; .* must follow --: kvctl put k -- ${word}$`),
     });
 });
 
 t.test('help after a command is an ordinary word', async (t) => {
-  t.same(shield(['put', 'k', 'help']), ['put', 'k', '\0help']);
-  t.same(shield(['-o', 'json', 'get', 'help']), ['-o', 'json', 'get', '\0help']);
-  t.same(shield(['help']), ['help']);
-  t.same(shield(['lease', 'help']), ['lease', 'help']);
+  t.same(escapeOperands(['put', 'k', 'help']), ['put', 'k', '\0help']);
+  t.same(escapeOperands(['-o', 'json', 'get', 'help']), ['-o', 'json', 'get', '\0help']);
+  t.same(escapeOperands(['help']), ['help']);
+  t.same(escapeOperands(['lease', 'help']), ['lease', 'help']);
 });
 
 t.test('words after -- are passed to kvd only by cluster up', async (t) => {
@@ -205,7 +205,10 @@ t.test('a line that is too long is refused and not kept in memory', async (t) =>
 t.test('EXPECT reports the value it found; NONE means no value', async (t) => {
   let value: string | undefined;
   const client = { get: async () => (value === undefined ? undefined : { value: Buffer.from(value) }) };
-  const executor = new Executor(client as unknown as KvdClient, { timeoutMs: 1_000, note: {} });
+  const executor = new ScriptExecutor(client as unknown as KvdClient, {
+    timeoutMs: 1_000,
+    changeOptions: {},
+  });
   let last = '';
   let json: object = {};
   const found = async (given: string | undefined, line: string): Promise<string> => {
@@ -227,7 +230,7 @@ t.test('EXPECT reports the value it found; NONE means no value', async (t) => {
 });
 
 t.test('an operation is aborted by its own signal', async (t) => {
-  const executor = new Executor({} as KvdClient, { timeoutMs: 1_000, note: {} });
+  const executor = new ScriptExecutor({} as KvdClient, { timeoutMs: 1_000, changeOptions: {} });
   const stop = new AbortController();
   const sleeping = executor.execute({ op: 'SLEEP', ms: 60_000 }, stop.signal);
   stop.abort();

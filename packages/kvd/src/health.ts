@@ -8,19 +8,19 @@ import { readFileSync } from 'node:fs';
 import http from 'node:http';
 
 /** Returns the flags of kvd, which is the container's first process or runs under an init (docker run --init). */
-function flagsOfKvd(): string[] {
-  const words = readFileSync('/proc/1/cmdline', 'utf8').split('\0').slice(0, -1);
-  const at = words.findIndex((word) => /(^|\/)kvd$/.test(word));
-  return at < 0 ? [] : words.slice(at + 1);
+function readKvdFlags(): string[] {
+  const args = readFileSync('/proc/1/cmdline', 'utf8').split('\0').slice(0, -1);
+  const at = args.findIndex((word) => /(^|\/)kvd$/.test(word));
+  return at < 0 ? [] : args.slice(at + 1);
 }
 
 /** Returns the port if KVD_LISTEN alone determines it, or null if the option parser is needed. */
-function plainPort(flags: readonly string[]): string | null {
-  const isElsewhere =
+function portFromEnvironment(flags: readonly string[]): string | null {
+  const isOverridden =
     flags.some((flag) => /^--(listen|config|tls)/.test(flag)) ||
     Object.keys(process.env).some((name) => /^KVD_(CONFIG|TLS)/.test(name));
   const [, port = null] = /^0\.0\.0\.0:(\d+)$/.exec(process.env.KVD_LISTEN ?? '') ?? [];
-  return isElsewhere ? null : port;
+  return isOverridden ? null : port;
 }
 
 async function get(port: string, path: string): Promise<{ readonly status: number; readonly text: string }> {
@@ -35,8 +35,8 @@ async function get(port: string, path: string): Promise<{ readonly status: numbe
 
 const [path = '/livez'] = process.argv.slice(2);
 try {
-  const flags = flagsOfKvd();
-  const port = plainPort(flags);
+  const flags = readKvdFlags();
+  const port = portFromEnvironment(flags);
   const { status, text } =
     port === null
       ? await (await import('./process/health-by-options.js')).requestHealth(flags, path)

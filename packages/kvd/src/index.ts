@@ -1,6 +1,6 @@
 export { startDaemon } from './daemon/daemon.js';
 export type { Daemon, DaemonPorts } from './daemon/daemon-types.js';
-export type { FromReplica, GivenOptions, ToReplica } from './embed/messages.js';
+export type { FromReplica, EmbeddedOptions, ToReplica } from './embed/messages.js';
 export { EXIT, type ExitCode, StartError } from './process/exit-codes.js';
 export { createLog, type DaemonLog } from './log/log.js';
 export type { OptionName } from './options/option-table.js';

@@ -11,7 +11,12 @@ import type { KvdOptions } from './options/kvd-options.js';
 import { parseCommandLine } from './options/options.js';
 import { EXIT, type ExitCode, StartError } from './process/exit-codes.js';
 import { requireReplicaPlatform } from './process/platform.js';
-import { buildVersion, exitOnFault, growHeapFreely, STOP_DEADLINE_MS } from './process/process-setup.js';
+import {
+  buildVersion,
+  exitOnUncaughtError,
+  configureHeapGrowth,
+  STOP_DEADLINE_MS,
+} from './process/process-setup.js';
 import { EphemeralData } from './storage/ephemeral-data.js';
 
 /** Prints one line on stderr and exits. */
@@ -55,7 +60,7 @@ function stopOnSignal(log: DaemonLog, running: () => Daemon | null): void {
  * Stops the daemon when stdin closes. Stdin is a pipe from the parent process, so it closes when the parent exits for
  * any reason.
  */
-function endWithStdin(running: () => Daemon | null): void {
+function stopWhenStdinCloses(running: () => Daemon | null): void {
   process.stdin.on('error', () => undefined);
   for (const event of ['end', 'close']) process.stdin.once(event, () => void running()?.stop());
   process.stdin.resume();
@@ -66,8 +71,8 @@ async function run(options: KvdOptions, version: string): Promise<ExitCode> {
   const log = await createLog(options.logLevel, { replica: options.id });
   let daemon: Daemon | null = null;
   const ports = { log, version, localCluster: process.env.KVD_LOCAL_CLUSTER ?? '' };
-  const data = options.ephemeral ? new EphemeralData(options.dataDirectory) : null;
-  exitOnFault(log);
+  const ephemeralData = options.ephemeral ? new EphemeralData(options.dataDirectory) : null;
+  exitOnUncaughtError(log);
   stopOnSignal(log, () => daemon);
   try {
     daemon = await startDaemon(options, ports);
@@ -77,23 +82,23 @@ async function run(options: KvdOptions, version: string): Promise<ExitCode> {
     throw error;
   }
   process.stdout.write(`kvd ready: replica ${options.id}, ${daemon.address}\n`);
-  data?.begin();
-  if (data !== null) endWithStdin(() => daemon);
+  ephemeralData?.writeMarker();
+  if (ephemeralData !== null) stopWhenStdinCloses(() => daemon);
   let exitCode = await daemon.ended;
-  while (daemon.startsAgain) {
-    const again = daemon.optionsOfNextStart;
+  while (daemon.shouldRestart) {
+    const restartOptions = daemon.restartOptions;
     // Until the replica is running again, a signal exits the process immediately.
     daemon = null;
-    daemon = await startWhenUnlocked(again, ports);
+    daemon = await startWhenUnlocked(restartOptions, ports);
     exitCode = await daemon.ended;
   }
-  data?.remove();
+  ephemeralData?.remove();
   if (exitCode !== EXIT.clean) process.stderr.write(`kvd: ${daemon.failure}\n`);
   log.flush();
   return exitCode;
 }
 
-growHeapFreely();
+configureHeapGrowth();
 
 // The reader of the output may be gone. That is no reason to stop.
 process.stdout.on('error', () => undefined);

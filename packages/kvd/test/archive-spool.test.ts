@@ -52,7 +52,7 @@ class Scene {
           setImmediate(() => done(null, from > this.cutThrough ? entries : []));
         },
       },
-      held: () => ({ cutThrough: this.cutThrough, chosenThrough: this.slot }),
+      storedSlots: () => ({ cutThrough: this.cutThrough, chosenThrough: this.slot }),
       status: () => ({ id: 1, clusterId: 'ab'.repeat(16), ready: true }),
       readers: this.readers,
       version: '1',
@@ -60,7 +60,7 @@ class Scene {
       freeBytes: () => this.freeBytes,
       clock: this.clock,
       nowMs: () => this.clock.nowMs,
-      tell: (event, { reason = '' }) => this.events.push(`${event} ${String(reason)}`.trim()),
+      logEvent: (event, { reason = '' }) => this.events.push(`${event} ${String(reason)}`.trim()),
     });
   }
 
@@ -98,7 +98,7 @@ const range = (first: number, last: number): number[] =>
 
 test('the log is spooled while an archive is offline, also across a restart, and only as long as needed', async (t) => {
   const scene = new Scene(t);
-  scene.readers.isAt('archive', 101);
+  scene.readers.setPosition('archive', 101);
   await scene.kept.start();
   scene.slot = 140;
   scene.clock.pass(2_000);
@@ -112,9 +112,9 @@ test('the log is spooled while an archive is offline, also across a restart, and
   t.same(slots, range(101, slots.at(-1) ?? 0));
   t.ok((slots.at(-1) ?? 0) >= scene.cutThrough, 'no slot is missing between the files and the log');
 
-  scene.readers.isAt('archive', 250);
-  await scene.until(() => scene.kept.first > 200, 'the end of what it has');
-  scene.readers.isAt('archive', 301);
+  scene.readers.setPosition('archive', 250);
+  await scene.until(() => scene.kept.firstSpooledSlot > 200, 'the end of what it has');
+  scene.readers.setPosition('archive', 301);
   await scene.until(() => scene.events.length > 1, 'the word that nothing is kept');
   t.notOk(existsSync(scene.folder));
   t.same(scene.events, ['log-kept', 'log-kept-no-more no reader needs it anymore']);
@@ -122,7 +122,7 @@ test('the log is spooled while an archive is offline, also across a restart, and
 
 test('an archive that never returns does not fill the disk', async (t) => {
   const scene = new Scene(t);
-  scene.readers.isAt('archive', 101);
+  scene.readers.setPosition('archive', 101);
   await scene.kept.start();
   scene.slot = 1_000;
   await scene.until(() => scene.kept.has(900), 'the files');
@@ -131,7 +131,7 @@ test('an archive that never returns does not fill the disk', async (t) => {
   scene.freeBytes = GIB;
   await scene.until(() => scene.cutThrough === 1_000, 'the end of the log');
   scene.slot = 2_000;
-  scene.readers.isAt('other', 1_001);
+  scene.readers.setPosition('other', 1_001);
   await scene.until(() => scene.kept.has(1_900), 'the files for another archive');
   scene.clock.pass(25 * 3_600_000);
   await scene.until(() => !existsSync(scene.folder), 'the end of the files after a day');
@@ -139,16 +139,16 @@ test('an archive that never returns does not fill the disk', async (t) => {
 
 test('a damaged spool file is not sent, and the spool is dropped when a gap appears', async (t) => {
   const scene = new Scene(t);
-  scene.readers.isAt('archive', 101);
+  scene.readers.setPosition('archive', 101);
   await scene.kept.start();
   scene.slot = 200;
   await scene.until(() => scene.cutThrough > 180, 'a shorter log');
   const [name = ''] = readdirSync(scene.folder).filter((each) => each.startsWith('log-'));
   writeFileSync(path.join(scene.folder, name), 'nonsense');
   t.same(await scene.slotsFrom(101), []);
-  t.equal(scene.kept.first, Number.POSITIVE_INFINITY);
+  t.equal(scene.kept.firstSpooledSlot, Number.POSITIVE_INFINITY);
   scene.slot = 300;
-  scene.readers.isAt('archive', 201);
+  scene.readers.setPosition('archive', 201);
   await scene.until(() => scene.kept.has(250), 'the files');
   scene.slot = 350;
   scene.cutThrough = 350;

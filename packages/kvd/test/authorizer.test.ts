@@ -23,12 +23,12 @@ interface World {
 function doorOf(isWitness: boolean, world: World, isNewWithTls = false): Authorizer {
   return new Authorizer({
     isWitness,
-    isNew: isNewWithTls,
+    startedEmpty: isNewWithTls,
     hasTls: isNewWithTls,
     hasLeader: () => world.leader !== null,
     refusalOf: () => world.here,
     isStuck: () => world.isStuck ?? false,
-    ask: async () => {
+    queryLeader: async () => {
       const { leader } = world;
       if (leader === null || leader === 'silent') return new Promise(() => undefined);
       return 'type' in leader ? leader : { type: 'auth', report: leader };
@@ -82,14 +82,14 @@ test('a witness authorizes through the leader and caches the result', async (t) 
   const guarded = doorOf(true, world);
   world.leader = ROOT;
   t.equal(await guarded.refusalOf(ADMIN, 'root'), null);
-  t.ok(guarded.isOn);
+  t.ok(guarded.isAuthEnabled);
   world.leader = null;
   t.equal(await guarded.refusalOf(ADMIN, 'root'), null, 'also when the leader is gone');
   t.match(await guarded.refusalOf(ADMIN, 'other'), { code: 'KVD_UNAUTHENTICATED' });
 
   const open = doorOf(true, world);
   world.leader = OFF;
-  open.learn();
+  open.refreshAuthEnabled();
   await new Promise(setImmediate);
   world.leader = null;
   t.equal(await open.refusalOf(ADMIN, ''), null, 'it has heard that rights are off');
@@ -116,11 +116,11 @@ test('a flood of unauthenticated requests causes only a bounded number of querie
   let asked = 0;
   const door = new Authorizer({
     isWitness: false,
-    isNew: false,
+    startedEmpty: false,
     hasTls: true,
     hasLeader: () => true,
     refusalOf: () => REFUSED,
-    ask: async () => {
+    queryLeader: async () => {
       asked += 1;
       await new Promise(setImmediate);
       return { type: 'auth', report: ON };
@@ -140,11 +140,11 @@ test('invalid tokens cannot crowd out the leader queries for valid tokens', asyn
   const waiting: (() => void)[] = [];
   const door = new Authorizer({
     isWitness: false,
-    isNew: false,
+    startedEmpty: false,
     hasTls: true,
     hasLeader: () => true,
     refusalOf: (_needs, token) => (token === 'root' || token === 'small' ? null : REFUSED),
-    ask: (token) =>
+    queryLeader: (token) =>
       new Promise((resolve) => {
         const report = token === 'root' ? ROOT : ANN;
         if (token === 'root') resolve({ type: 'auth', report });

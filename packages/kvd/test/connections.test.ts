@@ -4,9 +4,9 @@
  */
 import { once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import { OWN_TOKEN } from '@kvd/protocol';
+import { INTERNAL_TOKEN } from '@kvd/protocol';
 import { type Test, test } from 'tap';
-import { Connections } from '../src/flow-control/connection-limiter.js';
+import { ConnectionLimiter } from '../src/flow-control/connection-limiter.js';
 
 async function listen(server: Server): Promise<number> {
   server.listen(0, '127.0.0.1');
@@ -16,9 +16,9 @@ async function listen(server: Server): Promise<number> {
 }
 
 /** Starts a listener limited to `max` connections. `open` creates a connection and returns its client socket. */
-async function portWith(t: Test, max: number, strangersMax?: number) {
+async function portWith(t: Test, max: number, unauthenticatedMax?: number) {
   const ended = { count: 0 };
-  const connections = new Connections(max, () => (ended.count += 1), strangersMax);
+  const connections = new ConnectionLimiter(max, () => (ended.count += 1), unauthenticatedMax);
   const accepted: Socket[] = [];
   const server = createServer((socket) => {
     socket.on('error', () => undefined);
@@ -34,7 +34,7 @@ async function portWith(t: Test, max: number, strangersMax?: number) {
   const open = async (token?: string): Promise<Socket> => {
     const socket = connect(port, '127.0.0.1');
     await Promise.all([once(socket, 'connect'), once(server, 'connection')]);
-    if (token !== undefined) connections.know(accepted.at(-1) as Socket, token);
+    if (token !== undefined) connections.markAuthenticated(accepted.at(-1) as Socket, token);
     return socket;
   };
   return { connections, ended, open };
@@ -43,14 +43,14 @@ async function portWith(t: Test, max: number, strangersMax?: number) {
 test('the oldest unauthenticated connection is closed when there are too many', async (t) => {
   const { connections, ended, open } = await portWith(t, 6);
   const known = await open('ann');
-  t.equal(connections.strangers, 0);
+  t.equal(connections.unauthenticatedCount, 0);
   const first = await open();
   const others = [await open(), await open()];
   t.equal(ended.count, 0);
   const gone = once(first, 'close');
   others.push(await open());
   await gone;
-  t.strictSame([ended.count, connections.strangers], [1, 3]);
+  t.strictSame([ended.count, connections.unauthenticatedCount], [1, 3]);
   t.ok([known, ...others].every(({ destroyed }) => !destroyed));
 });
 
@@ -61,7 +61,7 @@ test('connections that stay unauthenticated for long have a lower limit', async 
   connections.start(() => true);
   t.teardown(() => connections.stop());
   await Promise.all(sockets.slice(0, 2).map((socket) => once(socket, 'close')));
-  t.equal(connections.strangers, 2);
+  t.equal(connections.unauthenticatedCount, 2);
 });
 
 test('other tokens and replicas can still connect when one token has reached the connection limit', async (t) => {
@@ -69,10 +69,10 @@ test('other tokens and replicas can still connect when one token has reached the
   const many: Socket[] = [];
   for (let i = 0; i < 40; i += 1) many.push(await open('many'));
   t.equal(ended.count, 0);
-  const others = [await open('few'), await open(OWN_TOKEN)];
+  const others = [await open('few'), await open(INTERNAL_TOKEN)];
   for (let i = 0; i < 40; i += 1) await open('many');
   t.equal(ended.count, 42);
-  t.equal(connections.strangers, 0);
+  t.equal(connections.unauthenticatedCount, 0);
   t.ok(others.every(({ destroyed }) => !destroyed));
   t.ok(
     many.slice(0, 34).every(({ destroyed }) => !destroyed),
@@ -83,10 +83,10 @@ test('other tokens and replicas can still connect when one token has reached the
 test('the connections of a token are closed a few seconds after it is revoked', async (t) => {
   const { connections, open } = await portWith(t, 40);
   const [ann, isNew, nobody] = [await open('ann'), await open('new'), await open('')];
-  connections.endRevoked((token) => token === 'ann', 0);
-  connections.endRevoked(() => false, 4_000);
+  connections.closeRevoked((token) => token === 'ann', 0);
+  connections.closeRevoked(() => false, 4_000);
   const gone = once(ann, 'close');
-  connections.endRevoked(() => false, 6_000);
+  connections.closeRevoked(() => false, 6_000);
   await gone;
   t.notOk(isNew.destroyed, 'the state here may not know it yet');
   t.notOk(nobody.destroyed);

@@ -8,7 +8,7 @@ import { test } from 'tap';
 import { freePorts } from '../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { bindPort } from '../src/network/bind-port.js';
-import { readGivenOptions } from '../src/embed/embedded-options.js';
+import { readEmbeddedOptions } from '../src/embed/embedded-options.js';
 import { optionsFrom, optionsOf, ports, untilReady } from './daemons.js';
 
 test('three daemons run in one process, each with its own metrics, and leave nothing running', async (t) => {
@@ -107,7 +107,7 @@ test('binding is retried while the address is not yet assigned to the machine', 
 
 test('the data directory of an embedded replica without a port needs --listen to run as a daemon', async (t) => {
   const data = join(t.testdir({}), 'data');
-  const daemon = await startDaemon(await readGivenOptions({ data }), { ...ports, isEmbedded: true });
+  const daemon = await startDaemon(await readEmbeddedOptions({ data }), { ...ports, isEmbedded: true });
   t.match(daemon.status(), { address: 'none.invalid:1' });
   await daemon.stop();
   const again = await optionsFrom('--id', '1', '--data', data);

@@ -34,11 +34,11 @@ export class FakeReplica implements ReplicaApi {
   pageEntries = 2;
   ready = true;
   catchingUp = '';
-  isQuiet = false;
+  isIdle = false;
   leader = 1;
   slowMs = 0;
   isDiskFull = false;
-  logReadFrom = (): number => Number.POSITIVE_INFINITY;
+  logNeededFrom = (): number => Number.POSITIVE_INFINITY;
   reason = '';
   revision = 0;
   chosenThrough = 0;
@@ -56,11 +56,11 @@ export class FakeReplica implements ReplicaApi {
     setImmediate(() => sink.reply(requestId, response));
   }
 
-  forgetSink(sink: ReplySink): void {
+  dropRequests(sink: ReplySink): void {
     this.forgotten.push(sink);
   }
 
-  tellOwner(): boolean {
+  sendToHost(): boolean {
     return false;
   }
 
@@ -68,7 +68,7 @@ export class FakeReplica implements ReplicaApi {
     return null;
   }
 
-  takeTurn(): null {
+  chargeRateLimit(): null {
     return null;
   }
 
@@ -107,9 +107,9 @@ export class FakeReplica implements ReplicaApi {
 
   unwatch(): void {}
 
-  forgetWatches(): void {}
+  dropWatches(): void {}
 
-  watchedThrough(): number {
+  deliveredThrough(): number {
     return this.revision;
   }
 

@@ -4,14 +4,14 @@
 import type { ReplicaApi } from '@kvd/replica';
 import { test } from 'tap';
 import { until } from '../../../test/support/kvd-process.js';
-import { FullDisks } from '../src/etcd/full-disk-tracker.js';
+import { FullDiskTracker } from '../src/etcd/full-disk-tracker.js';
 import { FakeReplica } from './fake-replica.js';
 
 test('a full disk is reported to all members until it has free space', async (t) => {
   const full = new Set<number>();
-  const disks = new Map<number, FullDisks>();
+  const disks = new Map<number, FullDiskTracker>();
   for (const id of [1, 2, 3]) {
-    const replica: Pick<ReplicaApi, 'status' | 'tellOwner'> = {
+    const replica: Pick<ReplicaApi, 'status' | 'sendToHost'> = {
       status() {
         const status = new FakeReplica().status();
         const members = [1, 2, 3].map((member) => ({
@@ -25,12 +25,12 @@ test('a full disk is reported to all members until it has free space', async (t)
         }));
         return { ...status, id, members };
       },
-      tellOwner(to, topic) {
-        disks.get(to)?.onOwnerMessage(id, topic);
+      sendToHost(to, topic) {
+        disks.get(to)?.onHostMessage(id, topic);
         return true;
       },
     };
-    const own = new FullDisks(replica, () => full.has(id), 10);
+    const own = new FullDiskTracker(replica, () => full.has(id), 10);
     t.teardown(() => own.stop());
     disks.set(id, own);
   }

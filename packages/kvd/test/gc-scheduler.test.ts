@@ -1,7 +1,7 @@
 /** Tests that an idle process releases the memory of the large values it has handled. */
 import { test } from 'tap';
 import { systemClock } from '../src/time/clock.js';
-import { collectGarbage } from '../src/process/gc-scheduler.js';
+import { scheduleGarbageCollection } from '../src/process/gc-scheduler.js';
 import { FakeClock } from './fake-clock.js';
 
 const MIB = 1024 * 1024;
@@ -14,7 +14,7 @@ test('an idle process frees unreferenced buffers', async (t) => {
   t.ok(process.memoryUsage().arrayBuffers > 300 * MIB);
   t.equal(large.length, 300);
   large = null;
-  const collecting = collectGarbage(systemClock);
+  const collecting = scheduleGarbageCollection(systemClock);
   t.teardown(() => collecting.cancel());
   while (process.memoryUsage().arrayBuffers - before > 50 * MIB)
     await new Promise((resolve) => setTimeout(resolve, 50));
@@ -23,7 +23,7 @@ test('an idle process frees unreferenced buffers', async (t) => {
 
 test('heap garbage from a burst of requests is collected once the process is idle', async (t) => {
   const clock = new FakeClock();
-  const collecting = collectGarbage(clock);
+  const collecting = scheduleGarbageCollection(clock);
   t.teardown(() => collecting.cancel());
   const before = process.memoryUsage().heapUsed;
   const requests = Array.from({ length: 1_500_000 }, (_, id) => ({ id, answers: [id] }));

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { test } from 'tap';
-import { flagsToCamelCase, readGivenOptions } from '../src/embed/embedded-options.js';
+import { flagsToCamelCase, readEmbeddedOptions } from '../src/embed/embedded-options.js';
 import { OPTION_NAMES, OPTION_TABLE, type OptionSpec } from '../src/options/option-table.js';
 
 /** Sample values for options that take more than a number or a path. */
@@ -23,10 +23,10 @@ const camelCase = (name: string): string =>
 test('an embedding application can set every kvd option, in camelCase', async (t) => {
   const data = join(t.testdir({}), 'new');
   for (const name of OPTION_NAMES) {
-    const { kind, fallback }: OptionSpec = OPTION_TABLE[name];
-    const some = { number: fallback ?? 1, switch: false, text: 'a/path', list: ['a.example.com'] }[kind];
+    const { kind, defaultValue }: OptionSpec = OPTION_TABLE[name];
+    const some = { number: defaultValue ?? 1, switch: false, text: 'a/path', list: ['a.example.com'] }[kind];
     const value = TEXTS[name] ?? (ADDRESSES.includes(name) ? '127.0.0.1:15000' : some);
-    const reading = readGivenOptions({ data, id: 1, [camelCase(name)]: value });
+    const reading = readEmbeddedOptions({ data, id: 1, [camelCase(name)]: value });
     // Some options are rejected without a companion option. The error must then use the camelCase names.
     const refusal = await reading.then(
       () => '',
@@ -39,7 +39,7 @@ test('an embedding application can set every kvd option, in camelCase', async (t
 
 test('an embedding application can omit options that can be derived', async (t) => {
   const folder = t.testdir({ used: { 'identity.json': '{"replicaId":7}' } });
-  const read = (options: object) => readGivenOptions({ data: join(folder, 'new'), ...options });
+  const read = (options: object) => readEmbeddedOptions({ data: join(folder, 'new'), ...options });
   t.match(await read({}), { id: 1, address: 'none.invalid:1', peers: [{ id: 1 }], join: null });
   const address = '10.0.0.1:15000';
   t.match(await read({ id: 2, listen: address }), { address, peers: [{ id: 2, address }] });
@@ -61,7 +61,7 @@ test('an invalid option is rejected, and the message uses its camelCase name', a
     [{ data, listen: 15000 }, /^listen must be HOST:PORT: not 15000/],
   ];
   for (const [options, message] of wrong) {
-    const refusal = await readGivenOptions({ ...options }).catch((error: Error) =>
+    const refusal = await readEmbeddedOptions({ ...options }).catch((error: Error) =>
       flagsToCamelCase(error.message),
     );
     t.match(refusal, message);

@@ -18,7 +18,7 @@ import { WatchStreams } from '../src/http/routes/kv/watch-routes.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 import { call } from './http-call.js';
 import { Requester } from '../src/requests/requester.js';
-import { Call } from '../src/http/call.js';
+import { HttpCall } from '../src/http/call.js';
 import { tokenOf } from '../src/auth/identity.js';
 
 const DEADLINE_MS = 20_000;
@@ -48,16 +48,16 @@ async function serve(t: Test, streamsMax?: number) {
     watch: (sink: WatchSink, watchId: number, request: WatchRequest): void => {
       const [from, to] = [request.from, request.to].map((bytes) => Buffer.from(bytes).toString('latin1'));
       watching.push({ sink, request: { ...request, from: from ?? '', to: to ?? '' } });
-      sink.tell(watchId, first.message);
+      sink.notify(watchId, first.message);
     },
-    forgetWatches: (sink: WatchSink): void => void gone.push(sink),
+    dropWatches: (sink: WatchSink): void => void gone.push(sink),
   };
   const streams = new WatchStreams(replica, streamsMax);
   const server: Server = createServer((request, response) => {
     try {
       const requester = new Requester(new FakeReplica(), tokenOf(request));
       streams.serve(
-        new Call(request, response, false, requester, '', (request.url ?? '').split('?')[1] ?? ''),
+        new HttpCall(request, response, false, requester, '', (request.url ?? '').split('?')[1] ?? ''),
       );
     } catch (error) {
       sendResponse(request, response, exceptionResponse(error));
@@ -137,7 +137,7 @@ test('events, progress notifications and the end of a watch have the exact expec
     headers: { 'content-type': 'text/event-stream', 'cache-control': 'no-store', 'kvd-revision': '6' },
   });
   t.strictSame(watching[0]?.request, { from: 'a', to: 'b', fromRevision: 7, previous: true });
-  const tell = (message: WatchMessage) => watching[0]?.sink.tell(1, message);
+  const tell = (message: WatchMessage) => watching[0]?.sink.notify(1, message);
   const deleted = {
     type: 'delete',
     key: Uint8Array.of(0xff),
@@ -171,7 +171,7 @@ test('a reconnect in the middle of a revision replays all of it; a reconnect aft
   const { watching, port } = await serve(t);
   const ids = async (count: number): Promise<string[]> => {
     const stream = await open(t, port, '/v1/watch');
-    const tell = (message: WatchMessage) => watching.at(-1)?.sink.tell(1, message);
+    const tell = (message: WatchMessage) => watching.at(-1)?.sink.notify(1, message);
     tell({ type: 'events', previous: 6, revision: 7, more: true, events: [put('a', 7), put('b', 7)] });
     if (count > 2) tell({ type: 'events', previous: 7, revision: 7, more: false, events: [put('c', 7)] });
     await until('they are there', () => eventsOf(stream.text()).length === count);
@@ -245,7 +245,7 @@ test('a client that disconnects has its watch removed, which frees capacity for 
   streams[0]?.close();
   await until('it is forgotten', () => gone.length === 1);
   t.equal(gone[0], watching[0]?.sink);
-  watching[0]?.sink.tell(1, { type: 'progress', revision: 9, behind: false });
+  watching[0]?.sink.notify(1, { type: 'progress', revision: 9, behind: false });
   const third = await open(t, port, '/v1/watch');
   t.equal(third.response.statusCode, 200);
 });
@@ -271,7 +271,7 @@ test('the replica can see how many bytes are buffered for a slow client', async 
   let told = 0;
   for (; (sink?.bufferedBytes ?? 0) <= 1024 * 1024 && told < 100; told += 1) {
     const events = [{ type: 'put', entry: large, previous: null }] as const;
-    sink?.tell(1, { type: 'events', previous: 6 + told, revision: 7 + told, more: false, events });
+    sink?.notify(1, { type: 'events', previous: 6 + told, revision: 7 + told, more: false, events });
     await new Promise((resolve) => setImmediate(resolve));
   }
   t.ok(told < 100, `after ${told} MiB it is seen`);

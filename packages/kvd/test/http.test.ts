@@ -423,7 +423,7 @@ test('a client that disconnects with many pipelined requests leaves no active re
 });
 
 test('a connection with too many pending requests is closed, and other connections are unaffected', async (t) => {
-  const { port, replica, server } = await serve(t, { unansweredOfOne: 50, unanswered: 60 });
+  const { port, replica, server } = await serve(t, { pendingPerConnection: 50, pendingTotal: 60 });
   replica.forced = 'silence';
   const get = 'GET /v1/kv/a HTTP/1.1\r\nHost: h\r\n\r\n';
   t.equal(await raw(port, get.repeat(51)).closed, '');

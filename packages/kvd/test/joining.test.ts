@@ -85,18 +85,18 @@ test('a replica yields only to a cluster that has a leader without it, and only 
     const rival = new RivalClusterDetector({
       status: () => ({ ...status, id: 1, members: own as typeof status.members }),
       certificates: null,
-      giveWay: () => (isTold = true),
+      yieldToCluster: () => (isTold = true),
     });
     const said = {
       replicaId: 2,
       incarnation: 'b',
       founding: '',
-      level: 0,
-      clusterLevel: 0,
+      supportedVersion: 0,
+      clusterVersion: 0,
       protocolVersion: 1,
     };
     const address = await saying(t, answer);
-    await rival.onDialled({ ...said, type: 'peer-hello', clusterId: CLUSTER, address });
+    await rival.onRivalConnected({ ...said, type: 'peer-hello', clusterId: CLUSTER, address });
     return isTold;
   };
   t.ok(await givesWay(theirs));

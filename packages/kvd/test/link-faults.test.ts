@@ -5,9 +5,9 @@ import { FakeClock } from './fake-clock.js';
 
 test('each cut link heals after its own duration', async (t) => {
   const clock = new FakeClock();
-  const mesh = { cutPeers: new Set<number>() as ReadonlySet<number> };
+  const mesh = { blockedPeers: new Set<number>() as ReadonlySet<number> };
   const cuts = new LinkFaults(mesh, clock);
-  const cut = () => [...mesh.cutPeers].sort((a, b) => a - b);
+  const cut = () => [...mesh.blockedPeers].sort((a, b) => a - b);
   cuts.cut([2, 3], 30);
   clock.pass(20);
   cuts.cut([3], 30);
@@ -23,6 +23,6 @@ test('each cut link heals after its own duration', async (t) => {
   clock.pass(20);
   t.same(cut(), []);
   cuts.cut([2], 30);
-  cuts.mend();
+  cuts.heal();
   t.same([cut(), clock.waiting], [[], 0]);
 });

@@ -13,13 +13,13 @@ import { SlotReader } from '../src/live/slot-reader.js';
 import { SlotTimes } from '../src/live/slot-times.js';
 import { AgreedClock } from '../src/time/agreed-clock.js';
 import { WallClock } from '../src/time/wall-clock.js';
-import { WorkRecorder } from '../src/live/step-recorder.js';
+import { StepRecorder } from '../src/live/step-recorder.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 import { FakeClock } from './fake-clock.js';
 import { FakeReplica } from './fake-replica.js';
 import { call } from './http-call.js';
 import { linesOf } from './one-replica.js';
-import { Call } from '../src/http/call.js';
+import { HttpCall } from '../src/http/call.js';
 import { Requester } from '../src/requests/requester.js';
 
 interface Step {
@@ -147,14 +147,14 @@ test('reading a slot that is chosen but not yet in the log waits for the write',
 /** Creates a hub for replica 1, whose watchers receive the steps of replica 2. */
 function startHub() {
   const clock = new FakeClock();
-  const recorder: WorkRecorder = new WorkRecorder(
+  const recorder: StepRecorder = new StepRecorder(
     1,
     () => 7,
     () => hub.onSteps(),
   );
   const replica = {
     status: () => ({ id: 1, members: [] }) as never,
-    tellOwner: () => true,
+    sendToHost: () => true,
   };
   const hub: LiveHub = new LiveHub({
     replica,
@@ -172,10 +172,10 @@ test('a client that does not read uses a bounded amount of memory, and is droppe
   // Nothing written to this response is ever sent.
   const response = new ServerResponse(request);
   new LiveStreams(hub, 1, () => null).serve(
-    new Call(request, response, false, new Requester(new FakeReplica()), '', ''),
+    new HttpCall(request, response, false, new Requester(new FakeReplica()), '', ''),
   );
   const body = Buffer.from(JSON.stringify('x'.repeat(100_000)));
-  for (let i = 0; i < 100; i += 1) hub.onOwnerMessage(2, 'steps', body);
+  for (let i = 0; i < 100; i += 1) hub.onHostMessage(2, 'steps', body);
   t.ok(response.writableLength > 500_000, 'some wait for it');
   t.ok(response.writableLength < 1_300_000, `${response.writableLength} bytes wait`);
   response.emit('close');
@@ -184,36 +184,36 @@ test('a client that does not read uses a bounded amount of memory, and is droppe
 
 test('a replica stops recording when it has no watchers left', async (t) => {
   const { hub, recorder, clock } = startHub();
-  const sink = { tell: () => undefined, end: () => undefined };
-  t.equal(recorder.isOn, false);
-  hub.open(sink);
-  t.equal(recorder.isOn, true);
-  hub.close(sink);
+  const sink = { send: () => undefined, end: () => undefined };
+  t.equal(recorder.isRecording, false);
+  hub.addSink(sink);
+  t.equal(recorder.isRecording, true);
+  hub.removeSink(sink);
   clock.pass(1_000);
-  t.equal(recorder.isOn, false);
-  hub.onOwnerMessage(2, 'watch', new Uint8Array(0));
-  t.equal(recorder.isOn, true, 'another replica has watchers');
+  t.equal(recorder.isRecording, false);
+  hub.onHostMessage(2, 'watch', new Uint8Array(0));
+  t.equal(recorder.isRecording, true, 'another replica has watchers');
   clock.pass(5_000);
-  t.equal(recorder.isOn, false, 'it has not asked again');
+  t.equal(recorder.isRecording, false, 'it has not asked again');
   clock.pass(60_000);
   t.equal(clock.waiting, 0, 'and no timer runs');
 });
 
 test('under load slots are sampled, and each sampled slot has all its steps', async (t) => {
-  const recorder = new WorkRecorder(
+  const recorder = new StepRecorder(
     1,
     () => 7,
     () => undefined,
     { requests: 2, slots: 4, steps: 1_000 },
   );
-  recorder.isOn = true;
+  recorder.isRecording = true;
   const counts: number[] = [];
   for (let turn = 0; turn < 10; turn += 1) {
     for (let slot = turn * 100; slot < turn * 100 + 100; slot += 1) {
       recorder.step({ type: 'chosen', slot });
       recorder.step({ type: 'durable', slot, ballot: '1.1' });
     }
-    const { steps, lost } = recorder.take();
+    const { steps, lost } = recorder.drain();
     t.equal(steps.length + lost, 200, 'what is left out is counted');
     const slots = new Set(steps.map((step) => step.slot));
     t.equal(steps.length, 2 * slots.size);
@@ -241,7 +241,7 @@ test('the slot of a revision is found while the neighboring slots are still in t
     [null, 20_002, 20_002, 20_003, null],
   );
   t.same(
-    [20_001, 20_002].map((slot) => times.revisionMadeIn(slot)),
+    [20_001, 20_002].map((slot) => times.revisionCreatedIn(slot)),
     [null, 8],
   );
   times.mark('applied', 20_002 + 16_384, 1, 99);
@@ -323,19 +323,19 @@ test('a process pause while reading the wall clock does not skew the time', asyn
     now.trueMs += now.pauseMs;
     return read;
   };
-  const clock = new WallClock({ wallMs, steadyMs: () => now.trueMs - 1_000 }, 1_000);
+  const clock = new WallClock({ wallMs, monotonicMs: () => now.trueMs - 1_000 }, 1_000);
   now.pauseMs = 30;
-  clock.look();
+  clock.sample();
   t.equal(clock.nowMs(), now.trueMs);
-  const set = { wallMs: () => Math.floor(now.trueMs) + 5_000, steadyMs: () => now.trueMs - 1_000 };
+  const set = { wallMs: () => Math.floor(now.trueMs) + 5_000, monotonicMs: () => now.trueMs - 1_000 };
   const follower = new WallClock(set, 1_000);
-  follower.look();
+  follower.sample();
   t.ok(Math.abs(follower.nowMs() - now.trueMs - 5_000) <= 1, 'it follows when the clock is set');
 });
 
 test('a clock that jumps an hour ahead does not shift the time in the log', async (t) => {
   const now = { steadyMs: 0, jumpMs: 0, aheadMs: null as number | null };
-  const clocks = { wallMs: () => 1_000_000 + now.steadyMs + now.jumpMs, steadyMs: () => now.steadyMs };
+  const clocks = { wallMs: () => 1_000_000 + now.steadyMs + now.jumpMs, monotonicMs: () => now.steadyMs };
   const clock = new AgreedClock(() => now.aheadMs, clocks);
   const after = (ms: number): number => {
     now.steadyMs += ms;

@@ -2,9 +2,9 @@
 import { decodeCommand, type Password, type Request, type Response, tokenIdOf } from '@kvd/protocol';
 import { test } from 'tap';
 import { verifyLoginToken } from '../src/auth/login-tokens.js';
-import { Logins, type LoginState } from '../src/auth/logins.js';
+import { LoginManager, type LoginState } from '../src/auth/logins.js';
 
-const sender = { address: '127.0.0.1', connection: {}, whenGone: () => () => undefined } as const;
+const sender = { address: '127.0.0.1', connection: {}, onDisconnect: () => () => undefined } as const;
 
 class State implements LoginState {
   loginKeys = new Uint8Array(0);
@@ -16,7 +16,7 @@ class State implements LoginState {
   }
 
   /** Creates the login service of a replica with this state, or with a given stale one. */
-  replica(known: LoginState = this): Logins {
+  replica(known: LoginState = this): LoginManager {
     const request = (asked: Request): Promise<Response> => {
       if (!this.hasLeader)
         return Promise.resolve({ type: 'error', code: 'KVD_TIMEOUT', message: 'nobody', outcome: 'unknown' });
@@ -27,7 +27,7 @@ class State implements LoginState {
       }
       return Promise.resolve({ type: 'result', result: { type: 'done' } });
     };
-    return new Logins(() => known, { request });
+    return new LoginManager(() => known, { request });
   }
 }
 

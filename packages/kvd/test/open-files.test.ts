@@ -1,15 +1,20 @@
 import { join } from 'node:path';
 import { test } from 'tap';
-import { connectionsFor, openFiles, openFilesMax, watchOpenFiles } from '../src/flow-control/open-files.js';
+import {
+  connectionLimitFor,
+  openFiles,
+  openFilesMax,
+  watchOpenFiles,
+} from '../src/flow-control/open-files.js';
 import { FakeClock } from './fake-clock.js';
 
 test('the connection limit leaves enough file descriptors for the stores', (t) => {
-  t.equal(connectionsFor(Number.POSITIVE_INFINITY), 8_192);
-  t.equal(connectionsFor(1_048_576), 8_192);
-  t.equal(connectionsFor(4_096), 4_096 - 2_048);
-  t.equal(connectionsFor(1_024), 512);
-  t.equal(connectionsFor(301), 150);
-  t.equal(connectionsFor(1_024, 2), 256, 'two ports share them');
+  t.equal(connectionLimitFor(Number.POSITIVE_INFINITY), 8_192);
+  t.equal(connectionLimitFor(1_048_576), 8_192);
+  t.equal(connectionLimitFor(4_096), 4_096 - 2_048);
+  t.equal(connectionLimitFor(1_024), 512);
+  t.equal(connectionLimitFor(301), 150);
+  t.equal(connectionLimitFor(1_024, 2), 256, 'two ports share them');
   t.end();
 });
 

@@ -47,10 +47,10 @@ test('every metric that OPERATIONS names exists', async (t) => {
     status: () => replica.status(),
     keys: () => 4,
     clockOffsetMs: () => 1_500,
-    room: () => ({
+    diskSpace: () => ({
       disk: { freeBytes: 5, totalBytes: 9 },
       dataBytes: 3,
-      livesOnReserve: false,
+      isReserveReleased: false,
       repairs: [],
     }),
     chaosKills: () => 0,
@@ -120,7 +120,7 @@ test('LIMITS matches the limits in the code', async (t) => {
     'operations in a branch': [count(protocol.TXN_OPERATIONS_MAX), `${protocol.TXN_RANGES_MAX} on ranges`],
     'what the gets of a transaction return': [
       kib(protocol.TXN_RESULT_BYTES_MAX),
-      kib(protocol.TXN_KEPT_RESULT_BYTES_MAX),
+      kib(protocol.TXN_STORED_RESULT_BYTES_MAX),
     ],
     leases: [count(protocol.LEASES_MAX)],
     'keys of a lease': [count(protocol.LEASE_KEYS_MAX)],

@@ -58,7 +58,7 @@ const SAMPLES: Record<
   dial: {
     text: '3=127.0.0.1:9,2=[::1]:8',
     json: '2=[::1]:8,3=127.0.0.1:9',
-    read: (o) => o.dial,
+    read: (o) => o.dialOverrides,
     becomes: [
       { id: 2, address: '[::1]:8' },
       { id: 3, address: '127.0.0.1:9' },
@@ -137,7 +137,7 @@ test('the defaults suit a LAN, and chaos is off', async (t) => {
     listen: null,
     address: '127.0.0.1:15000',
     etcd: null,
-    dial: [],
+    dialOverrides: [],
     allowHosts: [],
     allowOrigins: [],
     witness: false,

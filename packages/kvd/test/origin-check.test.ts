@@ -6,12 +6,12 @@ import { once } from 'node:events';
 import { request as httpRequest } from 'node:http';
 import { hostname } from 'node:os';
 import { test } from 'tap';
-import { originRules, checkOrigin, type RequestOrigin } from '../src/http/origin-check.js';
+import { createOriginRules, checkOrigin, type RequestOrigin } from '../src/http/origin-check.js';
 import { isLoopback } from '../src/network/loopback.js';
 import { call } from './http-call.js';
 import { serve } from './serve.js';
 
-const RULES = originRules(
+const RULES = createOriginRules(
   {
     listen: { host: 'db1.internal.example', port: 15_000 },
     allowHosts: ['kvd.example.com'],
@@ -29,7 +29,7 @@ const PROGRAM: RequestOrigin = {
   host: '127.0.0.1:15000',
   origin: undefined,
   site: undefined,
-  wantedMethod: undefined,
+  preflightMethod: undefined,
 };
 
 const CASES: readonly (readonly [what: string, visit: Partial<RequestOrigin>, expected: string | RegExp])[] =
@@ -143,7 +143,7 @@ const CASES: readonly (readonly [what: string, visit: Partial<RequestOrigin>, ex
     ['a member on this machine by its other name', { origin: 'http://localhost:15002' }, 'shared'],
     [
       'a preflight of a member',
-      { method: 'OPTIONS', origin: 'http://127.0.0.1:15002', wantedMethod: 'PUT' },
+      { method: 'OPTIONS', origin: 'http://127.0.0.1:15002', preflightMethod: 'PUT' },
       'preflight',
     ],
 
@@ -152,12 +152,12 @@ const CASES: readonly (readonly [what: string, visit: Partial<RequestOrigin>, ex
     ['its host without TLS', { origin: 'http://app.example.com' }, /--allow-origin/],
     [
       'its preflight',
-      { method: 'OPTIONS', origin: 'https://app.example.com', wantedMethod: 'PUT' },
+      { method: 'OPTIONS', origin: 'https://app.example.com', preflightMethod: 'PUT' },
       'preflight',
     ],
     [
       'a preflight of others',
-      { method: 'OPTIONS', origin: 'https://a.example', wantedMethod: 'PUT' },
+      { method: 'OPTIONS', origin: 'https://a.example', preflightMethod: 'PUT' },
       /--allow-or/,
     ],
     [

@@ -12,7 +12,7 @@ import {
 } from '@kvd/protocol';
 import { Socket } from 'node:net';
 import { test } from 'tap';
-import { OwnSession } from '../src/requests/gateway-session.js';
+import { GatewaySession } from '../src/requests/gateway-session.js';
 
 const DONE: Response = { type: 'result', result: { type: 'done' } };
 const UNAVAILABLE: Response = {
@@ -38,7 +38,7 @@ function numbered() {
       const origin = command !== null && 'origin' in command ? command.origin : 'open-session';
       asked.push({ origin, timeoutMs, answer });
     });
-  const session = new OwnSession(request, () => clock.nowMs);
+  const session = new GatewaySession(request, () => clock.nowMs);
   const put = (timeoutMs = 5_000, client?: Socket): Promise<Response> =>
     session.mutate(
       timeoutMs,
@@ -202,7 +202,7 @@ test('a session that was idle for long, or is pinned by one pending write, is re
 
 test('request timeouts are integer milliseconds with the real clock too', async (t) => {
   const asked: number[] = [];
-  const session = new OwnSession(async ({ timeoutMs }) => {
+  const session = new GatewaySession(async ({ timeoutMs }) => {
     asked.push(timeoutMs);
     await new Promise((resolve) => setTimeout(resolve, 3));
     return asked.length === 1 ? { type: 'result', result: { type: 'session', session: 7 } } : DONE;

@@ -3,7 +3,7 @@ import { EventEmitter } from 'node:events';
 import type { Worker } from 'node:worker_threads';
 import { test } from 'tap';
 import { networkOf, PasswordQueue, type PasswordClient } from '../src/auth/password-queue.js';
-import type { Task } from '../src/auth/password-thread.js';
+import type { PasswordTask } from '../src/auth/password-thread.js';
 
 /** A fake worker thread that responds when the test triggers it. */
 class SlowThread extends EventEmitter {
@@ -12,7 +12,7 @@ class SlowThread extends EventEmitter {
   terminate(): Promise<number> {
     return Promise.resolve(0);
   }
-  postMessage({ password }: Task): void {
+  postMessage({ password }: PasswordTask): void {
     this.taken.push(password);
   }
 }
@@ -25,7 +25,7 @@ function start(): { readonly queue: PasswordQueue; readonly thread: SlowThread }
 const from = (address: string, connection: object = {}): PasswordClient => ({
   address,
   connection,
-  whenGone: () => undefined,
+  onDisconnect: () => undefined,
 });
 
 test('a sender with many password checks waits behind senders with few, and is rejected first', async (t) => {
@@ -52,7 +52,7 @@ test('a queued password check is skipped when its client has disconnected', asyn
   let hangUp = (): void => undefined;
   const gone = queue.check('gone', null, {
     ...from('10.0.0.2'),
-    whenGone: (callback) => (hangUp = callback),
+    onDisconnect: (callback) => (hangUp = callback),
   });
   const last = queue.check('last', null, from('10.0.0.3'));
   hangUp();

@@ -18,7 +18,7 @@ function meterOf(): { meter: RequestMeter; waiting: { sink: ReplySink; id: numbe
   const gone: ReplySink[] = [];
   const meter = new RequestMeter({
     request: (sink, id) => void waiting.push({ sink, id }),
-    forgetSink: (sink) => void gone.push(sink),
+    dropRequests: (sink) => void gone.push(sink),
   });
   return { meter, waiting, gone };
 }
@@ -66,7 +66,7 @@ test('two clients may use the same request ids, and a disconnected client is rem
   waiting[1]?.sink.reply(7, FOUND);
   t.strictSame(heard, ['two 7']);
   t.strictSame(await counts(meter), { 'get ok': 1 });
-  meter.forgetSink(one);
-  meter.forgetSink(one);
+  meter.dropRequests(one);
+  meter.dropRequests(one);
   t.strictSame(gone, [waiting[0]?.sink], 'as the replica knows it, once');
 });

@@ -15,11 +15,11 @@ import { WatchStreams } from '../src/http/routes/kv/watch-routes.js';
 import { LiveHub } from '../src/live/live-hub.js';
 import { SlotReader } from '../src/live/slot-reader.js';
 import { SlotTimesCollector } from '../src/live/slot-times-collector.js';
-import { WorkRecorder } from '../src/live/step-recorder.js';
+import { StepRecorder } from '../src/live/step-recorder.js';
 import { LoopLag } from '../src/metrics/loop-lag.js';
 import { Metrics } from '../src/metrics/metrics.js';
 import { RequestMeter } from '../src/metrics/request-meter.js';
-import { Requesters } from '../src/requests/requester-cache.js';
+import { RequesterCache } from '../src/requests/requester-cache.js';
 import type { Requester } from '../src/requests/requester.js';
 import { systemClock } from '../src/time/clock.js';
 import type { Certificates } from '../src/tls/certificates.js';
@@ -53,13 +53,13 @@ export async function serve(
   t: Test,
   limits: Partial<HttpLimits> = {},
   state: SnapshotPorts['state'] = null,
-  admission: OriginRules = { hosts: new Set(), origins: new Set() },
+  originRules: OriginRules = { hosts: new Set(), origins: new Set() },
   certificates: Certificates | null = null,
 ): Promise<Served> {
   const replica = new FakeReplica();
   const meter = new RequestMeter(replica);
-  const requesters = new Requesters(meter);
-  const requester = requesters.withoutToken;
+  const requesters = new RequesterCache(meter);
+  const requester = requesters.anonymous;
   const facts = { failure: '', stopping: false };
   const chaos = new Chaos(
     { failRate: 0, intervalMs: 1_000, downMs: 1_000, roles: ['acceptor'] },
@@ -69,10 +69,10 @@ export async function serve(
     status: () => replica.status(),
     keys: () => 4,
     clockOffsetMs: () => 1_500,
-    room: () => ({
+    diskSpace: () => ({
       disk: { freeBytes: 5, totalBytes: 9 },
       dataBytes: 3,
-      livesOnReserve: false,
+      isReserveReleased: false,
       repairs: [],
     }),
     chaosKills: () => chaos.kills,
@@ -84,7 +84,7 @@ export async function serve(
     recentLag: () => new LoopLag().recent(),
   });
   const allFacts = (): DaemonInfo => ({ version: '1.2.3', uptimeMs: 5, exposure: '', ...facts });
-  const recorder = new WorkRecorder(
+  const recorder = new StepRecorder(
     1,
     () => 7,
     () => live.onSteps(),
@@ -101,7 +101,7 @@ export async function serve(
       targets: {
         replica,
         requesters,
-        door: { refusalOf: () => null },
+        authorizer: { refusalOf: () => null },
         requiresTls: false,
         watches: new WatchStreams(replica),
         snapshots: new SnapshotStreams({
@@ -113,28 +113,28 @@ export async function serve(
         log: new LogStreams({
           state: null,
           log: { read: (_from, _through, _bytes, done) => done(null, []) },
-          held: () => ({ cutThrough: 0, chosenThrough: 0 }),
-          kept: { has: () => false, async *read() {} },
+          storedSlots: () => ({ cutThrough: 0, chosenThrough: 0 }),
+          spool: { has: () => false, async *read() {} },
           readers: new LogReaders(() => 0),
           version: 'test',
           status: () => replica.status(),
-          ask: (request) => requester.request(request),
+          request: (request) => requester.request(request),
           refusalOf: () => null,
         }),
         live: new LiveStreams(live, 1, () => null),
         slots: new SlotRoutes({
           status: () => replica.status(),
           times: recorder.times,
-          inquiry: new SlotTimesCollector(replica, recorder.times, systemClock),
+          collector: new SlotTimesCollector(replica, recorder.times, systemClock),
           reader: new SlotReader({ read: (_from, _through, _bytes, done) => done(null, []) }, recorder.times),
         }),
-        hour: { json: () => Promise.resolve({ replicas: [] }) },
+        hourStats: { json: () => Promise.resolve({ replicas: [] }) },
         chaos,
         metrics,
-        facts: allFacts,
+        daemonInfo: allFacts,
       },
       upgrades: new Map([['/client', (_request, socket) => void socket.end('HTTP/1.1 101 Mine\r\n\r\n')]]),
-      admission,
+      originRules,
       certificates,
       log: () => undefined,
     },

@@ -9,14 +9,14 @@ class Writer {
 
   pass(ms: number): void {
     const until = this.nowMs + ms;
-    for (; this.#lookMs <= until; this.#lookMs += 20) this.slowness.look(this.#lookMs, 20);
+    for (; this.#lookMs <= until; this.#lookMs += 20) this.slowness.sample(this.#lookMs, 20);
     this.nowMs = until;
   }
 
   write(ms: number): void {
-    this.slowness.writeBegan(this.nowMs);
+    this.slowness.onWriteStart(this.nowMs);
     this.pass(ms);
-    this.slowness.writeEnded(this.nowMs);
+    this.slowness.onWriteEnd(this.nowMs);
   }
 
   writeFor(forMs: number, writeMs: number, restMs: number): void {
@@ -69,7 +69,7 @@ test('the slowness estimate decays after a replica stops writing', (t) => {
 test('a hanging write is reported while it is still in progress', (t) => {
   const writer = new Writer();
   writer.writeFor(1_000, 1, 9);
-  writer.slowness.writeBegan(writer.nowMs);
+  writer.slowness.onWriteStart(writer.nowMs);
   writer.pass(3_000);
   t.equal(writer.read(), 3_000);
   t.end();
@@ -78,11 +78,11 @@ test('a hanging write is reported while it is still in progress', (t) => {
 test('an event loop stall is reported for one second', (t) => {
   const writer = new Writer();
   writer.pass(1_000);
-  writer.slowness.look(1_170, 20);
+  writer.slowness.sample(1_170, 20);
   t.equal(Math.round(writer.slowness.read(1_170)), 150);
-  for (let nowMs = 1_190; nowMs <= 2_150; nowMs += 20) writer.slowness.look(nowMs, 20);
+  for (let nowMs = 1_190; nowMs <= 2_150; nowMs += 20) writer.slowness.sample(nowMs, 20);
   t.equal(Math.round(writer.slowness.read(2_150)), 150);
-  writer.slowness.look(2_170, 20);
+  writer.slowness.sample(2_170, 20);
   t.equal(Math.round(writer.slowness.read(2_170)), 0);
   t.end();
 });
@@ -90,7 +90,7 @@ test('an event loop stall is reported for one second', (t) => {
 test('the meter reports a stall and a write in flight', async (t) => {
   const told: number[] = [];
   const meter = new SlownessMeter((slowMs) => told.push(slowMs));
-  const ticker = setInterval(() => meter.look(20), 20);
+  const ticker = setInterval(() => meter.sample(20), 20);
   t.teardown(() => clearInterval(ticker));
   const toldOf = async (ms: number): Promise<void> => {
     while (!told.some((slowMs) => slowMs >= ms)) await new Promise((resolve) => setTimeout(resolve, 5));
@@ -99,8 +99,8 @@ test('the meter reports a stall and a write in flight', async (t) => {
   while (performance.now() < end);
   await toldOf(120);
   told.length = 0;
-  meter.writeBegan();
+  meter.onWriteStart();
   await toldOf(600);
-  meter.writeEnded();
+  meter.onWriteEnd();
   t.ok(told.every(Number.isInteger), 'whole milliseconds, as reports carry them');
 });

@@ -28,12 +28,12 @@ function watch(full = false): Watched {
       happened.push(held ? 'ensure' : 'free');
       if (held && disk.full) throw noSpace;
     },
-    condemnLog: () => happened.push('condemn'),
+    markLogCorrupt: () => happened.push('condemn'),
     freeBytes: () => disk.freeBytes,
-    lastBytes: () =>
+    freeBytesOnReserve: () =>
       happened.findLast((what) => /ensure|free/.test(what)) === 'free' ? disk.freeBytes : null,
     log: () => undefined,
-    giveUp: (reason) => happened.push(`give up: ${reason}`),
+    shutDown: (reason) => happened.push(`give up: ${reason}`),
   });
   return { guard, replica, clock, happened, disk };
 }
@@ -149,14 +149,14 @@ test('allocating the reserve is retried when there is no space, and a stopped gu
 test('free disk space is reported as the last remaining bytes only while the reserve is in use', (t) => {
   let hasReserve = true;
   const room = new DiskSpaceMonitor(t.testdir({ file: 'x' }), () => hasReserve);
-  const { disk, livesOnReserve } = room.read();
+  const { disk, isReserveReleased } = room.read();
   if (disk === null) throw new Error('the file system says how large it is');
   t.ok(disk.totalBytes >= disk.freeBytes && disk.freeBytes > 0);
-  t.equal(livesOnReserve, false);
-  t.equal(room.lastBytes, null);
+  t.equal(isReserveReleased, false);
+  t.equal(room.freeBytesOnReserve, null);
   hasReserve = false;
-  t.equal(room.read().livesOnReserve, true);
-  t.ok((room.lastBytes ?? 0) > 0);
+  t.equal(room.read().isReserveReleased, true);
+  t.ok((room.freeBytesOnReserve ?? 0) > 0);
   t.equal(new DiskSpaceMonitor('/nowhere', () => true).read().disk, null);
   t.end();
 });

@@ -42,14 +42,14 @@ test('the tables are checked once a day, even after a check that failed', async 
 test('the tables are checked immediately after a disk read error, and again a day later', async (t) => {
   const { watch, pass } = watchOf([null, null, new StoreError('damaged', 'it cannot be read: EIO')]);
   await pass(20);
-  watch.hurry();
-  watch.hurry();
+  watch.checkNow();
+  watch.checkNow();
   t.strictSame(await pass(0), ['check', 'tables-checked'], 'once, however much it could not');
   t.strictSame(await pass(23), []);
   t.strictSame(await pass(1), ['check', 'tables-checked']);
-  watch.hurry();
+  watch.checkNow();
   t.strictSame(await pass(0), ['check', 'it cannot be read: EIO']);
-  watch.hurry();
+  watch.checkNow();
   t.strictSame(await pass(100), [], 'the daemon ends then');
 });
 

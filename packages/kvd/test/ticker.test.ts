@@ -9,9 +9,9 @@ function firings(
   return new Promise((resolve) => {
     const dues: number[] = [];
     const ticks: number[] = [];
-    const meter = { look: (dueMs: number) => void dues.push(dueMs) };
+    const meter = { sample: (dueMs: number) => void dues.push(dueMs) };
     const replica = {
-      get isQuiet() {
+      get isIdle() {
         return isQuiet(dues.length);
       },
       tick: () => {
@@ -45,7 +45,7 @@ test('the ticker ticks once per interval, or twice every second interval while t
 
 test('the ticker does not tick after stop()', async (t) => {
   let ticks = 0;
-  const replica = { isQuiet: false, tick: () => void (ticks += 1) };
+  const replica = { isIdle: false, tick: () => void (ticks += 1) };
   const ticker = new Ticker(1, replica, []);
   ticker.start();
   ticker.stop();

@@ -4,7 +4,7 @@
 import { X509Certificate } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { whyNoKvd, whyUntrusted } from '@kvd/protocol';
+import { describeWrongEndpoint, describeCertificateError } from '@kvd/protocol';
 import { type Test, test } from 'tap';
 import { TestAuthority } from '../../../test/support/certificates.js';
 import { StartError } from '../src/process/exit-codes.js';
@@ -14,7 +14,7 @@ import {
   certificateProblemsOf,
   parseCredentials,
   type TlsPaths,
-  whyNotOfReplica,
+  replicaCertificateProblemOf,
 } from '../src/tls/credentials.js';
 
 const DAY_MS = 86_400_000;
@@ -57,9 +57,9 @@ test('only a certificate that names the advertised host authenticates a replica'
   const certificate = (name: string, hosts: readonly string[]): X509Certificate =>
     new X509Certificate(readFileSync(authority.issue({ name, hosts }).cert));
   const replica = certificate('db1', ['db1']);
-  t.equal(whyNotOfReplica(replica, 'db1'), null);
-  t.equal(whyNotOfReplica(replica, 'db2'), 'its certificate names DNS:db1, and not db2');
-  t.equal(whyNotOfReplica(certificate('db2', []), 'db2'), 'its certificate is for clients only');
+  t.equal(replicaCertificateProblemOf(replica, 'db1'), null);
+  t.equal(replicaCertificateProblemOf(replica, 'db2'), 'its certificate names DNS:db1, and not db2');
+  t.equal(replicaCertificateProblemOf(certificate('db2', []), 'db2'), 'its certificate is for clients only');
   t.end();
 });
 
@@ -110,7 +110,7 @@ test('changed TLS files are reloaded if valid, and the old ones stay in use othe
     return events.at(-1);
   };
   let renewed = 0;
-  certificates.begin(1, 'db1:15000', trace, () => (renewed += 1));
+  certificates.startWatching(1, 'db1:15000', trace, () => (renewed += 1));
   const first = certificates.report();
   t.match(first, { mode: 'accept', clients: 'optional', problem: '' });
 
@@ -136,7 +136,7 @@ test('changed TLS files are reloaded if valid, and the old ones stay in use othe
 
 test('TLS errors are translated into readable messages', (t) => {
   const said = (code: string, message = '', more: object = {}): string | undefined =>
-    whyNoKvd(Object.assign(new Error(message), { code, ...more }));
+    describeWrongEndpoint(Object.assign(new Error(message), { code, ...more }));
   t.equal(said('CERT_HAS_EXPIRED'), 'its certificate has expired');
   t.equal(said('SELF_SIGNED_CERT_IN_CHAIN'), 'its certificate is not signed by a trusted CA');
   t.equal(
@@ -152,6 +152,6 @@ test('TLS errors are translated into readable messages', (t) => {
     'TLS failed: no shared cipher',
   );
   t.equal(said('ECONNREFUSED', 'connect ECONNREFUSED'), undefined);
-  t.equal(whyUntrusted('SOMETHING_ELSE'), 'its certificate is not valid (SOMETHING_ELSE)');
+  t.equal(describeCertificateError('SOMETHING_ELSE'), 'its certificate is not valid (SOMETHING_ELSE)');
   t.end();
 });

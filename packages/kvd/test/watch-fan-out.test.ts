@@ -54,7 +54,7 @@ class Client {
         onWelcome: () => (this.isWelcome = true),
         onResponse: (_id, response) => this.results.push(response),
         onWatchMessage: (watchId, message) => this.onTold(watchId, message),
-        onMoving: () => undefined,
+        onTransferProgress: () => undefined,
         onClosed: (error) => this.problems.push(error.message),
       },
     );

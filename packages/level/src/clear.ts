@@ -4,7 +4,7 @@ import { TXN_OPERATIONS_MAX } from '@kvd/protocol';
 import type { Write } from './remote.js';
 
 /** The maximum number of key bytes in one transaction. The rest of its size limit is left for everything else. */
-const KEY_BYTES_IN_ONE = 1024 * 1024;
+const TXN_KEY_BYTES_MAX = 1024 * 1024;
 
 /**
  * Deletes the entries' keys in transactions that are as large as possible. Each transaction is atomic, but the deletion
@@ -17,7 +17,7 @@ export async function clearOneByOne(
   let writes: Write[] = [];
   let bytes = 0;
   for await (const { keyBytes } of entries) {
-    if (writes.length === TXN_OPERATIONS_MAX || bytes + keyBytes.length > KEY_BYTES_IN_ONE) {
+    if (writes.length === TXN_OPERATIONS_MAX || bytes + keyBytes.length > TXN_KEY_BYTES_MAX) {
       await write(writes);
       writes = [];
       bytes = 0;

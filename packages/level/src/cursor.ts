@@ -24,15 +24,15 @@ export class Cursor {
   readonly #options: CursorOptions;
   /** The range of the entries that were not taken yet. */
   #rest: Range;
-  #left: number;
-  #walk: AsyncGenerator<Entry, void, void> | null = null;
+  #remaining: number;
+  #generator: AsyncGenerator<Entry, void, void> | null = null;
 
   constructor(remote: Remote, revision: Promise<number>, options: CursorOptions) {
     this.#remote = remote;
     this.#revision = revision;
     this.#options = options;
     this.#rest = options.range;
-    this.#left = options.limit;
+    this.#remaining = options.limit;
     // take() throws the error. If it is never called, the rejection would be unhandled.
     revision.catch(() => undefined);
   }
@@ -42,38 +42,42 @@ export class Cursor {
    * call.
    */
   async take(size: number): Promise<Entry[]> {
-    const count = Math.min(size, this.#left);
+    const count = Math.min(size, this.#remaining);
     const entries: Entry[] = [];
     try {
-      this.#walk ??= this.#pages(await this.#revision, count);
+      this.#generator ??= this.#pages(await this.#revision, count);
       while (entries.length < count) {
-        const step = await this.#walk.next();
+        const step = await this.#generator.next();
         if (step.done === true) break;
         entries.push(step.value);
       }
     } catch (error) {
-      this.#walk = null;
+      this.#generator = null;
       throw error;
     }
     const last = entries.at(-1);
     if (last !== undefined) this.#rest = beyond(this.#rest, last.keyBytes, this.#options.reverse);
-    this.#left -= entries.length;
+    this.#remaining -= entries.length;
     return entries;
   }
 
   /** Continues at `target`. If that is outside the range, the cursor is exhausted. */
   seek(target: Uint8Array): void {
     const { range, reverse } = this.#options;
-    this.#walk = null;
+    this.#generator = null;
     this.#rest = isIn(range, target) ? fromBound(range, target, reverse) : { from: target, to: target };
   }
 
   async *#pages(at: number, wanted: number): AsyncGenerator<Entry, void, void> {
     const { reverse, keysOnly, signal } = this.#options;
     let rest = this.#rest;
-    let left = this.#left;
-    for (let page = Math.max(FIRST_PAGE_ENTRIES, wanted); left > 0 && !isEmpty(rest); page *= PAGE_GROWTH) {
-      const limit = Math.min(page, left);
+    let remaining = this.#remaining;
+    for (
+      let page = Math.max(FIRST_PAGE_ENTRIES, wanted);
+      remaining > 0 && !isEmpty(rest);
+      page *= PAGE_GROWTH
+    ) {
+      const limit = Math.min(page, remaining);
       let last: Entry | null = null;
       let count = 0;
       for await (const entry of this.#remote.scan({ range: rest, at, reverse, keysOnly, limit, signal })) {
@@ -83,7 +87,7 @@ export class Cursor {
       }
       if (last === null || count < limit) return;
       rest = beyond(rest, last.keyBytes, reverse);
-      left -= count;
+      remaining -= count;
     }
   }
 }

@@ -33,7 +33,7 @@ export interface KvdLevelOptions<K = string, V = string>
 }
 
 /** The maximum number of concurrent reads in one getMany(). */
-const READ_AT_ONCE = 1_024;
+const READ_CONCURRENCY = 1_024;
 
 interface ReadOptions {
   readonly valueEncoding: Format;
@@ -63,7 +63,7 @@ type BatchOperation =
  */
 export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V> {
   readonly #connectOptions: ConnectOptions;
-  readonly #space: Keyspace;
+  readonly #keyspace: Keyspace;
   readonly #order = new OperationOrder();
   #remote: Remote | null = null;
 
@@ -90,7 +90,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
     this.#connectOptions = { name: 'kvd-level', ...Object.fromEntries(known), endpoints };
     if (typeof prefix !== 'string' && !isUint8Array(prefix))
       throw new TypeError('prefix: expected a string or a Uint8Array');
-    this.#space = new Keyspace(toBytes(prefix));
+    this.#keyspace = new Keyspace(toBytes(prefix));
   }
 
   async _open(options: { createIfMissing: boolean; errorIfExists: boolean }): Promise<void> {
@@ -110,7 +110,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
 
   async _get(key: Stored, { valueEncoding, snapshot }: ReadOptions): Promise<Stored | undefined> {
     const remote = this.#connected();
-    const at = this.#space.key(key);
+    const at = this.#keyspace.key(key);
     const value = await this.#readOne(snapshot, (revision) => remote.get(at, revision));
     return value && fromBytes(value, valueEncoding);
   }
@@ -123,7 +123,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
 
   async _has(key: Stored, { snapshot }: Pick<ReadOptions, 'snapshot'>): Promise<boolean> {
     const remote = this.#connected();
-    const at = this.#space.key(key);
+    const at = this.#keyspace.key(key);
     return this.#readOne(snapshot, (revision) => remote.has(at, revision));
   }
 
@@ -154,11 +154,11 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
 
   async _clear({ snapshot, reverse, limit, ...bounds }: ClearOptions): Promise<void> {
     const remote = this.#connected();
-    const range = this.#space.range(bounds);
+    const range = this.#keyspace.range(bounds);
     if (isEmpty(range)) return;
     await this.#order.track(async () => {
-      const whole = limit < 0 && !isGiven(snapshot);
-      if (whole && (await this.#order.write(() => remote.deleteRange(range)))) return;
+      const isWholeRange = limit < 0 && !isSnapshotSet(snapshot);
+      if (isWholeRange && (await this.#order.write(() => remote.deleteRange(range)))) return;
       const at = await this.#revision(snapshot);
       const entries = remote.scan({ range, at, reverse, keysOnly: true, limit: toLimit(limit) });
       await clearOneByOne(entries, (writes) => this.#write(writes));
@@ -167,11 +167,11 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
 
   _iterator(options: EncodedIteratorOptions): KvdIterator<K, V> {
     const { reverse, limit, values, signal, snapshot } = options;
-    const range = this.#space.range(options);
+    const range = this.#keyspace.range(options);
     const order = { reverse, keysOnly: !values, limit: toLimit(limit), signal };
     const cursor = new Cursor(this.#connected(), this.#revision(snapshot, signal), { range, ...order });
     // The cast is needed depending on what tsc has checked before this file.
-    return new KvdIterator(this as AbstractLevel<Stored, K, V>, options, cursor, this.#space);
+    return new KvdIterator(this as AbstractLevel<Stored, K, V>, options, cursor, this.#keyspace);
   }
 
   _snapshot(options: { owner: unknown }): KvdSnapshot {
@@ -183,13 +183,13 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
    * starts later.
    */
   async #revision(snapshot: unknown, signal?: AbortSignal): Promise<number> {
-    if (isGiven(snapshot)) return KvdSnapshot.revisionOf(snapshot, this);
+    if (isSnapshotSet(snapshot)) return KvdSnapshot.revisionOf(snapshot, this);
     const remote = this.#connected();
     return this.#order.read(() => remote.revision(signal));
   }
 
   #readOne<T>(snapshot: unknown, read: (revision: number | undefined) => Promise<T>): Promise<T> {
-    if (!isGiven(snapshot)) return this.#order.read(() => read(undefined));
+    if (!isSnapshotSet(snapshot)) return this.#order.read(() => read(undefined));
     return this.#order.track(async () => read(await KvdSnapshot.revisionOf(snapshot, this)));
   }
 
@@ -199,13 +199,13 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
     snapshot: unknown,
     read: (key: Uint8Array, revision: number) => Promise<T>,
   ): Promise<T[]> {
-    const located = keys.map((key) => this.#space.key(key));
+    const located = keys.map((key) => this.#keyspace.key(key));
     return this.#order.track(async () => {
       const revision = await this.#revision(snapshot);
       const values: T[] = [];
       // Limits how many reads wait in the client at once.
-      for (let at = 0; at < located.length; at += READ_AT_ONCE) {
-        const page = located.slice(at, at + READ_AT_ONCE);
+      for (let at = 0; at < located.length; at += READ_CONCURRENCY) {
+        const page = located.slice(at, at + READ_CONCURRENCY);
         values.push(...(await Promise.all(page.map((key) => read(key, revision)))));
       }
       return values;
@@ -219,7 +219,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
 
   /** @throws LevelError LEVEL_INVALID_KEY, LEVEL_INVALID_VALUE */
   #toWrite(operation: BatchOperation): Write {
-    const key = this.#space.key(operation.key);
+    const key = this.#keyspace.key(operation.key);
     if (operation.type === 'del') return { key, value: null };
     const value = toBytes(operation.value);
     try {
@@ -236,7 +236,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
   }
 }
 
-function isGiven(snapshot: unknown): boolean {
+function isSnapshotSet(snapshot: unknown): boolean {
   return snapshot !== undefined && snapshot !== null;
 }
 

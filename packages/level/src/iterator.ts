@@ -22,18 +22,18 @@ type Item = [key: Stored | undefined, value: Stored | undefined];
 
 export class KvdIterator<K, V> extends AbstractIterator<AbstractLevel<Stored, K, V>, K, V> {
   readonly #cursor: Cursor;
-  readonly #space: Keyspace;
+  readonly #keyspace: Keyspace;
   readonly #options: EncodedIteratorOptions;
 
   constructor(
     database: AbstractLevel<Stored, K, V>,
     options: EncodedIteratorOptions,
     cursor: Cursor,
-    space: Keyspace,
+    keyspace: Keyspace,
   ) {
     super(database, options as AbstractIteratorOptions<K, V>);
     this.#cursor = cursor;
-    this.#space = space;
+    this.#keyspace = keyspace;
     this.#options = options;
   }
 
@@ -51,13 +51,13 @@ export class KvdIterator<K, V> extends AbstractIterator<AbstractLevel<Stored, K,
   }
 
   _seek(target: Stored): void {
-    this.#cursor.seek(this.#space.locate(target));
+    this.#cursor.seek(this.#keyspace.locate(target));
   }
 
   readonly #toItem = (entry: Entry): Item => {
     const { keys, values, keyEncoding, valueEncoding } = this.#options;
     return [
-      keys ? fromBytes(this.#space.strip(entry.keyBytes), keyEncoding) : undefined,
+      keys ? fromBytes(this.#keyspace.strip(entry.keyBytes), keyEncoding) : undefined,
       values ? fromBytes(entry.value, valueEncoding) : undefined,
     ];
   };

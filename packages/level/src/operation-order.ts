@@ -9,8 +9,8 @@ export class OperationOrder {
   /** Reads that have neither a revision nor a response yet, in start order. */
   readonly #unsettled = new Set<number>();
   /** Writes that wait for all reads up to a number, in start order. */
-  #waiting: { readonly read: number; readonly go: () => void }[] = [];
-  #underWay = 0;
+  #waiting: { readonly read: number; readonly resume: () => void }[] = [];
+  #inFlight = 0;
   #onIdle: (() => void)[] = [];
 
   /** Runs a read of the current state. It is ordered as of this call. */
@@ -28,30 +28,30 @@ export class OperationOrder {
   async write<T>(run: () => Promise<T>): Promise<T> {
     return this.track(async () => {
       if (this.#unsettled.size > 0)
-        await new Promise<void>((go) => this.#waiting.push({ read: this.#lastRead, go }));
+        await new Promise<void>((resume) => this.#waiting.push({ read: this.#lastRead, resume }));
       return run();
     });
   }
 
   /** Runs an operation that no write has to wait for, such as a read at a known revision. */
   async track<T>(run: () => Promise<T>): Promise<T> {
-    this.#underWay++;
+    this.#inFlight++;
     try {
       return await run();
     } finally {
-      this.#underWay--;
-      if (this.#underWay === 0) for (const idle of this.#onIdle.splice(0)) idle();
+      this.#inFlight--;
+      if (this.#inFlight === 0) for (const idle of this.#onIdle.splice(0)) idle();
     }
   }
 
   /** Resolves when no operation is in flight. */
   async idle(): Promise<void> {
-    if (this.#underWay > 0) await new Promise<void>((idle) => this.#onIdle.push(idle));
+    if (this.#inFlight > 0) await new Promise<void>((idle) => this.#onIdle.push(idle));
   }
 
   #release(): void {
     const [oldest = Number.POSITIVE_INFINITY] = this.#unsettled;
     const held = this.#waiting.findIndex((write) => write.read >= oldest);
-    for (const write of this.#waiting.splice(0, held < 0 ? this.#waiting.length : held)) write.go();
+    for (const write of this.#waiting.splice(0, held < 0 ? this.#waiting.length : held)) write.resume();
   }
 }

@@ -8,7 +8,7 @@ import { LevelError, toLevelError } from './errors.js';
 import { onlyKey, type Range } from './keyspace.js';
 
 /** Read the state after this revision. Undefined: the current state, linearizable. */
-export type At = number | undefined;
+export type ReadRevision = number | undefined;
 
 /** A change of one key. `value` null deletes it. */
 export interface Write {
@@ -33,29 +33,29 @@ export class Remote {
   }
 
   static async connect(options: ConnectOptions): Promise<Remote> {
-    return new Remote(await mapped(connect(options)));
+    return new Remote(await withLevelErrors(connect(options)));
   }
 
   /** The current revision. Includes every write that was acknowledged before the call. */
   revision(signal?: AbortSignal): Promise<number> {
-    return mapped(this.#client.revision(withSignal(signal)), signal);
+    return withLevelErrors(this.#client.revision(withSignal(signal)), signal);
   }
 
-  async get(key: Uint8Array, at: At): Promise<Uint8Array | undefined> {
-    if (at === NOTHING_YET) return undefined;
-    return (await mapped(this.#client.get(key, revisionOf(at))))?.value;
+  async get(key: Uint8Array, at: ReadRevision): Promise<Uint8Array | undefined> {
+    if (at === EMPTY_REVISION) return undefined;
+    return (await withLevelErrors(this.#client.get(key, revisionOf(at))))?.value;
   }
 
-  async has(key: Uint8Array, at: At): Promise<boolean> {
-    if (at === NOTHING_YET) return false;
+  async has(key: Uint8Array, at: ReadRevision): Promise<boolean> {
+    if (at === EMPTY_REVISION) return false;
     // Counts the key, so that its value is not sent.
     const count = this.#client.count({ ...toOptions(onlyKey(key)), ...revisionOf(at) });
-    return (await mapped(count)) > 0;
+    return (await withLevelErrors(count)) > 0;
   }
 
   /** Fetches pages as the entries are consumed. */
   async *scan({ range, at, limit, signal, ...order }: RemoteScan): AsyncGenerator<Entry, void, void> {
-    if (at === NOTHING_YET) return;
+    if (at === EMPTY_REVISION) return;
     const bounded = Number.isFinite(limit) ? { limit } : {};
     const options = { ...toOptions(range), ...order, ...bounded, ...revisionOf(at), ...withSignal(signal) };
     try {
@@ -94,18 +94,18 @@ export class Remote {
   }
 
   close(): Promise<void> {
-    return mapped(this.#client.close());
+    return withLevelErrors(this.#client.close());
   }
 
   async #writeOne({ key, value }: Write): Promise<void> {
-    await mapped<unknown>(value === null ? this.#client.delete(key) : this.#client.put(key, value));
+    await withLevelErrors<unknown>(value === null ? this.#client.delete(key) : this.#client.put(key, value));
   }
 }
 
 /** The revision of a cluster that was never written to. The client would interpret 0 as "the current state". */
-const NOTHING_YET = 0;
+const EMPTY_REVISION = 0;
 
-function revisionOf(at: At): { revision?: number } {
+function revisionOf(at: ReadRevision): { revision?: number } {
   return at === undefined ? {} : { revision: at };
 }
 
@@ -121,7 +121,7 @@ function isTooLarge(error: unknown): error is KvdError {
   return error instanceof KvdError && error.code === 'KVD_TOO_LARGE' && error.outcome === 'not-done';
 }
 
-function mapped<T>(call: Promise<T>, signal?: AbortSignal): Promise<T> {
+function withLevelErrors<T>(call: Promise<T>, signal?: AbortSignal): Promise<T> {
   return call.catch((error: unknown) => {
     throw toLevelError(error, signal);
   });

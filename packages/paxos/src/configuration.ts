@@ -22,7 +22,7 @@ export function votersOf(configuration: Configuration): Member[] {
   return configuration.members.filter((member) => member.role !== 'learner');
 }
 
-export function levelOf(configuration: Configuration | null | undefined): number {
+export function clusterVersionOf(configuration: Configuration | null | undefined): number {
   return configuration?.level ?? 0;
 }
 
@@ -148,7 +148,7 @@ export class ConfigurationHistory {
    * Restores configurations that were dropped for a log truncation that never reached the disk. The slots that are
    * still in the log need them (S9). They are restored only if none is missing between them and the oldest known one.
    */
-  takeBack(onDisk: readonly ConfigurationAt[]): void {
+  restore(onDisk: readonly ConfigurationAt[]): void {
     const [oldest] = this.list;
     const older = onDisk.filter(({ slot }) => slot < (oldest?.slot ?? 0));
     if (older.at(-1)?.slot === oldest?.configuration.replaces) this.list.unshift(...older);
@@ -182,7 +182,7 @@ export class ConfigurationHistory {
   }
 
   /** True if any known configuration lists this incarnation. */
-  names(identity: Identity): boolean {
+  lists(identity: Identity): boolean {
     return this.list.some(({ configuration }) => memberOf(configuration, identity) !== undefined);
   }
 }

@@ -30,7 +30,7 @@ export interface NodeOptions {
   readonly alpha: number;
   readonly acceptQuorum?: number;
   /** The cluster version that all founding members support; 0 while one of them is not connected. Defaults to 0. */
-  readonly foundingLevel?: () => number;
+  readonly foundingVersion?: () => number;
   /**
    * Replicas that may know the membership although no configuration lists them. They are queried while there is no
    * leader, and when a peer has truncated slots that this replica needs.
@@ -48,9 +48,9 @@ export interface NodeOptions {
    * True if something on this replica is waiting for the next chosen slot, and the leader supports the `eager-answer`
    * message.
    */
-  readonly isAwaited?: () => boolean;
+  readonly wantsChosenNotice?: () => boolean;
   /** True if so much data is in flight to this peer that an accept may take a long time to arrive. */
-  readonly isLate?: (peer: ReplicaId) => boolean;
+  readonly isBacklogged?: (peer: ReplicaId) => boolean;
   readonly timing: Timing;
   /** The maximum number of entries in one page of a promise. Defaults to 1,024. */
   readonly promiseEntries?: number;
@@ -65,7 +65,7 @@ export interface NodeOptions {
   readonly rules?: Partial<Rules>;
 }
 
-export interface Context {
+export interface PaxosContext {
   readonly options: NodeOptions;
   readonly rules: Rules;
   readonly history: ConfigurationHistory;
@@ -84,6 +84,6 @@ export interface Context {
 }
 
 /** The slot through which all slots are known to be chosen. */
-export function chosenThroughOf({ acceptor, learner }: Context): Slot {
+export function chosenThroughOf({ acceptor, learner }: PaxosContext): Slot {
   return learner?.chosenThrough ?? acceptor?.chosenThrough ?? 0;
 }

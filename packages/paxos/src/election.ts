@@ -41,7 +41,7 @@ export class Election {
 
   /** Records a message from a leader at or above the ballot that we promised. Only such a leader counts as alive. */
   heardLeader(ballot: Ballot): void {
-    this.progress();
+    this.resetTimer();
     this.failures = 0;
     if (this.leaderBallot && compareBallots(ballot, this.leaderBallot) === 0) return;
     this.leaderBallot = ballot;
@@ -65,7 +65,7 @@ export class Election {
     }
     this.candidateBallot = ballot;
     this.leaderBallot = null;
-    this.progress();
+    this.resetTimer();
     this.waitTicks = this.drawTimeout();
   }
 
@@ -82,7 +82,7 @@ export class Election {
   }
 
   /** Restarts the timer because our own campaign is making progress, so the next one is not due yet. */
-  progress(): void {
+  resetTimer(): void {
     this.silentTicks = 0;
     this.heldOffTicks = 0;
   }
@@ -93,7 +93,7 @@ export class Election {
     if (this.silentTicks > this.timing.electionTicks) this.leaderBallot = null;
     if (this.silentTicks < this.waitTicks) return false;
     this.leaderBallot = null;
-    this.progress();
+    this.resetTimer();
     this.failures = Math.min(this.failures + 1, BACKOFF_MAX);
     this.waitTicks = this.drawTimeout();
     return true;
@@ -107,14 +107,14 @@ export class Election {
   }
 
   /** Called when leadership or a campaign is lost. Retries soon, after a random backoff. */
-  retreat(): void {
+  backOff(): void {
     this.leaderBallot = null;
     this.silentTicks = 0;
     this.waitTicks = this.drawBackoff();
   }
 
   /** Called after a leadership transfer. Gives the new leader time to take over. */
-  yieldTo(): void {
+  onLeadershipTransferred(): void {
     this.leaderBallot = null;
     this.silentTicks = 0;
     this.waitTicks = this.drawTimeout();
@@ -131,7 +131,7 @@ export class Election {
   }
 
   /** May a probe by `candidate` be granted? Only if no other leader is alive. */
-  grants(candidate: ReplicaId): boolean {
+  grantsProbe(candidate: ReplicaId): boolean {
     return this.leader === 0 || this.leader === candidate;
   }
 

@@ -4,7 +4,7 @@ import type { ConfigurationAt, Identity, MarkerNumber, ReplicaId, Slot } from '.
 
 export type Role = 'acceptor' | 'learner' | 'proposer';
 
-export type Input =
+export type PaxosInput =
   | { readonly type: 'tick' }
   /** `marker` is the number of the sender's last durable write. */
   | {

@@ -5,7 +5,7 @@
  */
 import { compareBallots } from './ballot.js';
 import { isPhase2Quorum } from './configuration.js';
-import type { Context } from './context.js';
+import type { PaxosContext } from './context.js';
 import { HOLD_OFF_TIMEOUTS } from './election.js';
 import { invariant } from './invariant.js';
 import type { Accept, Heartbeat } from './messages.js';
@@ -33,7 +33,7 @@ const UNLEARNED_TIMEOUTS = 3;
  * A leader steps down after this many election timeouts without a response from a quorum. The others wait one to two
  * timeouts before they elect a new leader. Stepping down earlier would turn a short stall into an election.
  */
-const UNHEARD_TIMEOUTS = 2;
+const NO_QUORUM_TIMEOUTS = 2;
 /** At most this many slots are retransmitted at once, oldest first. */
 const RESEND_SLOTS = 32;
 
@@ -53,18 +53,18 @@ export class Leadership {
   private ticksSinceHeartbeat = 0;
   private ticksSinceQuorum = 0;
   /** The members that have responded at this ballot since a quorum last did. */
-  private readonly heard = new Map<ReplicaId, Incarnation>();
+  private readonly responded = new Map<ReplicaId, Incarnation>();
   /** For each member, the ticks for which a large message has been arriving from it without any response in between. */
   private readonly arriving = new Map<ReplicaId, number>();
   /** For each member, the first slot of the last prepare sent to it, and the last round that had begun then. */
-  private readonly asked = new Map<ReplicaId, { readonly fromSlot: Slot; readonly round: number }>();
+  private readonly lastPrepares = new Map<ReplicaId, { readonly fromSlot: Slot; readonly round: number }>();
   /** For each member, the last round that had begun while a large message was in flight to or from it. */
-  private readonly lateIn = new Map<ReplicaId, number>();
+  private readonly lastBackloggedRound = new Map<ReplicaId, number>();
   /** Ticks since a promise reported chosen slots that could not be learned yet. */
   private ticksUnlearned = 0;
 
   constructor(
-    private readonly context: Context,
+    private readonly context: PaxosContext,
     readonly ballot: Ballot,
     readonly promises: PromiseSet,
   ) {
@@ -134,7 +134,7 @@ export class Leadership {
    */
   onAccepted(from: Identity, ballot: Ballot, slots: readonly Slot[]): void {
     if (compareBallots(ballot, this.ballot) !== 0) return;
-    this.hear(from);
+    this.recordResponse(from);
     for (const slot of slots) {
       const flight = this.inFlight.get(slot);
       if (!flight) continue;
@@ -148,12 +148,12 @@ export class Leadership {
   }
 
   /** A member has promised no higher ballot. The response also shows that it receives the leader's messages. */
-  onHeartbeatAnswer(from: Identity, ballot: Ballot, round: number, isAwaited = false): void {
+  onHeartbeatAnswer(from: Identity, ballot: Ballot, round: number, wantsNotice = false): void {
     if (compareBallots(ballot, this.ballot) !== 0) return;
-    this.hear(from);
-    if (isAwaited) this.awaiting.add(from.replicaId);
+    this.recordResponse(from);
+    if (wantsNotice) this.awaiting.add(from.replicaId);
     else this.awaiting.delete(from.replicaId);
-    this.reads.answer(from, round);
+    this.reads.onResponse(from, round);
   }
 
   /**
@@ -161,13 +161,13 @@ export class Leadership {
    * responsive.
    */
   onArriving(peer: ReplicaId): void {
-    this.lateIn.set(peer, this.reads.round);
+    this.lastBackloggedRound.set(peer, this.reads.round);
     const incarnation = this.promises.votes().get(peer);
     const ticks = (this.arriving.get(peer) ?? 0) + 1;
     if (incarnation === undefined || ticks > this.context.options.timing.electionTicks * HOLD_OFF_TIMEOUTS)
       return;
     this.arriving.set(peer, ticks);
-    this.heard.set(peer, incarnation);
+    this.responded.set(peer, incarnation);
   }
 
   /** The member may reconnect with an older release, which does not support notices. */
@@ -175,8 +175,8 @@ export class Leadership {
     this.awaiting.delete(peer);
   }
 
-  arrive(token: number): void {
-    if (this.reads.arrive(token, this.chosenThrough, this.established)) this.beginRound();
+  onRead(token: number): void {
+    if (this.reads.add(token, this.chosenThrough, this.established)) this.beginRound();
   }
 
   /**
@@ -202,7 +202,7 @@ export class Leadership {
     // The voters of the next configuration must also promise and respond. No read is confirmed without them.
     const configuration = this.context.history.at(this.chosenThrough + 1);
     if (!configuration) return [];
-    this.reads.governedBy(configuration);
+    this.reads.setConfiguration(configuration);
     if (this.established && this.reads.release(this.chosenThrough)) this.beginRound();
     const confirmed = this.isPromisedBy(configuration) ? this.reads.takeConfirmed(configuration) : [];
     if (this.reads.wantsRound) this.beginRound();
@@ -211,11 +211,11 @@ export class Leadership {
 
   /** Returns false if no phase-2 quorum has responded for a long time. The leader must then step down. */
   tick(): boolean {
-    const { isLate, timing } = this.context.options;
-    for (const id of this.peers()) if (isLate?.(id)) this.lateIn.set(id, this.reads.round);
-    this.ticksSinceQuorum = this.isHeard() ? 0 : this.ticksSinceQuorum + 1;
+    const { isBacklogged, timing } = this.context.options;
+    for (const id of this.peers()) if (isBacklogged?.(id)) this.lastBackloggedRound.set(id, this.reads.round);
+    this.ticksSinceQuorum = this.hasQuorumResponded() ? 0 : this.ticksSinceQuorum + 1;
     this.ticksSinceHeartbeat += 1;
-    if (this.ticksSinceQuorum > timing.electionTicks * UNHEARD_TIMEOUTS) return false;
+    if (this.ticksSinceQuorum > timing.electionTicks * NO_QUORUM_TIMEOUTS) return false;
     // The member that reported these slots may be gone, and the values with it. Only the promises for a new ballot can
     // settle that.
     this.ticksUnlearned = this.promises.chosenThrough > this.chosenThrough ? this.ticksUnlearned + 1 : 0;
@@ -229,16 +229,16 @@ export class Leadership {
     return true;
   }
 
-  private hear({ replicaId, incarnation }: Identity): void {
-    this.heard.set(replicaId, incarnation);
+  private recordResponse({ replicaId, incarnation }: Identity): void {
+    this.responded.set(replicaId, incarnation);
     this.arriving.delete(replicaId);
   }
 
   /** True if a phase-2 quorum has responded since the last time one did. */
-  private isHeard(): boolean {
+  private hasQuorumResponded(): boolean {
     const configuration = this.context.history.at(this.chosenThrough + 1);
-    if (!configuration || !isPhase2Quorum(configuration, this.heard)) return false;
-    this.heard.clear();
+    if (!configuration || !isPhase2Quorum(configuration, this.responded)) return false;
+    this.responded.clear();
     return true;
   }
 
@@ -253,7 +253,7 @@ export class Leadership {
       const slot = this.nextSlot;
       // A late promise reported more chosen slots. They must be learned, not proposed in.
       if (slot <= this.promises.chosenThrough) return;
-      const last = Math.max(this.promises.lastReported, this.takeOverSlot - 1);
+      const last = Math.max(this.promises.lastReported, this.latestConfigurationStart - 1);
       if (slot > last && this.barrier > 0) return;
       if (!this.mayProposeIn(slot)) return;
       const found = this.promises.mustPropose(slot);
@@ -280,7 +280,7 @@ export class Leadership {
   }
 
   /** The first slot that the latest configuration governs; 0 if that is the founding configuration. */
-  private get takeOverSlot(): Slot {
+  private get latestConfigurationStart(): Slot {
     const { latest, alpha } = this.context.history;
     return latest && latest.configuration.replaces > 0 ? latest.slot + alpha : 0;
   }
@@ -301,7 +301,7 @@ export class Leadership {
     this.inFlight.set(slot, { value, votes: new Map(), waitedTicks: 0, sentInRound: this.reads.round });
     this.sendAccept(this.peers(), slot, value);
     this.notifiedThrough = this.chosenThrough;
-    this.acceptMyself(slot, value);
+    this.acceptLocally(slot, value);
   }
 
   private sendAccept(to: readonly ReplicaId[], slot: Slot, value: Value): void {
@@ -309,17 +309,17 @@ export class Leadership {
   }
 
   /** Our own vote counts like any other: when its response arrives, after the write. (S1) */
-  private acceptMyself(slot: Slot, value: Value): void {
+  private acceptLocally(slot: Slot, value: Value): void {
     this.context.acceptor?.onAccept(this.self.replicaId, this.acceptOf(slot, value), true);
   }
 
-  get owesNotice(): boolean {
+  get hasPendingNotice(): boolean {
     return this.awaiting.size > 0 && this.notifiedThrough < this.chosenThrough;
   }
 
   /** Sends chosenThrough to the waiting members. The others learn it from the next message. */
-  tellAwaiting(): void {
-    if (!this.owesNotice) return;
+  notifyAwaiting(): void {
+    if (!this.hasPendingNotice) return;
     const { ballot, chosenThrough } = this;
     this.notifiedThrough = chosenThrough;
     const to = this.peers().filter((id) => this.awaiting.has(id));
@@ -355,10 +355,10 @@ export class Leadership {
     const { round } = this.reads;
     for (const id of this.peers()) {
       if (this.hasPromised(id)) continue;
-      const fromSlot = this.promises.wantedFrom(id);
-      const last = this.asked.get(id);
+      const fromSlot = this.promises.nextPageFrom(id);
+      const last = this.lastPrepares.get(id);
       if (last?.fromSlot === fromSlot && !this.hasReceived(id, last.round)) continue;
-      this.asked.set(id, { fromSlot, round });
+      this.lastPrepares.set(id, { fromSlot, round });
       if (last && last.fromSlot !== fromSlot) continue;
       this.context.out.sendNow([id], { type: 'prepare', ballot: this.ballot, fromSlot });
     }
@@ -369,8 +369,8 @@ export class Leadership {
     const incarnation = this.promises.votes().get(id);
     if (incarnation === undefined) return false;
     const members = this.context.history.latest?.configuration.members ?? [];
-    const named = members.find((member) => member.replicaId === id);
-    return !named || named.incarnation === incarnation;
+    const listed = members.find((member) => member.replicaId === id);
+    return !listed || listed.incarnation === incarnation;
   }
 
   /**
@@ -378,7 +378,7 @@ export class Leadership {
    * and no large message has been in flight since (heartbeats overtake large messages).
    */
   private hasReceived(id: ReplicaId, round: number): boolean {
-    return this.reads.answeredBy(id) > Math.max(round, this.lateIn.get(id) ?? 0);
+    return this.reads.lastRoundOf(id) > Math.max(round, this.lastBackloggedRound.get(id) ?? 0);
   }
 
   /**
@@ -402,19 +402,19 @@ export class Leadership {
         slot,
         flight.value,
       );
-      if (lost.includes(this.self.replicaId)) this.acceptMyself(slot, flight.value);
+      if (lost.includes(this.self.replicaId)) this.acceptLocally(slot, flight.value);
     }
   }
 
   private foundingValue(): Value {
-    const { founding, newClusterId, alpha, acceptQuorum = 0, foundingLevel } = this.context.options;
+    const { founding, newClusterId, alpha, acceptQuorum = 0, foundingVersion } = this.context.options;
     const votes = this.promises.votes();
     const members = founding.map(({ id, address, role = 'voter' }) => {
       const incarnation = votes.get(id);
       invariant(incarnation !== undefined, 'S11', `founding without a promise of replica ${id}`);
       return { replicaId: id, incarnation, role, address };
     });
-    const level = foundingLevel?.() ?? 0;
+    const level = foundingVersion?.() ?? 0;
     const configuration: Configuration = {
       clusterId: newClusterId,
       alpha,

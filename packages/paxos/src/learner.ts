@@ -38,12 +38,12 @@ export class Learner {
   readonly known = new Map<Slot, KnownValue>();
   /** The chosenThrough that each peer has reported. */
   private readonly peers = new Map<ReplicaId, Slot>();
-  private fetching: { readonly from: ReplicaId; readonly patience: RetransmitTimer; unsent: boolean } | null =
+  private fetching: { readonly from: ReplicaId; readonly timer: RetransmitTimer; unsent: boolean } | null =
     null;
   /** One retransmit timer per peer, so that a dead peer does not lengthen the timeout for the others. */
-  private readonly patience = new Map<ReplicaId, RetransmitTimer>();
+  private readonly timer = new Map<ReplicaId, RetransmitTimer>();
   /** Our chosenThrough at the time a peer reported that it had truncated the slots after it. */
-  private cutOffAt: Slot | null = null;
+  private truncationReportedAt: Slot | null = null;
 
   constructor(
     recovered: RecoveredLog,
@@ -69,8 +69,8 @@ export class Learner {
    * Why safe: a ballot has one value for each slot. So the value that we accepted at the leader's ballot is the one
    *   that the leader knows to be chosen. An entry of another ballot may have lost; those slots are fetched.
    */
-  onLeaderSays(leader: ReplicaId, ballot: Ballot, chosenThrough: Slot): void {
-    this.heard(leader, chosenThrough);
+  onLeaderChosenThrough(leader: ReplicaId, ballot: Ballot, chosenThrough: Slot): void {
+    this.recordPeerProgress(leader, chosenThrough);
     const acceptor = this.acceptor();
     for (let slot = this.chosenThrough + 1; slot <= chosenThrough && acceptor; slot++) {
       const entry = acceptor.acceptedAt(slot);
@@ -93,11 +93,11 @@ export class Learner {
   }
 
   onChosen(from: ReplicaId, entries: readonly ChosenEntry[], chosenThrough: Slot): void {
-    this.heard(from, chosenThrough);
+    this.recordPeerProgress(from, chosenThrough);
     const before = this.chosenThrough;
     for (const entry of entries) this.learn(entry.slot, entry.value, null);
     if (this.fetching?.from === from) {
-      this.fetching.patience.answered();
+      this.fetching.timer.onResponse();
       this.fetching = null;
     }
     // After a page that made no progress, the next fetch waits for a tick.
@@ -105,7 +105,7 @@ export class Learner {
   }
 
   /** Records a peer's chosenThrough. No value is treated as chosen because of it. */
-  heard(from: ReplicaId, chosenThrough: Slot): void {
+  recordPeerProgress(from: ReplicaId, chosenThrough: Slot): void {
     if (chosenThrough > (this.peers.get(from) ?? 0)) this.peers.set(from, chosenThrough);
   }
 
@@ -114,18 +114,18 @@ export class Learner {
   }
 
   /** Is a peer known to be ahead? */
-  get behind(): boolean {
+  get isBehind(): boolean {
     for (const slot of this.peers.values()) if (slot > this.chosenThrough) return true;
     return false;
   }
 
   tick(): void {
-    if (this.fetching?.unsent || this.fetching?.patience.tick()) this.fetching = null;
-    if (this.behind) this.fetchMore();
+    if (this.fetching?.unsent || this.fetching?.timer.tick()) this.fetching = null;
+    if (this.isBehind) this.fetchMore();
   }
 
   onArriving(peer: ReplicaId): void {
-    if (this.fetching?.from === peer) this.fetching.patience.holdOff();
+    if (this.fetching?.from === peer) this.fetching.timer.holdOff();
   }
 
   /** The fetch was never sent. The next one still waits for a tick, since it may fail in the same way. */
@@ -136,7 +136,7 @@ export class Learner {
   /** The peer may be gone permanently, so stop waiting for its responses. */
   onDisconnected(peer: ReplicaId): void {
     this.peers.delete(peer);
-    this.patience.delete(peer);
+    this.timer.delete(peer);
     if (this.fetching?.from === peer) this.fetching = null;
   }
 
@@ -144,18 +144,19 @@ export class Learner {
    * A peer has truncated the slots that we need next. Any other peer may still have them, even a removed member that is
    * still running.
    */
-  onCut(from: ReplicaId): void {
-    this.cutOffAt = this.chosenThrough;
+  onTruncated(from: ReplicaId): void {
+    this.truncationReportedAt = this.chosenThrough;
     // The peer has responded, but the next fetch waits for a tick.
-    if (this.fetching?.from === from) this.fetching.patience.answered();
+    if (this.fetching?.from === from) this.fetching.timer.onResponse();
   }
 
   /** Requests the next page from one of the peers that are ahead. */
   fetchMore(): void {
     if (this.fetching) return;
     const ahead = [...this.peers].filter(([, slot]) => slot > this.chosenThrough).map(([id]) => id);
-    const asked = this.cutOffAt === this.chosenThrough ? [...new Set([...ahead, ...this.others()])] : ahead;
-    const from = asked[Math.floor(this.random() * asked.length)];
+    const candidates =
+      this.truncationReportedAt === this.chosenThrough ? [...new Set([...ahead, ...this.others()])] : ahead;
+    const from = candidates[Math.floor(this.random() * candidates.length)];
     if (from !== undefined) this.fetchFrom(from);
   }
 
@@ -163,10 +164,10 @@ export class Learner {
     // Backpressure: wait until enough of the entries fetched earlier are written, so that memory stays bounded when the
     // disk is slow.
     if (this.fetching || this.out.waitingEntries > FETCH_SLOTS) return;
-    const patience = this.patience.get(from) ?? new RetransmitTimer(FETCH_TIMEOUT_TICKS);
-    this.patience.set(from, patience);
-    patience.begin();
-    this.fetching = { from, patience, unsent: false };
+    const timer = this.timer.get(from) ?? new RetransmitTimer(FETCH_TIMEOUT_TICKS);
+    this.timer.set(from, timer);
+    timer.begin();
+    this.fetching = { from, timer, unsent: false };
     const fromSlot = this.chosenThrough + 1;
     this.out.sendNow([from], { type: 'fetch', fromSlot, throughSlot: fromSlot + FETCH_SLOTS - 1 });
   }

@@ -3,11 +3,11 @@
  * These are pure functions; the leader tracks which members are reachable or have caught up
  * (packages/replica/src/membership).
  *
- * Safety does not depend on this file. Any configuration that passes `whyImpossible` may follow any other, because S11
+ * Safety does not depend on this file. Any configuration that passes `whyInvalid` may follow any other, because S11
  * determines which one governs a slot. This file ensures that a quorum remains, and computes how many disks may be
  * lost.
  */
-import { levelOf, phase1Size, phase2Size, votersOf } from './configuration.js';
+import { clusterVersionOf, phase1Size, phase2Size, votersOf } from './configuration.js';
 import type { Configuration, ConfigurationAt, Member, ReplicaId } from './types.js';
 
 /** The failures that a configuration tolerates, no matter which members fail. */
@@ -24,15 +24,22 @@ export interface FaultTolerance {
 }
 
 /** The configuration that replaces `latest`, with these members. */
-export function following(
+export function nextConfiguration(
   { slot, configuration }: ConfigurationAt,
   members: readonly Member[],
   acceptQuorum = configuration.acceptQuorum,
-  level = levelOf(configuration),
+  clusterVersion = clusterVersionOf(configuration),
 ): Configuration {
   const { clusterId, alpha } = configuration;
   const sorted = [...members].sort((a, b) => a.replicaId - b.replicaId);
-  return { clusterId, alpha, replaces: slot, members: sorted, acceptQuorum, ...(level > 0 && { level }) };
+  return {
+    clusterId,
+    alpha,
+    replaces: slot,
+    members: sorted,
+    acceptQuorum,
+    ...(clusterVersion > 0 && { level: clusterVersion }),
+  };
 }
 
 /**
@@ -41,7 +48,7 @@ export function following(
  * Witnesses alone must not be a quorum of either phase. Then every value was accepted by a data voter, and every
  * phase-1 quorum includes a data voter, which durably holds what a witness may have truncated. (W1)
  */
-export function whyImpossible(configuration: Configuration): string {
+export function whyInvalid(configuration: Configuration): string {
   const { members, acceptQuorum } = configuration;
   const voters = votersOf(configuration);
   const witnesses = voters.filter(({ role }) => role === 'witness').length;
@@ -60,7 +67,7 @@ export function whyImpossible(configuration: Configuration): string {
  * no larger. The same number of disks may be lost: a value is on the disks of a phase-2 quorum, and the remaining
  * voters are a phase-1 quorum, which intersects it.
  */
-export function survives(configuration: Configuration): FaultTolerance {
+export function faultToleranceOf(configuration: Configuration): FaultTolerance {
   const voters = votersOf(configuration).length;
   const acceptQuorum = phase2Size(configuration);
   const prepareQuorum = phase1Size(configuration);
@@ -74,7 +81,7 @@ export function survives(configuration: Configuration): FaultTolerance {
   };
 }
 
-export function without(members: readonly Member[], ...ids: readonly ReplicaId[]): Member[] {
+export function withoutMembers(members: readonly Member[], ...ids: readonly ReplicaId[]): Member[] {
   return members.filter(({ replicaId }) => !ids.includes(replicaId));
 }
 
@@ -83,7 +90,7 @@ export function without(members: readonly Member[], ...ids: readonly ReplicaId[]
  * with the same id would be a different one.
  */
 export function withoutRemovedMember(members: readonly Member[], id: ReplicaId): Member[] {
-  return without(members, id).map((member) => {
+  return withoutMembers(members, id).map((member) => {
     if (member.replaces !== id) return member;
     const { replaces: _, ...rest } = member;
     return rest;
@@ -97,11 +104,11 @@ export function hasWitness({ members }: Configuration): boolean {
 
 /** The members with this one added, replacing any member with the same id. */
 export function withMember(members: readonly Member[], member: Member): Member[] {
-  return [...without(members, member.replicaId), member];
+  return [...withoutMembers(members, member.replicaId), member];
 }
 
 /** The members after promoting the learner to its target role and removing the member that it replaces. */
-export function promoted(members: readonly Member[], learner: Member): Member[] {
+export function withPromotion(members: readonly Member[], learner: Member): Member[] {
   const { replicaId, incarnation, address, promoteTo: role = 'voter', replaces = 0 } = learner;
   return withMember(withoutRemovedMember(members, replaces), { replicaId, incarnation, address, role });
 }

@@ -4,7 +4,7 @@
  * slots. (S5)
  */
 import { compareBallots } from './ballot.js';
-import { chosenThroughOf, type Context } from './context.js';
+import { chosenThroughOf, type PaxosContext } from './context.js';
 import { RollbackDetector } from './rollback-detector.js';
 import type { Accept, EagerAnswer, Heartbeat, HeartbeatAnswer, Message, Notice, Probe } from './messages.js';
 import type { Proposer } from './proposer.js';
@@ -18,10 +18,10 @@ export class MessageHandler {
   rolledBack = false;
   /** A peer that has truncated the slots that we requested. */
   snapshotFrom: ReplicaId | null = null;
-  private readonly markers = new RollbackDetector();
+  private readonly rollbackDetector = new RollbackDetector();
 
   constructor(
-    private readonly context: Context,
+    private readonly context: PaxosContext,
     /** Returns null while the proposer is killed. */
     private readonly currentProposer: () => Proposer | null,
   ) {}
@@ -54,7 +54,7 @@ export class MessageHandler {
         return this.onHeartbeat(from, message);
       case 'heartbeat-answer':
       case 'eager-answer':
-        learner?.heard(from.replicaId, message.chosenThrough);
+        learner?.recordPeerProgress(from.replicaId, message.chosenThrough);
         return this.proposer?.leadership?.onHeartbeatAnswer(
           from,
           message.ballot,
@@ -75,7 +75,7 @@ export class MessageHandler {
       case 'cut':
         if (message.cutThrough <= this.chosenThrough) return;
         this.snapshotFrom = from.replicaId;
-        return learner?.onCut(from.replicaId);
+        return learner?.onTruncated(from.replicaId);
       case 'take-over':
         if (acceptor && compareBallots(message.ballot, acceptor.promised) >= 0) this.proposer?.startPrepare();
         return;
@@ -92,7 +92,7 @@ export class MessageHandler {
    * (S5)
    */
   isCurrent(from: Identity, marker: MarkerNumber, message: Message | null): boolean {
-    const heard = this.markers.higherThan(from.incarnation, marker, message);
+    const heard = this.rollbackDetector.higherThan(from.incarnation, marker, message);
     if (heard === null) return true;
     this.context.out.sendNow([from.replicaId], { type: 'rolled-back', heard, incarnation: from.incarnation });
     return false;
@@ -101,13 +101,14 @@ export class MessageHandler {
   private rollBack(): void {
     this.rolledBack = true;
     this.proposer?.abandon();
-    this.context.out.silence();
+    this.context.out.dropMessages();
   }
 
   private onProbe(from: Identity, probe: Probe): void {
     const { acceptor, election, out } = this.context;
     if (this.refusesNonVoter(from) || !acceptor) return;
-    const granted = compareBallots(probe.ballot, acceptor.promised) > 0 && election.grants(from.replicaId);
+    const granted =
+      compareBallots(probe.ballot, acceptor.promised) > 0 && election.grantsProbe(from.replicaId);
     const { attempt } = probe;
     out.sendNow([from.replicaId], { type: 'probe-answer', attempt, granted, promised: acceptor.promised });
   }
@@ -119,8 +120,8 @@ export class MessageHandler {
     }
     this.followLeader(accept.ballot);
     // The learner goes first: the acceptor takes only slots within alpha of what is known to be chosen. (S11)
-    learner?.onLeaderSays(from.replicaId, accept.ballot, accept.chosenThrough);
-    acceptor?.onAccept(from.replicaId, accept, this.votes());
+    learner?.onLeaderChosenThrough(from.replicaId, accept.ballot, accept.chosenThrough);
+    acceptor?.onAccept(from.replicaId, accept, this.mayVote());
   }
 
   /** A leader is active at or above the ballot that we promised. Our own proposer abandons what it was doing. */
@@ -141,11 +142,11 @@ export class MessageHandler {
     const ballot = election.leaderBallot;
     if (!ballot || ballot.replicaId !== peer) return;
     election.holdOff();
-    if (!acceptor || compareBallots(acceptor.promised, ballot) > 0 || !this.votes()) return;
+    if (!acceptor || compareBallots(acceptor.promised, ballot) > 0 || !this.mayVote()) return;
     // The leader's heartbeats are queued behind the message. This response acknowledges none of them, but shows the
     // leader that its data is being received.
     const { chosenThrough } = this;
-    out.sendNow([peer], { type: this.answerType, ballot, round: 0, chosenThrough, digest });
+    out.sendNow([peer], { type: this.heartbeatResponseType, ballot, round: 0, chosenThrough, digest });
   }
 
   private onHeartbeat(from: Identity, heartbeat: Heartbeat): void {
@@ -153,14 +154,14 @@ export class MessageHandler {
     const { ballot, round } = heartbeat;
     if (acceptor && !acceptor.hasNoHigherPromise(heartbeat)) return acceptor.nack(from.replicaId, ballot);
     this.followLeader(ballot);
-    learner?.onLeaderSays(from.replicaId, ballot, heartbeat.chosenThrough);
-    if (!acceptor || !this.votes()) return;
+    learner?.onLeaderChosenThrough(from.replicaId, ballot, heartbeat.chosenThrough);
+    if (!acceptor || !this.mayVote()) return;
     const chosenThrough = this.chosenThrough;
-    out.sendNow([from.replicaId], { type: this.answerType, ballot, round, chosenThrough, digest });
+    out.sendNow([from.replicaId], { type: this.heartbeatResponseType, ballot, round, chosenThrough, digest });
   }
 
-  private get answerType(): (EagerAnswer | HeartbeatAnswer)['type'] {
-    return this.context.options.isAwaited?.() ? 'eager-answer' : 'heartbeat-answer';
+  private get heartbeatResponseType(): (EagerAnswer | HeartbeatAnswer)['type'] {
+    return this.context.options.wantsChosenNotice?.() ? 'eager-answer' : 'heartbeat-answer';
   }
 
   /**
@@ -175,7 +176,7 @@ export class MessageHandler {
     const { acceptor, learner } = this.context;
     const isLeading = ballot.counter > 0;
     if (isLeading && (!acceptor || compareBallots(ballot, acceptor.promised) >= 0)) this.followLeader(ballot);
-    learner?.onLeaderSays(from.replicaId, ballot, chosenThrough);
+    learner?.onLeaderChosenThrough(from.replicaId, ballot, chosenThrough);
   }
 
   /**
@@ -186,14 +187,14 @@ export class MessageHandler {
   private refusesNonVoter(from: Identity): boolean {
     const { chosenThrough } = this;
     const { history } = this.context;
-    if (this.votes() && (!history.founded || history.isVoterFrom(chosenThrough + 1, from))) return false;
+    if (this.mayVote() && (!history.founded || history.isVoterFrom(chosenThrough + 1, from))) return false;
     if (history.founded)
       this.context.out.sendNow([from.replicaId], { type: 'chosen', entries: [], chosenThrough });
     return true;
   }
 
   /** May this incarnation vote at all? (S5) */
-  votes(): boolean {
+  mayVote(): boolean {
     const { acceptor, history, options } = this.context;
     const { identity, founding, mayFound } = options;
     if (history.founded)

@@ -146,7 +146,7 @@ export interface Chosen {
 }
 
 /** "The slots that you requested are truncated from my log: install a snapshot." */
-export interface Cut {
+export interface TruncatedMessage {
   readonly type: 'cut';
   readonly cutThrough: Slot;
 }
@@ -183,7 +183,7 @@ export type Message =
   | Notice
   | Fetch
   | Chosen
-  | Cut
+  | TruncatedMessage
   | TakeOver
   | RolledBack;
 

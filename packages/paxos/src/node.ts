@@ -8,9 +8,9 @@
 import { Acceptor } from './acceptor.js';
 import { formatBallot, ZERO_BALLOT } from './ballot.js';
 import { ConfigurationHistory } from './configuration.js';
-import { chosenThroughOf, type Context, type NodeOptions } from './context.js';
+import { chosenThroughOf, type PaxosContext, type NodeOptions } from './context.js';
 import { Election } from './election.js';
-import type { Input, Role } from './input.js';
+import type { PaxosInput, Role } from './input.js';
 import { invariant } from './invariant.js';
 import { Learner } from './learner.js';
 import { MessageHandler } from './message-handler.js';
@@ -45,7 +45,7 @@ export interface NodeStatus {
 
 export class PaxosNode {
   readonly history: ConfigurationHistory;
-  readonly context: Context;
+  readonly context: PaxosContext;
   private readonly out: Outbox;
   private readonly election: Election;
   private readonly messages: MessageHandler;
@@ -84,7 +84,7 @@ export class PaxosNode {
     return this.messages.rolledBack;
   }
 
-  step(input: Input): void {
+  step(input: PaxosInput): void {
     if (this.rolledBack && input.type !== 'persisted') {
       if (input.type === 'read') this.out.refusedReads.push(input.token);
       return;
@@ -166,7 +166,7 @@ export class PaxosNode {
   }
 
   /** True if no write is in flight, so a new proposal goes to disk immediately. */
-  get diskIsIdle(): boolean {
+  get isDiskIdle(): boolean {
     return !this.persisting;
   }
 
@@ -195,8 +195,8 @@ export class PaxosNode {
   }
 
   /** True if followers are waiting to be notified of slots that this leader knows to be chosen. */
-  get owesNotice(): boolean {
-    return this.proposer?.leadership?.owesNotice ?? false;
+  get hasPendingNotice(): boolean {
+    return this.proposer?.leadership?.hasPendingNotice ?? false;
   }
 
   /**
@@ -228,9 +228,9 @@ export class PaxosNode {
     const latest = this.history.latest?.configuration;
     return {
       phase: this.proposer?.state.phase ?? 'idle',
-      votes: this.messages.votes(),
+      votes: this.messages.mayVote(),
       founded: this.history.founded,
-      named: this.history.names(this.options.identity),
+      named: this.history.lists(this.options.identity),
       leader: this.election.leader,
       ballot: formatBallot(this.context.acceptor?.promised ?? ZERO_BALLOT),
       clusterId: latest?.clusterId ?? '',
@@ -243,7 +243,7 @@ export class PaxosNode {
    * second cluster, which it could if it is alone in its founding list or all others are equally blank. It still votes
    * if others found one.
    */
-  heardOfCluster(): void {
+  onClusterExists(): void {
     this.context.foundedElsewhere = true;
   }
 
@@ -263,9 +263,9 @@ export class PaxosNode {
     if (role === 'learner') {
       this.context.learner = null;
       // Forces a write of chosenThrough, so that the rebuilt learner finds it on disk.
-      this.out.force();
+      this.out.forceChosenThrough();
     }
-    this.proposer?.retreat();
+    this.proposer?.abandonAndBackOff();
     if (role === 'proposer') this.proposer = null;
   }
 
@@ -288,16 +288,16 @@ export class PaxosNode {
   restoreRole(role: Role, recovered: RecoveredLog): void {
     const { context } = this;
     if (role === 'acceptor') {
-      this.history.takeBack(recovered.configurations);
+      this.history.restore(recovered.configurations);
       context.acceptor = this.buildAcceptor(recovered);
       // A write of chosenThrough may still be in flight although the learner that knew it is gone. Nothing is accepted
       // below it. (S4)
-      context.acceptor.onChosenThrough(Math.max(this.chosenThrough, this.out.notedThrough));
+      context.acceptor.onChosenThrough(Math.max(this.chosenThrough, this.out.submittedThrough));
     } else if (role === 'learner') {
       context.learner = this.buildLearner(recovered);
       // The acceptor may know that more slots are chosen. Their values are in our own log, and are fetched from there
       // as from a peer.
-      context.learner.heard(this.self.replicaId, context.acceptor?.chosenThrough ?? 0);
+      context.learner.recordPeerProgress(this.self.replicaId, context.acceptor?.chosenThrough ?? 0);
     } else {
       this.proposer = new Proposer(context);
     }
@@ -315,12 +315,12 @@ export class PaxosNode {
       () => context.acceptor,
       out,
       options.random,
-      () => this.everybody(),
+      () => this.peersAndContacts(),
       context.rules,
     );
   }
 
-  private dispatch(input: Input): void {
+  private dispatch(input: PaxosInput): void {
     const { learner } = this.context;
     switch (input.type) {
       case 'tick':
@@ -338,13 +338,13 @@ export class PaxosNode {
         else this.out.refusedReads.push(input.token);
         return;
       case 'tell-chosen':
-        return this.proposer?.leadership?.tellAwaiting();
+        return this.proposer?.leadership?.notifyAwaiting();
       case 'persist-chosen-through':
-        return this.out.force();
+        return this.out.forceChosenThrough();
       case 'try-log':
         return this.out.forceEmpty();
       case 'cut':
-        return this.onCut(input.through);
+        return this.truncate(input.through);
       case 'snapshot-installed':
         return learner?.onSnapshotInstalled(input.slot, input.configurations);
       case 'arriving':
@@ -377,19 +377,19 @@ export class PaxosNode {
     this.leaderlessTicks = this.election.leader === 0 ? this.leaderlessTicks + 1 : 0;
     if (this.leaderlessTicks < this.options.timing.electionTicks) return;
     this.leaderlessTicks = 0;
-    const peers = this.everybody();
+    const peers = this.peersAndContacts();
     const peer = peers[Math.floor(this.options.random() * peers.length)];
     if (peer !== undefined) this.context.learner?.fetchFrom(peer);
   }
 
-  private onCut(upTo: Slot): void {
+  private truncate(upTo: Slot): void {
     // The state manager requests the truncation again when the acceptor is rebuilt.
     if (this.context.acceptor === null) return;
     // After a crash, the state may be ahead of the log.
     const through = Math.min(upTo, this.chosenThrough);
     this.history.trim(through);
     this.out.persistConfigurations(this.history.all);
-    this.out.persistCut(through);
+    this.out.persistTruncation(through);
   }
 
   /** The other replicas that may know chosen values: the members, or the founding list until the members are known. */
@@ -400,7 +400,7 @@ export class PaxosNode {
     return ids.filter((id) => id !== this.self.replicaId);
   }
 
-  private everybody(): ReplicaId[] {
+  private peersAndContacts(): ReplicaId[] {
     return [...new Set([...this.peers(), ...(this.options.contacts?.() ?? [])])];
   }
 

@@ -42,7 +42,7 @@ export class Outbox {
   /**
    * The highest chosenThrough that was submitted for writing. A learner that is rebuilt from disk may start below it.
    */
-  notedThrough: Slot = 0;
+  submittedThrough: Slot = 0;
   private toSelf: Message[] = [];
   /** Own votes whose write has not begun. */
   private ownVotes: Message[] = [];
@@ -86,10 +86,10 @@ export class Outbox {
     this.entries.push(entry);
   }
 
-  /** Piggybacks on the next write that is needed for another reason; see force(). */
+  /** Piggybacks on the next write that is needed for another reason; see forceChosenThrough(). */
   persistChosenThrough(slot: Slot): void {
-    if (slot <= this.notedThrough) return;
-    this.notedThrough = slot;
+    if (slot <= this.submittedThrough) return;
+    this.submittedThrough = slot;
     this.chosenThrough = slot;
   }
 
@@ -98,7 +98,7 @@ export class Outbox {
     this.forced = true;
   }
 
-  persistCut(through: Slot): void {
+  persistTruncation(through: Slot): void {
     this.cutThrough = Math.max(through, this.cutThrough ?? 0);
     this.forced = true;
   }
@@ -106,11 +106,11 @@ export class Outbox {
   /** A snapshot replaced everything through this slot. */
   persistInstalled(through: Slot): void {
     this.installedThrough = Math.max(through, this.installedThrough ?? 0);
-    this.persistCut(through);
+    this.persistTruncation(through);
   }
 
   /** Forces a write if a new chosenThrough is pending. */
-  force(): void {
+  forceChosenThrough(): void {
     if (this.chosenThrough !== null) this.forced = true;
   }
 
@@ -179,12 +179,12 @@ export class Outbox {
   }
 
   /**
-   * Called when the acceptor is killed. Its unwritten state is lost, as in a crash. Entries through `notedThrough` are
+   * Called when the acceptor is killed. Its unwritten state is lost, as in a crash. Entries through `submittedThrough` are
    * kept, because the pending chosenThrough asserts that the log holds them.
    */
   dropAcceptor(): void {
     this.promised = null;
-    this.entries = this.entries.filter((entry) => entry.chosen || entry.slot <= this.notedThrough);
+    this.entries = this.entries.filter((entry) => entry.chosen || entry.slot <= this.submittedThrough);
     this.afterPersist = withoutRole(this.afterPersist, 'acceptor');
     // The dropped promise would have put the proposer's own ballot on disk.
     this.afterPersist = withoutRole(this.afterPersist, 'proposer');
@@ -197,12 +197,12 @@ export class Outbox {
     this.send = [];
     this.afterPersist = [];
     this.chosen = [];
-    this.notedThrough = 0;
+    this.submittedThrough = 0;
     this.dropOwnVotes();
   }
 
   /** Drops all messages. Pending writes may still be written. */
-  silence(): void {
+  dropMessages(): void {
     this.send = [];
     this.afterPersist = [];
     this.dropOwnVotes();

@@ -7,7 +7,7 @@
  */
 import { compareBallots, ZERO_BALLOT } from './ballot.js';
 import { isPhase1Quorum, isVoterOf } from './configuration.js';
-import type { Context } from './context.js';
+import type { PaxosContext } from './context.js';
 import { Leadership } from './leadership.js';
 import type { ProbeAnswer, PromiseMessage } from './messages.js';
 import { RetransmitTimer } from './retransmit-timer.js';
@@ -38,10 +38,10 @@ export class Proposer {
   private highestSeen: Ballot = ZERO_BALLOT;
   private attempts = 0;
   /** The retransmit timer for the prepares of this attempt, whose promises may take a long time to arrive. */
-  private patience: RetransmitTimer;
+  private retransmitTimer: RetransmitTimer;
 
-  constructor(private readonly context: Context) {
-    this.patience = new RetransmitTimer(context.options.timing.heartbeatTicks);
+  constructor(private readonly context: PaxosContext) {
+    this.retransmitTimer = new RetransmitTimer(context.options.timing.heartbeatTicks);
   }
 
   get leadership(): Leadership | null {
@@ -64,15 +64,15 @@ export class Proposer {
     const configuration = history.at(learner.chosenThrough + 1);
     if (configuration) return rules.mayLead(configuration, this.self);
     const founder = options.founding.find((member) => member.id === this.self.replicaId);
-    const isFree = options.mayFound && !this.context.foundedElsewhere;
-    return isFree && founder !== undefined && founder.role !== 'witness';
+    const mayFoundCluster = options.mayFound && !this.context.foundedElsewhere;
+    return mayFoundCluster && founder !== undefined && founder.role !== 'witness';
   }
 
   tick(): void {
     const { election } = this.context;
     if (this.state.phase !== 'idle' && !this.mayLead) this.stepDown();
     if (this.state.phase === 'leading') {
-      if (!this.state.leadership.tick()) this.retreat();
+      if (!this.state.leadership.tick()) this.abandonAndBackOff();
       return;
     }
     if (election.tick()) {
@@ -80,8 +80,8 @@ export class Proposer {
       if (this.eligible) this.startProbe();
       return;
     }
-    if (this.state.phase === 'probing') this.probeAgain(this.state);
-    if (this.state.phase === 'preparing') this.prepareAgain(this.state);
+    if (this.state.phase === 'probing') this.retransmitProbe(this.state);
+    if (this.state.phase === 'preparing') this.retransmitPrepare(this.state);
   }
 
   /**
@@ -124,7 +124,7 @@ export class Proposer {
     const fromSlot = learner.chosenThrough + 1;
     const promises = new PromiseSet(fromSlot, this.context.rules);
     this.state = { phase: 'preparing', ballot, fromSlot, promises, onDisk: false };
-    this.patience = new RetransmitTimer(this.context.options.timing.heartbeatTicks);
+    this.retransmitTimer = new RetransmitTimer(this.context.options.timing.heartbeatTicks);
     acceptor.onPrepare(this.self.replicaId, { type: 'prepare', ballot, fromSlot });
     out.sendAfterPersist(this.peers(), { type: 'prepare', ballot, fromSlot });
   }
@@ -140,10 +140,10 @@ export class Proposer {
       promise,
       (slot) => state.phase === 'leading' && state.leadership.hasPromisesFor(slot),
     );
-    this.context.learner?.heard(from.replicaId, promise.chosenThrough);
+    this.context.learner?.recordPeerProgress(from.replicaId, promise.chosenThrough);
     if (state.phase === 'preparing') {
-      this.context.election.progress();
-      if (from.replicaId !== this.self.replicaId) this.patience.answered();
+      this.context.election.resetTimer();
+      if (from.replicaId !== this.self.replicaId) this.retransmitTimer.onResponse();
     }
     if (from.replicaId === this.self.replicaId && state.phase === 'preparing') state.onDisk = true;
     if (next !== null) this.requestPage(from.replicaId, ballot, next);
@@ -153,7 +153,7 @@ export class Proposer {
   onArriving(peer: ReplicaId): void {
     this.leadership?.onArriving(peer);
     if (this.state.phase !== 'preparing' || this.state.promises.isComplete(peer)) return;
-    this.patience.holdOff();
+    this.retransmitTimer.holdOff();
     this.context.election.holdOff();
   }
 
@@ -163,19 +163,19 @@ export class Proposer {
     const leadership = this.leadership;
     if (!leadership) return;
     if (leadership.settle()) this.context.out.confirmedReads.push(...leadership.pump());
-    else this.retreat();
+    else this.abandonAndBackOff();
   }
 
   /** Another replica uses or promised a higher ballot. Ours can get nothing more chosen. */
   onHigherBallot(ballot: Ballot): void {
     this.sawBallot(ballot);
     const own = this.ballot;
-    if (own && compareBallots(ballot, own) > 0) this.retreat();
+    if (own && compareBallots(ballot, own) > 0) this.abandonAndBackOff();
   }
 
   onRead(token: number): void {
     const leadership = this.leadership;
-    if (leadership) leadership.arrive(token);
+    if (leadership) leadership.onRead(token);
     else this.context.out.refusedReads.push(token);
   }
 
@@ -195,7 +195,7 @@ export class Proposer {
     const to = target ?? this.bestSuccessor();
     if (to !== null) this.context.out.sendNow([to], { type: 'take-over', ballot: leadership.ballot });
     this.abandon();
-    this.context.election.yieldTo();
+    this.context.election.onLeadershipTransferred();
   }
 
   /**
@@ -203,13 +203,13 @@ export class Proposer {
    */
   private stepDown(): void {
     if (this.leadership && this.context.learner) this.transferTo(null);
-    else this.retreat();
+    else this.abandonAndBackOff();
   }
 
   /** Abandons the current campaign or leadership, and retries after a random backoff. */
-  retreat(): void {
+  abandonAndBackOff(): void {
     this.abandon();
-    this.context.election.retreat();
+    this.context.election.backOff();
   }
 
   /** Abandons the current campaign or leadership. */
@@ -236,7 +236,7 @@ export class Proposer {
   }
 
   /** The probe may have been lost, or have arrived while its receiver still had a leader. */
-  private probeAgain(state: Extract<ProposerState, { phase: 'probing' }>): void {
+  private retransmitProbe(state: Extract<ProposerState, { phase: 'probing' }>): void {
     state.waitedTicks += 1;
     if (state.waitedTicks % this.context.options.timing.heartbeatTicks !== 0) return;
     const { attempt, ballot, granted } = state;
@@ -259,10 +259,10 @@ export class Proposer {
     this.state = { phase: 'leading', leadership: new Leadership(this.context, state.ballot, state.promises) };
   }
 
-  private prepareAgain(state: Extract<ProposerState, { phase: 'preparing' }>): void {
-    if (!state.onDisk || !this.patience.tick()) return;
+  private retransmitPrepare(state: Extract<ProposerState, { phase: 'preparing' }>): void {
+    if (!state.onDisk || !this.retransmitTimer.tick()) return;
     for (const id of this.peers()) {
-      if (!state.promises.isComplete(id)) this.requestPage(id, state.ballot, state.promises.wantedFrom(id));
+      if (!state.promises.isComplete(id)) this.requestPage(id, state.ballot, state.promises.nextPageFrom(id));
     }
   }
 

@@ -27,21 +27,21 @@ export class ReadRounds {
   /** The last round begun. Heartbeats and reads share this counter. */
   round = 0;
   confirmed = 0;
-  private readonly answers = new Map<
+  private readonly responses = new Map<
     ReplicaId,
     { readonly incarnation: Incarnation; readonly round: number }
   >();
   private waiting: WaitingRead[] = [];
   private held: number[] = [];
-  private answered = false;
+  private hasNewResponse = false;
   private configuration: Configuration | null = null;
 
   /**
-   * Registers a read that arrives while everything through `chosenThrough` is known to be chosen. `open` is true if the
+   * Registers a read that arrives while everything through `chosenThrough` is known to be chosen. `mayServe` is true if the
    * leader may serve reads. Returns true if a round should begin now.
    */
-  arrive(token: number, chosenThrough: Slot, open: boolean): boolean {
-    if (!open) {
+  add(token: number, chosenThrough: Slot, mayServe: boolean): boolean {
+    if (!mayServe) {
       this.held.push(token);
       return false;
     }
@@ -63,7 +63,7 @@ export class ReadRounds {
    * Sets the configuration of the slot after the last one that is known to be chosen. When it changes, every waiting
    * read starts over, because a read must be confirmed by the voters of the slot after *its* own.
    */
-  governedBy(configuration: Configuration): void {
+  setConfiguration(configuration: Configuration): void {
     if (this.configuration === configuration) return;
     this.configuration = configuration;
     this.held.push(...this.waiting.map((read) => read.token));
@@ -75,24 +75,24 @@ export class ReadRounds {
     return this.round;
   }
 
-  answer(from: Identity, round: number): void {
-    const held = this.answers.get(from.replicaId);
+  onResponse(from: Identity, round: number): void {
+    const held = this.responses.get(from.replicaId);
     if (held && held.incarnation === from.incarnation && held.round >= round) return;
-    this.answers.set(from.replicaId, { incarnation: from.incarnation, round });
-    this.answered = true;
+    this.responses.set(from.replicaId, { incarnation: from.incarnation, round });
+    this.hasNewResponse = true;
   }
 
   /** The last round that the member responded to, or 0 if none. */
-  answeredBy(id: ReplicaId): number {
-    return this.answers.get(id)?.round ?? 0;
+  lastRoundOf(id: ReplicaId): number {
+    return this.responses.get(id)?.round ?? 0;
   }
 
   /** The reads that a phase-2 quorum of `configuration` has confirmed. */
   takeConfirmed(configuration: Configuration): ConfirmedRead[] {
-    if (!this.answered) return [];
-    this.answered = false;
+    if (!this.hasNewResponse) return [];
+    this.hasNewResponse = false;
     let highest = this.confirmed;
-    for (const { round } of this.answers.values()) {
+    for (const { round } of this.responses.values()) {
       if (round > highest && round <= this.round && isPhase2Quorum(configuration, this.votesFor(round)))
         highest = round;
     }
@@ -118,7 +118,8 @@ export class ReadRounds {
 
   private votesFor(round: number): Map<ReplicaId, Incarnation> {
     const votes = new Map<ReplicaId, Incarnation>();
-    for (const [id, answer] of this.answers) if (answer.round >= round) votes.set(id, answer.incarnation);
+    for (const [id, response] of this.responses)
+      if (response.round >= round) votes.set(id, response.incarnation);
     return votes;
   }
 }

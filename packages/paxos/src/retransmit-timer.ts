@@ -16,7 +16,7 @@ export class RetransmitTimer {
   private waitedTicks = 0;
   private heldOffTicks = 0;
   private isHeldOff = false;
-  private repeated = false;
+  private wasRetransmitted = false;
 
   constructor(private readonly minTicks: number) {
     this.limitTicks = minTicks;
@@ -27,7 +27,7 @@ export class RetransmitTimer {
     this.waitedTicks = 0;
     this.heldOffTicks = 0;
     this.isHeldOff = false;
-    this.repeated = false;
+    this.wasRetransmitted = false;
   }
 
   /** A large message is being received from the peer that the request went to. The next tick does not count. */
@@ -45,7 +45,7 @@ export class RetransmitTimer {
     this.waitedTicks += 1;
     if (this.waitedTicks < this.limitTicks) return false;
     this.waitedTicks = 0;
-    this.repeated = true;
+    this.wasRetransmitted = true;
     this.limitTicks = Math.min(this.limitTicks * 2, this.minTicks * BACKOFF_FACTOR_MAX);
     return true;
   }
@@ -53,8 +53,8 @@ export class RetransmitTimer {
   /**
    * Records a response. After a retransmission it is unknown which copy was answered, so the timeout stays unchanged.
    */
-  answered(): void {
-    if (!this.repeated) this.limitTicks = Math.max(this.minTicks, this.waitedTicks * 2);
+  onResponse(): void {
+    if (!this.wasRetransmitted) this.limitTicks = Math.max(this.minTicks, this.waitedTicks * 2);
     this.begin();
   }
 }

@@ -21,7 +21,7 @@ const ASSERTIONS: ReadonlySet<Message['type']> = new Set([
 const INCARNATIONS_MAX = 64;
 
 export class RollbackDetector {
-  private readonly heard = new Map<Incarnation, MarkerNumber>();
+  private readonly highestMarkers = new Map<Incarnation, MarkerNumber>();
 
   /**
    * Records a marker. If the message must be ignored, returns the higher marker that was seen before; otherwise null.
@@ -34,17 +34,17 @@ export class RollbackDetector {
    * the rollback can no longer be detected.
    */
   higherThan(incarnation: Incarnation, marker: MarkerNumber, message: Message | null): MarkerNumber | null {
-    const heard = this.heard.get(incarnation) ?? 0;
+    const heard = this.highestMarkers.get(incarnation) ?? 0;
     if (marker < heard) return message === null || ASSERTIONS.has(message.type) ? heard : null;
-    this.heard.delete(incarnation);
-    this.heard.set(incarnation, marker);
-    if (this.heard.size > INCARNATIONS_MAX) this.forgetOldest();
+    this.highestMarkers.delete(incarnation);
+    this.highestMarkers.set(incarnation, marker);
+    if (this.highestMarkers.size > INCARNATIONS_MAX) this.forgetOldest();
     return null;
   }
 
   private forgetOldest(): void {
-    for (const oldest of this.heard.keys()) {
-      this.heard.delete(oldest);
+    for (const oldest of this.highestMarkers.keys()) {
+      this.highestMarkers.delete(oldest);
       return;
     }
   }

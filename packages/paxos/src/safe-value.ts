@@ -73,7 +73,7 @@ export class PromiseSet {
   }
 
   /** The first slot of the next page to request from the acceptor. */
-  wantedFrom(id: ReplicaId): Slot {
+  nextPageFrom(id: ReplicaId): Slot {
     const covered = this.promises.get(id)?.covered ?? this.fromSlot - 1;
     return covered === Number.POSITIVE_INFINITY ? this.fromSlot : covered + 1;
   }

@@ -1,5 +1,5 @@
 /** Equality of values. A proposer must detect when another ballot has won a slot that it proposed in. */
-import { levelOf } from './configuration.js';
+import { clusterVersionOf } from './configuration.js';
 import type { Configuration, Value } from './types.js';
 
 export function sameValue(a: Value, b: Value): boolean {
@@ -24,7 +24,7 @@ export function sameConfiguration(a: Configuration, b: Configuration): boolean {
     a.alpha === b.alpha &&
     a.replaces === b.replaces &&
     a.acceptQuorum === b.acceptQuorum &&
-    levelOf(a) === levelOf(b) &&
+    clusterVersionOf(a) === clusterVersionOf(b) &&
     a.members.length === b.members.length &&
     a.members.every((member, i) => {
       const other = b.members[i];

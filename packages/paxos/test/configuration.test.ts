@@ -118,8 +118,8 @@ test('the history reports which replicas may vote from a given slot on, and whic
   t.ok(history.isVoterFrom(10, identity(1)));
   t.notOk(history.isVoterFrom(11, identity(1)), 'replaced in slot 7');
   t.ok(history.isVoterFrom(2, identity(2)), 'for later slots');
-  t.ok(history.names(identity(1)));
-  t.notOk(history.names(identity(1, 1)));
+  t.ok(history.lists(identity(1)));
+  t.notOk(history.lists(identity(1, 1)));
   t.same(history.replicasFrom(2), [1, 2]);
   t.same(history.replicasFrom(11), [2]);
 });
@@ -173,13 +173,13 @@ test('S9: configurations dropped for a truncation that never reached the disk ar
   const history = new ConfigurationHistory([...onDisk, at(30, 20)]);
   history.trim(25);
   t.ok(history.all.length < 4, 'some are dropped');
-  history.takeBack(onDisk);
+  history.restore(onDisk);
   t.same(
     history.all.map(({ slot }) => slot),
     [1, 10, 20, 30],
   );
   const installed = new ConfigurationHistory([at(50, 40)]);
-  installed.takeBack(onDisk);
+  installed.restore(onDisk);
   t.same(
     installed.all.map(({ slot }) => slot),
     [50],

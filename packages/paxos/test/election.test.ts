@@ -40,14 +40,14 @@ test('hearing from a leader resets the timeout and the attempt count', async (t)
 
 test('while a leader is alive, probes from other replicas are rejected, but those of the leader are granted', async (t) => {
   const election = electionWith(0.9);
-  t.ok(election.grants(3), 'nobody leads');
+  t.ok(election.grantsProbe(3), 'nobody leads');
   election.heardLeader(ballot(1, 1));
-  t.notOk(election.grants(3));
-  t.ok(election.grants(1));
+  t.notOk(election.grantsProbe(3));
+  t.ok(election.grantsProbe(1));
   for (let i = 0; i < 10; i++) election.tick();
-  t.notOk(election.grants(3), 'an election timeout has not passed');
+  t.notOk(election.grantsProbe(3), 'an election timeout has not passed');
   election.tick();
-  t.ok(election.grants(3));
+  t.ok(election.grantsProbe(3));
   t.equal(election.leader, 0);
 });
 
@@ -63,7 +63,7 @@ test('losing the connection to the leader triggers an earlier campaign', async (
 
 test('the short retry delay after a failed attempt does not disrupt a leader that appears in the meantime', async (t) => {
   const election = electionWith(0);
-  election.retreat();
+  election.backOff();
   election.heardLeader(ballot(1, 1));
   t.equal(ticksToCampaign(election), 10);
 });
@@ -71,7 +71,7 @@ test('the short retry delay after a failed attempt does not disrupt a leader tha
 test('a losing candidate retries soon, with increasing backoff', async (t) => {
   const election = electionWith(0.999);
   const waits = Array.from({ length: 6 }, () => {
-    election.retreat();
+    election.backOff();
     return ticksToCampaign(election);
   });
   t.ok((waits[0] ?? 0) < TIMING.electionTicks, `${waits.join()}`);
@@ -92,7 +92,7 @@ test('a leader that requests a missing promise is still recognized as the leader
   election.heardLeader(ballot(2, 3));
   election.heardCandidate(ballot(2, 3));
   t.equal(election.leader, 3);
-  t.notOk(election.grants(1));
+  t.notOk(election.grantsProbe(1));
 });
 
 test('a candidate that keeps requesting promise pages is not disrupted, up to a time limit', async (t) => {

@@ -82,8 +82,8 @@ class PromisesWithoutChosen extends PromiseSet {
 
 /** Treats any value it accepted in a slot as the chosen value. */
 class LearnerByNumber extends Learner {
-  override onLeaderSays(leader: ReplicaId, said: Ballot, chosenThrough: Slot): void {
-    for (const accepted of [ballot(1, 1), said]) super.onLeaderSays(leader, accepted, chosenThrough);
+  override onLeaderChosenThrough(leader: ReplicaId, said: Ballot, chosenThrough: Slot): void {
+    for (const accepted of [ballot(1, 1), said]) super.onLeaderChosenThrough(leader, accepted, chosenThrough);
   }
 }
 

@@ -1,7 +1,14 @@
 /** Tests which configuration changes are valid, and the fault tolerance of each configuration. */
 import { test } from 'tap';
 import { isPhase1Quorum, isPhase2Quorum, phase1Size, phase2Size } from '../src/configuration.js';
-import { following, promoted, survives, whyImpossible, withMember, without } from '../src/membership.js';
+import {
+  nextConfiguration,
+  withPromotion,
+  faultToleranceOf,
+  whyInvalid,
+  withMember,
+  withoutMembers,
+} from '../src/membership.js';
 import type { Member, MemberRole, ReplicaId } from '../src/types.js';
 import { PaxosNode } from '../src/node.js';
 import { ballot, CLUSTER_ID, configuration, identity, incarnation, member } from './support/literals.js';
@@ -12,7 +19,7 @@ test('phase 1 and phase 2 quorums intersect for every accept quorum', (t) => {
   for (let voters = 1; voters <= 9; voters++) {
     for (let acceptQuorum = 0; acceptQuorum <= voters; acceptQuorum++) {
       const one = configuration(ids(voters), { acceptQuorum });
-      t.equal(whyImpossible(one), '', `${voters} voters, accept quorum ${acceptQuorum}`);
+      t.equal(whyInvalid(one), '', `${voters} voters, accept quorum ${acceptQuorum}`);
       const spare = phase1Size(one) + phase2Size(one) - voters;
       t.ok(spare >= 1, `${voters} voters, accept quorum ${acceptQuorum}: they share ${spare}`);
       const first = new Map(ids(phase1Size(one)).map((id) => [id, incarnation(id)]));
@@ -37,7 +44,7 @@ test('the number of crashes and lost disks that a configuration tolerates', (t) 
     [3, 3, 0, 2],
   ];
   for (const [voters, acceptQuorum, crashes, lostDisks] of rows) {
-    const { crashes: c, lostDisks: d } = survives(configuration(ids(voters), { acceptQuorum }));
+    const { crashes: c, lostDisks: d } = faultToleranceOf(configuration(ids(voters), { acceptQuorum }));
     t.strictSame([c, d], [crashes, lostDisks], `${voters} voters, accept quorum ${acceptQuorum}`);
   }
   t.end();
@@ -46,7 +53,7 @@ test('the number of crashes and lost disks that a configuration tolerates', (t) 
 test('an invalid configuration is rejected with a reason', (t) => {
   const roles = (...list: MemberRole[]) => Object.fromEntries(list.map((role, i) => [i + 1, role]));
   const why = (count: number, list: MemberRole[], acceptQuorum = 0): string =>
-    whyImpossible(configuration(ids(count), { roles: roles(...list), acceptQuorum }));
+    whyInvalid(configuration(ids(count), { roles: roles(...list), acceptQuorum }));
   t.match(why(2, ['learner', 'learner']), /no voter would be left/);
   t.match(why(2, ['witness', 'learner']), /no voter would be left/);
   t.match(why(3, ['voter', 'witness', 'witness']), /2 witnesses would be a quorum/);
@@ -56,7 +63,7 @@ test('an invalid configuration is rejected with a reason', (t) => {
   t.equal(why(3, ['voter', 'voter', 'witness']), '');
   t.equal(why(5, ['voter', 'voter', 'voter', 'witness', 'witness']), '');
   const twice = configuration([1, 2]);
-  t.match(whyImpossible({ ...twice, members: [...twice.members, ...twice.members] }), /named twice/);
+  t.match(whyInvalid({ ...twice, members: [...twice.members, ...twice.members] }), /named twice/);
   t.end();
 });
 
@@ -69,9 +76,9 @@ test('members can be added, be promoted, replace others and be removed', (t) => 
     promoteTo: 'voter',
     replaces: 2,
   };
-  const added = following(latest, withMember(latest.configuration.members, learner));
+  const added = nextConfiguration(latest, withMember(latest.configuration.members, learner));
   t.strictSame([added.replaces, added.members.map(({ replicaId }) => replicaId)], [1, [1, 2, 3, 6]]);
-  const next = following({ slot: 9, configuration: added }, promoted(added.members, learner));
+  const next = nextConfiguration({ slot: 9, configuration: added }, withPromotion(added.members, learner));
   t.strictSame(
     next.members.map(({ replicaId, role }) => [replicaId, role]),
     [
@@ -82,7 +89,7 @@ test('members can be added, be promoted, replace others and be removed', (t) => 
   );
   t.notOk('promoteTo' in (next.members[2] as Member), 'its wish has come true');
   t.strictSame(
-    without(next.members, 1, 3).map(({ replicaId }) => replicaId),
+    withoutMembers(next.members, 1, 3).map(({ replicaId }) => replicaId),
     [6],
   );
   t.end();

@@ -623,7 +623,7 @@ test('a sole founding member founds a cluster, unless a peer reports an existing
   };
   t.equal(phaseAfter(founder()), 'preparing', 'as soon as its ballot is on disk it founds');
   const lostItsDisk = founder();
-  lostItsDisk.heardOfCluster();
+  lostItsDisk.onClusterExists();
   t.equal(phaseAfter(lostItsDisk), 'idle', 'it waits to learn of that one');
   t.end();
 });

@@ -9,24 +9,24 @@ const THREE = configuration([1, 2, 3]);
 test('a read is confirmed by a round that began after it arrived', async (t) => {
   const reads = new ReadRounds();
   reads.begin();
-  t.notOk(reads.arrive(7, 4, true), 'a round is under way: the next one is to come after it');
-  reads.answer(identity(1), 1);
-  reads.answer(identity(2), 1);
+  t.notOk(reads.add(7, 4, true), 'a round is under way: the next one is to come after it');
+  reads.onResponse(identity(1), 1);
+  reads.onResponse(identity(2), 1);
   t.same(reads.takeConfirmed(THREE), [], 'that round began before');
   t.ok(reads.wantsRound);
   reads.begin();
-  reads.answer(identity(1), 2);
+  reads.onResponse(identity(1), 2);
   t.same(reads.takeConfirmed(THREE), [], 'one is no quorum');
-  reads.answer(identity(3), 2);
+  reads.onResponse(identity(3), 2);
   t.match(reads.takeConfirmed(THREE), [{ token: 7, slot: 4 }]);
 });
 
 test('waiting reads share a round; an idle leader begins one at once', async (t) => {
   const reads = new ReadRounds();
-  t.ok(reads.arrive(1, 4, true));
-  reads.arrive(2, 5, true);
+  t.ok(reads.add(1, 4, true));
+  reads.add(2, 5, true);
   reads.begin();
-  for (const id of [1, 2]) reads.answer(identity(id), 1);
+  for (const id of [1, 2]) reads.onResponse(identity(id), 1);
   t.same(
     reads.takeConfirmed(THREE).map(({ token, slot }) => [token, slot]),
     [
@@ -38,27 +38,27 @@ test('waiting reads share a round; an idle leader begins one at once', async (t)
 
 test('a response to a later round confirms earlier rounds, but not vice versa', async (t) => {
   const reads = new ReadRounds();
-  reads.arrive(1, 4, true);
+  reads.add(1, 4, true);
   reads.begin();
   reads.begin();
-  reads.arrive(2, 4, true);
-  reads.answer(identity(1), 2);
-  reads.answer(identity(2), 2);
+  reads.add(2, 4, true);
+  reads.onResponse(identity(1), 2);
+  reads.onResponse(identity(2), 2);
   t.same(
     reads.takeConfirmed(THREE).map(({ token }) => token),
     [1],
   );
-  reads.answer(identity(2), 1);
+  reads.onResponse(identity(2), 1);
   t.same(reads.takeConfirmed(THREE), []);
 });
 
 test('S5: a response from an unlisted incarnation confirms nothing', async (t) => {
   const reads = new ReadRounds();
-  reads.arrive(1, 4, true);
+  reads.add(1, 4, true);
   reads.begin();
-  reads.answer(identity(1), 1);
-  reads.answer(identity(2, 1), 1);
-  reads.answer(identity(9), 1);
+  reads.onResponse(identity(1), 1);
+  reads.onResponse(identity(2, 1), 1);
+  reads.onResponse(identity(9), 1);
   t.same(reads.takeConfirmed(THREE), []);
   t.equal(reads.confirmed, 0);
 });
@@ -66,34 +66,34 @@ test('S5: a response from an unlisted incarnation confirms nothing', async (t) =
 test('a read is held until the barrier is passed', async (t) => {
   const reads = new ReadRounds();
   reads.begin();
-  reads.arrive(1, 3, false);
-  for (const id of [1, 2]) reads.answer(identity(id), 1);
+  reads.add(1, 3, false);
+  for (const id of [1, 2]) reads.onResponse(identity(id), 1);
   t.same(reads.takeConfirmed(THREE), []);
   t.ok(reads.release(6));
   reads.begin();
-  for (const id of [1, 2]) reads.answer(identity(id), 2);
+  for (const id of [1, 2]) reads.onResponse(identity(id), 2);
   t.match(reads.takeConfirmed(THREE), [{ token: 1, slot: 6 }]);
 });
 
 test('all waiting reads restart when the next slot has a different configuration', async (t) => {
   const reads = new ReadRounds();
-  reads.governedBy(THREE);
-  reads.arrive(1, 4, true);
+  reads.setConfiguration(THREE);
+  reads.add(1, 4, true);
   reads.begin();
   const moved = configuration([1, 4, 5]);
-  reads.governedBy(moved);
-  for (const id of [1, 4]) reads.answer(identity(id), 1);
+  reads.setConfiguration(moved);
+  for (const id of [1, 4]) reads.onResponse(identity(id), 1);
   t.same(reads.takeConfirmed(moved), []);
   t.ok(reads.release(9));
   reads.begin();
-  for (const id of [1, 4]) reads.answer(identity(id), 2);
+  for (const id of [1, 4]) reads.onResponse(identity(id), 2);
   t.match(reads.takeConfirmed(moved), [{ token: 1, slot: 9 }]);
 });
 
 test('a leader that steps down returns all its pending reads', async (t) => {
   const reads = new ReadRounds();
-  reads.arrive(1, 4, false);
-  reads.arrive(2, 4, true);
+  reads.add(1, 4, false);
+  reads.add(2, 4, true);
   t.same(reads.takeAll(), [1, 2]);
   t.same(reads.takeAll(), []);
 });

@@ -17,12 +17,12 @@ test('without a response, the timeout doubles each time, up to a limit', async (
 test('after a slow response, the next timeout is twice the measured round-trip time', async (t) => {
   const patience = new RetransmitTimer(10);
   for (let tick = 0; tick < 8; tick++) patience.tick();
-  patience.answered();
+  patience.onResponse();
   t.equal(ticksOf(patience), 16);
-  patience.answered();
+  patience.onResponse();
   t.equal(ticksOf(patience), 32, 'which of two questions was answered is not known: it learns nothing');
   patience.begin();
-  patience.answered();
+  patience.onResponse();
   t.equal(ticksOf(patience), 10, 'an answer at once');
 });
 

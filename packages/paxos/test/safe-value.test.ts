@@ -58,9 +58,9 @@ test('a page after a gap does not count, and the missing page is requested', asy
   t.equal(set.add(identity(1), page(2, 4, [])), 5);
   t.equal(set.add(identity(1), page(6, null, [])), 5);
   t.notOk(set.isComplete(1));
-  t.equal(set.wantedFrom(1), 5);
+  t.equal(set.nextPageFrom(1), 5);
   set.add(identity(1), page(4, 7, []));
-  t.equal(set.wantedFrom(1), 8, 'pages may overlap');
+  t.equal(set.nextPageFrom(1), 8, 'pages may overlap');
 });
 
 test('a page that arrives twice changes nothing', async (t) => {

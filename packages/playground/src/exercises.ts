@@ -8,101 +8,110 @@ export interface Exercise {
   /** The rule that is disabled. */
   readonly rule: string;
   /** What the replicas do instead. */
-  readonly instead: string;
+  readonly faultyBehavior: string;
   readonly hint: string;
   /** Why the rule prevents the violation. */
-  readonly why: string;
+  readonly explanation: string;
   readonly replicas: number;
   /** A minimal sequence of moves that produces the safety violation: no move can be omitted. */
-  readonly moves: string;
+  readonly solution: string;
 }
 
 export const EXERCISES: Readonly<Record<string, Exercise>> = {
   'small-quorum-odd': {
     rule: 'Choosing a value requires a majority',
-    instead: 'The quorum is one vote too small: one of three.',
+    faultyBehavior: 'The quorum is one vote too small: one of three.',
     hint: 'Let the leader choose a value on its own. Then elect another replica without letting it contact the first.',
-    why: 'Any two majorities intersect, so a new leader always hears from a replica that accepted the chosen value.',
+    explanation:
+      'Any two majorities intersect, so a new leader always hears from a replica that accepted the chosen value.',
     replicas: 3,
-    moves: 'put.1 stand.2 pass.prepare.2.3 pass.promise.3.2',
+    solution: 'put.1 stand.2 pass.prepare.2.3 pass.promise.3.2',
   },
   'promise-hides-entries': {
     rule: 'A promise reports the accepted values',
-    instead: 'A promise omits the last value that the replica has accepted.',
+    faultyBehavior: 'A promise omits the last value that the replica has accepted.',
     hint: 'Get a value onto two disks. Then let the third replica campaign.',
-    why: 'Promises tell a new leader which values may already be chosen. Without them, it overwrites those values.',
+    explanation:
+      'Promises tell a new leader which values may already be chosen. Without them, it overwrites those values.',
     replicas: 3,
-    moves: 'put.1 pass.accept.1.3 stand.2 pass.prepare.2.3 pass.promise.3.2 pass.accept.2.3',
+    solution: 'put.1 pass.accept.1.3 stand.2 pass.prepare.2.3 pass.promise.3.2 pass.accept.2.3',
   },
   'accept-below-promise': {
     rule: 'An acceptor rejects ballots below its promise',
-    instead: 'A replica accepts values at a lower ballot than it has promised.',
+    faultyBehavior: 'A replica accepts values at a lower ballot than it has promised.',
     hint: 'Elect a new leader without letting the old one find out. The old leader still accepts puts.',
-    why: 'A promise fences off all older leaders, so what a replica has reported to the new leader remains true.',
+    explanation:
+      'A promise fences off all older leaders, so what a replica has reported to the new leader remains true.',
     replicas: 3,
-    moves: 'stand.2 pass.prepare.2.3 put.1 pass.accept.1.3 pass.promise.3.2 pass.accept.2.3',
+    solution: 'stand.2 pass.prepare.2.3 put.1 pass.accept.1.3 pass.promise.3.2 pass.accept.2.3',
   },
   'lowest-ballot': {
     rule: 'A new leader adopts the value with the highest ballot',
-    instead:
+    faultyBehavior:
       'Of the values that promises report for a slot, a new leader adopts the one with the lowest ballot.',
     hint: 'You need three leaders. The first gets a value onto its own disk only. The second gets another one chosen in that slot. The third receives both in promises.',
-    why: 'Each leader adopts any value that may already be chosen. So once a value is chosen, all higher ballots propose it, including the highest ballot that a majority reports. A lower ballot may carry a value that was never chosen.',
+    explanation:
+      'Each leader adopts any value that may already be chosen. So once a value is chosen, all higher ballots propose it, including the highest ballot that a majority reports. A lower ballot may carry a value that was never chosen.',
     replicas: 3,
-    moves:
+    solution:
       'put.1 stand.2 pass.prepare.2.3 pass.promise.3.2 pass.accept.2.3 stand.3 pass.prepare.3.1 pass.promise.1.3 pass.accept.3.1',
   },
   'forgotten-promise': {
     rule: 'A promise is durable before it is sent',
-    instead: 'A promise is only in memory, so a restart forgets it.',
+    faultyBehavior: 'A promise is only in memory, so a restart forgets it.',
     hint: 'Let a replica promise a new leader. Kill it and restart it. Then deliver a proposal from the old leader.',
-    why: 'The new leader relies on the promise permanently. It cannot know that the replica has restarted.',
+    explanation:
+      'The new leader relies on the promise permanently. It cannot know that the replica has restarted.',
     replicas: 3,
-    moves: 'stand.2 pass.prepare.2.3 kill.3 start.3 put.1 pass.accept.1.3 pass.promise.3.2 pass.accept.2.3',
+    solution:
+      'stand.2 pass.prepare.2.3 kill.3 start.3 put.1 pass.accept.1.3 pass.promise.3.2 pass.accept.2.3',
   },
   'foreign-chosen-through': {
     rule: 'A chosen notice applies only to values from the same ballot',
-    instead: 'A follower treats whatever it has in the slot as the chosen value.',
+    faultyBehavior: 'A follower treats whatever it has in the slot as the chosen value.',
     hint: 'Leave the old leader with a value that was not chosen. Then deliver only the notice that the slot is chosen.',
-    why: 'A leader announces which slots are chosen, not their values. A value from another ballot may not be the chosen one.',
+    explanation:
+      'A leader announces which slots are chosen, not their values. A value from another ballot may not be the chosen one.',
     replicas: 3,
-    moves:
+    solution:
       'put.1 stand.2 pass.prepare.2.3 pass.promise.3.2 pass.accept.2.3 pass.accepted.3.2 drop.prepare.2.1 drop.accept.2.1 wait',
   },
   'double-vote': {
     rule: 'Each replica has one vote',
-    instead: 'A vote that arrives twice counts twice.',
+    faultyBehavior: 'A vote that arrives twice counts twice.',
     hint: 'Duplicate the acknowledgment of one follower twice. Then let the other three replicas elect a leader.',
-    why: 'Networks can duplicate messages. Two of five are not a majority, no matter how often they vote.',
+    explanation:
+      'Networks can duplicate messages. Two of five are not a majority, no matter how often they vote.',
     replicas: 5,
-    moves:
+    solution:
       'put.1 pass.accept.1.2 double.accepted.2.1 double.accepted.2.1 pass.accepted.2.1 pass.accepted.2.1 pass.accepted.2.1 stand.3 pass.prepare.3.4 pass.prepare.3.5 pass.promise.4.3 pass.promise.5.3 pass.accept.3.4 pass.accept.3.5',
   },
   'read-without-round': {
     rule: 'A leader confirms its leadership before it serves a read',
-    instead: 'The leader serves reads from its local state. Make a client read a stale value.',
+    faultyBehavior: 'The leader serves reads from its local state. Make a client read a stale value.',
     hint: 'A leader is not notified when it is replaced. Write through the new leader, then read from the old one.',
-    why: 'Only a majority can confirm that a leader has not been replaced.',
+    explanation: 'Only a majority can confirm that a leader has not been replaced.',
     replicas: 3,
-    moves:
+    solution:
       'stand.2 pass.prepare.2.3 pass.promise.3.2 pass.accept.2.3 pass.accepted.3.2 put.2 pass.accept.2.3 pass.accepted.3.2 get.1',
   },
   'read-before-own-slot': {
     rule: 'A new leader completes earlier slots before it serves a read',
-    instead: 'A new leader serves reads immediately. Make a client read a stale value.',
+    faultyBehavior: 'A new leader serves reads immediately. Make a client read a stale value.',
     hint: 'Get a put acknowledged before any follower learns that it is chosen. Then elect a follower, and drop its proposals.',
-    why: 'The old leader may have acknowledged a value that no other replica knows to be chosen.',
+    explanation: 'The old leader may have acknowledged a value that no other replica knows to be chosen.',
     replicas: 3,
-    moves:
+    solution:
       'put.1 pass.accept.1.2 pass.accepted.2.1 stand.2 pass.prepare.2.3 pass.promise.3.2 drop.accept.2.3 get.2',
   },
   'reused-ballot': {
     rule: 'No ballot is used twice',
-    instead: 'After a restart, a leader campaigns with its old ballot again.',
+    faultyBehavior: 'After a restart, a leader campaigns with its old ballot again.',
     hint: 'Stall the disk of the leader, so that only a follower gets its value. Pause the other follower while you restart the leader. Then let the leader campaign with the support of that follower.',
-    why: 'A ballot has one value for each slot. Followers rely on that when they learn that the slot is chosen.',
+    explanation:
+      'A ballot has one value for each slot. Followers rely on that when they learn that the slot is chosen.',
     replicas: 3,
-    moves:
+    solution:
       'stall.1 put.1 pass.accept.1.2 pause.3 kill.1 start.1 stand.1 pause.3 pass.prepare.1.3 pass.promise.3.1 pass.accept.1.3 pass.accepted.3.1',
   },
 };

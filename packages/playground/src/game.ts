@@ -16,7 +16,7 @@
 import type { Moment, Step } from '@kvd/console';
 import { decodeServerFrame, encodeCommand, encodeRequest, NO_ORIGIN, type Response } from '@kvd/protocol';
 import { decodePeerFrame } from '@kvd/replica';
-import { type Host, lessonPlan, type ReplicaOverrides, ShownDisks, valueText, World, wrap } from '@kvd/sim';
+import { type Host, lessonPlan, type ReplicaOverrides, DiskViews, valueText, World, wrap } from '@kvd/sim';
 import { type ClientRequest, describeClient, describeRequest } from './clients.js';
 import { type InFlightMessage, describeMessage, describeValue } from './messages.js';
 
@@ -32,10 +32,10 @@ const COLORS = ['blue', 'green', 'orange'];
 const KEY = Buffer.from('colour');
 
 /** What is shown after a move. */
-export interface View extends Pick<Moment, 'replicas' | 'chosen'> {
+export interface GameSnapshot extends Pick<Moment, 'replicas' | 'chosen'> {
   /** Sentences that describe the move and its effects. */
-  readonly told: readonly string[];
-  readonly letters: readonly InFlightMessage[];
+  readonly narration: readonly string[];
+  readonly inFlight: readonly InFlightMessage[];
   readonly clients: readonly ClientRequest[];
   /** The replicas whose disks are stalled. */
   readonly stalled: readonly number[];
@@ -48,17 +48,17 @@ export interface View extends Pick<Moment, 'replicas' | 'chosen'> {
 
 interface DeliverableMessage extends InFlightMessage {
   isHeld: boolean;
-  readonly arrive: () => void;
+  readonly deliver: () => void;
 }
 
 export class Game {
   readonly world: World;
   /** The view before the first move, and one after each. */
-  readonly views: View[] = [];
-  readonly #disks: ShownDisks;
+  readonly views: GameSnapshot[] = [];
+  readonly #disks: DiskViews;
   /** The values that replicas applied as chosen, by slot. */
   readonly #applied = new Map<number, Set<string>>();
-  readonly #cuts = new Set<string>();
+  readonly #cutLinks = new Set<string>();
   readonly #paused = new Set<number>();
   /** The pending writes of each stalled disk. */
   readonly #stalled = new Map<number, (() => void)[]>();
@@ -77,7 +77,7 @@ export class Game {
   #stepsSeen = 0;
 
   private constructor(replicas: number, bug: ReplicaOverrides) {
-    this.#disks = new ShownDisks(replicas);
+    this.#disks = new DiskViews(replicas);
     const parts: ReplicaOverrides = {
       ...bug,
       log: (log, owner) => {
@@ -94,9 +94,13 @@ export class Game {
         }),
     };
     const plan = lessonPlan(1);
-    const quick = { weather: { ...plan.weather, delayMs: 0.01 }, syncMs: 0.01, readMs: 0.01 };
-    this.world = new World({ ...plan, ...quick, replicas }, { parts, records: true });
-    wrap(this.world, 'settle', () => () => (this.#isSettling = true));
+    const fastTiming = {
+      networkConditions: { ...plan.networkConditions, delayMs: 0.01 },
+      syncMs: 0.01,
+      readMs: 0.01,
+    };
+    this.world = new World({ ...plan, ...fastTiming, replicas }, { parts, record: true });
+    wrap(this.world, 'awaitAsyncWork', () => () => (this.#isSettling = true));
   }
 
   /** Starts a cluster with replica 1 as the leader. */
@@ -105,14 +109,14 @@ export class Game {
     const { hosts, clock, network } = game.world;
     for (const host of hosts) clock.after(0, () => host.start());
     await game.#run(START_MS / 2);
-    await game.#act('stand', ['1']);
+    await game.#performMove('stand', ['1']);
     await game.#run(WAIT_MS, () => hosts.every(({ state }) => (state?.appliedThrough ?? 0) > 0));
     await game.#run(200);
     wrap(
       network,
       'send',
       (send) => (from, to, bytes, isAhead) =>
-        game.#intercepts(from as Host, to as Host, bytes) || send(from, to, bytes, isAhead),
+        game.#intercept(from as Host, to as Host, bytes) || send(from, to, bytes, isAhead),
     );
     game.#stepsSeen = game.#recorded.length;
     game.#narration = ['Replica 1 is the leader. Start by sending a put.'];
@@ -121,82 +125,82 @@ export class Game {
   }
 
   get #recorded(): readonly Step[] {
-    return (this.world.journal.recording?.events ?? []) as unknown as Step[];
+    return (this.world.eventLog.recording?.events ?? []) as unknown as Step[];
   }
 
-  async play(move: string): Promise<View> {
+  async play(move: string): Promise<GameSnapshot> {
     this.#narration = [];
-    const [verb = '', ...words] = move.split('.');
-    const sentence = (await this.#act(verb, words)) ?? `“${move}” is not possible here.`;
+    const [verb = '', ...operands] = move.split('.');
+    const sentence = (await this.#performMove(verb, operands)) ?? `“${move}” is not possible here.`;
     await this.#run(MOVE_MS);
     this.#narration.unshift(sentence);
     return this.#captureView();
   }
 
   /** Returns a description of what was done, or undefined if the move is not possible. */
-  async #act(verb: string, words: readonly string[]): Promise<string | undefined> {
-    const host = this.world.hosts[Number(words[0]) - 1];
+  async #performMove(verb: string, operands: readonly string[]): Promise<string | undefined> {
+    const host = this.world.hosts[Number(operands[0]) - 1];
     if (host !== undefined)
-      return verb === 'cut' ? this.#cut(host.id, Number(words[1])) : this.#actOn(host, verb);
+      return verb === 'cut' ? this.#toggleLink(host.id, Number(operands[1])) : this.#actOnReplica(host, verb);
     if (verb === 'heartbeats') {
       this.#showsHeartbeats = !this.#showsHeartbeats;
       return `Heartbeats are ${this.#showsHeartbeats ? 'shown' : 'hidden'} from now on.`;
     }
-    const [type, from, to, skipped = 0] = words;
-    const letter =
+    const [type, from, to, skipped = 0] = operands;
+    const message =
       verb === 'next'
         ? this.#inFlight.find(({ isHeld }) => !isHeld)
-        : this.#inFlight.filter((each) => nameOf(each) === `${type}.${from}.${to}`)[Number(skipped)];
-    if (letter !== undefined) return this.#actOnMessage(letter, verb);
+        : this.#inFlight.filter((each) => messageNameOf(each) === `${type}.${from}.${to}`)[Number(skipped)];
+    if (message !== undefined) return this.#actOnMessage(message, verb);
     if (verb !== 'wait' && verb !== 'next') return undefined;
     const [{ nowMs }, lastId] = [this.world.clock, this.#lastId];
     await this.#run(WAIT_MS, () => this.#lastId > lastId);
     return `${Math.round(this.world.clock.nowMs - nowMs)} ms pass.`;
   }
 
-  #actOnMessage(letter: DeliverableMessage, verb: string): string | undefined {
-    const what = `“${letter.says}” from replica ${letter.from}`;
+  #actOnMessage(message: DeliverableMessage, verb: string): string | undefined {
+    const what = `“${message.description}” from replica ${message.from}`;
     if (verb === 'hold') {
-      letter.isHeld = !letter.isHeld;
-      return `${what} ${letter.isHeld ? 'is held' : 'is released'}.`;
+      message.isHeld = !message.isHeld;
+      return `${what} ${message.isHeld ? 'is held' : 'is released'}.`;
     }
     if (verb === 'double') {
-      this.#inFlight.push({ ...letter, id: ++this.#lastId });
+      this.#inFlight.push({ ...message, id: ++this.#lastId });
       return `${what} is duplicated.`;
     }
     if (!['pass', 'next', 'drop'].includes(verb)) return undefined;
-    this.#inFlight = this.#inFlight.filter((each) => each !== letter);
+    this.#inFlight = this.#inFlight.filter((each) => each !== message);
     if (verb === 'drop') return `${what} is dropped.`;
-    letter.arrive();
-    return `Replica ${letter.to} receives ${what}.`;
+    message.deliver();
+    return `Replica ${message.to} receives ${what}.`;
   }
 
-  async #actOn(host: Host, verb: string): Promise<string | undefined> {
-    const who = `Replica ${host.id}`;
+  async #actOnReplica(host: Host, verb: string): Promise<string | undefined> {
+    const subject = `Replica ${host.id}`;
     if (verb === 'kill' || verb === 'wipe') {
       if (verb === 'kill') host.crash();
       // With an empty disk, the replica must join. Bootstrapping again would create a different cluster.
       else host.replaceDisk();
-      host.heldDown = 1;
+      host.downFaults = 1;
       this.#paused.delete(host.id);
       this.#stalled.delete(host.id);
       this.#inFlight = this.#inFlight.filter(({ to }) => to !== host.id);
       return verb === 'kill'
-        ? `${who} is killed. Only the state on its disk survives.`
-        : `${who} is killed, and its disk is wiped.`;
+        ? `${subject} is killed. Only the state on its disk survives.`
+        : `${subject} is killed, and its disk is wiped.`;
     }
     if (!host.isUp) {
       if (verb !== 'start') return undefined;
-      host.heldDown = 0;
+      host.downFaults = 0;
       host.start();
       await this.#run(WAIT_MS, () => host.isUp);
       await this.#run(START_MS);
-      return `${who} restarts from the state on its disk.`;
+      return `${subject} restarts from the state on its disk.`;
     }
     if (verb === 'put' || verb === 'get') return this.#sendClientRequest(host.id, verb);
     if (verb === 'stand') {
       host.deliver(() => host.replica?.campaign());
-      return `${who} campaigns.`;
+      return `${subject} campaigns.`;
     }
     if (verb === 'stall') {
       const writes = this.#stalled.get(host.id);
@@ -207,13 +211,13 @@ export class Game {
     if (verb !== 'pause') return undefined;
     if (this.#paused.delete(host.id)) host.resume();
     else if (this.#paused.add(host.id)) host.pause();
-    return `${who} ${this.#paused.has(host.id) ? 'is paused. Incoming messages are queued' : 'resumes'}.`;
+    return `${subject} ${this.#paused.has(host.id) ? 'is paused. Incoming messages are queued' : 'resumes'}.`;
   }
 
-  #cut(a: number, b: number): string | undefined {
+  #toggleLink(a: number, b: number): string | undefined {
     if (a === b || this.world.hosts[b - 1] === undefined) return undefined;
-    if (this.#cuts.delete(linkOf(a, b))) return `The link between ${a} and ${b} is restored.`;
-    this.#cuts.add(linkOf(a, b));
+    if (this.#cutLinks.delete(linkOf(a, b))) return `The link between ${a} and ${b} is restored.`;
+    this.#cutLinks.add(linkOf(a, b));
     this.#inFlight = this.#inFlight.filter(({ from, to }) => linkOf(from, to) !== linkOf(a, b));
     return `The link between ${a} and ${b} is cut.`;
   }
@@ -223,14 +227,14 @@ export class Game {
     const round = Math.floor(this.#puts / COLORS.length);
     const value = verb === 'get' ? '' : `${COLORS[this.#puts++ % COLORS.length]}${round ? round + 1 : ''}`;
     const pending: ClientRequest = { replica, verb, value, result: { type: 'pending' } };
-    const before = this.#lastAcknowledgedPut;
+    const previous = this.#lastAcknowledgedPut;
     const onResponse = (_: number, response: Response): void => {
       let result: ClientRequest['result'] = { type: 'unknown' };
       if (response.type === 'entry') {
         const read = response.entry === null ? null : Buffer.from(response.entry.value).toString();
         result = { type: 'read', value: read };
-        if (response.revision < before.revision)
-          this.#verdict ??= `Stale read: a client read ${read ?? 'no value'}, although ${before.value} was acknowledged before the read began.`;
+        if (response.revision < previous.revision)
+          this.#verdict ??= `Stale read: a client read ${read ?? 'no value'}, although ${previous.value} was acknowledged before the read began.`;
       } else if (response.type === 'result' && response.result.type === 'put') {
         result = { type: 'acknowledged' };
         if (response.result.revision > this.#lastAcknowledgedPut.revision)
@@ -253,41 +257,49 @@ export class Game {
   }
 
   /** Intercepts a message from the network. Returns false if the message should be delivered without being shown. */
-  #intercepts({ id: from, identity }: Host, receiver: Host, bytes: Uint8Array): boolean {
+  #intercept({ id: from, identity }: Host, receiver: Host, bytes: Uint8Array): boolean {
     const to = receiver.id;
-    let isTaken = this.#cuts.has(linkOf(from, to));
-    if (isTaken || identity === null || !receiver.isUp) return isTaken;
+    let isIntercepted = this.#cutLinks.has(linkOf(from, to));
+    if (isIntercepted || identity === null || !receiver.isUp) return isIntercepted;
     decodePeerFrame(bytes, ({ message }) => {
-      const says = describeMessage(message, this.#showsHeartbeats);
-      const ahead = this.#inFlight.filter((each) => each.from === from && each.to === to);
+      const description = describeMessage(message, this.#showsHeartbeats);
+      const earlier = this.#inFlight.filter((each) => each.from === from && each.to === to);
       // A hidden message must not overtake one that the player can see, so it is dropped instead.
-      isTaken = says !== null || ahead.length > 0;
+      isIntercepted = description !== null || earlier.length > 0;
       // Retransmissions of a message that is still in flight would only clutter the page.
-      if (says === null || ahead.some((each) => each.says === says)) return;
-      const arrive = (): void => receiver.deliver(() => receiver.onFrame(identity, bytes));
-      this.#inFlight.push({ id: ++this.#lastId, from, to, type: message.type, says, isHeld: false, arrive });
+      if (description === null || earlier.some((each) => each.description === description)) return;
+      const deliver = (): void => receiver.deliver(() => receiver.onFrame(identity, bytes));
+      this.#inFlight.push({
+        id: ++this.#lastId,
+        from,
+        to,
+        type: message.type,
+        description,
+        isHeld: false,
+        deliver,
+      });
     });
-    return isTaken;
+    return isIntercepted;
   }
 
-  /** Advances virtual time by `ms`, stopping early once `isOver` returns true. */
-  async #run(ms: number, isOver = (): boolean => false): Promise<void> {
+  /** Advances virtual time by `ms`, stopping early once `isDone` returns true. */
+  async #run(ms: number, isDone = (): boolean => false): Promise<void> {
     const { world } = this;
     const endMs = world.clock.nowMs + ms;
-    for (let more = true; more && !isOver(); ) {
+    for (let hasMore = true; hasMore && !isDone(); ) {
       // Let asynchronous work, such as opening a directory, finish before the next event.
       if (this.#isSettling) await new Promise((resolve) => setImmediate(resolve));
       this.#isSettling = false;
       world.network.flush();
-      world.guard(() => (more = world.clock.step(endMs)));
+      world.guard(() => (hasMore = world.clock.step(endMs)));
     }
   }
 
-  #captureView(): View {
+  #captureView(): GameSnapshot {
     const { hosts } = this.world;
     const replicas = hosts.map((host) => {
       const { id, identity, replica } = host;
-      const disk = this.#disks.of(host.isDiskLost && !host.isUp ? '' : (identity?.incarnation ?? ''));
+      const disk = this.#disks.diskOf(host.isDiskLost && !host.isUp ? '' : (identity?.incarnation ?? ''));
       const { role, leader, chosenThrough } = replica?.status() ?? {
         role: 'down',
         leader: 0,
@@ -296,7 +308,7 @@ export class Game {
       const state = this.#paused.has(id)
         ? 'is paused'
         : (STATES[role] ?? (leader === 0 ? 'waits' : 'follows'));
-      const cutFrom = hosts.map((other) => other.id).filter((other) => this.#cuts.has(linkOf(id, other)));
+      const cutFrom = hosts.map((other) => other.id).filter((other) => this.#cutLinks.has(linkOf(id, other)));
       const log = disk.entries.map((entry) => ({ ...entry, isKnown: entry.slot <= chosenThrough }));
       return { id, state, promised: disk.promised, cutFrom, log };
     });
@@ -306,23 +318,23 @@ export class Game {
         .filter(({ message = '' }) => !HIDDEN_MESSAGE_TYPES.test(message)),
     );
     this.#stepsSeen = this.#recorded.length;
-    const before = this.views.at(-1);
+    const previous = this.views.at(-1);
     const last = Math.max(...replicas.map(({ log }) => log.at(-1)?.slot ?? 0), ...this.#applied.keys());
     const chosen = Array.from({ length: last }, (_, index) => {
       const slot = index + 1;
       const values = [...new Set([...this.#disks.chosenIn(slot), ...(this.#applied.get(slot) ?? [])])];
-      const known = before === undefined ? values : (before.chosen[index]?.values ?? []);
+      const known = previous === undefined ? values : (previous.chosen[index]?.values ?? []);
       for (const value of values.filter((each) => !known.includes(each)))
         this.#narration.push(`In slot ${slot}, ${describeValue(value)} is chosen.`);
       if (values.length > 1)
         this.#verdict ??= `Two values are chosen in slot ${slot}: ${values.map(describeValue).join(' and ')}.`;
       return { slot, values };
     });
-    const view: View = {
+    const view: GameSnapshot = {
       replicas,
       chosen,
-      told: this.#narration,
-      letters: this.#inFlight.map((letter) => ({ ...letter })),
+      narration: this.#narration,
+      inFlight: this.#inFlight.map((message) => ({ ...message })),
       clients: [...this.#clients],
       stalled: [...this.#stalled.keys()],
       showsHeartbeats: this.#showsHeartbeats,
@@ -345,4 +357,4 @@ const STATES: Readonly<Record<string, string>> = {
 const linkOf = (a: number, b: number): string => `${Math.min(a, b)}.${Math.max(a, b)}`;
 
 /** The name by which moves refer to a message. */
-export const nameOf = ({ type, from, to }: InFlightMessage): string => `${type}.${from}.${to}`;
+export const messageNameOf = ({ type, from, to }: InFlightMessage): string => `${type}.${from}.${to}`;

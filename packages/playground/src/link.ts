@@ -5,36 +5,40 @@
 import { crc32 } from 'node:zlib';
 import type { ClientRequest } from './clients.js';
 import { bugOf } from './exercises.js';
-import { Game, type View } from './game.js';
+import { Game, type GameSnapshot } from './game.js';
 
-export interface Run {
+export interface PlaygroundRun {
   readonly replicas: number;
   /** The exercise whose rule is disabled, or an empty string for none. */
   readonly broken: string;
   readonly moves: readonly string[];
 }
 
-export const SIZES = [3, 5, 7];
+export const CLUSTER_SIZES = [3, 5, 7];
 /** A longer link would block the page for too long. */
 const MOVES_MAX = 2_000;
 
 /** @throws Error describing what is wrong with the link */
-export function parseRun(link: URLSearchParams): Run {
+export function parseRun(link: URLSearchParams): PlaygroundRun {
   const replicas = Number(link.get('replicas') ?? 3);
   const moves = link.get('moves')?.split(' ').filter(Boolean) ?? [];
-  if (!SIZES.includes(replicas))
-    throw new Error(`invalid cluster size: expected ${SIZES.join(' or ')} replicas`);
+  if (!CLUSTER_SIZES.includes(replicas))
+    throw new Error(`invalid cluster size: expected ${CLUSTER_SIZES.join(' or ')} replicas`);
   if (moves.length > MOVES_MAX) throw new Error(`it has more than ${MOVES_MAX} moves`);
   return { replicas, broken: link.get('broken') ?? '', moves };
 }
 
-export function linkOf({ replicas, broken, moves }: Run, version: string, last: View): URLSearchParams {
-  const more = { moves: moves.join(' '), version, outcome: outcomeOf(last) };
-  return new URLSearchParams({ replicas: String(replicas), ...(broken && { broken }), ...more });
+export function linkOf(
+  { replicas, broken, moves }: PlaygroundRun,
+  version: string,
+  last: GameSnapshot,
+): URLSearchParams {
+  const fields = { moves: moves.join(' '), version, outcome: outcomeOf(last) };
+  return new URLSearchParams({ replicas: String(replicas), ...(broken && { broken }), ...fields });
 }
 
 /** A checksum of the final state. Links from earlier releases contain it, so its input must not change. */
-export function outcomeOf({ replicas, chosen, clients }: View): string {
+export function outcomeOf({ replicas, chosen, clients }: GameSnapshot): string {
   return crc32(Buffer.from(JSON.stringify([replicas, chosen, clients.map(checksumTextOf)]))).toString(16);
 }
 
@@ -54,7 +58,7 @@ function checksumTextOf({ replica, verb, value, result }: ClientRequest): string
 }
 
 /** @throws Error if there is no such rule */
-export async function replayRun({ replicas, broken, moves }: Run): Promise<Game> {
+export async function replayRun({ replicas, broken, moves }: PlaygroundRun): Promise<Game> {
   const game = await Game.open(replicas, bugOf(broken));
   for (const move of moves) await game.play(move);
   return game;

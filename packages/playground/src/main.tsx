@@ -1,27 +1,27 @@
 /** The playground's entry point and page layout. */
-import { DisksView, HelpBubble, SequenceDiagram, PlayerButtons, ThemeButton, TraceView } from '@kvd/console';
+import { DisksView, Tooltip, SequenceDiagram, PlayerButtons, ThemeButton, TraceView } from '@kvd/console';
 import { useSignal } from '@preact/signals';
 import { render } from 'preact';
 import { useEffect } from 'preact/hooks';
 import { describeClient } from './clients.js';
 import { EXERCISES } from './exercises.js';
-import type { View } from './game.js';
-import { type Run, SIZES } from './link.js';
+import type { GameSnapshot } from './game.js';
+import { type PlaygroundRun, CLUSTER_SIZES } from './link.js';
 import { MessagesView, ReplicasView, RingView } from './ring-view.js';
 import {
   at,
-  begin,
+  startRun,
   move,
   openLink,
   openTrace,
   playing,
-  problem,
+  errorMessage,
   type DisplayedRun,
-  shown,
+  displayedRun,
   trace,
 } from './session.js';
 
-const PACES = { slow: 2_400, normal: 1_200, fast: 300 };
+const SPEEDS = { slow: 2_400, normal: 1_200, fast: 300 };
 /** The number of recent moves that are described in text. */
 const NARRATED_MOVES = 4;
 
@@ -41,14 +41,14 @@ function Page() {
           slot. You control the network and the crashes. The URL of this page records your run.
         </p>
       </header>
-      <div role="alert">{problem.value !== '' && <p class="problem">{problem}</p>}</div>
+      <div role="alert">{errorMessage.value !== '' && <p class="problem">{errorMessage}</p>}</div>
       {trace.value === null ? (
-        shown.value !== null && <GameView {...shown.value} />
+        displayedRun.value !== null && <GameView {...displayedRun.value} />
       ) : (
         <TraceView
           key={trace.value.name}
           trace={trace.value}
-          closes="Back to the playground"
+          closeLabel="Back to the playground"
           onClose={() => (trace.value = null)}
         />
       )}
@@ -65,14 +65,14 @@ function Page() {
           <input type="file" onChange={({ currentTarget: { files } }) => files?.[0] && openTrace(files[0])} />
         </label>
       </form>
-      <HelpBubble />
+      <Tooltip />
     </main>
   );
 }
 
 function GameView({ run, game, correct }: DisplayedRun) {
-  const paceMs = useSignal(PACES.normal);
-  const view = game.views[at.value] as View;
+  const moveMs = useSignal(SPEEDS.normal);
+  const view = game.views[at.value] as GameSnapshot;
   const isAtEnd = at.value === run.moves.length;
   useEffect(() => {
     if (!playing.value) return undefined;
@@ -80,20 +80,20 @@ function GameView({ run, game, correct }: DisplayedRun) {
       if (!isAtEnd) at.value += 1;
       else if (view.verdict === null) move('next');
       else playing.value = false;
-    }, paceMs.value);
+    }, moveMs.value);
     return () => clearTimeout(timer);
   }, [playing.value, view]);
-  const go = (to: number): void => {
+  const seek = (to: number): void => {
     playing.value = false;
     if (isAtEnd && to > at.value) move('next');
     else at.value = Math.max(0, to);
   };
-  const beside = view.verdict === null ? undefined : correct?.views[at.value];
-  const correctClients = beside?.clients.map(describeClient);
+  const correctView = view.verdict === null ? undefined : correct?.views[at.value];
+  const correctClients = correctView?.clients.map(describeClient);
   return (
     <>
       <Rules run={run} />
-      <PlayerButtons player={{ at, last: run.moves.length, playing, goesOn: true, go }} />
+      <PlayerButtons player={{ position: at, last: run.moves.length, playing, isOpenEnded: true, seek }} />
       <div class="actions">
         <button type="button" onClick={() => move('wait')}>
           Advance time
@@ -103,10 +103,10 @@ function GameView({ run, game, correct }: DisplayedRun) {
         </button>
         <select
           aria-label="Speed"
-          value={paceMs.value}
-          onChange={({ currentTarget }) => (paceMs.value = Number(currentTarget.value))}
+          value={moveMs.value}
+          onChange={({ currentTarget }) => (moveMs.value = Number(currentTarget.value))}
         >
-          {Object.entries(PACES).map(([name, ms]) => (
+          {Object.entries(SPEEDS).map(([name, ms]) => (
             <option key={name} value={ms}>
               {name}
             </option>
@@ -126,17 +126,17 @@ function GameView({ run, game, correct }: DisplayedRun) {
               .slice(-NARRATED_MOVES)
               .map((each) => (
                 <p key={game.views.indexOf(each)} class={each === view ? 'sentence' : 'why'}>
-                  {each.told.join(' ')}
+                  {each.narration.join(' ')}
                 </p>
               ))}
             {view.verdict !== null && (
               <p class="problem">
-                <b>Safety violation. {view.verdict}</b> {EXERCISES[run.broken]?.why}
+                <b>Safety violation. {view.verdict}</b> {EXERCISES[run.broken]?.explanation}
               </p>
             )}
           </div>
           <DisksView now={view} before={game.views[at.value - 1]} />
-          {beside && <DisksView now={beside} before={view} title="The same moves with the rule" />}
+          {correctView && <DisksView now={correctView} before={view} title="The same moves with the rule" />}
           <ul class="clients">
             {view.clients.map(describeClient).map((client, index) => (
               <li key={index}>
@@ -155,10 +155,10 @@ function GameView({ run, game, correct }: DisplayedRun) {
 }
 
 /** Selects the cluster size and the rule to disable, and shows that rule's exercise. */
-function Rules({ run: { replicas, broken } }: { readonly run: Run }) {
+function Rules({ run: { replicas, broken } }: { readonly run: PlaygroundRun }) {
   const exercise = EXERCISES[broken];
-  const breakRule = (name: string): void =>
-    begin({ replicas: EXERCISES[name]?.replicas ?? replicas, broken: name, moves: [] });
+  const disableRule = (name: string): void =>
+    startRun({ replicas: EXERCISES[name]?.replicas ?? replicas, broken: name, moves: [] });
   return (
     <section aria-label="Rules">
       <div class="actions">
@@ -166,10 +166,10 @@ function Rules({ run: { replicas, broken } }: { readonly run: Run }) {
           aria-label="Cluster size"
           value={replicas}
           onChange={({ currentTarget }) =>
-            begin({ replicas: Number(currentTarget.value), broken, moves: [] })
+            startRun({ replicas: Number(currentTarget.value), broken, moves: [] })
           }
         >
-          {SIZES.map((size) => (
+          {CLUSTER_SIZES.map((size) => (
             <option key={size} value={size}>
               {size} replicas
             </option>
@@ -178,7 +178,7 @@ function Rules({ run: { replicas, broken } }: { readonly run: Run }) {
         <select
           aria-label="Disable a rule"
           value={broken}
-          onChange={({ currentTarget }) => breakRule(currentTarget.value)}
+          onChange={({ currentTarget }) => disableRule(currentTarget.value)}
         >
           <option value="">Disable a rule… (all are enabled)</option>
           {Object.entries(EXERCISES).map(([name, { rule }], index) => (
@@ -187,14 +187,14 @@ function Rules({ run: { replicas, broken } }: { readonly run: Run }) {
             </option>
           ))}
         </select>
-        <button type="button" onClick={() => begin({ replicas, broken, moves: [] })}>
+        <button type="button" onClick={() => startRun({ replicas, broken, moves: [] })}>
           Start over
         </button>
         {exercise && (
           <button
             type="button"
             onClick={() =>
-              begin({ replicas: exercise.replicas, broken, moves: exercise.moves.split(' ') }, true)
+              startRun({ replicas: exercise.replicas, broken, moves: exercise.solution.split(' ') }, true)
             }
           >
             Show me
@@ -204,7 +204,7 @@ function Rules({ run: { replicas, broken } }: { readonly run: Run }) {
       {exercise && (
         <details key={broken} class="callout">
           <summary>
-            <b>Rule disabled.</b> {exercise.instead} <u>Hint</u>
+            <b>Rule disabled.</b> {exercise.faultyBehavior} <u>Hint</u>
           </summary>
           {exercise.hint}
         </details>

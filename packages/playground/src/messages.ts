@@ -10,7 +10,7 @@ export interface InFlightMessage {
   readonly to: number;
   readonly type: string;
   /** The message's content, as a sentence. */
-  readonly says: string;
+  readonly description: string;
   /** True if the message is held, so that only an explicit move delivers it. */
   readonly isHeld: boolean;
 }

@@ -1,28 +1,28 @@
 /** Draws the replicas as a ring with the in-flight messages between them, and the buttons that act on each. */
 import { STATE_LABELS } from '@kvd/console';
-import { nameOf, type View } from './game.js';
+import { messageNameOf, type GameSnapshot } from './game.js';
 import type { InFlightMessage } from './messages.js';
 import { move } from './session.js';
 
 const RADIUS = 125;
 
 /** Returns the move that applies `verb` to this particular message. */
-function moveOf(verb: string, letter: InFlightMessage, { letters }: View): string {
-  const skipped = letters.filter((each) => nameOf(each) === nameOf(letter)).indexOf(letter);
-  return `${verb}.${nameOf(letter)}${skipped > 0 ? `.${skipped}` : ''}`;
+function moveOf(verb: string, message: InFlightMessage, { inFlight }: GameSnapshot): string {
+  const skipped = inFlight.filter((each) => messageNameOf(each) === messageNameOf(message)).indexOf(message);
+  return `${verb}.${messageNameOf(message)}${skipped > 0 ? `.${skipped}` : ''}`;
 }
 
 function MoveButton({
   name,
   label,
-  of,
+  target,
 }: {
   readonly name: string;
   readonly label: string;
-  readonly of: string;
+  readonly target: string;
 }) {
   return (
-    <button type="button" aria-label={`${label}: ${of}`} onClick={() => move(name)}>
+    <button type="button" aria-label={`${label}: ${target}`} onClick={() => move(name)}>
       {label}
     </button>
   );
@@ -32,21 +32,21 @@ function MoveButton({
  * The ring, for mouse and touch input: a click delivers a message, or cuts or restores a link. The lists next to it
  * offer the same actions.
  */
-export function RingView({ view }: { readonly view: View }) {
-  const { replicas, letters } = view;
-  const place = (id: number): readonly [number, number] => {
+export function RingView({ view }: { readonly view: GameSnapshot }) {
+  const { replicas, inFlight } = view;
+  const coordinatesOf = (id: number): readonly [number, number] => {
     const angle = (2 * Math.PI * (id - 1)) / replicas.length;
     return [RADIUS * Math.sin(angle), -RADIUS * Math.cos(angle)];
   };
   /** A message is drawn on its direction's side of the link, behind older messages. */
-  const positionStyleOf = (letter: InFlightMessage): Record<string, string> => {
-    const [[x, y], [toX, toY]] = [place(letter.from), place(letter.to)];
+  const positionStyleOf = (message: InFlightMessage): Record<string, string> => {
+    const [[x, y], [toX, toY]] = [coordinatesOf(message.from), coordinatesOf(message.to)];
     const [dx, dy] = [toX - x, toY - y];
     const length = Math.hypot(dx, dy);
-    const ahead = letters.filter(
-      ({ from, to, id }) => from === letter.from && to === letter.to && id < letter.id,
+    const earlierCount = inFlight.filter(
+      ({ from, to, id }) => from === message.from && to === message.to && id < message.id,
     ).length;
-    const [along, aside] = [Math.max(0.25, 1 - (46 + 20 * ahead) / length), 11 / length];
+    const [along, aside] = [Math.max(0.25, 1 - (46 + 20 * earlierCount) / length), 11 / length];
     return {
       '--from': `${x}px ${y}px`,
       translate: `${x + along * dx - aside * dy}px ${y + along * dy + aside * dx}px`,
@@ -61,13 +61,13 @@ export function RingView({ view }: { readonly view: View }) {
             class={cutFrom.includes(other.id) ? 'link cut' : 'link'}
             onClick={() => move(`cut.${id}.${other.id}`)}
           >
-            <path d={`M${place(id).join()} ${place(other.id).join()}`} />
-            <path class="hit-area" d={`M${place(id).join()} ${place(other.id).join()}`} />
+            <path d={`M${coordinatesOf(id).join()} ${coordinatesOf(other.id).join()}`} />
+            <path class="hit-area" d={`M${coordinatesOf(id).join()} ${coordinatesOf(other.id).join()}`} />
           </g>
         )),
       )}
       {replicas.map(({ id, state, promised }) => (
-        <g key={id} class={`replica ${state}`} transform={`translate(${place(id).join()})`}>
+        <g key={id} class={`replica ${state}`} transform={`translate(${coordinatesOf(id).join()})`}>
           <circle r="30" />
           <text class="number" y="-1">
             {id}
@@ -75,16 +75,16 @@ export function RingView({ view }: { readonly view: View }) {
           <text y="15">{state === 'follows' ? promised : (STATE_LABELS[state] ?? state)}</text>
         </g>
       ))}
-      {letters.map((letter) => (
+      {inFlight.map((message) => (
         <g
-          key={letter.id}
-          class={`message ${letter.type} ${letter.isHeld ? 'held' : ''}`}
-          style={positionStyleOf(letter)}
-          onClick={() => move(moveOf('pass', letter, view))}
+          key={message.id}
+          class={`message ${message.type} ${message.isHeld ? 'held' : ''}`}
+          style={positionStyleOf(message)}
+          onClick={() => move(moveOf('pass', message, view))}
         >
-          <title>{letter.says}</title>
+          <title>{message.description}</title>
           <circle r="10" />
-          <text y="4">{PHASE_LABELS[letter.type] ?? '·'}</text>
+          <text y="4">{PHASE_LABELS[message.type] ?? '·'}</text>
         </g>
       ))}
     </svg>
@@ -101,14 +101,14 @@ const PHASE_LABELS: Readonly<Record<string, string>> = {
   notice: '✓',
 };
 
-export function MessagesView({ view }: { readonly view: View }) {
+export function MessagesView({ view }: { readonly view: GameSnapshot }) {
   return (
     <section aria-label="Messages">
       <h2>Messages in flight</h2>
-      {view.letters.length === 0 && <p class="help">No messages are in flight.</p>}
+      {view.inFlight.length === 0 && <p class="help">No messages are in flight.</p>}
       <ol class="rows">
-        {view.letters.map((letter) => {
-          const { id, from, to, type, says, isHeld } = letter;
+        {view.inFlight.map((message) => {
+          const { id, from, to, type, description, isHeld } = message;
           const verbs = {
             pass: 'Deliver',
             drop: 'Drop',
@@ -121,14 +121,14 @@ export function MessagesView({ view }: { readonly view: View }) {
                 <b>
                   {from} → {to} {type}
                 </b>{' '}
-                {says}
+                {description}
               </p>
               {Object.entries(verbs).map(([verb, label]) => (
                 <MoveButton
                   key={verb}
-                  name={moveOf(verb, letter, view)}
+                  name={moveOf(verb, message, view)}
                   label={label}
-                  of={`${type} from ${from} to ${to}`}
+                  target={`${type} from ${from} to ${to}`}
                 />
               ))}
             </li>
@@ -139,17 +139,17 @@ export function MessagesView({ view }: { readonly view: View }) {
   );
 }
 
-export function ReplicasView({ view: { replicas, stalled } }: { readonly view: View }) {
+export function ReplicasView({ view: { replicas, stalled } }: { readonly view: GameSnapshot }) {
   return (
     <section aria-label="Replicas">
       <h2>Replicas</h2>
       <ol class="rows">
         {replicas.map(({ id, state, cutFrom }) => {
-          const of = `replica ${id}`;
+          const target = `replica ${id}`;
           const button = ([verb, label]: readonly [string, string]) => (
-            <MoveButton key={verb} name={`${verb}.${id}`} label={label} of={of} />
+            <MoveButton key={verb} name={`${verb}.${id}`} label={label} target={target} />
           );
-          const rare = {
+          const moreActions = {
             pause: state === 'is paused' ? 'Resume' : 'Pause',
             stall: stalled.includes(id) ? 'Resume disk' : 'Stall disk',
             wipe: 'Wipe disk',
@@ -163,8 +163,8 @@ export function ReplicasView({ view: { replicas, stalled } }: { readonly view: V
                   : { put: 'Put', get: 'Get', stand: 'Campaign', kill: 'Kill' },
               ).map(button)}
               <details>
-                <summary aria-label={`More: ${of}`}>More</summary>
-                {Object.entries(rare).map(button)}
+                <summary aria-label={`More: ${target}`}>More</summary>
+                {Object.entries(moreActions).map(button)}
                 {replicas.map(
                   (other) =>
                     other.id !== id && (
@@ -172,7 +172,7 @@ export function ReplicasView({ view: { replicas, stalled } }: { readonly view: V
                         key={other.id}
                         name={`cut.${id}.${other.id}`}
                         label={`${cutFrom.includes(other.id) ? 'Restore' : 'Cut'} link to ${other.id}`}
-                        of={of}
+                        target={target}
                       />
                     ),
                 )}

@@ -1,53 +1,53 @@
 /** The state of the playground page, and how moves and the URL update it. */
 import { readTrace, type Trace } from '@kvd/console';
-import { reasonOf } from '@kvd/protocol';
+import { fsErrorReason } from '@kvd/protocol';
 import { planOf, simulate } from '@kvd/sim';
 import { batch, effect, signal } from '@preact/signals';
-import type { Game, View } from './game.js';
-import { linkOf, outcomeOf, replayRun, type Run, parseRun } from './link.js';
+import type { Game, GameSnapshot } from './game.js';
+import { linkOf, outcomeOf, replayRun, type PlaygroundRun, parseRun } from './link.js';
 
 /** The release version, substituted by the bundler. */
 declare const VERSION: string;
 
 export interface DisplayedRun {
-  readonly run: Run;
+  readonly run: PlaygroundRun;
   readonly game: Game;
   /** The same moves replayed with all rules enabled. Set once the disabled rule has caused a violation. */
   readonly correct: Game | null;
 }
 
-export const shown = signal<DisplayedRun | null>(null);
+export const displayedRun = signal<DisplayedRun | null>(null);
 /** The playback position: the number of moves shown. */
 export const at = signal(0);
 export const playing = signal(false);
 /** A kvd-sim trace. If set, it is shown instead of the game. */
 export const trace = signal<Trace | null>(null);
-export const problem = signal('');
+export const errorMessage = signal('');
 
 let queue = Promise.resolve();
 
 /** Runs state changes one at a time, so that no move is lost when the player clicks quickly. */
-function enqueueChange(failure: string, change: () => Promise<void>): void {
+function enqueueChange(errorPrefix: string, change: () => Promise<void>): void {
   queue = queue
     .then(change)
-    .catch((error: unknown) => void (problem.value = `${failure}: ${reasonOf(error)}.`));
+    .catch((error: unknown) => void (errorMessage.value = `${errorPrefix}: ${fsErrorReason(error)}.`));
 }
 
-async function show(run: Run, game: Game, position = run.moves.length): Promise<void> {
+async function show(run: PlaygroundRun, game: Game, position = run.moves.length): Promise<void> {
   const correct = game.views.at(-1)?.verdict ? await replayRun({ ...run, broken: '' }) : null;
   batch(() => {
-    shown.value = { run, game, correct };
+    displayedRun.value = { run, game, correct };
     at.value = position;
     trace.value = null;
-    problem.value = '';
+    errorMessage.value = '';
   });
 }
 
-/** Starts a run. If `plays` is true, it is played back move by move. */
-export function begin(run: Run, plays = false): void {
+/** Starts a run. If `autoplay` is true, it is played back move by move. */
+export function startRun(run: PlaygroundRun, autoplay = false): void {
   enqueueChange('Cannot start this run', async () => {
     await show(run, await replayRun(run), 0);
-    playing.value = plays;
+    playing.value = autoplay;
   });
 }
 
@@ -56,15 +56,15 @@ export function begin(run: Run, plays = false): void {
  */
 export function move(name: string): void {
   enqueueChange('This move failed', async () => {
-    if (shown.value === null) return;
-    const { run, game } = shown.value;
+    if (displayedRun.value === null) return;
+    const { run, game } = displayedRun.value;
     const moves = run.moves.slice(0, at.value);
     const next = moves.length === run.moves.length ? game : await replayRun({ ...run, moves });
-    const { letters } = await next.play(name);
+    const { inFlight } = await next.play(name);
     if (
       name === 'next' &&
-      letters.every(({ isHeld }) => isHeld) &&
-      /ms pass/.test(next.views.at(-1)?.told[0] ?? '')
+      inFlight.every(({ isHeld }) => isHeld) &&
+      /ms pass/.test(next.views.at(-1)?.narration[0] ?? '')
     )
       playing.value = false;
     await show({ ...run, moves: [...moves, name] }, next);
@@ -82,12 +82,12 @@ export function openLink(): void {
   const link = new URLSearchParams(location.hash.slice(1));
   enqueueChange('Cannot open this link', async () => {
     const seed = link.get('seed');
-    if (shown.value === null)
+    if (displayedRun.value === null)
       await show(parseRun(new URLSearchParams()), await replayRun(parseRun(new URLSearchParams())));
     if (seed !== null) {
       if (!/^\d+$/.test(seed)) throw new Error('the seed must be a non-negative integer');
       const plan = planOf(Number(seed), Number(link.get('replicas')) || null, link.get('scenario') || null);
-      const { recording = [] } = await simulate(plan, { records: true });
+      const { recording = [] } = await simulate(plan, { record: true });
       trace.value = readTrace(recording.map((line) => JSON.stringify(line)).join('\n'), link.toString());
       history.replaceState(null, '', `#${link.toString()}`);
       return;
@@ -95,15 +95,15 @@ export function openLink(): void {
     const run = parseRun(link);
     const game = await replayRun(run);
     await show(run, game);
-    if (link.has('outcome') && link.get('outcome') !== outcomeOf(game.views.at(-1) as View))
-      problem.value = `This run ends differently than when the link was created. The link is from kvd ${link.get('version')}; this is kvd ${VERSION}.`;
+    if (link.has('outcome') && link.get('outcome') !== outcomeOf(game.views.at(-1) as GameSnapshot))
+      errorMessage.value = `This run ends differently than when the link was created. The link is from kvd ${link.get('version')}; this is kvd ${VERSION}.`;
   });
 }
 
 effect(() => {
-  const view = shown.value?.game.views[at.value];
-  if (shown.value === null || view === undefined || trace.value !== null) return;
-  const { run } = shown.value;
+  const view = displayedRun.value?.game.views[at.value];
+  if (displayedRun.value === null || view === undefined || trace.value !== null) return;
+  const { run } = displayedRun.value;
   history.replaceState(
     null,
     '',

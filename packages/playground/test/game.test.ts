@@ -4,12 +4,12 @@
 import { test } from 'tap';
 import { Random } from '../../sim/src/run/random.js';
 import { EXERCISES } from '../src/exercises.js';
-import { nameOf, type View } from '../src/game.js';
+import { messageNameOf, type GameSnapshot } from '../src/game.js';
 import { replayRun } from '../src/link.js';
 
 for (const [broken, exercise] of Object.entries(EXERCISES)) {
   test(`${broken}: the "show me" moves cause a violation, all of them are needed, and they are harmless with the rule intact`, async (t) => {
-    const run = { replicas: exercise.replicas, broken, moves: exercise.moves.split(' ') };
+    const run = { replicas: exercise.replicas, broken, moves: exercise.solution.split(' ') };
     const { views } = await replayRun(run);
     t.same(views.map(({ verdict }) => verdict !== null).indexOf(true), run.moves.length);
     for (const [index, move] of run.moves.entries()) {
@@ -29,14 +29,14 @@ test('all rules hold under random moves, and the same moves give the same run', 
     t.equal(game.views[0]?.replicas[0]?.state, 'leads');
     const moves: string[] = [];
     while (moves.length < 150) {
-      const { letters } = game.views.at(-1) as View;
+      const { inFlight } = game.views.at(-1) as GameSnapshot;
       const [a, b] = [0, 1].map(() => Math.floor(random.between(1, replicas + 1)));
       const atReplica = random.pick(
         'put put put get stand start start start kill pause stall wipe'.split(' '),
       );
       const move =
-        letters.length > 0 && random.chance(0.7)
-          ? `${random.pick(['pass', 'pass', 'pass', 'pass', 'drop', 'double'])}.${nameOf(random.pick(letters))}`
+        inFlight.length > 0 && random.chance(0.7)
+          ? `${random.pick(['pass', 'pass', 'pass', 'pass', 'drop', 'double'])}.${messageNameOf(random.pick(inFlight))}`
           : random.pick([
               `${atReplica}.${a}`,
               `${atReplica}.${a}`,
@@ -53,7 +53,7 @@ test('all rules hold under random moves, and the same moves give the same run', 
       `seed ${seed}: ${moves.join('+')}`,
     );
     const again = await replayRun({ replicas, broken: '', moves });
-    t.equal(again.world.journal.digest, game.world.journal.digest, `seed ${seed}`);
+    t.equal(again.world.eventLog.digest, game.world.eventLog.digest, `seed ${seed}`);
   }
 });
 
@@ -63,6 +63,6 @@ test('an impossible move is reported as impossible', async (t) => {
     broken: '',
     moves: ['pass.accept.1.2', 'put.9', 'start.1', 'fly'],
   });
-  for (const { told } of views.slice(1)) t.match(told, [/is not possible here/]);
+  for (const { narration } of views.slice(1)) t.match(narration, [/is not possible here/]);
   await t.rejects(replayRun({ replicas: 3, broken: 'gravity', moves: [] }), /unknown rule 'gravity'/);
 });

@@ -13,21 +13,21 @@ export function withReserve(max: number): number {
   return Math.floor(max * 1.1);
 }
 
-/** Whether a client that holds `own` out of a total of `all` may take one more. */
-export function hasCapacityFor(own: number, all: number, max: number): boolean {
-  return all < max || own < withReserve(max) - all;
+/** Whether a client that holds `held` out of a total of `total` may take one more. */
+export function hasCapacityFor(held: number, total: number, max: number): boolean {
+  return total < max || held < withReserve(max) - total;
 }
 
 /** Counts what each owner holds. */
 export class UsageByOwner {
   private readonly byOwner = new Map<string, number>();
 
-  of(owner: string): number {
+  get(owner: string): number {
     return this.byOwner.get(owner) ?? 0;
   }
 
   add(owner: string, count: number): void {
-    const now = this.of(owner) + count;
+    const now = this.get(owner) + count;
     if (now === 0) this.byOwner.delete(owner);
     else this.byOwner.set(owner, now);
   }

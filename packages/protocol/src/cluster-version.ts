@@ -16,69 +16,69 @@
  */
 
 /** The cluster version that tokens require. */
-export const TOKENS_LEVEL = 2;
+export const TOKENS_VERSION = 2;
 
 /** From this cluster version on, replicas relay messages between their owners (the code that hosts each replica). */
-export const OWNERS_LEVEL = 3;
+export const HOST_MESSAGES_VERSION = 3;
 
 /** The cluster version that reading the history in reverse requires. */
-export const BACKWARDS_LEVEL = 3;
+export const REVERSE_HISTORY_VERSION = 3;
 
 /** The cluster version of range compares, and of client-chosen lease ids. */
-export const RANGES_LEVEL = 4;
+export const RANGES_VERSION = 4;
 
 /**
  * From this cluster version on, replicas report in replies how far slots are chosen, and request immediate notification
  * of newly chosen slots.
  */
-export const PROMPT_LEVEL = 5;
+export const CHOSEN_NOTIFICATION_VERSION = 5;
 
 /** From this cluster version on, replicas accept heartbeats on the connection that they dialed themselves. */
-export const AHEAD_LEVEL = 5;
+export const PRIORITY_HEARTBEAT_VERSION = 5;
 
 /** The cluster version of transactions with many ranges, and of batches with more than 16. */
-export const MANY_RANGES_LEVEL = 5;
+export const MANY_RANGES_VERSION = 5;
 
 /**
  * From this cluster version on, each token has its own number, and its holders must leave capacity for other tokens.
  */
-export const IDENTITY_LEVEL = 5;
+export const TOKEN_IDENTITY_VERSION = 5;
 
 /** The cluster version of everything that assigns sequence numbers: journals, and the ordering of queues. */
-export const JOURNALS_LEVEL = 5;
+export const JOURNALS_VERSION = 5;
 
 /** The cluster version of roles, passwords, and permissions on key ranges. */
-export const ROLES_LEVEL = 5;
+export const ROLES_VERSION = 5;
 
 /** From this cluster version on, a client can query the cluster version. */
-export const CLUSTER_VERSION_LEVEL = 7;
+export const VERSION_QUERY_VERSION = 7;
 
 /** The cluster version of queues whose jobs the state machine dispatches, and of generated job ids. */
-export const JOBS_LEVEL = 6;
+export const JOBS_VERSION = 6;
 
 /** From this cluster version on, the history of the system keyspace (system-keyspace.ts) has its own compact revision. */
-export const HISTORY_LEVEL = 6;
+export const SYSTEM_HISTORY_VERSION = 6;
 
 /** From this cluster version on, the history records the cluster's time, and revisions can be looked up by time. */
-export const TIMES_LEVEL = 6;
+export const TIME_INDEX_VERSION = 6;
 
 /**
  * The cluster version of features for etcd compatibility: a put that keeps the key's value, leases for tokens without
  * write permission, and a counter of permission changes.
  */
-export const ETCD_LEVEL = 6;
+export const ETCD_COMPAT_VERSION = 6;
 
 /** From this cluster version on, the state machine counts the keys of each token, and tokens can have a quota. */
-export const QUOTAS_LEVEL = 6;
+export const QUOTAS_VERSION = 6;
 
 /**
  * From this cluster version on, queues ignore malformed records, each step of a job has its own key, an attempt counts
  * only once its handler has started, and the jobs of a schedule count against a quota (JOBS.md).
  */
-export const STRICT_QUEUES_LEVEL = 7;
+export const STRICT_QUEUES_VERSION = 7;
 
 /** The cluster version of guarded commands, whose preconditions are checked when they are applied. */
-export const GUARDS_LEVEL = 7;
+export const GUARDS_VERSION = 7;
 
 /** The highest cluster version that this release supports. */
-export const LEVEL = 7;
+export const CLUSTER_VERSION = 7;

@@ -114,13 +114,13 @@ export function withCause(error: KvdError, cause: unknown): KvdError {
 const FINAL_FOR_ALL_ATTEMPTS: ReadonlySet<ErrorCode> = new Set(['KVD_FENCED', 'KVD_IDEMPOTENCY_CONFLICT']);
 
 /**
- * Returns the outcome of a mutation whose last attempt ended with `code`. `mayBeDone`: another attempt may have been
+ * Returns the outcome of a mutation whose last attempt ended with `code`. `mayBeApplied`: another attempt may have been
  * applied, or may still be.
  *
  * Rule: "nothing was done" applies to one attempt only, unless the state machine records the error. Replicas and
  *   clients both decide this here, each for its own attempts. (PROTOCOL, "Exactly once")
  */
-export function outcomeOf(code: ErrorCode, mayBeDone: boolean): Outcome {
+export function outcomeOf(code: ErrorCode, mayBeApplied: boolean): Outcome {
   const { outcome } = ERRORS[code];
-  return outcome === 'not-done' && mayBeDone && !FINAL_FOR_ALL_ATTEMPTS.has(code) ? 'unknown' : outcome;
+  return outcome === 'not-done' && mayBeApplied && !FINAL_FOR_ALL_ATTEMPTS.has(code) ? 'unknown' : outcome;
 }

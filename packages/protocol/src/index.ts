@@ -9,7 +9,7 @@ export * from './journal/journals.js';
 export * from './limits.js';
 export type * from './membership/members.js';
 export type * from './membership/identifiers.js';
-export { whyNoReplicaOn } from './platforms.js';
+export { unsupportedPlatformReason } from './platforms.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';
 export * from './system-keyspace.js';
 export * from './queue/queues.js';
@@ -27,9 +27,9 @@ export * from './cluster-version.js';
 export {
   decodeResult,
   encodeResult,
-  partBytesHint,
+  operationResultBytesHint,
   resultBytesHint,
-  revisionMade,
+  createdRevisionOf,
 } from './commands/result-codec.js';
 export type { TxnParts } from './commands/txn-codec.js';
 
@@ -55,7 +55,7 @@ export type { JobMoved, JobState, JobTarget, MoveJob, MoveJobOptions } from './o
 export type { PutDone } from './operations/put.js';
 export {
   hasChanged,
-  needsOfOperation,
+  requiredPermissionsOfOperation,
   op,
   type Operations,
   type TxnOperation,
@@ -63,18 +63,18 @@ export {
   type TxnOperationResult,
 } from './operations/operations.js';
 
-export { needsOfCommand } from './auth/command-permissions.js';
+export { requiredPermissionsOfCommand } from './auth/command-permissions.js';
 export {
   ADMIN,
   ANY_TOKEN,
   BACKUP,
   type RequiredPermission,
-  NOTHING,
-  ofJournal,
-  range,
-  SOME_WRITE,
-  write,
-  newKey,
+  NO_PERMISSIONS,
+  journalPermission,
+  rangePermission,
+  ANY_WRITE,
+  writePermission,
+  newKeyPermission,
 } from './auth/required-permission.js';
 export * from './auth/job-quota.js';
 export * from './auth/quotas.js';
@@ -100,7 +100,7 @@ export { MsgpackWriter } from './msgpack/msgpack-writer.js';
 export * from './msgpack/packed.js';
 
 export { commandSummary, requestSummary } from './json/command-json.js';
-export { countedAttempt, dataIn, isIsolated, jobJson } from './json/job-json.js';
+export { countedAttempt, jobDataOf, isIsolated, jobJson } from './json/job-json.js';
 export * from './json/entry-json.js';
 export * from './json/json.js';
 export * from './commands/operation-id.js';
@@ -117,10 +117,10 @@ export * from './restore/restore.js';
 export * from './text/certificates.js';
 export * from './text/error-text.js';
 export * from './text/option-names.js';
-export { nearest } from './text/did-you-mean.js';
+export { closestName } from './text/did-you-mean.js';
 export * from './text/tls-errors.js';
 export * from './text/wrong-endpoint.js';
-export { reasonOf } from './text/fs-error-reason.js';
+export { fsErrorReason } from './text/fs-error-reason.js';
 export { parseTime } from './text/time-text.js';
 export * from './text/pasted-text.js';
 export * from './text/plain-text.js';

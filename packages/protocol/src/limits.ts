@@ -23,7 +23,7 @@ export const PEER_FRAME_BYTES_MAX = 4 * 1024 * 1024;
 /** Limit for a page of a promise, of catch-up, of a scan or of a snapshot. One entry always fits. */
 export const PAGE_BYTES_MAX = 1024 * 1024;
 /** Limit for a message from the owner (host) of one replica to that of another. */
-export const OWNER_MESSAGE_BYTES_MAX = 1024 * 1024;
+export const HOST_MESSAGE_BYTES_MAX = 1024 * 1024;
 export const PAGE_ENTRIES_MAX = 4096;
 export const ALPHA_MAX = 4096;
 export const MEMBERS_MAX = 64;
@@ -61,7 +61,7 @@ export const TXN_OPERATIONS_MAX = 1024;
  */
 export const TXN_RANGES_MAX = 256;
 export const TXN_RANGE_COMPARES_MAX = 256;
-/** The limits for cluster versions below MANY_RANGES_LEVEL. */
+/** The limits for cluster versions below MANY_RANGES_VERSION. */
 export const FEW_TXN_RANGES_MAX = 4;
 export const FEW_TXN_RANGE_COMPARES_MAX = 8;
 /**
@@ -75,7 +75,7 @@ export const TXN_COMPARED_KEYS_MAX = FEW_TXN_RANGE_COMPARES_MAX * RANGE_COMPARE_
  * something, because their results are kept for retries.
  */
 export const TXN_RESULT_BYTES_MAX = 1024 * 1024;
-export const TXN_KEPT_RESULT_BYTES_MAX = 64 * 1024;
+export const TXN_STORED_RESULT_BYTES_MAX = 64 * 1024;
 export const LEASES_MAX = 100_000;
 /** Keys of one lease. */
 export const LEASE_KEYS_MAX = 10_000;
@@ -115,8 +115,8 @@ export const JOB_DATA_BYTES_MAX = VALUE_BYTES_MAX - 128;
 export const JOB_DELAY_MS_MAX = 366 * 24 * 3_600_000;
 export const JOB_ATTEMPTS_MAX = 1_000_000;
 /** The default number of attempts and the default backoff of a job. */
-export const JOB_ATTEMPTS = 3;
-export const JOB_BACKOFF_MS = 1_000;
+export const DEFAULT_JOB_ATTEMPTS = 3;
+export const DEFAULT_JOB_BACKOFF_MS = 1_000;
 /** Steps that one job can store. */
 export const JOB_STEPS_MAX = 10_000;
 /** Steps that one command may delete together with their jobs. */
@@ -138,7 +138,7 @@ export const WORKER_CONCURRENCY_MAX = 1_024;
 export const JOURNAL_PAGE_MAX = 1024;
 /**
  * The default history retention of a new cluster: a revision is kept if either bound covers it. The time bound lets
- * scans finish under load. From HISTORY_LEVEL on, these two values mean that no policy has been set; more history is
+ * scans finish under load. From SYSTEM_HISTORY_VERSION on, these two values mean that no policy has been set; more history is
  * then kept, for the time and within the size below.
  */
 export const DEFAULT_KEEP_REVISIONS = 100_000;

@@ -6,7 +6,7 @@
  * Returns why replicas cannot run, and data directories cannot be written, on this `process.platform`; null if it is
  * supported.
  */
-export function whyNoReplicaOn(platform: string): string | null {
+export function unsupportedPlatformReason(platform: string): string | null {
   if (platform !== 'win32') return null;
   return (
     'replicas do not run on Windows, where a directory cannot be synced, so a power failure could lose acknowledged ' +

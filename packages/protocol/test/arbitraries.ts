@@ -9,8 +9,8 @@ import type {
   RangeCompare,
   TxnCommand,
 } from '../src/commands/commands.js';
-import { RANGES_LEVEL } from '../src/cluster-version.js';
-import { levelOfTxn } from '../src/commands/txn-codec.js';
+import { RANGES_VERSION } from '../src/cluster-version.js';
+import { clusterVersionOfTxn } from '../src/commands/txn-codec.js';
 import { FEW_TXN_RANGES_MAX } from '../src/limits.js';
 import { checkDisjoint } from '../src/operations/disjoint.js';
 import type { TxnOperation, TxnOperationResult } from '../src/operations/operations.js';
@@ -82,9 +82,9 @@ function isDisjoint(operations: readonly TxnOperation[]): boolean {
   }
 }
 
-/** From RANGES_LEVEL on, a decoded command has a list of ranges, even if it is empty. */
+/** From RANGES_VERSION on, a decoded command has a list of ranges, even if it is empty. */
 function asDecoded(txn: TxnCommand): TxnCommand {
-  return levelOfTxn(txn) >= RANGES_LEVEL ? { ...txn, ranges: [] } : txn;
+  return clusterVersionOfTxn(txn) >= RANGES_VERSION ? { ...txn, ranges: [] } : txn;
 }
 
 const mutation: fc.Arbitrary<Command> = fc.oneof(

@@ -6,8 +6,8 @@ import { readFileSync } from 'node:fs';
 import t from 'tap';
 import { decodeCommand, encodeCommand } from '../src/commands/command-codec.js';
 import { NO_ORIGIN } from '../src/commands/command-fields.js';
-import { levelOfCommand } from '../src/commands/command-peek.js';
-import { LEVEL } from '../src/cluster-version.js';
+import { clusterVersionOfCommand } from '../src/commands/command-peek.js';
+import { CLUSTER_VERSION } from '../src/cluster-version.js';
 import { decodeResult, encodeResult } from '../src/commands/result-codec.js';
 import { resultJson } from '../src/json/json.js';
 import { readTxnJson } from '../src/json/txn-json.js';
@@ -44,7 +44,7 @@ for (const [type, { operations, results }] of samples)
   t.test(type, async (t) => {
     for (const { operation, json, bytes, level } of operations) {
       const command = txnOf(operation);
-      t.equal(levelOfCommand(command), level);
+      t.equal(clusterVersionOfCommand(command), level);
       for (const { level: own, before, after } of COMMANDS) {
         const expected = unhex(`${before} ${bytes} ${after}`);
         if (own === level) t.equal(hex(command), hex(expected));
@@ -85,7 +85,7 @@ t.test('a job that cannot be stored is rejected when it is created', async (t) =
 t.test('the command table covers the cluster version of every operation', async (t) => {
   const levels = samples.flatMap(([, { operations }]) => operations.map(({ level }) => level));
   t.ok(Math.max(...levels) <= Math.max(...COMMANDS.map(({ level }) => level)));
-  t.ok(Math.max(...levels) <= LEVEL);
+  t.ok(Math.max(...levels) <= CLUSTER_VERSION);
 });
 
 t.test('the manual documents every operation', async (t) => {

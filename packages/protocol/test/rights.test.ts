@@ -7,13 +7,17 @@ import { NO_ORIGIN } from '../src/commands/command-fields.js';
 import type { Command } from '../src/commands/commands.js';
 import { op, type TxnOperation } from '../src/operations/operations.js';
 import { prefixEnd } from '../src/prefix.js';
-import { needsOfRequest, needsOfWatch, type Request } from '../src/requests/requests.js';
-import { needsOfCommand } from '../src/auth/command-permissions.js';
-import { type Principal, principalOf, type Owners, refusalOf } from '../src/auth/authorize.js';
+import {
+  requiredPermissionsOfRequest,
+  requiredPermissionsOfWatch,
+  type Request,
+} from '../src/requests/requests.js';
+import { requiredPermissionsOfCommand } from '../src/auth/command-permissions.js';
+import { type Principal, principalOf, type OwnerLookup, refusalOf } from '../src/auth/authorize.js';
 import { KeyRanges } from '../src/auth/key-ranges.js';
 import type { RequiredPermission } from '../src/auth/required-permission.js';
 import { encodeCommand } from '../src/commands/command-codec.js';
-import { OWN_TOKEN, tokenIdOf } from '../src/auth/tokens.js';
+import { INTERNAL_TOKEN, tokenIdOf } from '../src/auth/tokens.js';
 import type { Access, Grant } from '../src/auth/token-records.js';
 
 const utf8 = (text: string): Uint8Array => Buffer.from(text);
@@ -27,13 +31,13 @@ function token(name: string, grants: readonly Grant[], admin = false): Principal
 /**
  * Session 7 and lease 70 belong to the token 'writer', and 8 and 80 to another token. Lease 71 predates authentication.
  */
-const owners: Owners = {
-  ofSession: (session) =>
+const owners: OwnerLookup = {
+  sessionOwner: (session) =>
     new Map([
       [7, 'writer'],
       [8, 'other'],
     ]).get(session),
-  ofLease: (lease) =>
+  leaseOwner: (lease) =>
     new Map([
       [70, 'writer'],
       [71, ''],
@@ -107,7 +111,7 @@ const COMMANDS = {
     { type: 'noted', principal: 'admin', reason: '', command: encodeCommand(put('a/1')) },
     'writer admin',
   ],
-  asked: [{ type: 'asked', token: OWN_TOKEN, command: encodeCommand(put('a/1')) }, 'writer admin'],
+  asked: [{ type: 'asked', token: INTERNAL_TOKEN, command: encodeCommand(put('a/1')) }, 'writer admin'],
   'token-create': [
     {
       type: 'token-create',
@@ -202,28 +206,32 @@ const REQUESTS = {
 
 t.test('each command type is allowed only for tokens with the required permission', async (t) => {
   for (const [type, [command, who]] of Object.entries(COMMANDS))
-    t.equal(allowed(needsOfCommand(command)), who, type);
+    t.equal(allowed(requiredPermissionsOfCommand(command)), who, type);
 });
 
 t.test('each request type is allowed only for tokens with the required permission', async (t) => {
   for (const [type, [request, who]] of Object.entries(REQUESTS))
-    t.equal(allowed(needsOfRequest(request)), who, type);
-  t.equal(allowed(needsOfRequest({ ...how, type: 'auth', list: false })), EVERYBODY, 'who am I');
+    t.equal(allowed(requiredPermissionsOfRequest(request)), who, type);
   t.equal(
-    allowed(needsOfRequest({ ...how, type: 'leases', lease: 70, after: 0 })),
+    allowed(requiredPermissionsOfRequest({ ...how, type: 'auth', list: false })),
+    EVERYBODY,
+    'who am I',
+  );
+  t.equal(
+    allowed(requiredPermissionsOfRequest({ ...how, type: 'leases', lease: 70, after: 0 })),
     'writer admin',
     'one lease',
   );
-  t.equal(allowed(needsOfWatch(range)), 'reader writer admin', 'watch');
+  t.equal(allowed(requiredPermissionsOfWatch(range)), 'reader writer admin', 'watch');
 });
 
 t.test('access to a journal requires write or read permission on its entries', async (t) => {
   const who = (access: 'read' | 'write', prefix: string) => token('someone', [grant(access, prefix)]);
   const may = (needs: readonly RequiredPermission[], asker: Principal) =>
     refusalOf(needs, asker, owners) === null;
-  const keep = needsOfCommand(COMMANDS['keep-journal'][0]);
-  const one = needsOfRequest(REQUESTS.journal[0]);
-  const all = needsOfRequest(REQUESTS.journals[0]);
+  const keep = requiredPermissionsOfCommand(COMMANDS['keep-journal'][0]);
+  const one = requiredPermissionsOfRequest(REQUESTS.journal[0]);
+  const all = requiredPermissionsOfRequest(REQUESTS.journals[0]);
   t.same(
     [keep, one, all].map((needs) => may(needs, who('write', 'kvd/journal/a/'))),
     [true, true, false],
@@ -246,7 +254,10 @@ t.test(
         success: [],
         failure: [operation],
       } as const;
-      return refusalOf(needsOfCommand(txn), token('someone', [grant(access, prefix)]), owners) === null;
+      return (
+        refusalOf(requiredPermissionsOfCommand(txn), token('someone', [grant(access, prefix)]), owners) ===
+        null
+      );
     };
     for (const [operation, prefix] of [
       [op.append('a', 'x'), 'kvd/journal/a/'],
@@ -264,7 +275,14 @@ t.test(
 t.test('every part of a transaction is authorized (GHSA-rfx7-8w68-q57q, GHSA-x35m-3gp4-4fh5)', async (t) => {
   const txn = (parts: Partial<Extract<Command, { type: 'txn' }>>): string =>
     allowed(
-      needsOfCommand({ type: 'txn', origin: NO_ORIGIN, compares: [], success: [], failure: [], ...parts }),
+      requiredPermissionsOfCommand({
+        type: 'txn',
+        origin: NO_ORIGIN,
+        compares: [],
+        success: [],
+        failure: [],
+        ...parts,
+      }),
     );
   const foreign = utf8('b/1');
   const own = utf8('a/1');
@@ -292,7 +310,7 @@ t.test('every part of a transaction is authorized (GHSA-rfx7-8w68-q57q, GHSA-x35
 
 t.test('an open-ended range requires more than a prefix permission (GHSA-xg4h-6gfc-h4m8)', async (t) => {
   const watch = (from: string, to: string): string =>
-    allowed(needsOfWatch({ from: utf8(from), to: utf8(to) }));
+    allowed(requiredPermissionsOfWatch({ from: utf8(from), to: utf8(to) }));
   t.equal(watch('a/1', ''), 'admin');
   t.equal(watch('a/1', 'a01'), 'admin');
   t.equal(watch('a', 'a0'), 'admin');
@@ -325,7 +343,8 @@ t.test(
   async (t) => {
     const ranges = [{ access: 'write-only', from: utf8('a'), to: utf8('b') }] as const;
     const asker = principalOf({ name: 'someone', rights: { admin: false, grants: [] }, ranges });
-    const may = (command: Command): boolean => refusalOf(needsOfCommand(command), asker, owners) === null;
+    const may = (command: Command): boolean =>
+      refusalOf(requiredPermissionsOfCommand(command), asker, owners) === null;
     const txn = (operation: TxnOperation): Command => ({
       type: 'txn',
       origin: NO_ORIGIN,

@@ -7,7 +7,7 @@ import {
   JsonText,
   parseJson,
   parseJsonKeeping,
-  PlainText,
+  TextNormalizer,
   readPlainText,
   TextError,
   writeJson,
@@ -34,7 +34,7 @@ t.test(
     for (const [how, bytes] of Object.entries(SAVED)) {
       t.equal(readPlainText(bytes), TEXT, how);
       for (let size = 1; size < bytes.length; size++) {
-        const text = new PlainText();
+        const text = new TextNormalizer();
         const pieces: Buffer[] = [];
         for (let at = 0; at < bytes.length; at += size) pieces.push(text.push(bytes.subarray(at, at + size)));
         const found = Buffer.concat([...pieces, text.end()]).toString();

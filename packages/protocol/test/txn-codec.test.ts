@@ -5,9 +5,9 @@ import t from 'tap';
 import { decodeCommand, encodeCommand } from '../src/commands/command-codec.js';
 import { NO_ORIGIN } from '../src/commands/command-fields.js';
 import type { Compare, RangeCompare, TxnCommand } from '../src/commands/commands.js';
-import { levelOfCommand } from '../src/commands/command-peek.js';
+import { clusterVersionOfCommand } from '../src/commands/command-peek.js';
 import { parseInt64 } from '../src/commands/int64.js';
-import { levelOfOperation, type TxnOperation } from '../src/operations/operations.js';
+import { clusterVersionOfOperation, type TxnOperation } from '../src/operations/operations.js';
 import { operation } from './arbitraries.js';
 import { hex, holds, unhex, utf8 } from './frames.js';
 
@@ -81,7 +81,7 @@ t.test(
     const branches = fc
       // Operations of later cluster versions use a different command format.
       .array(
-        operation(nearKey).filter((op) => levelOfOperation(op) === 0),
+        operation(nearKey).filter((op) => clusterVersionOfOperation(op) === 0),
         { maxLength: 5 },
       )
       // A range that ends before it begins changes nothing, but is still refused where it overlaps others.
@@ -248,7 +248,7 @@ t.test('a put that keeps its lease uses a different command type, which older ve
       idempotencyKey: utf8('k'),
       command: encodeCommand({ type: 'noted', principal: 'me', reason: '', command }),
     });
-  t.same([plain, kept, wrap(plain), wrap(kept), utf8('none')].map(levelOfCommand), [0, 1, 0, 1, 0]);
+  t.same([plain, kept, wrap(plain), wrap(kept), utf8('none')].map(clusterVersionOfCommand), [0, 1, 0, 1, 0]);
   t.throws(
     () => encodeCommand(txn({ success: [{ ...put('a'), lease: 7, keepLease: true } as TxnOperation] })),
     BAD_REQUEST,
@@ -282,7 +282,7 @@ t.test(
       const bytes = encodeCommand(txn(parts));
       t.equal(bytes[1], type);
       t.match(decodeCommand(bytes), parts);
-      t.same([bytes, wrap(bytes)].map(levelOfCommand), [level, level]);
+      t.same([bytes, wrap(bytes)].map(clusterVersionOfCommand), [level, level]);
     }
     t.throws(() => encodeCommand(txn({ ranges: compares })), TOO_LARGE);
     const twice = [...deletions, deleteRange('0', '0ab')];
@@ -316,7 +316,7 @@ t.test('range compares use a different command type, of cluster version 4', (t) 
     '91 9306c40161c40176 90',
   ];
   t.equal(hex(bytes), expected.join('').replaceAll(' ', ''));
-  t.equal(levelOfCommand(bytes), 4);
+  t.equal(clusterVersionOfCommand(bytes), 4);
   t.equal(encodeCommand(txn({ ranges: [] }))[1], 10, 'without any it is the command that all versions know');
   const wrong = (compare: string) => unhex(`98 1a 000000 90 91 ${compare} 90 90`);
   t.throws(() => decodeCommand(wrong('95 c40161 c40162 01 01 c3')), BAD_REQUEST, 'whether a range exists');

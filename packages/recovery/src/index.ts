@@ -14,7 +14,7 @@ export {
   readArchive,
   readBase,
 } from './archive/archive.js';
-export { bringBack, seedFromRestoredState } from './archive/point-in-time.js';
+export { restoreFromArchive, bootstrapFromRestoredState } from './archive/point-in-time.js';
 export {
   type DecodedLogItem,
   encodeLogItem,
@@ -22,7 +22,7 @@ export {
   LogDecoder,
   type LogItem,
 } from './archive/log-format.js';
-export { blocksOf, SegmentBuilder } from './archive/segments.js';
+export { readSegmentBlocks, SegmentBuilder } from './archive/segments.js';
 export type { BaseBackup, RecoveryWindow } from './archive/recovery-windows.js';
 export { BackupDecoder, type CheckedBackup } from './backup/backup-decoder.js';
 export { type BackupProgress, checkBackup, entriesOfBackup, restoreBackup } from './backup/backup-source.js';
@@ -35,10 +35,10 @@ export { type NewCluster, openRecovery, type Recovery, type RecoveryOptions } fr
 export { salvageLog } from './recover/salvage-log.js';
 export type { SkippedCommand, SkipRequest } from './recover/skipped-commands.js';
 export {
-  seedDirectories,
-  type SeededCluster,
-  type SeedMember,
-  type SeedRequest,
+  bootstrapCluster,
+  type BootstrappedCluster,
+  type BootstrapMember,
+  type BootstrapRequest,
 } from './bootstrap/bootstrap-cluster.js';
 export { DEFAULT_REVISION_STEP, SLOT_STEP } from './bootstrap/convert-snapshot.js';
 export { ArchiveError, BackupError } from '@kvd/storage';

@@ -22,7 +22,7 @@ import type {
   WatchMessage,
   WatchRequest,
 } from '@kvd/protocol';
-import type { HistoryBounds, HistoryKept } from './leadership/retention.js';
+import type { HistoryBounds, RetainedHistory } from './leadership/retention.js';
 import type { LogStore, Random, Recorder, StateMachine, Trace, Transport } from './ports.js';
 import type { ApplyFailure } from './state/apply-failure.js';
 
@@ -49,7 +49,7 @@ export interface WatchSink {
   readonly bufferedBytes: number;
   /** True if its watches should stay open when this replica has been without a leader for a long time. */
   readonly staysWithoutLeader?: boolean;
-  tell(watchId: number, message: WatchMessage): void;
+  notify(watchId: number, message: WatchMessage): void;
 }
 
 export interface FoundingReplica {
@@ -68,14 +68,14 @@ export interface ReplicaOptions {
    */
   readonly contacts?: readonly { readonly id: ReplicaId; readonly address: string }[];
   /** Addresses where any member may be found. */
-  readonly elsewhere?: readonly string[];
+  readonly fallbackAddresses?: readonly string[];
   /** A leader that is much slower than the others for this long transfers leadership; 0 disables this. */
   readonly slowLeaderMs?: number;
   /**
    * Addresses that only this replica uses, such as those of a proxy or a tunnel. They override the addresses in the
    * log.
    */
-  readonly dial?: readonly { readonly id: ReplicaId; readonly address: string }[];
+  readonly dialOverrides?: readonly { readonly id: ReplicaId; readonly address: string }[];
   /** The size of a phase-2 quorum; 0 means a majority. Used only when the cluster is founded. */
   readonly acceptQuorum?: number;
   /** Whether a leader automatically readmits a member that has lost its disk. */
@@ -103,9 +103,9 @@ export interface ReplicaOptions {
   /** The maximum number of entries in one page of a promise. Defaults to 1,024. */
   readonly promiseEntries?: number;
   /**
-   * The cluster version that this replica supports. Defaults to `LEVEL`. The simulator uses it to emulate older releases.
+   * The cluster version that this replica supports. Defaults to `CLUSTER_VERSION`. The simulator uses it to emulate older releases.
    */
-  readonly level?: number;
+  readonly supportedVersion?: number;
   /**
    * State digests are compared at slots that are multiples of this. All replicas need the same value. Defaults to
    * DIGEST_SLOTS.
@@ -135,7 +135,7 @@ export interface ReplicaPorts {
    * Creates the Paxos core; defaults to a PaxosNode. A simulator creates one that breaks a rule, to check that this is
    * detected.
    */
-  readonly core?: (options: NodeOptions, log: RecoveredLog) => PaxosNode;
+  readonly createCore?: (options: NodeOptions, log: RecoveredLog) => PaxosNode;
 }
 
 /** A replica's own status. Its field names are those of GET /v1/status. */
@@ -175,7 +175,7 @@ export interface ReplicaStatus {
   readonly watches: number;
   /** The history through this revision is compacted. Reads below it are refused. */
   readonly compactRevision: Revision;
-  readonly history?: HistoryKept;
+  readonly history?: RetainedHistory;
   /** Present while the replica is copying a snapshot of the state from another replica. */
   readonly copying?: { readonly from: ReplicaId; readonly bytes: number; readonly ms: number };
   /** The slot of the latest configuration that the replica knows, or 0 if it knows none. */
@@ -209,8 +209,8 @@ export interface ReplicaListeners {
   readonly onStateWork?: (work: 'flush' | 'reload') => (error: Error | null) => void;
   /** A state that was damaged or had diverged was replaced by a peer's. `reason` describes the problem. */
   readonly onStateRebuilt?: (reason: string) => void;
-  /** Called for a message that a peer's host sent with tellOwner(). `body` is a view on the received frame. */
-  readonly onOwnerMessage?: (from: ReplicaId, topic: string, body: Uint8Array) => void;
+  /** Called for a message that a peer's host sent with sendToHost(). `body` is a view on the received frame. */
+  readonly onHostMessage?: (from: ReplicaId, topic: string, body: Uint8Array) => void;
 }
 
 export type ReplicaFailure =
@@ -228,17 +228,17 @@ export interface ReplicaApi {
   /** Starts the replica. Called once, after the host has stored its reference to the replica, and before any input. */
   start(): void;
   /**
-   * Called every tickMs, or twice on every second tick while isQuiet. `wallMs` is the wall-clock time. `agreedMs` is
+   * Called every tickMs, or twice on every second tick while isIdle. `wallMs` is the wall-clock time. `agreedMs` is
    * the time recorded in the log, which is shown to users and determines when jobs start. It defaults to `wallMs`.
    */
   tick(wallMs: number, agreedMs?: number): void;
   /**
    * True if there has been nothing but heartbeats and reports for a while. Then no urgent work is waiting for a tick.
    */
-  readonly isQuiet: boolean;
+  readonly isIdle: boolean;
   request(sink: ReplySink, requestId: number, request: Request): void;
   /** Called when the sink is gone. Drops its pending requests, or only `requestId` if that is given. */
-  forgetSink(sink: ReplySink, requestId?: number): void;
+  dropRequests(sink: ReplySink, requestId?: number): void;
   /**
    * Opens a watch under an id that the client chose and that is not in use on this sink. The first message is `created`
    * or `ended`.
@@ -247,25 +247,25 @@ export interface ReplicaApi {
   /** Ends a watch without a message. */
   unwatch(sink: WatchSink, watchId: number): void;
   /** Called when the sink is gone. Its watches end. */
-  forgetWatches(sink: WatchSink): void;
+  dropWatches(sink: WatchSink): void;
   /** The revision through which all events were delivered to the sink, or null if one of its watches is behind. */
-  watchedThrough(sink: WatchSink): Revision | null;
+  deliveredThrough(sink: WatchSink): Revision | null;
   /**
-   * Permission check: why the token lacks the permissions in `needs`, as far as this replica knows, or null if it has
+   * Permission check: why the token lacks the permissions in `requiredPermissions`, as far as this replica knows, or null if it has
    * them.
    */
-  refusalOf(needs: readonly RequiredPermission[], token: TokenId): Refusal | null;
+  refusalOf(requiredPermissions: readonly RequiredPermission[], token: TokenId): Refusal | null;
   /**
    * Counts a request that the host serves itself against the token's rate limit. Returns the reason why it must wait,
    * or null if it may be served.
    */
-  takeTurn(token: TokenId): string | null;
+  chargeRateLimit(token: TokenId): string | null;
   status(): ReplicaStatus;
   /**
    * Sends a message to the host of a peer. The protocol does not depend on it, and it may be lost. Returns false if it
    * was not sent, for instance because the peer's release does not support such messages.
    */
-  tellOwner(to: ReplicaId, topic: string, body: Uint8Array): boolean;
+  sendToHost(to: ReplicaId, topic: string, body: Uint8Array): boolean;
   /** The current latency of a synced write in ms, including process stalls. The host measures it. */
   slowMs: number;
   /**
@@ -277,7 +277,7 @@ export interface ReplicaApi {
    * Set by the host if external readers, such as archives, copy the log: returns the next slot that the slowest of
    * them needs, or Infinity if there is none. Log truncation is postponed accordingly.
    */
-  logReadFrom: () => Slot;
+  logNeededFrom: () => Slot;
   /**
    * Chaos testing: drops the role's in-memory state. The role receives nothing until restoreRole rebuilds it from disk.
    */

@@ -2,13 +2,13 @@
  * Detects changes in the core (of the leader or the members, or a rollback), and notifies the replica's components and
  * its host.
  */
-import { levelOf, type ReplicaId } from '@kvd/paxos';
+import { clusterVersionOf, type ReplicaId } from '@kvd/paxos';
 import type { ReplicaComponents } from './components.js';
 import { compareLeaders } from './wire/batch.js';
 
 export type ChangeNotifierDependencies = Pick<
   ReplicaComponents,
-  'ports' | 'tracer' | 'steps' | 'node' | 'driver' | 'neighbours' | 'membership' | 'requests'
+  'ports' | 'tracer' | 'steps' | 'node' | 'logDriver' | 'neighbors' | 'membership' | 'requests'
 >;
 
 export class ChangeNotifier {
@@ -18,12 +18,12 @@ export class ChangeNotifier {
   private lastLeader: ReplicaId = 0;
   private rollbackReported = false;
   private knownConfiguration: unknown = null;
-  private tookWrites = true;
+  private wasWritable = true;
 
   constructor(private readonly deps: ChangeNotifierDependencies) {}
 
   /** Called after inputs. */
-  look(): void {
+  check(): void {
     this.checkForHigherBallot();
     this.checkLeader();
     this.checkForRollback();
@@ -31,27 +31,27 @@ export class ChangeNotifier {
   }
 
   /** Called when a configuration may have been chosen. */
-  lookAtConfiguration(): void {
+  checkConfiguration(): void {
     const { node, ports, tracer } = this.deps;
     const latest = node.history.latest?.configuration;
     if (!latest || latest === this.knownConfiguration) return;
     this.knownConfiguration = latest;
-    ports.transport.setCluster(latest.clusterId, levelOf(latest));
+    ports.transport.setCluster(latest.clusterId, clusterVersionOf(latest));
     this.updatePeers();
     ports.listeners?.onCluster?.(latest.clusterId);
     tracer.event('info', 'configuration', { members: latest.members });
-    this.changed();
+    this.notifyHost();
   }
 
   /** Connects to the members, and to every replica that has connected to us. */
   updatePeers(): void {
     this.deps.ports.transport.setPeers(
-      this.deps.neighbours.wanted(this.deps.node.history.latest?.configuration),
+      this.deps.neighbors.peersToDial(this.deps.node.history.latest?.configuration),
     );
   }
 
   /** Called when the leader, the members or the readiness have changed. */
-  changed(): void {
+  notifyHost(): void {
     this.deps.ports.listeners?.onChange?.();
   }
 
@@ -62,7 +62,9 @@ export class ChangeNotifier {
   private checkForHigherBallot(): void {
     const { leadingBallot } = this.deps.node;
     if (leadingBallot === null || compareLeaders(leadingBallot, this.deps.ports.state.leader) >= 0) return;
-    this.deps.steps.because('a later leader had already chosen a value, so it needs a higher ballot');
+    this.deps.steps.setCampaignReason(
+      'a later leader had already chosen a value, so it needs a higher ballot',
+    );
     this.deps.node.step({ type: 'campaign' });
   }
 
@@ -70,7 +72,7 @@ export class ChangeNotifier {
     const { node, membership, requests, tracer, steps } = this.deps;
     const { isLeading, leader } = node;
     if (!isLeading && this.wasLeading) {
-      membership.retire();
+      membership.onLeadershipEnded();
       requests.onLeadershipEnded();
     }
     const isSame = isLeading === this.wasLeading && leader === this.knownLeader;
@@ -85,21 +87,21 @@ export class ChangeNotifier {
       this.lastLeader = leader;
       requests.onLeader();
     }
-    this.changed();
+    this.notifyHost();
   }
 
   /** The first successful write after a failure makes the replica ready again. */
   private checkLog(): void {
-    const { takesWrites } = this.deps.driver;
-    if (takesWrites === this.tookWrites) return;
-    this.tookWrites = takesWrites;
-    this.changed();
+    const { isWritable } = this.deps.logDriver;
+    if (isWritable === this.wasWritable) return;
+    this.wasWritable = isWritable;
+    this.notifyHost();
   }
 
   private checkForRollback(): void {
     if (!this.deps.node.rolledBack || this.rollbackReported) return;
     this.rollbackReported = true;
-    this.deps.tracer.event('error', 'rolled-back', { marker: this.deps.driver.marker });
+    this.deps.tracer.event('error', 'rolled-back', { marker: this.deps.logDriver.marker });
     this.deps.ports.listeners?.onFailure?.({ kind: 'rolled-back' });
   }
 }

@@ -3,17 +3,17 @@ import { PaxosNode } from '@kvd/paxos';
 import type { ReplicaContext } from './replica-context.js';
 
 export interface CoreDependencies
-  extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'levels' | 'neighbours' | 'ticks'> {
+  extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'versions' | 'neighbors' | 'toTicks'> {
   /** See NodeOptions. */
   readonly mayServe: () => boolean;
-  readonly isAwaited: () => boolean;
+  readonly wantsChosenNotice: () => boolean;
 }
 
-export function makeCore(deps: CoreDependencies): PaxosNode {
-  const { identity, options, ports, levels, neighbours, ticks, mayServe, isAwaited } = deps;
+export function createCore(deps: CoreDependencies): PaxosNode {
+  const { identity, options, ports, versions, neighbors, toTicks, mayServe, wantsChosenNotice } = deps;
   const { promiseEntries, contacts = [] } = options;
   const founding = options.founding ?? [];
-  const create = ports.core ?? ((nodeOptions, log) => new PaxosNode(nodeOptions, log));
+  const create = ports.createCore ?? ((nodeOptions, log) => new PaxosNode(nodeOptions, log));
   return create(
     {
       identity,
@@ -22,15 +22,15 @@ export function makeCore(deps: CoreDependencies): PaxosNode {
       mayFound: options.mayFound,
       alpha: options.alpha,
       acceptQuorum: options.acceptQuorum ?? 0,
-      foundingLevel: () => levels.ofFounders(founding),
-      contacts: () => [...neighbours.ids, ...contacts.map(({ id }) => id)],
+      foundingVersion: () => versions.ofFounders(founding),
+      contacts: () => [...neighbors.ids, ...contacts.map(({ id }) => id)],
       appliedCounter: () => ports.state.leader.counter,
       mayServe,
-      isAwaited,
-      isLate: (peer) => ports.transport.isLate(peer),
+      wantsChosenNotice,
+      isBacklogged: (peer) => ports.transport.isBacklogged(peer),
       timing: {
-        electionTicks: ticks(options.electionTimeoutMs),
-        heartbeatTicks: ticks(options.heartbeatMs),
+        electionTicks: toTicks(options.electionTimeoutMs),
+        heartbeatTicks: toTicks(options.heartbeatMs),
       },
       inFlightSlots: options.inFlightSlots,
       ...(promiseEntries !== undefined && { promiseEntries }),

@@ -5,7 +5,7 @@ export type * from './ports.js';
 export * from './live-trace/step.js';
 export { StepOrder } from './live-trace/step-order.js';
 export type { ReportedStep } from './live-trace/happens-before.js';
-export { waitsFor } from './requests/job-long-poll.js';
+export { longPollKeyOf } from './requests/job-long-poll.js';
 export { ApplyError, type ApplyFailure } from './state/apply-failure.js';
 export { DIGEST_SLOTS } from './state/state-digests.js';
 export { Replica } from './replica.js';

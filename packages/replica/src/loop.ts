@@ -19,9 +19,9 @@ import type { ChangeNotifier } from './change-notifier.js';
 import type { ReplicaFailure } from './api.js';
 
 /** A slot with more commands than this is a sign of load: another slot will follow soon. */
-const PROMPT_COMMANDS_MAX = 8;
+const NOTICE_COMMANDS_MAX = 8;
 
-export interface LoopDependencies
+export interface MainLoopDependencies
   extends Pick<
     ReplicaComponents,
     | 'identity'
@@ -29,86 +29,86 @@ export interface LoopDependencies
     | 'tracer'
     | 'steps'
     | 'node'
-    | 'driver'
+    | 'logDriver'
     | 'traffic'
-    | 'down'
+    | 'killedRoles'
     | 'isStopped'
     | 'membership'
-    | 'keeper'
+    | 'stateManager'
     | 'requests'
     | 'watches'
-    | 'watchRights'
+    | 'watchAuthorizer'
     | 'catchUp'
   > {
-  readonly notices: ChangeNotifier;
+  readonly notifier: ChangeNotifier;
   /** Completes a shutdown once all requests are answered and everything is flushed. */
   readonly finishStop: () => void;
 }
 
-export class Loop {
+export class MainLoop {
   private isRunning = false;
   /** True while an endOfTurn callback is scheduled. */
   private isDrainScheduled = false;
 
-  constructor(private readonly deps: LoopDependencies) {}
+  constructor(private readonly deps: MainLoopDependencies) {}
 
   private run(): void {
-    const { requests, node, keeper, watches, watchRights, notices } = this.deps;
+    const { requests, node, stateManager, watches, watchAuthorizer, notifier } = this.deps;
     watches.sealStarts();
     do {
       requests.submit();
-      for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.carryOut(ready);
-      keeper.applier.pump(node.chosenThrough);
+      for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.execute(ready);
+      stateManager.applier.pump(node.chosenThrough);
       // Runs first, so that a watch that lost its permission receives nothing that was written afterward.
-      watchRights.onApplied();
+      watchAuthorizer.onApplied();
       watches.onRevisions();
       requests.pump();
-      notices.look();
+      notifier.check();
       this.notifyChosen();
     } while (node.hasReady || requests.hasWork);
   }
 
   /** Executes the core's effects. */
-  private carryOut(ready: Ready): void {
-    const { steps, node, traffic, membership, driver, keeper, catchUp, requests } = this.deps;
+  private execute(ready: Ready): void {
+    const { steps, node, traffic, membership, logDriver, stateManager, catchUp, requests } = this.deps;
     steps.onReady(ready, node.isLeading);
     traffic.transmit(ready.send, (peer, type) => {
       if (type === 'fetch') node.step({ type: 'unsent', peer });
     });
     if (ready.send.some(({ message }) => message.type === 'heartbeat')) membership.onHeartbeat();
-    if (ready.persist) driver.write(ready.persist, ready.sendAfterPersist);
+    if (ready.persist) logDriver.write(ready.persist, ready.sendAfterPersist);
     else traffic.transmit(ready.sendAfterPersist);
-    keeper.applier.push(ready.chosen);
+    stateManager.applier.push(ready.chosen);
     for (const { to, fromSlot, throughSlot } of ready.fetches) catchUp.serve(to, fromSlot, throughSlot);
     requests.onReady(ready);
-    keeper.startSnapshot(ready.snapshotFrom);
+    stateManager.startSnapshot(ready.snapshotFrom);
   }
 
   /** A log write is on disk. The messages that waited for it may now be sent. */
-  onPersisted(marker: MarkerNumber, after: readonly Envelope[], persist: Persist): void {
-    const { steps, traffic, node, keeper, isStopped } = this.deps;
+  onPersisted(marker: MarkerNumber, deferredMessages: readonly Envelope[], persist: Persist): void {
+    const { steps, traffic, node, stateManager, isStopped } = this.deps;
     if (isStopped()) return;
-    steps.onWritten(persist, after);
-    traffic.transmit(after);
+    steps.onWritten(persist, deferredMessages);
+    traffic.transmit(deferredMessages);
     node.step({ type: 'persisted', marker });
-    keeper.applier.onChosenThroughWritten();
+    stateManager.applier.onChosenThroughWritten();
     this.drain();
   }
 
   /** The state manager has applied a slot. */
   onApplied(entry: ChosenEntry, results: readonly CommandResult[]): void {
-    const { steps, ports, requests, notices, membership } = this.deps;
+    const { steps, ports, requests, notifier, membership } = this.deps;
     steps.onApplied(entry.slot, ports.state.revision);
     requests.onApplied(entry, results);
-    if (entry.value.type === 'configuration') notices.lookAtConfiguration();
+    if (entry.value.type === 'configuration') notifier.checkConfiguration();
     membership.onApplied(entry.slot);
   }
 
   /** The slots through this one were skipped by installing a snapshot. */
   onSkipped(slot: Slot): void {
-    const { requests, notices, membership, watches } = this.deps;
+    const { requests, notifier, membership, watches } = this.deps;
     requests.onSkipped(slot);
-    notices.lookAtConfiguration();
+    notifier.checkConfiguration();
     membership.onApplied(slot);
     watches.onStateReplaced();
   }
@@ -119,17 +119,18 @@ export class Loop {
    */
   private notifyChosen(): void {
     const { node, requests } = this.deps;
-    if (node.owesNotice && requests.lastCommands <= PROMPT_COMMANDS_MAX) node.step({ type: 'tell-chosen' });
+    if (node.hasPendingNotice && requests.lastSlotCommands <= NOTICE_COMMANDS_MAX)
+      node.step({ type: 'tell-chosen' });
   }
 
   /** A rebuilt learner may fetch from its own log, if no peer is further ahead. */
-  answerFetch(to: ReplicaId, message: Message): void {
-    const { identity, traffic, node, driver } = this.deps;
+  respondToFetch(to: ReplicaId, message: Message): void {
+    const { identity, traffic, node, logDriver } = this.deps;
     if (to !== identity.replicaId) {
       traffic.send(to, message);
       return;
     }
-    node.step({ type: 'message', from: identity, marker: driver.marker, message });
+    node.step({ type: 'message', from: identity, marker: logDriver.marker, message });
     this.drain();
   }
 
@@ -145,9 +146,9 @@ export class Loop {
     } catch (error) {
       // Rethrown in a separate event loop turn, in case a caller catches the first one.
       this.deps.ports.endOfTurn(() => {
-        throw asDefect(error);
+        throw asInternalError(error);
       });
-      throw asDefect(error);
+      throw asInternalError(error);
     }
     this.isRunning = false;
     this.deps.finishStop();
@@ -166,9 +167,9 @@ export class Loop {
   };
 
   /** Called when an operation has completed that the host may be waiting for. */
-  progress(): void {
+  onProgress(): void {
     this.drain();
-    this.deps.notices.changed();
+    this.deps.notifier.notifyHost();
   }
 
   // Failures
@@ -183,26 +184,26 @@ export class Loop {
   }
 
   /** Called with the error that made the state untrustworthy, or with null when it is trusted again. */
-  onTrust(error: Error | null): void {
-    const { node, membership, requests, watches, keeper, notices, down, ports } = this.deps;
+  onTrustChanged(error: Error | null): void {
+    const { node, membership, requests, watches, stateManager, notifier, killedRoles, ports } = this.deps;
     membership.onStateChanged();
     if (error !== null) {
       node.killRole('proposer');
       requests.onStateDistrusted();
       // The clients can resume their watches on a replica whose state is correct.
-      watches.endAll('KVD_STATE_DIVERGED', keeper.trouble);
+      watches.endAll('KVD_STATE_DIVERGED', stateManager.unusableReason);
       ports.listeners?.onFailure?.({ kind: 'state', error });
     } else {
       watches.onStateReplaced();
-      if (!down.has('proposer')) node.restoreRole('proposer', ports.log.recovered);
+      if (!killedRoles.has('proposer')) node.restoreRole('proposer', ports.log.recovered);
     }
-    notices.changed();
+    notifier.notifyHost();
   }
 
   /** Notifies the host. */
   onFailure(failure: ReplicaFailure): void {
     this.deps.ports.listeners?.onFailure?.(failure);
-    this.progress();
+    this.onProgress();
   }
 }
 
@@ -211,15 +212,15 @@ export class Loop {
  * would continue. After a defect it must stop: its work is half done, and could contradict messages that it has already
  * sent.
  */
-function asDefect(error: unknown): unknown {
+function asInternalError(error: unknown): unknown {
   if (!(error instanceof KvdError)) return error;
   return new Error(`internal error in this replica: ${error.code}: ${error.message}`, { cause: error });
 }
 
-export function orDefect<Result>(work: () => Result): Result {
+export function rethrowAsInternalError<Result>(work: () => Result): Result {
   try {
     return work();
   } catch (error) {
-    throw asDefect(error);
+    throw asInternalError(error);
   }
 }

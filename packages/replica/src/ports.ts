@@ -41,7 +41,7 @@ import type {
   RevisionAt,
   RevisionAtRequest,
   RevisionEvents,
-  RightsChange,
+  AuthChange,
   ScanPage,
   ScanRequest,
   ScheduleTime,
@@ -73,12 +73,12 @@ export interface LogStore {
 }
 
 /** The authentication state: tokens and their permissions. */
-export interface Rights {
+export interface AuthState {
   readonly enabled: boolean;
   /** Changes whenever a token or `enabled` does. */
   readonly version: number;
   /** How many commands have changed tokens, roles or `enabled`. The same on all replicas. */
-  readonly changes: number;
+  readonly changeCount: number;
   /** The token's rate limit in requests per second; 0 means unlimited. */
   rateOf(token: TokenId): number;
   /** The same for the bytes that it writes. */
@@ -86,9 +86,9 @@ export interface Rights {
   /** The token's name, or '' if there is no such token. */
   nameOf(token: TokenId): string;
   /** The cluster time at which the next token expires, or null if none does. */
-  readonly nextEndMs: ClusterMs | null;
+  readonly nextExpiryMs: ClusterMs | null;
   /** What has changed since the last call. */
-  takeNews(): readonly RightsChange[];
+  takeAuditEvents(): readonly AuthChange[];
 }
 
 /** The key-value state, or whatever else commands act on. */
@@ -122,7 +122,7 @@ export interface StateMachine {
    * Prefetches that data for a later prepare(). `done` receives an error result if the command would currently delete
    * too much, and null otherwise.
    */
-  foresee(command: Uint8Array, done: (refusal: CommandResult | null) => void): void;
+  prefetch(command: Uint8Array, done: (refusal: CommandResult | null) => void): void;
   /**
    * Applies the next slot; any other slot throws S6. It reads nothing but the state and the value, and gives the same
    * results on every replica. A command that it cannot decode gets an error result.
@@ -146,15 +146,19 @@ export interface StateMachine {
    * The changes made by each slot since the last call, in order. Empty unless `watchRevisions(true)` was called. After
    * a reload, revisions may be repeated.
    */
-  takeRevisions(): readonly TakenRevision[];
+  takeRevisions(): readonly AppliedRevision[];
   watchRevisions(wanted: boolean): void;
-  readonly rights: Rights;
+  readonly authState: AuthState;
   /**
-   * Permission check as of the last applied slot: why the token lacks the permissions in `needs`, or null if it has
-   * them. `needs` is not called while authentication is disabled, or for an admin.
+   * Permission check as of the last applied slot: why the token lacks the permissions in `requiredPermissions`, or null if it has
+   * them. `requiredPermissions` is not called while authentication is disabled, or for an admin.
    */
-  refusalOf(needs: () => readonly RequiredPermission[], token: TokenId, wallMs: number): Refusal | null;
-  auth(token: TokenId, wallMs: number, list: boolean): AuthReport;
+  refusalOf(
+    requiredPermissions: () => readonly RequiredPermission[],
+    token: TokenId,
+    wallMs: number,
+  ): Refusal | null;
+  authReport(token: TokenId, wallMs: number, list: boolean): AuthReport;
   readonly hasLeases: boolean;
   /** At most `max` leases that have expired by `nowMs`, selected fairly among their owners. */
   dueLeases(nowMs: ClusterMs, max: number): readonly LeaseId[];
@@ -175,22 +179,22 @@ export interface StateMachine {
   leases(request: LeasesRequest): LeasesPage;
   journal(request: JournalRequest, done: Done<JournalPage>): void;
   journals(request: JournalsRequest): JournalsPage;
-  /** Returns null if a long poll has no result yet. takeJobNews() reports when to retry. */
+  /** Returns null if a long poll has no result yet. takeJobChanges() reports when to retry. */
   jobs(request: JobsRequest): JobsPage | null;
   /**
    * The workers and jobs that requests are waiting for and that have changed since the last call, named as by
    * waitsFor(). Null if that is unknown, because no request was waiting or the state was replaced. `isWanted` is true
    * if any request is waiting.
    */
-  takeJobNews(isWanted: boolean): Iterable<string> | null;
-  presenceOf(queue: string, worker: string): Presence;
+  takeJobChanges(isWanted: boolean): Iterable<string> | null;
+  presenceOf(queue: string, worker: string): WorkerPresenceState;
   /**
    * The queues that have work due at this time without any change of their keys. The amount is bounded, and shared
    * fairly among the queues.
    */
-  queuesToTend(moment: ClockReading, isWanted?: ScheduleFilter): DueQueueWork;
+  dueQueueWork(now: ClockReading, isWanted?: ScheduleFilter): DueQueueWork;
   /** The journal entries that are outside their retention at this time. `prefixes` restricts this to those journals. */
-  surplusOfJournals(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<JournalSurplus>;
+  expiredJournalEntries(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<ExpiredJournalEntries>;
 
   /**
    * Freezes what is to be flushed, as of the last applied slot, and returns that slot. writeFrozen() writes
@@ -233,7 +237,7 @@ export type ScheduleFilter = (schedule: DueSchedule) => boolean;
  * The presence of a job worker. `absent` means that it takes no jobs in any case, or that the cluster version is too
  * low to mark it as offline.
  */
-export type Presence = 'online' | 'offline' | 'absent';
+export type WorkerPresenceState = 'online' | 'offline' | 'absent';
 
 /** The position and size of the history at a point in time. */
 export interface HistoryMark {
@@ -246,24 +250,24 @@ export interface HistoryMark {
 
 /** The marks for system keys and for all other keys, ascending. The last one is for the latest change. */
 export interface HistoryMarks {
-  readonly others: readonly HistoryMark[];
-  readonly programs: readonly HistoryMark[];
+  readonly user: readonly HistoryMark[];
+  readonly system: readonly HistoryMark[];
 }
 
 /** The entries of a journal below a number. */
-export interface JournalSurplus {
+export interface ExpiredJournalEntries {
   /** The prefix of their keys. */
   readonly prefix: string;
   readonly before: number;
 }
 
 /** The changes of a revision, as watchers need them. */
-export interface TakenRevision extends RevisionEvents {
+export interface AppliedRevision extends RevisionEvents {
   /**
    * Set if the revision has too many changes to be delivered at once. `events` is then empty, and its changes within
    * this key range are read from the history.
    */
-  readonly untold?: { readonly from: Uint8Array; readonly to: Uint8Array } | undefined;
+  readonly overflowRange?: { readonly from: Uint8Array; readonly to: Uint8Array } | undefined;
 }
 
 /** A read of the history, newest first. Each event includes the key's previous value. */
@@ -298,7 +302,7 @@ export interface PeerAddresses {
   /** HOST:PORT. */
   readonly address: string;
   /** Fallback addresses, tried in turn while the replica is not found. */
-  readonly others?: readonly string[];
+  readonly fallbacks?: readonly string[];
 }
 
 /** The network. Sending never blocks and may fail silently. Messages sent with send() arrive in order. */
@@ -312,14 +316,14 @@ export interface Transport {
    * True if so much is in flight to this peer that further messages must queue. Always false for a peer of an early
    * release, to which nothing can be sent ahead.
    */
-  isLate(to: ReplicaId): boolean;
+  isBacklogged(to: ReplicaId): boolean;
   /**
    * Sends an urgent message ahead of everything in flight. Returns false if it was not sent, for instance when nothing
    * else is in flight.
    */
-  sendAhead(to: ReplicaId, bytes: Uint8Array): boolean;
+  sendPriority(to: ReplicaId, bytes: Uint8Array): boolean;
   /** The peers from which a frame has begun to arrive since the last call, and is not complete. */
-  arriving(): readonly ReplicaId[];
+  peersWithPartialFrames(): readonly ReplicaId[];
   /** Sets the replicas to stay connected with. Called again when the configuration changes. */
   setPeers(peers: readonly PeerAddresses[]): void;
   /**
@@ -355,7 +359,7 @@ export interface TransportHandler {
    * A duplicate incarnation is gone: two processes ran on copies of the peer's directory, and one is left. It lacks
    * what the other has promised, so its directory is considered lost. (S5)
    */
-  onTwinGone(from: Identity): void;
+  onDuplicateGone(from: Identity): void;
 }
 
 /** Records events, for operators and for the simulator. It never influences behavior. */
@@ -373,9 +377,9 @@ export interface Trace {
  */
 export interface Recorder {
   /** True while there is an observer. Otherwise step() receives only elections, which are rare. */
-  readonly isOn: boolean;
-  /** Sampling: should the steps of the next request be recorded? Called once for each request while isOn. */
-  wantsRequest(): boolean;
+  readonly isRecording: boolean;
+  /** Sampling: should the steps of the next request be recorded? Called once for each request while isRecording. */
+  shouldSampleRequest(): boolean;
   step(step: Step): void;
   /**
    * Records that a slot has reached this stage. It is called for every slot at all times, so it must be cheap.
@@ -385,7 +389,7 @@ export interface Recorder {
    */
   mark(stage: SlotStage, slot: Slot, revision?: Revision, atMs?: number): void;
   /** Records the votes, besides its own, that this replica had counted when the slot was chosen. */
-  decided(slot: Slot, votes: readonly ReplicaId[]): void;
+  recordVotes(slot: Slot, votes: readonly ReplicaId[]): void;
   nowMs(): number;
 }
 

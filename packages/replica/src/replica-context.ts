@@ -11,7 +11,7 @@ import type { Identity, PaxosNode, Slot } from '@kvd/paxos';
 import type { PaxosRole, ReplicaOptions, ReplicaPorts } from './api.js';
 import type { ClusterClock } from './leadership/cluster-clock.js';
 import type { LogDriver } from './log/log-driver.js';
-import type { Levels } from './membership/cluster-version-manager.js';
+import type { ClusterVersionManager } from './membership/cluster-version-manager.js';
 import type { Neighbors } from './peers/neighbors.js';
 import type { PeerTraffic } from './peers/peer-traffic.js';
 import type { StepTracer } from './live-trace/step-tracer.js';
@@ -24,18 +24,18 @@ export interface ReplicaContext {
   readonly tracer: Tracer;
   readonly steps: StepTracer;
   readonly node: PaxosNode;
-  readonly driver: LogDriver;
-  readonly neighbours: Neighbors;
-  readonly levels: Levels;
+  readonly logDriver: LogDriver;
+  readonly neighbors: Neighbors;
+  readonly versions: ClusterVersionManager;
   readonly traffic: PeerTraffic;
   readonly clock: ClusterClock;
   /** The roles that were killed by chaos testing. */
-  readonly down: Set<PaxosRole>;
+  readonly killedRoles: Set<PaxosRole>;
   /** These three return what the host has set (ReplicaApi). */
   readonly slowMs: () => number;
   readonly isDiskFull: () => boolean;
-  readonly logReadFrom: () => Slot;
+  readonly logNeededFrom: () => Slot;
   readonly isStopped: () => boolean;
   /** Converts a duration to ticks, never less than one. */
-  readonly ticks: (ms: number) => number;
+  readonly toTicks: (ms: number) => number;
 }

@@ -18,9 +18,9 @@ import {
 } from '@kvd/paxos';
 import {
   errorResponse,
-  LEVEL,
+  CLUSTER_VERSION,
   type RequiredPermission,
-  OWNERS_LEVEL,
+  HOST_MESSAGES_VERSION,
   type Refusal,
   type Request,
   type Revision,
@@ -36,49 +36,49 @@ import type {
   ReplySink,
   WatchSink,
 } from './api.js';
-import { Loop, orDefect } from './loop.js';
+import { MainLoop, rethrowAsInternalError } from './loop.js';
 import { ClusterClock } from './leadership/cluster-clock.js';
-import { Housekeeper } from './leadership/leader-maintenance.js';
+import { LeaderMaintenance } from './leadership/leader-maintenance.js';
 import { JournalTrimmer } from './leadership/journal-trimmer.js';
 import { LeaderQueueTimers } from './leadership/queue-timers.js';
-import { SlowLeader } from './leadership/leader-health.js';
-import { CatchUp } from './log/catch-up.js';
+import { SlowLeaderMonitor } from './leadership/leader-health.js';
+import { CatchUpServer } from './log/catch-up.js';
 import { LogDriver } from './log/log-driver.js';
-import { Levels } from './membership/cluster-version-manager.js';
-import { Membership } from './membership/membership.js';
+import { ClusterVersionManager } from './membership/cluster-version-manager.js';
+import { MembershipManager } from './membership/membership.js';
 import { ChangeNotifier } from './change-notifier.js';
 import { Neighbors } from './peers/neighbors.js';
 import { PeerInbox } from './peers/peer-inbox.js';
 import { PeerTraffic } from './peers/peer-traffic.js';
 import type { TransportHandler } from './ports.js';
-import { OwnRequests } from './requests/internal-requests.js';
+import { InternalRequests } from './requests/internal-requests.js';
 import { RequestServer } from './requests/request-server.js';
-import { Roles } from './role-manager.js';
-import { Serving, type ServingRefusal } from './serving-status.js';
-import { StateKeeper } from './state/state-manager.js';
+import { RoleManager } from './role-manager.js';
+import { ServingStatus, type ServingRefusal } from './serving-status.js';
+import { StateManager } from './state/state-manager.js';
 import { describeStatus, type StatusSources } from './status.js';
 import { StepTracer } from './live-trace/step-tracer.js';
 import { WatchHub } from './watches/watch-hub.js';
-import { WatchRights } from './watches/watch-authorizer.js';
+import { WatchAuthorizer } from './watches/watch-authorizer.js';
 import { decodePeerFrame, type PeerMessage } from './wire/peer-codec.js';
 import { Tracer } from './tracer.js';
 import { refusalOfCommand } from './requests/client-commands.js';
-import { makeCore } from './create-core.js';
+import { createCore } from './create-core.js';
 
-const IS_STOPPING: ServingRefusal = { code: 'KVD_UNAVAILABLE', message: 'the replica is stopping' };
+const STOPPING_REFUSAL: ServingRefusal = { code: 'KVD_UNAVAILABLE', message: 'the replica is stopping' };
 /**
  * The number of ticks after the last request in which work may still be pending, such as a flush or a late response.
  */
-const QUIET_TICKS = 20;
+const IDLE_TICKS = 20;
 /** Two ticks may be coalesced only if an election timeout spans at least this many ticks and four heartbeats. */
-const QUIET_ELECTION_TICKS = 8;
+const IDLE_ELECTION_TICKS_MIN = 8;
 /** The grace period after stop(), in which the next leader may still respond to requests. */
 const SHUTDOWN_GRACE_MS = 1_000;
 /** Without a leader, watches stay open for at least this long, and for at least this many election timeouts. */
 const LEADERLESS_MS_MIN = 10_000;
 const LEADERLESS_ELECTIONS = 5;
 /** The messages that replicas exchange when the cluster is idle. */
-const ROUTINE: ReadonlySet<PeerMessage['type']> = new Set([
+const ROUTINE_MESSAGES: ReadonlySet<PeerMessage['type']> = new Set([
   'heartbeat',
   'heartbeat-answer',
   'eager-answer',
@@ -90,41 +90,41 @@ export class Replica implements ReplicaApi, TransportHandler {
   readonly identity: Identity;
   readonly tracer: Tracer;
   readonly steps: StepTracer;
-  readonly neighbours: Neighbors;
-  readonly levels: Levels;
-  readonly serving: Serving;
-  readonly down = new Set<PaxosRole>();
-  readonly notices: ChangeNotifier;
-  readonly roles: Roles;
+  readonly neighbors: Neighbors;
+  readonly versions: ClusterVersionManager;
+  readonly serving: ServingStatus;
+  readonly killedRoles = new Set<PaxosRole>();
+  readonly notifier: ChangeNotifier;
+  readonly roles: RoleManager;
   readonly inbox: PeerInbox;
-  readonly loop: Loop;
-  readonly own: OwnRequests;
+  readonly loop: MainLoop;
+  readonly internalRequests: InternalRequests;
   readonly node: PaxosNode;
-  readonly driver: LogDriver;
+  readonly logDriver: LogDriver;
   readonly traffic: PeerTraffic;
   readonly clock: ClusterClock;
   readonly requests: RequestServer;
   readonly watches: WatchHub;
-  readonly membership: Membership;
-  readonly keeper: StateKeeper;
-  readonly catchUp: CatchUp;
-  readonly watchRights: WatchRights;
-  private readonly housekeeper: Housekeeper;
-  private readonly trimmer: JournalTrimmer;
+  readonly membership: MembershipManager;
+  readonly stateManager: StateManager;
+  readonly catchUp: CatchUpServer;
+  readonly watchAuthorizer: WatchAuthorizer;
+  private readonly maintenance: LeaderMaintenance;
+  private readonly journalTrimmer: JournalTrimmer;
   private readonly queueTimers: LeaderQueueTimers;
-  private readonly slowLeader: SlowLeader;
+  private readonly slowLeader: SlowLeaderMonitor;
   private readonly statusSources: StatusSources;
   slowMs = 0;
   isDiskFull = false;
-  logReadFrom = (): Slot => Number.POSITIVE_INFINITY;
+  logNeededFrom = (): Slot => Number.POSITIVE_INFINITY;
   stopped = false;
-  private stopping: (() => void) | null = null;
+  private onStopped: (() => void) | null = null;
   /** Ticks until stop() fails the requests that are still unanswered. */
   private shutdownTicksLeft = 0;
-  private readonly mayBeQuiet: boolean;
+  private readonly mayBeIdle: boolean;
   /** Ticks since the last request or message that was not routine. */
-  private quietTicks = 0;
-  private readonly ticks = (ms: number): number => Math.max(1, Math.round(ms / this.options.tickMs));
+  private idleTicks = 0;
+  private readonly toTicks = (ms: number): number => Math.max(1, Math.round(ms / this.options.tickMs));
 
   /** Builds the components from the lowest layer up. Each calls a higher one only through the callbacks given here. */
   constructor(
@@ -132,86 +132,95 @@ export class Replica implements ReplicaApi, TransportHandler {
     readonly ports: ReplicaPorts,
   ) {
     const { log, state, transport, random } = ports;
-    const { level = LEVEL, tickMs, electionTimeoutMs } = options;
+    const { supportedVersion = CLUSTER_VERSION, tickMs, electionTimeoutMs } = options;
     const { identity, configurations } = log.recovered;
     this.identity = identity;
-    const { down, ticks } = this;
+    const { killedRoles, toTicks } = this;
     const slowMs = (): number => this.slowMs;
     const isDiskFull = (): boolean => this.isDiskFull;
-    const logReadFrom = (): Slot => this.logReadFrom();
+    const logNeededFrom = (): Slot => this.logNeededFrom();
     const isStopped = (): boolean => this.stopped;
 
     this.tracer = new Tracer(ports.trace, identity.replicaId);
     this.steps = new StepTracer(identity.replicaId, ports.recorder);
-    this.neighbours = new Neighbors(identity, options, configurations.at(-1)?.configuration);
-    this.levels = new Levels(level, identity, this.neighbours, () => this.node);
-    const { tracer, steps, neighbours, levels } = this;
-    this.node = makeCore({
+    this.neighbors = new Neighbors(identity, options, configurations.at(-1)?.configuration);
+    this.versions = new ClusterVersionManager(supportedVersion, identity, this.neighbors, () => this.node);
+    const { tracer, steps, neighbors, versions } = this;
+    this.node = createCore({
       identity,
       options,
       ports,
-      levels,
-      neighbours,
-      ticks,
+      versions,
+      neighbors,
+      toTicks,
       mayServe: () => !this.serving.isStateBehindLog,
-      isAwaited: () => this.watches.size > 0 && levels.isPrompt(this.node.leader),
+      wantsChosenNotice: () => this.watches.size > 0 && versions.supportsNotices(this.node.leader),
     });
-    this.driver = new LogDriver(log, {
-      onPersisted: (marker, after, persist) => this.loop.onPersisted(marker, after, persist),
+    this.logDriver = new LogDriver(log, {
+      onPersisted: (marker, deferredMessages, persist) =>
+        this.loop.onPersisted(marker, deferredMessages, persist),
       onLogFailure: (error) => this.loop.onLogFailure(error),
     });
-    const { node, driver } = this;
-    this.traffic = new PeerTraffic(driver, transport, (peer) =>
-      levels.isPrompt(peer)
+    const { node, logDriver } = this;
+    this.traffic = new PeerTraffic(logDriver, transport, (peer) =>
+      versions.supportsNotices(peer)
         ? { ballot: node.leadingBallot ?? ZERO_BALLOT, appliedThrough: state.appliedThrough }
         : null,
     );
     this.clock = new ClusterClock(tickMs, electionTimeoutMs);
-    this.catchUp = new CatchUp(log, driver, () => node.chosenThrough, {
-      send: (to, message) => this.loop.answerFetch(to, message),
-      wantChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
+    this.catchUp = new CatchUpServer(log, logDriver, () => node.chosenThrough, {
+      send: (to, message) => this.loop.respondToFetch(to, message),
+      persistChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
       onReadFailure: (error) => tracer.event('error', 'log-read-failed', { error: error.message }),
     });
     const { traffic, clock, catchUp } = this;
 
     // Membership and the state
-    this.membership = new Membership({
+    this.membership = new MembershipManager({
       identity,
       options,
       ports,
       tracer,
       node,
-      driver,
-      neighbours,
-      levels,
+      logDriver,
+      neighbors,
+      versions,
       traffic,
       slowMs,
       isDiskFull,
-      ticks,
-      durableThrough: () => this.keeper.durableThrough,
-      retry: (pending, why) => this.requests.retry(pending, why),
+      toTicks,
+      durableThrough: () => this.stateManager.durableThrough,
+      retryRequest: (pending, why) => this.requests.retry(pending, why),
       onFailure: (failure) => this.loop.onFailure(failure),
     });
     const { membership } = this;
-    this.keeper = new StateKeeper({
+    this.stateManager = new StateManager({
       options,
       ports,
       tracer,
       node,
-      driver,
-      neighbours,
+      logDriver,
+      neighbors,
       traffic,
-      logReadFrom,
+      logNeededFrom,
       isStopped,
-      ticks,
+      toTicks,
       membership,
       onApplied: (entry, results) => this.loop.onApplied(entry, results),
       onSkipped: (slot) => this.loop.onSkipped(slot),
-      onTrust: (error) => this.loop.onTrust(error),
-      onProgress: () => this.loop.progress(),
+      onTrustChanged: (error) => this.loop.onTrustChanged(error),
+      onProgress: () => this.loop.onProgress(),
     });
-    const { keeper } = this;
-    this.serving = new Serving({ identity, options, ports, node, driver, down, keeper });
+    const { stateManager } = this;
+    this.serving = new ServingStatus({
+      identity,
+      options,
+      ports,
+      node,
+      logDriver,
+      killedRoles,
+      stateManager,
+    });
     const { serving } = this;
 
     // Requests and watches
@@ -221,210 +230,221 @@ export class Replica implements ReplicaApi, TransportHandler {
         identity,
         options,
         steps,
-        neighbours,
-        levels,
+        neighbors,
+        versions,
         traffic,
-        ticks,
+        toTicks,
         ports,
         node,
         clock,
         membership,
-        keeper,
+        stateManager,
         serving,
-        sendInternal: (command, done) => this.own.send(command, done),
+        sendInternal: (command, done) => this.internalRequests.send(command, done),
         drain: () => this.loop.drain(),
       },
       firstForwardId,
     );
     const { requests } = this;
-    this.own = new OwnRequests({ ports, node, levels, requests });
-    this.watches = this.makeWatches();
-    this.watchRights = new WatchRights(state, this.watches, tracer, tickMs);
-    const { watches, watchRights } = this;
+    this.internalRequests = new InternalRequests({ ports, node, versions, requests });
+    this.watches = this.createWatchHub();
+    this.watchAuthorizer = new WatchAuthorizer(state, this.watches, tracer, tickMs);
+    const { watches, watchAuthorizer } = this;
 
     // The leader's background work
-    this.housekeeper = new Housekeeper(
+    this.maintenance = new LeaderMaintenance(
       state,
       tickMs,
-      this.own.propose,
-      () => this.levels.present,
+      this.internalRequests.propose,
+      () => this.versions.current,
       options.history,
     );
-    this.trimmer = new JournalTrimmer(state, tickMs, this.own.propose);
+    this.journalTrimmer = new JournalTrimmer(state, tickMs, this.internalRequests.propose);
     this.queueTimers = new LeaderQueueTimers(
       state,
       ports.nextTime ?? (() => ({ kind: 'never' })),
-      this.own.propose,
+      this.internalRequests.propose,
       this.tracer,
-      (error) => this.keeper.onReadFailure(error),
+      (error) => this.stateManager.onReadFailure(error),
     );
-    const { standing } = membership;
-    this.slowLeader = new SlowLeader({ identity, options, tracer, node, slowMs }, standing);
-    this.mayBeQuiet = standing.electionTicks >= Math.max(QUIET_ELECTION_TICKS, 4 * standing.reportTicks);
+    const { progress } = membership;
+    this.slowLeader = new SlowLeaderMonitor({ identity, options, tracer, node, slowMs }, progress);
+    this.mayBeIdle = progress.electionTicks >= Math.max(IDLE_ELECTION_TICKS_MIN, 4 * progress.reportTicks);
 
     // The components that drive the others
-    this.notices = new ChangeNotifier({
+    this.notifier = new ChangeNotifier({
       ports,
       tracer,
       steps,
       node,
-      driver,
-      neighbours,
+      logDriver,
+      neighbors,
       membership,
       requests,
     });
-    const { notices } = this;
-    this.loop = new Loop({
+    const { notifier } = this;
+    this.loop = new MainLoop({
       identity,
       ports,
       tracer,
       steps,
       node,
-      driver,
+      logDriver,
       traffic,
-      down,
+      killedRoles,
       isStopped,
       membership,
-      keeper,
+      stateManager,
       requests,
       watches,
-      watchRights,
+      watchAuthorizer,
       catchUp,
-      notices,
+      notifier,
       finishStop: () => this.finishStop(),
     });
-    this.roles = new Roles({ ports, tracer, steps, node, driver, down, keeper, watches, loop: this.loop });
-    this.inbox = new PeerInbox({ ports, steps, node, traffic, membership, keeper, requests, notices });
+    this.roles = new RoleManager({
+      ports,
+      tracer,
+      steps,
+      node,
+      logDriver,
+      killedRoles,
+      stateManager,
+      watches,
+      loop: this.loop,
+    });
+    this.inbox = new PeerInbox({ ports, steps, node, traffic, membership, stateManager, requests, notifier });
     this.statusSources = {
       identity,
       options,
       ports,
       node,
-      driver,
-      neighbours,
-      levels,
-      down,
+      logDriver,
+      neighbors,
+      versions,
+      killedRoles,
       isStopped,
-      keeper,
+      stateManager,
       serving,
       requests,
       watches,
     };
   }
 
-  private makeWatches(): WatchHub {
+  private createWatchHub(): WatchHub {
     const { tickMs, electionTimeoutMs } = this.options;
     const leaderlessMs = Math.max(LEADERLESS_MS_MIN, LEADERLESS_ELECTIONS * electionTimeoutMs);
     return new WatchHub(this.ports.state, this.tracer, {
       tickMs,
       leaderlessMs,
-      askNow: (answer) => this.own.askNow(leaderlessMs, answer),
-      onStateFailure: (error) => this.keeper.onReadFailure(error),
+      requestCurrentRevision: (callback) =>
+        this.internalRequests.requestCurrentRevision(leaderlessMs, callback),
+      onStateFailure: (error) => this.stateManager.onReadFailure(error),
     });
   }
 
   /** Called once, before any input. Reports what the replica knows to the host, and resumes from where it stopped. */
   start(): void {
-    this.keeper.finishInstall(this.ports.log.recovered);
-    this.notices.lookAtConfiguration();
+    this.stateManager.finishInstall(this.ports.log.recovered);
+    this.notifier.checkConfiguration();
     this.tracer.event('info', 'replica-start', {
       ...this.identity,
       chosenThrough: this.node.chosenThrough,
     });
-    this.steps.tell({ type: 'started' });
+    this.steps.record({ type: 'started' });
     this.loop.drain();
   }
 
   /** The range of slots that the log on disk holds and records as chosen. */
   get heldSlots(): { readonly cutThrough: Slot; readonly chosenThrough: Slot } {
-    const { cutThrough, chosenThrough, hasFailed } = this.driver;
-    return { cutThrough, chosenThrough: hasFailed ? 0 : chosenThrough };
+    const { truncatedThrough, chosenThrough, hasFailed } = this.logDriver;
+    return { cutThrough: truncatedThrough, chosenThrough: hasFailed ? 0 : chosenThrough };
   }
 
   // Inputs
 
   tick(wallMs: number, agreedMs = wallMs): void {
     if (this.stopped) return;
-    this.quietTicks += 1;
-    for (const peer of this.ports.transport.arriving()) {
+    this.idleTicks += 1;
+    for (const peer of this.ports.transport.peersWithPartialFrames()) {
       this.node.step({ type: 'arriving', peer });
-      this.keeper.receiver.onArriving(peer);
+      this.stateManager.receiver.onArriving(peer);
     }
     this.node.step({ type: 'tick' });
-    if (this.node.owesNotice) this.node.step({ type: 'tell-chosen' });
+    if (this.node.hasPendingNotice) this.node.step({ type: 'tell-chosen' });
     const { leadingBallot } = this.node;
     if (leadingBallot !== null) {
-      this.clock.lead(leadingBallot, this.ports.state.clusterMs);
+      this.clock.startLeadership(leadingBallot, this.ports.state.clusterMs);
       this.clock.tick(this.node.confirmedRound);
       if (this.node.isEstablished) {
         const nowMs = this.clock.read(this.ports.state.clusterMs);
-        this.housekeeper.tick(nowMs);
-        this.trimmer.tick(nowMs);
-        this.queueTimers.tick({ clusterMs: nowMs, wallMs: agreedMs }, this.levels.present);
+        this.maintenance.tick(nowMs);
+        this.journalTrimmer.tick(nowMs);
+        this.queueTimers.tick({ clusterMs: nowMs, wallMs: agreedMs }, this.versions.current);
       }
     }
     this.membership.tick();
     this.slowLeader.tick();
     this.serving.tick();
-    this.keeper.tick();
+    this.stateManager.tick();
     this.requests.tick(wallMs, agreedMs);
     this.watches.tick(this.node.leader !== 0);
-    this.watchRights.tick(wallMs);
+    this.watchAuthorizer.tick(wallMs);
     this.shutdownTicksLeft -= 1;
     this.loop.drain();
   }
 
-  get isQuiet(): boolean {
-    return this.mayBeQuiet && this.quietTicks >= QUIET_TICKS;
+  get isIdle(): boolean {
+    return this.mayBeIdle && this.idleTicks >= IDLE_TICKS;
   }
 
   request(sink: ReplySink, requestId: number, request: Request): void {
-    this.quietTicks = 0;
-    const refusal = this.stopping ? IS_STOPPING : refusalOfCommand(request);
+    this.idleTicks = 0;
+    const refusal = this.onStopped ? STOPPING_REFUSAL : refusalOfCommand(request);
     if (refusal !== null) {
       sink.reply(requestId, errorResponse(refusal.code, refusal.message));
       return;
     }
-    const pending = orDefect(() => this.requests.request(sink, requestId, request, false));
-    if (request.type === 'mutate' && pending !== null) this.watches.onChange(pending);
+    const pending = rethrowAsInternalError(() => this.requests.request(sink, requestId, request, false));
+    if (request.type === 'mutate' && pending !== null) this.watches.onMutation(pending);
     this.loop.drainAtEndOfTurn();
   }
 
-  forgetSink(sink: ReplySink, requestId?: number): void {
-    this.requests.forgetSink(sink, requestId);
+  dropRequests(sink: ReplySink, requestId?: number): void {
+    this.requests.dropRequests(sink, requestId);
     if (!this.stopped && this.requests.hasWork) this.loop.drainAtEndOfTurn();
   }
 
-  refusalOf(needs: readonly RequiredPermission[], token: TokenId): Refusal | null {
-    return this.ports.state.refusalOf(() => needs, token, this.requests.wallMs);
+  refusalOf(requiredPermissions: readonly RequiredPermission[], token: TokenId): Refusal | null {
+    return this.ports.state.refusalOf(() => requiredPermissions, token, this.requests.wallMs);
   }
 
-  takeTurn(token: TokenId): string | null {
-    return this.requests.limits.takeTurn(token);
+  chargeRateLimit(token: TokenId): string | null {
+    return this.requests.rateLimiter.charge(token);
   }
 
   watch(sink: WatchSink, watchId: number, request: WatchRequest): void {
-    this.quietTicks = 0;
-    const { serving, watchRights } = this;
-    const refusal = this.stopping
-      ? IS_STOPPING
-      : (serving.refusal ?? serving.staleRefusal ?? watchRights.refusalOf(sink, request));
+    this.idleTicks = 0;
+    const { serving, watchAuthorizer } = this;
+    const refusal = this.onStopped
+      ? STOPPING_REFUSAL
+      : (serving.refusal ?? serving.localReadRefusal ?? watchAuthorizer.refusalOf(sink, request));
     if (refusal === null) {
-      orDefect(() => this.watches.open(sink, watchId, request));
+      rethrowAsInternalError(() => this.watches.open(sink, watchId, request));
       this.loop.drainAtEndOfTurn();
-    } else sink.tell(watchId, { type: 'ended', ...refusal, resumeRevision: request.fromRevision });
+    } else sink.notify(watchId, { type: 'ended', ...refusal, resumeRevision: request.fromRevision });
   }
 
   unwatch(sink: WatchSink, watchId: number): void {
     this.watches.close(sink, watchId);
   }
 
-  forgetWatches(sink: WatchSink): void {
-    this.watches.forget(sink);
+  dropWatches(sink: WatchSink): void {
+    this.watches.dropWatches(sink);
   }
 
-  watchedThrough(sink: WatchSink): Revision | null {
-    return this.watches.toldThrough(sink);
+  deliveredThrough(sink: WatchSink): Revision | null {
+    return this.watches.deliveredThrough(sink);
   }
 
   onPeerFrame(from: Identity, bytes: Uint8Array): number {
@@ -432,47 +452,47 @@ export class Replica implements ReplicaApi, TransportHandler {
     let messages = 0;
     decodePeerFrame(bytes, ({ marker, message }) => {
       messages += 1;
-      if (!ROUTINE.has(message.type)) this.quietTicks = 0;
-      orDefect(() => this.inbox.take(from, marker, message));
+      if (!ROUTINE_MESSAGES.has(message.type)) this.idleTicks = 0;
+      rethrowAsInternalError(() => this.inbox.dispatch(from, marker, message));
     });
     this.loop.drain();
     return messages;
   }
 
-  onPeerConnected(from: Identity, address: string, clusterId: ClusterId, level: number): void {
-    this.neighbours.onConnected(from, address, level);
+  onPeerConnected(from: Identity, address: string, clusterId: ClusterId, supportedVersion: number): void {
+    this.neighbors.onConnected(from, address, supportedVersion);
     this.membership.onConnected(from);
-    if (clusterId !== '') this.node.heardOfCluster();
-    this.notices.updatePeers();
-    this.notices.changed();
+    if (clusterId !== '') this.node.onClusterExists();
+    this.notifier.updatePeers();
+    this.notifier.notifyHost();
   }
 
   isLeading(): boolean {
     return this.node.isEstablished;
   }
 
-  onTwinGone(from: Identity): void {
+  onDuplicateGone(from: Identity): void {
     // Pretend to have seen a marker higher than any that the process can have written, so that its directory counts as
     // rolled back. The peer is notified in response to its next message.
     this.node.step({ type: 'marker-heard', from, marker: Number.MAX_SAFE_INTEGER });
   }
 
   onPeerDisconnected(from: Identity): void {
-    if (this.stopped || !this.neighbours.onDisconnected(from)) return;
-    this.notices.updatePeers();
-    this.notices.changed();
+    if (this.stopped || !this.neighbors.onDisconnected(from)) return;
+    this.notifier.updatePeers();
+    this.notifier.notifyHost();
     // Another process with the same id may still be connected.
-    if (this.neighbours.has(from.replicaId)) return;
+    if (this.neighbors.has(from.replicaId)) return;
     if (this.node.leader === from.replicaId)
-      this.steps.because(`the connection to the leader, replica ${from.replicaId}, closed`);
+      this.steps.setCampaignReason(`the connection to the leader, replica ${from.replicaId}, closed`);
     this.node.step({ type: 'disconnected', peer: from.replicaId });
     this.requests.onForwardsLost(from.replicaId, 'the connection to the leader ended');
     this.loop.drain();
-    this.notices.changed();
+    this.notifier.notifyHost();
   }
 
   campaign(): void {
-    this.steps.because('it was instructed to campaign');
+    this.steps.setCampaignReason('it was instructed to campaign');
     this.node.step({ type: 'campaign' });
     this.loop.drain();
   }
@@ -494,35 +514,40 @@ export class Replica implements ReplicaApi, TransportHandler {
     return describeStatus(this.statusSources);
   }
 
-  tellOwner(to: ReplicaId, topic: string, body: Uint8Array): boolean {
-    const peers = this.neighbours.of(to);
-    if (this.stopped || peers.length === 0 || peers.some(({ level }) => level < OWNERS_LEVEL)) return false;
+  sendToHost(to: ReplicaId, topic: string, body: Uint8Array): boolean {
+    const peers = this.neighbors.withId(to);
+    if (
+      this.stopped ||
+      peers.length === 0 ||
+      peers.some(({ supportedVersion }) => supportedVersion < HOST_MESSAGES_VERSION)
+    )
+      return false;
     return this.traffic.send(to, { type: 'owner-message', topic, body });
   }
 
   // Shutdown
 
   stop(done: () => void): void {
-    if (this.stopping || this.stopped) return;
-    this.stopping = done;
+    if (this.onStopped || this.stopped) return;
+    this.onStopped = done;
     this.tracer.event('info', 'replica-stop');
-    this.node.step({ type: 'transfer', to: this.membership.standing.successor });
+    this.node.step({ type: 'transfer', to: this.membership.progress.successor });
     this.node.killRole('proposer');
-    if (!this.driver.hasFailed) this.keeper.applier.flush();
-    if (this.neighbours.ids.length > 0) this.shutdownTicksLeft = this.ticks(SHUTDOWN_GRACE_MS);
-    this.watches.endAll(IS_STOPPING.code, IS_STOPPING.message);
+    if (!this.logDriver.hasFailed) this.stateManager.applier.flush();
+    if (this.neighbors.ids.length > 0) this.shutdownTicksLeft = this.toTicks(SHUTDOWN_GRACE_MS);
+    this.watches.endAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message);
     this.loop.drain();
   }
 
   /** Completes the shutdown once all requests are answered and everything is flushed. */
   private finishStop(): void {
-    if (!this.stopping || this.stopped || this.keeper.applier.isFlushing) return;
+    if (!this.onStopped || this.stopped || this.stateManager.applier.isFlushing) return;
     if (this.requests.unanswered > 0 && this.shutdownTicksLeft > 0) return;
-    this.steps.tell({ type: 'stopped' });
+    this.steps.record({ type: 'stopped' });
     this.stopped = true;
-    this.requests.failAll(IS_STOPPING.code, IS_STOPPING.message);
+    this.requests.failAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message);
     this.watches.stop();
-    this.keeper.close();
-    this.stopping();
+    this.stateManager.close();
+    this.onStopped();
   }
 }

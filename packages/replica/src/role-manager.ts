@@ -4,49 +4,49 @@
  */
 import type { PaxosRole } from './api.js';
 import type { ReplicaComponents } from './components.js';
-import type { Loop } from './loop.js';
+import type { MainLoop } from './loop.js';
 
-export interface RoleDependencies
+export interface RoleManagerDependencies
   extends Pick<
     ReplicaComponents,
-    'ports' | 'tracer' | 'steps' | 'node' | 'driver' | 'down' | 'keeper' | 'watches'
+    'ports' | 'tracer' | 'steps' | 'node' | 'logDriver' | 'killedRoles' | 'stateManager' | 'watches'
   > {
-  readonly loop: Pick<Loop, 'onLogFailure' | 'progress'>;
+  readonly loop: Pick<MainLoop, 'onLogFailure' | 'onProgress'>;
 }
 
-export class Roles {
+export class RoleManager {
   /** The killed roles that are being rebuilt. */
   private readonly restoring = new Set<PaxosRole>();
 
-  constructor(private readonly deps: RoleDependencies) {}
+  constructor(private readonly deps: RoleManagerDependencies) {}
 
   kill(role: PaxosRole): void {
-    if (this.deps.down.has(role)) return;
-    const { tracer, steps, node, driver, keeper } = this.deps;
+    if (this.deps.killedRoles.has(role)) return;
+    const { tracer, steps, node, logDriver, stateManager } = this.deps;
     tracer.event('warn', 'role-killed', { role });
-    steps.tell({ type: 'role-killed', role });
-    this.deps.down.add(role);
+    steps.record({ type: 'role-killed', role });
+    this.deps.killedRoles.add(role);
     node.killRole(role);
-    driver.dropRole(role);
-    if (role === 'learner') keeper.killLearner();
+    logDriver.dropRole(role);
+    if (role === 'learner') stateManager.killLearner();
   }
 
   restore(role: PaxosRole): void {
-    if (!this.deps.down.has(role) || this.restoring.has(role)) return;
+    if (!this.deps.killedRoles.has(role) || this.restoring.has(role)) return;
     this.restoring.add(role);
-    const { driver, keeper, ports, loop } = this.deps;
-    driver.reload((error) => {
+    const { logDriver, stateManager, ports, loop } = this.deps;
+    logDriver.reload((error) => {
       if (error) {
         this.restoring.delete(role);
         loop.onLogFailure(error);
       }
       // Unless recoverLog() has rebuilt the learner in the meantime: its state must not be reopened while in use.
-      else if (role === 'learner' && this.deps.down.has(role))
-        keeper.restoreLearner(
+      else if (role === 'learner' && this.deps.killedRoles.has(role))
+        stateManager.restoreLearner(
           () => ports.log.recovered,
-          () => this.restored(role),
+          () => this.finishRestore(role),
         );
-      else this.restored(role);
+      else this.finishRestore(role);
     });
   }
 
@@ -59,35 +59,35 @@ export class Roles {
    *   omit it. (S1, S3)
    */
   recoverLog(done: (error: Error | null) => void): void {
-    const { driver, keeper, node, tracer } = this.deps;
-    driver.reload((error, recovered) => {
+    const { logDriver, stateManager, node, tracer } = this.deps;
+    logDriver.reload((error, recovered) => {
       if (error) {
         done(error);
         return;
       }
-      keeper.killLearner();
+      stateManager.killLearner();
       const restore = (): void => {
         node.poison();
-        this.deps.down.clear();
+        this.deps.killedRoles.clear();
         node.step({ type: 'persisted', marker: recovered.marker });
         for (const role of ['acceptor', 'learner'] as const) node.restoreRole(role, recovered);
         // While the state is distrusted, this replica must not lead.
-        if (keeper.trust.isTrusted) node.restoreRole('proposer', recovered);
+        if (stateManager.trust.isTrusted) node.restoreRole('proposer', recovered);
         tracer.event('warn', 'log-recovered', { marker: recovered.marker });
         done(null);
       };
-      keeper.restoreLearner(() => recovered, restore);
+      stateManager.restoreLearner(() => recovered, restore);
     });
   }
 
-  private restored(role: PaxosRole): void {
-    const { keeper, node, ports, tracer, steps, watches } = this.deps;
+  private finishRestore(role: PaxosRole): void {
+    const { stateManager, node, ports, tracer, steps, watches } = this.deps;
     this.restoring.delete(role);
-    if (!this.deps.down.delete(role)) return;
-    if (role !== 'proposer' || keeper.trust.isTrusted) node.restoreRole(role, ports.log.recovered);
+    if (!this.deps.killedRoles.delete(role)) return;
+    if (role !== 'proposer' || stateManager.trust.isTrusted) node.restoreRole(role, ports.log.recovered);
     tracer.event('info', 'role-restored', { role, chosenThrough: node.chosenThrough });
-    steps.tell({ type: 'role-restored', role });
+    steps.record({ type: 'role-restored', role });
     if (role === 'learner') watches.onStateReplaced();
-    this.deps.loop.progress();
+    this.deps.loop.onProgress();
   }
 }

@@ -1,12 +1,12 @@
 /** Determines which requests this replica can currently serve, and the reason if it cannot. */
 import type { Slot } from '@kvd/paxos';
 import type { ReplicaContext } from './replica-context.js';
-import type { StateKeeper } from './state/state-manager.js';
+import type { StateManager } from './state/state-manager.js';
 
 /** A replica that lags by more slots than this is not keeping up: a leader proposes at most alpha slots ahead. */
 const FAR_BEHIND_SLOTS = 1_024;
 /** It counts as keeping up again when it lags by no more than this. */
-const NEAR_SLOTS = 512;
+const CAUGHT_UP_SLOTS = 512;
 
 /** Why a replica serves nothing, or not from its state. */
 export interface ServingRefusal {
@@ -14,15 +14,15 @@ export interface ServingRefusal {
   readonly message: string;
 }
 
-export interface ServingDependencies
-  extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'driver' | 'down'> {
-  readonly keeper: Pick<StateKeeper, 'trouble'>;
+export interface ServingStatusDependencies
+  extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'logDriver' | 'killedRoles'> {
+  readonly stateManager: Pick<StateManager, 'unusableReason'>;
 }
 
-export class Serving {
+export class ServingStatus {
   private wasFarBehind = true;
 
-  constructor(private readonly deps: ServingDependencies) {}
+  constructor(private readonly deps: ServingStatusDependencies) {}
 
   tick(): void {
     this.wasFarBehind = this.isFarBehind;
@@ -37,18 +37,18 @@ export class Serving {
     if (node.leader === identity.replicaId) return false;
     const chosenThrough = node.peerChosenThrough(node.leader);
     if (chosenThrough === 0) return this.wasFarBehind;
-    return this.behind(chosenThrough) > (this.wasFarBehind ? NEAR_SLOTS : FAR_BEHIND_SLOTS);
+    return this.slotsBehind(chosenThrough) > (this.wasFarBehind ? CAUGHT_UP_SLOTS : FAR_BEHIND_SLOTS);
   }
 
   /** The number of slots by which the state lags behind this one. */
-  behind(slot: Slot): number {
+  slotsBehind(slot: Slot): number {
     return Math.max(0, slot - this.deps.ports.state.appliedThrough);
   }
 
   /** Why the replica serves no requests, or null if it does. */
   get refusal(): ServingRefusal | null {
-    const { trouble } = this.deps.keeper;
-    return trouble === '' ? null : { code: 'KVD_STATE_DIVERGED', message: trouble };
+    const { unusableReason } = this.deps.stateManager;
+    return unusableReason === '' ? null : { code: 'KVD_STATE_DIVERGED', message: unusableReason };
   }
 
   /**
@@ -57,11 +57,11 @@ export class Serving {
    * Rule: a client that gets responses without waiting for this state (see isApplied) cannot read or watch here.
    * Why it matters: a watch could start below a compaction that was just acknowledged.
    */
-  get staleRefusal(): ServingRefusal | null {
+  get localReadRefusal(): ServingRefusal | null {
     if (this.deps.options.witness) return unavailable('a witness keeps no state');
     // It may never learn one, for instance if it is a founding member that was removed while offline.
     if (!this.deps.node.history.founded) return unavailable('this replica knows no cluster yet');
-    const isDown = this.deps.down.has('learner');
+    const isDown = this.deps.killedRoles.has('learner');
     return isDown ? unavailable('the learner of this replica is down') : null;
   }
 
@@ -70,14 +70,14 @@ export class Serving {
    * a long absence, is so far behind that no response should wait for it.
    */
   isApplied(slot: Slot): boolean {
-    const behind = this.behind(slot);
+    const behind = this.slotsBehind(slot);
     return behind === 0 || behind > FAR_BEHIND_SLOTS || this.isUnreadable;
   }
 
   /** True if this replica's state cannot be read at all, not even by stale reads. */
   private get isUnreadable(): boolean {
-    const { options, keeper, down } = this.deps;
-    return (options.witness ?? false) || keeper.trouble !== '' || down.has('learner');
+    const { options, stateManager, killedRoles } = this.deps;
+    return (options.witness ?? false) || stateManager.unusableReason !== '' || killedRoles.has('learner');
   }
 
   /**
@@ -85,8 +85,8 @@ export class Serving {
    * has no state.
    */
   get isStateBehindLog(): boolean {
-    const { options, ports, driver } = this.deps;
-    return !options.witness && ports.state.appliedThrough < driver.cutThrough;
+    const { options, ports, logDriver } = this.deps;
+    return !options.witness && ports.state.appliedThrough < logDriver.truncatedThrough;
   }
 }
 

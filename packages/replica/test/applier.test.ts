@@ -37,12 +37,12 @@ function applied(loading: readonly Loading[]): { readonly slots: Slot[]; readonl
   } as unknown as StateMachine;
   const handler = {
     onApplied: ({ slot }: ChosenEntry) => (slot === loading.length ? end() : undefined),
-    onAppliedLate: () => undefined,
+    onAppliedAsync: () => undefined,
     onStateBehindLog: () => {},
     onStateFailure: (error: Error) => {
       throw error;
     },
-    wantChosenThrough: () => {},
+    persistChosenThrough: () => {},
   };
   const applier = new Applier(state, {} as LogStore, {} as LogDriver, 50, handler);
   applier.push(loading.map((_, i) => ({ slot: i + 1, value: { type: 'noop' } })));
@@ -85,10 +85,10 @@ test('a slot whose apply threw is retried only after the preceding slots are flu
   const ignore = (): void => {};
   const handler = {
     onApplied: ignore,
-    onAppliedLate: ignore,
+    onAppliedAsync: ignore,
     onStateBehindLog: ignore,
     onStateFailure: ignore,
-    wantChosenThrough: ignore,
+    persistChosenThrough: ignore,
   };
   const driver = { chosenThrough: 3 } as LogDriver;
   const applier = new Applier(state as unknown as StateMachine, {} as LogStore, driver, 50, handler);

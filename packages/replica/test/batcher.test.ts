@@ -4,7 +4,7 @@ import { test } from 'tap';
 import { Batcher } from '../src/requests/batcher.js';
 import { ClusterClock } from '../src/leadership/cluster-clock.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
-import { Pending } from '../src/requests/pending-request.js';
+import { PendingRequest } from '../src/requests/pending-request.js';
 
 const LIMITS = { batchBytes: 1_000, batchCommands: 100, queueBytesMax: 10_000 };
 const NOOP: Value = { type: 'noop' };
@@ -12,7 +12,7 @@ const NOOP: Value = { type: 'noop' };
 /** Adds commands to a batcher and proposes batches, as a leader does. */
 class Leader {
   readonly answers: Response[] = [];
-  readonly givenBack: Pending[] = [];
+  readonly givenBack: PendingRequest[] = [];
   readonly batcher = new Batcher(LIMITS, new ClusterClock(20, 400), new FairScheduler(20));
   nextSlot = 1;
   ballot = { counter: 1, replicaId: 1 };
@@ -21,13 +21,13 @@ class Leader {
     for (let i = 0; i < count; i += 1) {
       const request = { type: 'mutate', timeoutMs: 1_000, command: new Uint8Array([i]) } as const;
       const sink = { reply: (_id: number, response: Response) => void this.answers.push(response) };
-      this.batcher.add(new Pending(sink, i, request, 10, false, { count: 0 }, 0), request.command);
+      this.batcher.add(new PendingRequest(sink, i, request, 10, false, { count: 0 }, 0), request.command);
     }
   }
 
   /** Proposes a batch; returns the slot and the value. */
   propose(): { readonly slot: number; readonly value: Value } {
-    const batch = this.batcher.take(this.ballot, 0, 0);
+    const batch = this.batcher.takeBatch(this.ballot, 0, 0);
     if (batch === null) throw new Error('nothing waits');
     const slot = this.nextSlot++;
     this.givenBack.push(...this.batcher.onProposed(slot, this.ballot, batch.requests));
@@ -37,7 +37,7 @@ class Leader {
   applied(
     { slot, value }: { readonly slot: number; readonly value: Value },
     count: number,
-  ): readonly Pending[] {
+  ): readonly PendingRequest[] {
     return this.batcher.onApplied({ slot, value }, Array(count).fill({ type: 'done' }));
   }
 }
@@ -96,7 +96,7 @@ test('batches from a previous leadership do not delay the next one', (t) => {
   const leader = new Leader();
   leader.take(3);
   const lost = leader.propose();
-  t.strictSame(leader.batcher.giveBack(), []);
+  t.strictSame(leader.batcher.takeRetryable(), []);
   leader.take(1);
   t.ok(leader.batcher.isWorthASlot);
   leader.propose();
@@ -123,7 +123,7 @@ test('a batch from an earlier leadership of the same replica is not mistaken for
   const leader = new Leader();
   leader.take(2);
   const earlier = leader.propose();
-  leader.batcher.giveBack();
+  leader.batcher.takeRetryable();
   leader.ballot = { counter: 2, replicaId: 1 };
   leader.nextSlot = earlier.slot;
   leader.take(1);

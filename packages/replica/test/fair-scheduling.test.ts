@@ -3,7 +3,7 @@ import {
   encodeCommand,
   NO_ORIGIN,
   op,
-  OWN_TOKEN,
+  INTERNAL_TOKEN,
   type Request,
   type Response,
   type TokenId,
@@ -13,8 +13,8 @@ import { ClusterClock } from '../src/leadership/cluster-clock.js';
 import type { StateMachine } from '../src/ports.js';
 import { Batcher } from '../src/requests/batcher.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
-import { Pending } from '../src/requests/pending-request.js';
-import { StateQueue } from '../src/requests/read-round-queue.js';
+import { PendingRequest } from '../src/requests/pending-request.js';
+import { ReadRoundQueue } from '../src/requests/read-round-queue.js';
 import { StateReader, type StateRequest } from '../src/requests/state-reader.js';
 import { RoundRobinQueue } from '../src/flow-control/round-robin-queue.js';
 import { refusalOfCommand } from '../src/requests/client-commands.js';
@@ -33,9 +33,9 @@ const SCAN: StateRequest = {
   reverse: false,
 };
 
-function pendingOf(token: TokenId, request: Request, answers: Response[] = []): Pending {
+function pendingOf(token: TokenId, request: Request, answers: Response[] = []): PendingRequest {
   const sink = { token, reply: (_id: number, response: Response) => void answers.push(response) };
-  return new Pending(sink, 1, request, 1_000, false, { count: 0 }, 0);
+  return new PendingRequest(sink, 1, request, 1_000, false, { count: 0 }, 0);
 }
 
 test("tokens are served round-robin, and each token's requests stay in order", async (t) => {
@@ -62,7 +62,7 @@ test('scan concurrency is limited, another token is served next, and abandoned s
     },
   };
   let isReadable = true;
-  const retried: Pending[] = [];
+  const retried: PendingRequest[] = [];
   const reader = new StateReader(
     state as unknown as StateMachine,
     {
@@ -72,7 +72,7 @@ test('scan concurrency is limited, another token is served next, and abandoned s
     },
     new FairScheduler(20),
   );
-  const read = (pending: Pending): Pending => {
+  const read = (pending: PendingRequest): PendingRequest => {
     reader.read(pending, SCAN, 1, { clusterMs: 0, wallMs: 0 });
     return pending;
   };
@@ -81,7 +81,7 @@ test('scan concurrency is limited, another token is served next, and abandoned s
   const [first] = running;
   const answers: Response[] = [];
   read(pendingOf(ADMIN, SCAN, answers));
-  for (const waiting of crowd.slice(running.length, 1_990)) waiting.forget();
+  for (const waiting of crowd.slice(running.length, 1_990)) waiting.abandon();
   const before = running.length;
   first?.();
   running.at(-1)?.();
@@ -99,13 +99,13 @@ test("another token's command is admitted to a full queue and goes into the next
   const batcher = new Batcher(limits, new ClusterClock(20, 400), new FairScheduler(20));
   const add = (token: TokenId): boolean => {
     const request = { type: 'mutate', timeoutMs: 1_000, command: new Uint8Array(500) } as const;
-    if (!batcher.hasRoomFor(token)) return false;
+    if (!batcher.canEnqueue(token)) return false;
     batcher.add(pendingOf(token, request), request.command);
     return true;
   };
-  while (add(SMALL)) t.ok(batcher.waiting < 100);
+  while (add(SMALL)) t.ok(batcher.queuedCommands < 100);
   t.ok(add(ADMIN));
-  const { requests = [] } = batcher.take({ counter: 1, replicaId: 1 }, 0, 0) ?? {};
+  const { requests = [] } = batcher.takeBatch({ counter: 1, replicaId: 1 }, 0, 0) ?? {};
   t.same(
     requests.map(({ token }) => token),
     [SMALL, ADMIN],
@@ -127,7 +127,7 @@ test('a token may fill all slots while it is alone, and gets only its fair share
   };
   let slot = 0;
   const propose = (): TokenId[] => {
-    const { requests = [] } = batcher.take(ballot, 0, 0) ?? {};
+    const { requests = [] } = batcher.takeBatch(ballot, 0, 0) ?? {};
     batcher.onProposed(++slot, ballot, requests);
     return requests.map(({ token }) => token);
   };
@@ -135,7 +135,7 @@ test('a token may fill all slots while it is alone, and gets only its fair share
     for (let i = 0; i < ms / 20; i += 1) shares.tick();
   };
   add(SMALL, 20_000);
-  add(OWN_TOKEN, 1);
+  add(INTERNAL_TOKEN, 1);
   t.equal(propose().length, 4_096, 'what replicas ask for themselves is no company');
   add(ADMIN, 1);
   t.equal(propose().length, 129);
@@ -153,7 +153,7 @@ test('a token may fill all slots while it is alone, and gets only its fair share
       { token: ADMIN, requestsPerSecond: 2, bytesPerSecond: 750_064, heldBack: true },
     ],
   );
-  batcher.giveBack();
+  batcher.takeRetryable();
   add(SMALL, 5_000);
   t.equal(propose().length, 128, 'nothing of a leadership that is over stays counted');
   pass(10_000);
@@ -180,7 +180,7 @@ test("a transaction's cost depends on its operations, and a token that floods wi
   };
   /** Proposes a slot that takes `ms` to apply. Returns the tokens in it. */
   const slotOf = (ms: number): TokenId[] => {
-    const batch = batcher.take(ballot, 0, 0);
+    const batch = batcher.takeBatch(ballot, 0, 0);
     if (batch === null) return [];
     batcher.onProposed(1, ballot, batch.requests);
     clock.ms += ms;
@@ -204,11 +204,11 @@ test("a transaction's cost depends on its operations, and a token that floods wi
 
 test("only a fair share of one token's many reads is served per turn, and another token's reads overtake the rest", async (t) => {
   const { shares } = inCompany();
-  const queue = new StateQueue();
+  const queue = new ReadRoundQueue();
   for (const token of [...Array<TokenId>(1_500).fill(SMALL), ADMIN]) queue.add(pendingOf(token, SCAN));
-  queue.onConfirmed([{ token: queue.takeToken(1) ?? 0, slot: 1 }]);
+  queue.onConfirmed([{ token: queue.takeReadToken(1) ?? 0, slot: 1 }]);
   const served: TokenId[] = [];
-  const serve = ({ token }: Pending): void => {
+  const serve = ({ token }: PendingRequest): void => {
     served.push(token);
     shares.onRead(token, 0);
   };
@@ -224,7 +224,7 @@ test('a client cannot fill the log with commands that require no permission', as
     refusalOfCommand({ type: 'mutate', timeoutMs: 1_000, command });
   const expiry = encodeCommand({ type: 'expire-leases', leases: [7] });
   t.match(refusalOf(expiry), { code: 'KVD_BAD_REQUEST' });
-  t.match(refusalOf(encodeCommand({ type: 'asked', token: OWN_TOKEN, command: expiry })), {
+  t.match(refusalOf(encodeCommand({ type: 'asked', token: INTERNAL_TOKEN, command: expiry })), {
     code: 'KVD_BAD_REQUEST',
   });
   t.equal(refusalOf(encodeCommand({ type: 'compact', revision: 7 })), null);

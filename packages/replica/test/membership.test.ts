@@ -11,11 +11,11 @@ import {
 } from '@kvd/paxos';
 import type { MemberChange, MembersReport, Response } from '@kvd/protocol';
 import { test } from 'tap';
-import type { PeerMessage, Report } from '../src/wire/peer-codec.js';
-import { Membership } from '../src/membership/membership.js';
+import type { PeerMessage, ProgressReport } from '../src/wire/peer-codec.js';
+import { MembershipManager } from '../src/membership/membership.js';
 import { Neighbors } from '../src/peers/neighbors.js';
-import { Pending } from '../src/requests/pending-request.js';
-import { Levels } from '../src/membership/cluster-version-manager.js';
+import { PendingRequest } from '../src/requests/pending-request.js';
+import { ClusterVersionManager } from '../src/membership/cluster-version-manager.js';
 import { Tracer } from '../src/tracer.js';
 import { durableThrough } from '../src/state/durable-through.js';
 import type { MembershipDependencies } from '../src/membership/dependencies.js';
@@ -59,7 +59,7 @@ class Stage {
   readonly dismissed: Slot[] = [];
   readonly answers: Response[] = [];
   readonly neighbours = new Neighbors(identity(1), { address: addressOf(1), founding: null }, undefined);
-  readonly membership: Membership;
+  readonly membership: MembershipManager;
   /**
    * The reporting incarnations. `durable` is the durable slot that each one reports; null means the last chosen slot.
    */
@@ -71,7 +71,7 @@ class Stage {
   /** `level` is the cluster version that replica 1 supports. The peers announce theirs when they connect. */
   constructor(configuration: Configuration, readmit: 'auto' | 'manual' = 'auto', level = 0) {
     this.latest = { slot: 1, configuration };
-    this.membership = new Membership(this.host(readmit, level));
+    this.membership = new MembershipManager(this.host(readmit, level));
     for (const { replicaId } of configuration.members) if (replicaId !== 1) this.speaks(identity(replicaId));
   }
 
@@ -86,7 +86,7 @@ class Stage {
     const isEstablished = (): boolean => this.isEstablished;
     const history = live(
       { latest: () => this.latest, all: () => [this.latest] },
-      { from: () => [this.latest.configuration], names: () => self.replicaId === 1 },
+      { from: () => [this.latest.configuration], lists: () => self.replicaId === 1 },
     );
     const node = live(
       {
@@ -113,22 +113,22 @@ class Stage {
     const parts = {
       identity: self,
       options: { readmit, heartbeatMs: REPORT_TICKS, electionTimeoutMs: ELECTION_TICKS },
-      ticks: (ms: number) => ms,
+      toTicks: (ms: number) => ms,
       slowMs: () => 0,
       isDiskFull: () => this.isDiskFull,
       node,
-      neighbours: this.neighbours,
-      levels: new Levels(level, self, this.neighbours, () => node as PaxosNode),
+      neighbors: this.neighbours,
+      versions: new ClusterVersionManager(level, self, this.neighbours, () => node as PaxosNode),
       tracer: new Tracer({ event: () => undefined }, 1),
       ports: {
         log: { recovered: { promised: ZERO_BALLOT } },
         transport: {},
-        state: { rights: { nameOf: () => '' } },
+        state: { authState: { nameOf: () => '' } },
       },
-      driver: live({ marker: () => this.marker }, { takesWrites: true, cutThrough: 0 }),
+      logDriver: live({ marker: () => this.marker }, { isWritable: true, truncatedThrough: 0 }),
       durableThrough: chosenThrough,
       traffic: { send: (to: ReplicaId, message: PeerMessage) => this.sent.push({ to, message }) },
-      retry: (pending: Pending, why: string) => pending.fail('KVD_UNAVAILABLE', why),
+      retryRequest: (pending: PendingRequest, why: string) => pending.fail('KVD_UNAVAILABLE', why),
       onFailure: ({ slot }: { slot: Slot }) => this.dismissed.push(slot),
     };
     return parts as unknown as MembershipDependencies;
@@ -144,7 +144,7 @@ class Stage {
       slowMs = 1,
     }: Partial<{ durable: Slot | null; hears: Identity[]; witness: boolean; slowMs: number | null }> = {},
   ): void {
-    if (!this.neighbours.with(id)) this.connects(id);
+    if (!this.neighbours.find(id)) this.connects(id);
     this.speaking.set(id.incarnation, { id, durable, hears, witness, slowMs });
   }
 
@@ -161,7 +161,7 @@ class Stage {
   run(ticks: number): this {
     for (let i = 0; i < ticks; i++) {
       for (const { id, durable, hears, witness, slowMs } of this.speaking.values()) {
-        const report: Report = {
+        const report: ProgressReport = {
           type: 'report',
           durableThrough: durable ?? this.chosenThrough,
           heldThrough: 0,
@@ -187,11 +187,11 @@ class Stage {
     this.run(2 * REPORT_TICKS);
   }
 
-  ask(change: MemberChange | null, { plan = false, force = false } = {}): Pending {
+  ask(change: MemberChange | null, { plan = false, force = false } = {}): PendingRequest {
     const request = { type: 'members', timeoutMs: 1000, change, plan, force } as const;
     const sink = { reply: (_: number, response: Response) => void this.answers.push(response) };
-    const pending = new Pending(sink, 1, request, 1000, false, { count: 0 }, 0);
-    this.membership.ask(pending, request);
+    const pending = new PendingRequest(sink, 1, request, 1000, false, { count: 0 }, 0);
+    this.membership.handleRequest(pending, request);
     return pending;
   }
 
@@ -262,7 +262,7 @@ test('a report from before a reconnect is ignored, because a restart may have lo
   const asked = stage.ask({ type: 'readmit', replicaId: 3 });
   stage.run(REPORT_TICKS);
   t.equal(stage.proposed.length, 0, 'it has not reported in this life');
-  t.match(asked.waitsFor, /has not reported yet/);
+  t.match(asked.waitReason, /has not reported yet/);
   stage.speaks(identity(3, 1), { durable: 0 });
   stage.run(REPORT_TICKS);
   t.equal(stage.proposed.length, 0, 'its state is lost');
@@ -440,7 +440,7 @@ test('a replica whose log rejects writes does not count as a vote, although it i
   stage.ask({ type: 'move-leader', replicaId: 3 });
   stage.run(REPORT_TICKS);
   t.match(stage.answer, { code: 'KVD_MEMBERS_REFUSED' });
-  t.equal(stage.membership.standing.successor, 2);
+  t.equal(stage.membership.progress.successor, 2);
   t.equal(stage.proposed.length, 0);
   stage.ask({ type: 'remove', replicaId: 3 });
   stage.run(REPORT_TICKS);
@@ -584,7 +584,10 @@ test('leadership is transferred to a voter that has caught up', (t) => {
 });
 
 /** Replica 1 has stepped down for a `move-leader` to `replicaId`, and no next leader is known yet. */
-function handingOver(replicaId: ReplicaId, stage = new Stage(configurationOf([1, 2, 3]))): [Stage, Pending] {
+function handingOver(
+  replicaId: ReplicaId,
+  stage = new Stage(configurationOf([1, 2, 3])),
+): [Stage, PendingRequest] {
   stage.leader = 1;
   stage.isEstablished = true;
   const pending = stage.run(LONG).ask({ type: 'move-leader', replicaId });
@@ -675,8 +678,8 @@ test('W3: with a witness, no change is proposed until all data voters have the s
 });
 
 test('an untrusted state does not count as durable for slots that were truncated from the log', (t) => {
-  const durable = (trouble: string, inState: Slot, cutThrough: Slot): Slot =>
-    durableThrough(trouble === '', { durableThrough: inState }, { cutThrough, chosenThrough: 100 });
+  const durable = (trouble: string, inState: Slot, truncatedThrough: Slot): Slot =>
+    durableThrough(trouble === '', { durableThrough: inState }, { truncatedThrough, chosenThrough: 100 });
   t.equal(durable('', 90, 50), 100, 'state and log together');
   t.equal(durable('', 0, 0), 100, 'the log alone');
   t.equal(durable('', 0, 50), 0, 'a state that was dropped');
@@ -687,7 +690,7 @@ test('an untrusted state does not count as durable for slots that were truncated
 
 test('a replica that was never in any configuration is not dismissed', (t) => {
   const stage = new Stage(configurationOf([2, 3]));
-  const joiner = new Membership(stage.host('auto', 1, identity(9)));
+  const joiner = new MembershipManager(stage.host('auto', 1, identity(9)));
   joiner.tick();
   joiner.onDismissed({ type: 'dismissed', slot: 5, incarnation: incarnation(9) });
   t.strictSame(stage.dismissed, [], 'it waits to be added');

@@ -29,9 +29,9 @@ function startTraffic(isLate: boolean) {
     return true;
   };
   const transport: Partial<Transport> = {
-    isLate: () => isLate,
+    isBacklogged: () => isLate,
     send: (_to, bytes) => note(sent, bytes),
-    sendAhead: (_to, bytes) => note(ahead, bytes),
+    sendPriority: (_to, bytes) => note(ahead, bytes),
   };
   const driver = { marker: MARKER } as LogDriver;
   return { traffic: new PeerTraffic(driver, transport as Transport, () => null), sent, ahead };

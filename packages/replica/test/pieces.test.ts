@@ -14,27 +14,27 @@ import {
   encodeCommand,
   errorResponse,
   KvdError,
-  LEVEL,
+  CLUSTER_VERSION,
   type MemberChange,
   NO_TOKEN,
-  OWN_TOKEN,
+  INTERNAL_TOKEN,
   type Request,
   type Response,
   NO_ORIGIN,
 } from '@kvd/protocol';
 import { test } from 'tap';
 import type { ReplySink } from '../src/api.js';
-import { CatchUp } from '../src/log/catch-up.js';
+import { CatchUpServer } from '../src/log/catch-up.js';
 import { ClusterClock } from '../src/leadership/cluster-clock.js';
 import { SPLIT, StateDigests } from '../src/state/state-digests.js';
-import { Housekeeper } from '../src/leadership/leader-maintenance.js';
+import { LeaderMaintenance } from '../src/leadership/leader-maintenance.js';
 import { JournalTrimmer } from '../src/leadership/journal-trimmer.js';
 import { LogDriver } from '../src/log/log-driver.js';
 import { LogWindow } from '../src/log/log-window.js';
-import { Pending } from '../src/requests/pending-request.js';
-import { Levels, type VersionCheck } from '../src/membership/cluster-version-manager.js';
+import { PendingRequest } from '../src/requests/pending-request.js';
+import { ClusterVersionManager, type VersionCheck } from '../src/membership/cluster-version-manager.js';
 import { Neighbors } from '../src/peers/neighbors.js';
-import { targetsAt } from '../src/leadership/retention.js';
+import { compactionTargets } from '../src/leadership/retention.js';
 import type { HistoryMark, LogStore, StateMachine } from '../src/ports.js';
 import type { MessageOf } from '../src/wire/peer-codec.js';
 import { type RequestServerDependencies, RequestServer } from '../src/requests/request-server.js';
@@ -52,7 +52,7 @@ const codeOf = (response: Response | undefined): string =>
 
 test('cluster time advances by at most one election timeout per confirmed round', (t) => {
   const clock = new ClusterClock(20, 100);
-  clock.lead({ counter: 1, replicaId: 1 }, 5000);
+  clock.startLeadership({ counter: 1, replicaId: 1 }, 5000);
   clock.tick(0);
   t.equal(clock.read(5000), 5000, 'without a confirmed round it stands still');
   for (let i = 0; i < 50; i++) clock.tick(1);
@@ -66,17 +66,17 @@ test('cluster time advances by at most one election timeout per confirmed round'
 test("a new leadership starts at the state's cluster time, with no allowance to advance it", (t) => {
   const clock = new ClusterClock(20, 100);
   const ballot = (counter: number) => ({ counter, replicaId: 1 });
-  clock.lead(ballot(1), 0);
+  clock.startLeadership(ballot(1), 0);
   clock.tick(1);
-  clock.lead(ballot(2), 700);
+  clock.startLeadership(ballot(2), 700);
   clock.tick(0);
   t.equal(clock.read(700), 700);
   // The replica led alone through an idle period. Meanwhile another leader took over at time 700, and granted leases
   // based on that time.
   for (let round = 1; round <= 100; round++) clock.tick(round);
-  clock.lead(ballot(2), 750);
+  clock.startLeadership(ballot(2), 750);
   t.equal(clock.read(750), 2700, 'it is the same leadership');
-  clock.lead(ballot(3), 750);
+  clock.startLeadership(ballot(3), 750);
   t.equal(clock.read(750), 750, 'time that was in no batch is forgotten');
   t.end();
 });
@@ -85,10 +85,10 @@ test('a lease granted just before a tick lives for its full TTL', (t) => {
   const ended: number[] = [];
   // A lease of 1,000 ms that was granted just before the clock went from 0 to 50.
   const dueLeases = (nowMs: number): number[] => (nowMs >= 1_000 ? [7] : []);
-  const rights = { nextEndMs: null };
-  const state = { dueLeases, rights, retention: KEEP_ALL, ...NOT_COMPACTED };
+  const authState = { nextExpiryMs: null };
+  const state = { dueLeases, authState, retention: KEEP_ALL, ...NOT_COMPACTED };
   let nowMs = 0;
-  const housekeeper = new Housekeeper(
+  const housekeeper = new LeaderMaintenance(
     state as unknown as StateMachine,
     50,
     () => ended.push(nowMs),
@@ -100,18 +100,18 @@ test('a lease granted just before a tick lives for its full TTL', (t) => {
 });
 
 test('the cluster time is proposed only while there are leases and no writes, and only as often as needed', (t) => {
-  const rights: { nextEndMs: number | null } = { nextEndMs: null };
+  const authState: { nextExpiryMs: number | null } = { nextExpiryMs: null };
   const state = {
     dueLeases: () => [],
     hasLeases: true,
-    rights,
+    authState,
     clusterMs: 0,
     retention: KEEP_ALL,
     ...NOT_COMPACTED,
   };
   const told: number[] = [];
   let nowMs = 0;
-  const housekeeper = new Housekeeper(
+  const housekeeper = new LeaderMaintenance(
     state as unknown as StateMachine,
     50,
     (command, done) => {
@@ -130,7 +130,7 @@ test('the cluster time is proposed only while there are leases and no writes, an
   state.hasLeases = false;
   run(5_000);
   t.equal(told.length, 3, 'the time is not needed');
-  Object.defineProperty(rights, 'nextEndMs', { get: () => (state.clusterMs < 100_000 ? 100_000 : null) });
+  Object.defineProperty(authState, 'nextEndMs', { get: () => (state.clusterMs < 100_000 ? 100_000 : null) });
   run(95_000);
   t.same(told.slice(3), [63_000, 100_000], 'a token ends in time, also when a new leader has just come');
   t.end();
@@ -148,21 +148,21 @@ test('history is retained as configured, by default for a week within a size lim
       bytes: bytes * i,
     }));
   const stateOf = (keepRevisions: number, keepMs: number, bytes = 1): StateMachine => {
-    const marks = { others: hourly(bytes * MiB), programs: hourly(bytes * MiB) };
+    const marks = { user: hourly(bytes * MiB), system: hourly(bytes * MiB) };
     const state = { revision: 240_000, compactRevision: 0, retention: { keepRevisions, keepMs }, marks };
     return state as unknown as StateMachine;
   };
   const usual = [100_000, 300_000] as const;
   const at = (state: StateMachine, level = 6, bounds = { ms: 168 * HOUR, bytes: 512 * MiB }) =>
-    targetsAt(state, 240 * HOUR, level, bounds);
-  t.same(at(stateOf(...usual)), { all: 72_000, programs: 140_000 }, 'a week, and 100,000 revisions');
-  t.same(at(stateOf(...usual, 8)), { all: 176_000, programs: 176_000 }, 'what fits into 512 MiB');
-  t.same(at(stateOf(...usual, 1_000)), { all: 239_000, programs: 239_000 }, 'the latest change always stays');
-  t.same(at(stateOf(...usual), 5), { all: 140_000, programs: 0 }, 'older members go on as they did');
-  t.same(at(stateOf(50_000, 0, 1_000)), { all: 190_000, programs: 0 }, 'what is set has no other bound');
-  t.same(at(stateOf(0, 24 * HOUR, 1_000)), { all: 216_000, programs: 0 });
-  t.same(at(stateOf(50_000, 100 * HOUR)), { all: 140_000, programs: 0 }, 'what either covers');
-  t.same(at(stateOf(0, 0, 1_000)), { all: 0, programs: 0 }, 'everything');
+    compactionTargets(state, 240 * HOUR, level, bounds);
+  t.same(at(stateOf(...usual)), { all: 72_000, system: 140_000 }, 'a week, and 100,000 revisions');
+  t.same(at(stateOf(...usual, 8)), { all: 176_000, system: 176_000 }, 'what fits into 512 MiB');
+  t.same(at(stateOf(...usual, 1_000)), { all: 239_000, system: 239_000 }, 'the latest change always stays');
+  t.same(at(stateOf(...usual), 5), { all: 140_000, system: 0 }, 'older members go on as they did');
+  t.same(at(stateOf(50_000, 0, 1_000)), { all: 190_000, system: 0 }, 'what is set has no other bound');
+  t.same(at(stateOf(0, 24 * HOUR, 1_000)), { all: 216_000, system: 0 });
+  t.same(at(stateOf(50_000, 100 * HOUR)), { all: 140_000, system: 0 }, 'what either covers');
+  t.same(at(stateOf(0, 0, 1_000)), { all: 0, system: 0 }, 'everything');
   t.end();
 });
 
@@ -177,8 +177,8 @@ test('a leader trims journals in chunks that one command may delete, and deletes
     { prefix: 'b/', before: 2 },
   ];
   let asked = 0;
-  const state: Pick<StateMachine, 'surplusOfJournals'> = {
-    surplusOfJournals: (_, only) => surplus.filter(({ prefix }) => only?.includes(prefix) ?? true),
+  const state: Pick<StateMachine, 'expiredJournalEntries'> = {
+    expiredJournalEntries: (_, only) => surplus.filter(({ prefix }) => only?.includes(prefix) ?? true),
   };
   const trimmer = new JournalTrimmer(state, 100, (bytes, done) => {
     asked += 1;
@@ -217,8 +217,8 @@ test('a round of journal trimming stops when the retention is raised or the repl
   let surplus = Array.from({ length: 50_000 }, (_, i) => ({ prefix: `${i}/`, before: 10 }));
   const waiting: ((response: Response) => void)[] = [];
   let isBusy = true;
-  const state: Pick<StateMachine, 'surplusOfJournals'> = {
-    surplusOfJournals: (_, only) => (only === undefined ? surplus : surplus.slice(0, 1)),
+  const state: Pick<StateMachine, 'expiredJournalEntries'> = {
+    expiredJournalEntries: (_, only) => (only === undefined ? surplus : surplus.slice(0, 1)),
   };
   let asked = 0;
   const trimmer = new JournalTrimmer(state, 1_000, (_, done) => {
@@ -246,13 +246,13 @@ test("a replica whose state hash differs from the majority's detects it, and the
   leader.onApplied(1024, () => 'aa');
   follower.onApplied(1024, () => 'aa');
   wrong.onApplied(1024, () => 'bb');
-  leader.onPeer(2, follower.own);
-  leader.onPeer(3, wrong.own);
+  leader.onPeer(2, follower.latest);
+  leader.onPeer(3, wrong.latest);
   const verdict = leader.tally(1, [1, 2, 3]);
   t.same(verdict, { slot: 1024, hash: 'aa' });
-  t.equal(follower.judge(verdict), 'agrees');
-  t.equal(leader.judge(verdict), 'agrees');
-  t.equal(wrong.judge(verdict), 'contradicted');
+  t.equal(follower.compare(verdict), 'agrees');
+  t.equal(leader.compare(verdict), 'agrees');
+  t.equal(wrong.compare(verdict), 'contradicted');
   t.end();
 });
 
@@ -263,8 +263,8 @@ test('if all replicas responded and no hash has a majority, all of them stop', (
   leader.onPeer(2, { slot: 1024, hash: 'bb' });
   const verdict = leader.tally(1, [1, 2]);
   t.same(verdict, { slot: 1024, hash: SPLIT });
-  t.equal(leader.judge(verdict), 'split');
-  leader.onPeer(2, new StateDigests().own);
+  t.equal(leader.compare(verdict), 'split');
+  leader.onPeer(2, new StateDigests().latest);
   t.same(leader.tally(1, [1, 2]), { slot: 0, hash: '' }, 'its state has been replaced');
   t.end();
 });
@@ -274,21 +274,21 @@ test('hashes are compared at every 1,024th slot only', (t) => {
   digests.onApplied(1000, () => {
     throw new Error('no hash is asked for');
   });
-  t.equal(digests.own.slot, 0);
+  t.equal(digests.latest.slot, 0);
   t.end();
 });
 
 test('the retained log of applied slots is limited by slot count and by bytes', (t) => {
   const small = new LogWindow(1_000, 1_000_000);
   for (let slot = 1; slot <= 5_000; slot++) small.onApplied(slot, 10);
-  t.equal(small.cuttableThrough(5_000), 4_000, 'a thousand slots stay');
-  t.equal(small.cuttableThrough(4_500), 3_840, 'beyond the bound, no slot is kept for a late flush');
+  t.equal(small.truncatableThrough(5_000), 4_000, 'a thousand slots stay');
+  t.equal(small.truncatableThrough(4_500), 3_840, 'beyond the bound, no slot is kept for a late flush');
   const large = new LogWindow(1_000, 1_000_000);
   for (let slot = 1; slot <= 50; slot++) large.onApplied(slot, 100_000);
-  t.equal(large.cuttableThrough(50), 40, 'ten large ones fill it');
-  t.equal(large.cuttableThrough(20), 20, 'slots that are not durable always stay');
+  t.equal(large.truncatableThrough(50), 40, 'ten large ones fill it');
+  t.equal(large.truncatableThrough(20), 20, 'slots that are not durable always stay');
   large.onApplied(900, 100_000);
-  t.equal(large.cuttableThrough(900), 40, 'after a snapshot it knows nothing yet');
+  t.equal(large.truncatableThrough(900), 40, 'after a snapshot it knows nothing yet');
   t.end();
 });
 
@@ -399,9 +399,9 @@ test('a peer is directed to a snapshot for unreadable slots, but not while the l
   };
   const { driver } = driverOf(log);
   const sent: Message[] = [];
-  const catchUp = new CatchUp(log, driver, () => 9, {
+  const catchUp = new CatchUpServer(log, driver, () => 9, {
     send: (_to, message) => sent.push(message),
-    wantChosenThrough: () => undefined,
+    persistChosenThrough: () => undefined,
     onReadFailure: () => undefined,
   });
   const answerTo = (error: Error): Message | undefined => {
@@ -434,14 +434,14 @@ test('an acceptor killed while its promise is being written does not send the pr
   t.end();
 });
 
-function pendingOf(retrySafe: boolean): { pending: Pending; answers: Response[] } {
+function pendingOf(retrySafe: boolean): { pending: PendingRequest; answers: Response[] } {
   const answers: Response[] = [];
   const origin = retrySafe
     ? { session: 9, sequence: 1, lowestUnanswered: 1 }
     : { session: 0, sequence: 0, lowestUnanswered: 0 };
   const command = encodeCommand({ type: 'put', origin, key: Buffer.from('k'), value: Buffer.from('v') });
   const sink = { reply: (_id: number, response: Response) => answers.push(response) };
-  const pending = new Pending(
+  const pending = new PendingRequest(
     sink,
     1,
     { type: 'mutate', timeoutMs: 100, command },
@@ -483,7 +483,7 @@ test('a storage error during a read counts as a state failure, but a request tha
       key: Buffer.from('k'),
       revision: 0,
     } as const;
-    const pending = new Pending(sink as ReplySink, 1, request, 5, false, { count: 0 }, 0);
+    const pending = new PendingRequest(sink as ReplySink, 1, request, 5, false, { count: 0 }, 0);
     try {
       reader.read(pending, request, 1, { clusterMs: 0, wallMs: 0 });
     } catch (error) {
@@ -501,7 +501,7 @@ test('"nothing was done" is reported only for a mutation that never entered a sl
   t.equal(codeOf(fresh.answers[0]), 'KVD_UNAVAILABLE');
 
   const entered = pendingOf(false);
-  entered.pending.entered = true;
+  entered.pending.mayHaveEffect = true;
   entered.pending.fail('KVD_UNAVAILABLE', 'a later attempt found no leader');
   t.equal(codeOf(entered.answers[0]), 'KVD_OUTCOME_UNKNOWN', 'whatever later attempts say');
   entered.pending.expire();
@@ -515,18 +515,18 @@ test('a rejection applies only to its own attempt, unless the state machine stor
     result: { type: 'error', code, message: 'no' },
   });
   const first = pendingOf(true);
-  first.pending.entered = true;
+  first.pending.mayHaveEffect = true;
   first.pending.reply(refusedBy('KVD_NOT_AN_INTEGER'));
   t.same(first.answers[0], refusedBy('KVD_NOT_AN_INTEGER'), 'of the only attempt it is the answer');
   const second = pendingOf(true);
-  second.pending.entered = true;
-  second.pending.repeat();
+  second.pending.mayHaveEffect = true;
+  second.pending.beginRetry();
   second.pending.reply(refusedBy('KVD_NOT_AN_INTEGER'));
   t.match(second.answers[0], { code: 'KVD_OUTCOME_UNKNOWN', message: /KVD_NOT_AN_INTEGER.*earlier attempt/ });
   t.equal(second.answers.length, 1);
   const fenced = pendingOf(true);
-  fenced.pending.entered = true;
-  fenced.pending.repeat();
+  fenced.pending.mayHaveEffect = true;
+  fenced.pending.beginRetry();
   fenced.pending.reply(refusedBy('KVD_FENCED'));
   t.same(fenced.answers[0], refusedBy('KVD_FENCED'), 'a fence holds for all attempts');
   t.end();
@@ -547,7 +547,7 @@ function requestsTo(leader: number): {
     ports: {
       state: {
         appliedThrough: 0,
-        rights: {
+        authState: {
           rateOf: () => 0,
           rateBytesOf: () => 0,
           nameOf: (token: string) => (token === 'stranger' ? '' : token),
@@ -555,10 +555,10 @@ function requestsTo(leader: number): {
       },
     },
     steps: new StepTracer(1),
-    ticks: (ms: number) => ms / 20,
+    toTicks: (ms: number) => ms / 20,
     serving: { refusal: null, isApplied: () => true },
-    levels: { whyTooNew: () => ({ type: 'passed' }), present: 0 },
-    neighbours: { of: () => [] },
+    versions: { checkRequest: () => ({ type: 'passed' }), current: 0 },
+    neighbors: { withId: () => [] },
     traffic: {
       send: (_to: ReplicaId, { forwardId, request }: MessageOf<'forward'>) =>
         forwards.push({ id: forwardId, request }) > 0,
@@ -579,7 +579,7 @@ test("a follower forwards only a fair share of one token's large requests, and a
     requests.request({ token, reply: () => {} }, 1, { type: 'mutate', timeoutMs: 5_000, command }, false);
   };
   for (const token of ['flood', 'stranger']) ask(token, 1);
-  t.notOk(requests.shares.areOn, 'a token that does not exist is no company');
+  t.notOk(requests.scheduler.isActive, 'a token that does not exist is no company');
   forwards.length = 0;
   ask('other', 1);
   for (let i = 0; i < 6; i += 1) ask('flood', 1_000_000);
@@ -707,7 +707,7 @@ test('an established leader, not a lagging replica, decides whether the cluster 
   const history = new ConfigurationHistory([{ slot: 1, configuration: founding }]);
   const neighbours = new Neighbors(self, { address: 'a:1', founding: null }, undefined);
   neighbours.onConnected({ replicaId: 2, incarnation: 'b' }, 'two:2', 0);
-  neighbours.onConnected({ replicaId: 3, incarnation: 'c' }, 'three:3', LEVEL);
+  neighbours.onConnected({ replicaId: 3, incarnation: 'c' }, 'three:3', CLUSTER_VERSION);
   const auth: Request = { type: 'auth', timeoutMs: 100, consistency: 'linearizable', list: false };
   const put: Request = {
     type: 'mutate',
@@ -721,8 +721,13 @@ test('an established leader, not a lagging replica, decides whether the cluster 
   };
   const judge = (at: Partial<PaxosNode>, request: Request = auth, token = NO_TOKEN): VersionCheck => {
     const node = { history, chosenThrough: 1, isLeading: false, isEstablished: false, leader: 0, ...at };
-    const levels = new Levels(LEVEL, RECOVERED.identity, neighbours, () => node as PaxosNode);
-    return levels.whyTooNew(request, token);
+    const levels = new ClusterVersionManager(
+      CLUSTER_VERSION,
+      RECOVERED.identity,
+      neighbours,
+      () => node as PaxosNode,
+    );
+    return levels.checkRequest(request, token);
   };
   t.equal(judge({}).type, 'passed', 'without a leader the request waits for one');
   t.equal(judge({ leader: 3 }).type, 'passed', 'the leader is asked');
@@ -736,11 +741,11 @@ test('an established leader, not a lagging replica, decides whether the cluster 
   t.match(judge({ ...leading, isEstablished: true }), { type: 'too-low', message: /needs level 2/ });
   t.equal(judge(leading, put).type, 'passed', 'a put needs no level');
   t.equal(
-    judge(leading, put, OWN_TOKEN).type,
+    judge(leading, put, INTERNAL_TOKEN).type,
     'undecided',
     'but with a token it may have to be written with it',
   );
-  t.equal(judge({ ...leading, isEstablished: true }, put, OWN_TOKEN).type, 'passed');
+  t.equal(judge({ ...leading, isEstablished: true }, put, INTERNAL_TOKEN).type, 'passed');
   t.end();
 });
 
@@ -807,11 +812,11 @@ test('a snapshot transfer is aborted if the peer sends long messages but no snap
 test('a forwarded request is accepted only once, whatever arrived in between', (t) => {
   const taken = new ForwardDeduplicator();
   const first = 2 ** 48 - 5;
-  for (let id = first; id < first + 600; id++) t.ok(taken.take(2, id), `number ${id}`);
-  for (let id = first; id < first + 600; id++) t.notOk(taken.take(2, id), `number ${id} again`);
-  t.ok(taken.take(3, first), 'another replica has numbers of its own');
-  t.ok(taken.take(2, 7), 'and so has another life of the same one');
-  t.notOk(taken.take(2, 7));
-  t.ok(taken.take(2, first + 600), 'late ones are taken as well');
+  for (let id = first; id < first + 600; id++) t.ok(taken.recordIfNew(2, id), `number ${id}`);
+  for (let id = first; id < first + 600; id++) t.notOk(taken.recordIfNew(2, id), `number ${id} again`);
+  t.ok(taken.recordIfNew(3, first), 'another replica has numbers of its own');
+  t.ok(taken.recordIfNew(2, 7), 'and so has another life of the same one');
+  t.notOk(taken.recordIfNew(2, 7));
+  t.ok(taken.recordIfNew(2, first + 600), 'late ones are taken as well');
   t.end();
 });

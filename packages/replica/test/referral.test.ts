@@ -3,7 +3,7 @@ import type { Configuration, ConfigurationAt, Identity, Member, ReplicaId, Slot 
 import { test } from 'tap';
 import { referralFor, referralIn } from '../src/membership/referrals.js';
 import { Neighbors } from '../src/peers/neighbors.js';
-import type { Report } from '../src/wire/peer-codec.js';
+import type { ProgressReport } from '../src/wire/peer-codec.js';
 import type { MembershipDependencies } from '../src/membership/dependencies.js';
 
 const identity = (replicaId: ReplicaId): Identity => ({ replicaId, incarnation: `${replicaId}`.repeat(32) });
@@ -24,7 +24,7 @@ const LATEST: ConfigurationAt = {
   configuration: configurationOf(40, witness(3), voter(4), voter(5)),
 };
 
-const reportOf = (durableThrough: Slot, ...hears: Identity[]): Report => ({
+const reportOf = (durableThrough: Slot, ...hears: Identity[]): ProgressReport => ({
   type: 'report',
   durableThrough,
   heldThrough: 0,
@@ -37,13 +37,13 @@ const reportOf = (durableThrough: Slot, ...hears: Identity[]): Report => ({
 test('a witness sends the current configuration only to replicas that cannot learn it otherwise', (t) => {
   const witness = (
     durableThrough: number,
-    cutThrough: number,
+    truncatedThrough: number,
     latest?: ConfigurationAt,
   ): MembershipDependencies =>
     ({
       node: { history: { latest }, chosenThrough: 91 },
       durableThrough: () => durableThrough,
-      driver: { cutThrough },
+      logDriver: { truncatedThrough },
     }) as MembershipDependencies;
   const host = witness(90, 80, LATEST);
   const { configuration } = LATEST;
@@ -72,7 +72,7 @@ test("a replica dials the members in a witness's referral until its own log has 
   const neighbours = new Neighbors(identity(1), { address: 'h:1', founding: null }, FOUNDING);
   const dialled = (known: Configuration): string =>
     neighbours
-      .wanted(known)
+      .peersToDial(known)
       .map(({ id, address }) => `${id}=${address}`)
       .sort()
       .join(' ');
@@ -93,14 +93,14 @@ test('a replica dials members at their announced addresses, those in its startup
       { id: 2, address: 'new:2' },
       { id: 4, address: 'new:4' },
     ],
-    elsewhere: ['any:1'],
-    dial: [{ id: 3, address: 'tunnel:3' }],
+    fallbackAddresses: ['any:1'],
+    dialOverrides: [{ id: 3, address: 'tunnel:3' }],
   };
   const neighbours = new Neighbors(identity(1), told, FOUNDING);
   const places = (known: Configuration): string[] =>
     neighbours
-      .wanted(known)
-      .map(({ id, address, others = [] }) => `${id}=${[address, ...others].join()}`)
+      .peersToDial(known)
+      .map(({ id, address, fallbacks = [] }) => `${id}=${[address, ...fallbacks].join()}`)
       .sort();
   const onlyTunnel = '3=tunnel:3';
   t.strictSame(

@@ -20,7 +20,7 @@ test('a state that failed is reloaded and trusted again', (t) => {
   const trust = failed(true);
   t.match(trust, { isTrusted: false, reason: 'a record is damaged', repair: { type: 'reload' } });
   t.equal(reload(trust, true), true);
-  trust.onMended('reload');
+  trust.onRepaired('reload');
   t.match(trust, { isTrusted: true, reason: '', repair: null });
   t.end();
 });
@@ -29,7 +29,7 @@ test("a state that soon fails again is replaced by a peer's, if there is a peer"
   for (const hasPeer of [true, false]) {
     const trust = failed(hasPeer);
     reload(trust, hasPeer);
-    trust.onMended('reload');
+    trust.onRepaired('reload');
     trust.tick();
     trust.onFailure('again', hasPeer);
     t.equal(reload(trust, hasPeer), !hasPeer, 'without a peer, its own disk is all it has');
@@ -41,12 +41,12 @@ test("a state that soon fails again is replaced by a peer's, if there is a peer"
 test('a failure counts as the first one again after a healthy period or a snapshot from a peer', (t) => {
   const old = failed(true);
   reload(old, true);
-  old.onMended('reload');
+  old.onRepaired('reload');
   for (let i = 0; i < TRIAL_TICKS; i += 1) old.tick();
   old.onFailure('much later', true);
   t.equal(reload(old, true), true);
   const fromPeer = failed(true);
-  fromPeer.onMended('snapshot');
+  fromPeer.onRepaired('snapshot');
   fromPeer.onFailure('at once', true);
   t.equal(reload(fromPeer, true), true);
   t.end();
@@ -93,8 +93,8 @@ test('W2: a witness skips ahead only to a slot up to which all data voters hold 
     acceptQuorum: 0,
   };
   const history = { all: [{ slot: 1, configuration }], alpha: 8 };
-  const head = (cutThrough: number, installedThrough: number, heldThrough: number): number | null =>
-    logHeadOf({ cutThrough, installedThrough }, history, heldThrough)?.slot ?? null;
+  const head = (truncatedThrough: number, installedThrough: number, heldThrough: number): number | null =>
+    logHeadOf({ truncatedThrough, installedThrough }, history, heldThrough)?.slot ?? null;
   t.equal(head(0, 0, 100), null, 'nothing is cut');
   t.equal(head(50, 0, 0), 50, 'cut behind our own state');
   t.equal(head(50, 50, 40), null, 'cut by a snapshot, and not held by all');
@@ -103,7 +103,7 @@ test('W2: a witness skips ahead only to a slot up to which all data voters hold 
   const later = { ...configuration, replaces: 1 };
   const incomplete = { all: [{ slot: 48, configuration: later }], alpha: 8 };
   t.equal(
-    logHeadOf({ cutThrough: 50, installedThrough: 0 }, incomplete, 0),
+    logHeadOf({ truncatedThrough: 50, installedThrough: 0 }, incomplete, 0),
     null,
     'the configuration that governs the next slot is missing',
   );

@@ -2,7 +2,7 @@
  * Tests that the steps of several replicas are merged into a causally consistent order: with fixed examples, and with
  * random runs that have clock skew, slow disks and delayed or lost reports.
  */
-import { type Ordered, CAUSE_TIMEOUT_MS, StepOrder, type ReportedStep } from '@kvd/replica/order';
+import { type OrderedStep, CAUSE_TIMEOUT_MS, StepOrder, type ReportedStep } from '@kvd/replica/order';
 import fc from 'fast-check';
 import { test } from 'tap';
 import { testSeed } from '../../../test/support/random.js';
@@ -27,7 +27,7 @@ const ahead = (replica: number, ms: number): ReportedStep[] =>
 const told = (steps: readonly ReportedStep[]): string[] =>
   steps.map(({ type, replica }) => `${type} ${replica}`);
 
-function inOrder(steps: readonly ReportedStep[]): Ordered<ReportedStep>[] {
+function inOrder(steps: readonly ReportedStep[]): OrderedStep<ReportedStep>[] {
   const order = new StepOrder();
   order.add(steps, 0);
   return order.take(Number.POSITIVE_INFINITY);
@@ -199,7 +199,7 @@ function runOf({ replicas, leader, clocks, lines, disks, requests }: Plan): Run 
 }
 
 interface Shown {
-  readonly step: Ordered<Event>;
+  readonly step: OrderedStep<Event>;
   readonly heardMs: number;
   readonly shownMs: number;
 }

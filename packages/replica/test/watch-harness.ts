@@ -167,7 +167,7 @@ export class FakeSink implements WatchSink {
   bytesAMessage = 0;
   readonly told: [watchId: number, message: WatchMessage][] = [];
 
-  tell(watchId: number, message: WatchMessage): void {
+  notify(watchId: number, message: WatchMessage): void {
     this.told.push([watchId, message]);
     this.bufferedBytes += this.bytesAMessage;
   }

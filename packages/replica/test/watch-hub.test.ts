@@ -79,7 +79,8 @@ test('watches end with a resume revision when the replica has had no leader for 
 
 test('a watch ends when the leader cannot report the current revision', (t) => {
   const { sink, watch, hub } = setUp({
-    askNow: (answer) => answer({ type: 'unknown', code: 'KVD_STATE_DIVERGED', message: 'a disk error' }),
+    requestCurrentRevision: (answer) =>
+      answer({ type: 'unknown', code: 'KVD_STATE_DIVERGED', message: 'a disk error' }),
   });
   const id = watch(ALL);
   hub.sealStarts();
@@ -506,7 +507,7 @@ test('the number of watches is limited, and a duplicate id ends both watches', a
   const other = new FakeSink();
   hub.open(other, second, { ...ALL, fromRevision: 0, previous: false });
   t.strictSame(story(other, second), ['+2'], 'another client has ids of its own');
-  hub.forget(sink);
+  hub.dropWatches(sink);
   t.equal(hub.size, 1);
 });
 

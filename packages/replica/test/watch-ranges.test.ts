@@ -42,7 +42,7 @@ test('a key lookup finds the groups whose ranges contain the key, after any join
       const groups = found(ranges, key);
       assert.equal(groups.length, new Set(groups).size, 'each once');
       assert.deepEqual(new Set(groups), new Set(expected));
-      assert.ok(left.every(({ group }) => group.holds(key) === expected.includes(group)));
+      assert.ok(left.every(({ group }) => group.contains(key) === expected.includes(group)));
     }
   });
   t.doesNotThrow(() => fc.assert(property, { numRuns: 1_000 }));

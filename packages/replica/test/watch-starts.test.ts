@@ -1,6 +1,6 @@
 import type { CommandResult } from '@kvd/protocol';
 import { test } from 'tap';
-import type { Pending } from '../src/requests/pending-request.js';
+import type { PendingRequest } from '../src/requests/pending-request.js';
 import type { Watcher } from '../src/watches/watcher.js';
 import { type CurrentRevisionResult, WatchStarts } from '../src/watches/watch-starts.js';
 
@@ -19,10 +19,10 @@ function beginWith(result: CommandResult): number {
     (_, now) => begins.push(now),
   );
   starts.add({} as Watcher);
-  const change = { answered: false } as Pending;
-  starts.onChange(change);
+  const change = { answered: false } as PendingRequest;
+  starts.onMutation(change);
   answer({ type: 'revision', revision: 14, isRepeated: true });
-  change.whenOver?.({ type: 'result', result });
+  change.onFinished?.({ type: 'result', result });
   return Number(begins[0]);
 }
 

@@ -17,12 +17,12 @@
 export { withRules } from './bugs/broken-cores.js';
 export type { Bug } from './bugs/bug.js';
 export { wrap } from './bugs/patch.js';
-export { hunt, PLANTED_BUGS } from './bugs/index.js';
+export { findExposingSeed, PLANTED_BUGS } from './bugs/index.js';
 export { REGRESSION_BUGS } from './bugs/regression-bugs.js';
 export { runSeeds } from './command/seed-runner.js';
 export { EXIT, main } from './command/main.js';
 export { lessonPlan } from './lessons/stage.js';
-export { ShownDisks, valueText } from './lessons/disk-view.js';
+export { DiskViews, valueText } from './lessons/disk-view.js';
 export type { Host } from './machine/host.js';
 export type { ReplicaOverrides } from './overrides.js';
 export { simulate, World } from './run/world.js';

@@ -14,13 +14,13 @@ export interface OverrideContext {
 
 export interface ReplicaOverrides {
   /** Creates the Paxos core of every replica. */
-  readonly core?: NonNullable<ReplicaPorts['core']>;
+  readonly core?: NonNullable<ReplicaPorts['createCore']>;
   /** Patches methods of the log. */
-  log?(log: LogStore, owner: OverrideContext): void;
+  log?(log: LogStore, context: OverrideContext): void;
   /** Patches methods of the state machine. The invariant checkers observe the patched behavior. */
-  state?(state: KvState, owner: OverrideContext): void;
+  state?(state: KvState, context: OverrideContext): void;
   /** Called after the replica is created, before it starts. */
-  replica?(replica: Replica, owner: OverrideContext): void;
+  replica?(replica: Replica, context: OverrideContext): void;
   /** Called after the run, to undo changes to shared objects. */
   restore?(): void;
 }

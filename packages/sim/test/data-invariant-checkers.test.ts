@@ -13,10 +13,10 @@ import type { Batch } from '@kvd/replica';
 import { test } from 'tap';
 import { checkRead } from '../src/checkers/responses.js';
 import { checkSequenceNumbers } from '../src/checkers/sequence-numbers.js';
-import { Ledger } from '../src/checkers/client-guarantees.js';
+import { GuaranteeChecker } from '../src/checkers/client-guarantees.js';
 import { type StatesView, MonotonicReadChecker } from '../src/checkers/monotonic-reads.js';
-import { Reference } from '../src/reference/reference.js';
-import type { PlainRevision } from '../src/reference/versions.js';
+import { ReferenceModel } from '../src/reference/reference.js';
+import type { ModelRevision } from '../src/reference/versions.js';
 import { objects } from './support/objects.js';
 
 const key = Buffer.from('k');
@@ -32,8 +32,8 @@ function batch(clusterMs: number, ...commands: Command[]): Batch {
 }
 
 /** Revision 1: k = a; 2: k = b; 3: k is deleted. Compacted at 2. */
-function told(): Reference {
-  const reference = new Reference();
+function told(): ReferenceModel {
+  const reference = new ReferenceModel();
   reference.apply(2, batch(0, put('a'), put('b'), { type: 'delete', origin: NO_ORIGIN, key }));
   reference.apply(3, batch(0, { type: 'compact', revision: 2 }));
   return reference;
@@ -89,48 +89,53 @@ test('a historical read must return the value at its revision, or an error with 
 test('the ledger detects leases that expire early, lost money and changed outcomes', (t) => {
   let nowMs = 0;
   let leaders = 0;
-  const time = { nowMs: () => nowMs, fastest: 1, tickMs: 20, leadersSince: () => leaders };
+  const time = { nowMs: () => nowMs, fastestClockRate: 1, tickMs: 20, leadersSince: () => leaders };
   const reference = told();
-  const ledger = new Ledger(reference, { gave: () => true }, time);
-  ledger.granted(7, 1000, 0);
-  ledger.keptAlive(7, 500);
+  const ledger = new GuaranteeChecker(reference, { hasProduced: () => true }, time);
+  ledger.onLeaseGranted(7, 1000, 0);
+  ledger.onLeaseKeptAlive(7, 500);
   nowMs = 1400;
-  objects(t, 'lease', () => ledger.onExpired(7), 'a lease that ended 900 ms after its last sign of life');
+  objects(
+    t,
+    'lease',
+    () => ledger.onLeaseExpired(7),
+    'a lease that ended 900 ms after its last sign of life',
+  );
   leaders = 3;
-  ledger.onExpired(7);
+  ledger.onLeaseExpired(7);
   t.pass('but each leader may be a tick ahead');
-  ledger.judgeBank([100, 100, 100, 100, 100], 1);
-  objects(t, 'bank', () => ledger.judgeBank([100, 100, 100, 100, 99], 1), 'money is lost');
-  objects(t, 'bank', () => ledger.judgeBank([100, 100], 1), 'accounts are missing');
-  ledger.fateOf(put('a'), 'a', 'never');
+  ledger.checkBalances([100, 100, 100, 100, 100], 1);
+  objects(t, 'bank', () => ledger.checkBalances([100, 100, 100, 100, 99], 1), 'money is lost');
+  objects(t, 'bank', () => ledger.checkBalances([100, 100], 1), 'accounts are missing');
+  ledger.onOutcomeReported(put('a'), 'a', 'never');
   const done: Response = { type: 'result', result: { type: 'put', revision: 1 } };
   objects(
     t,
     'outcome',
-    () => ledger.judgeResult(encodeCommand(put('a')), done),
+    () => ledger.checkResult(encodeCommand(put('a')), done),
     'applied, though it was said never to be',
   );
-  objects(t, 'outcome', () => ledger.fateOf(put('a'), 'a', 'applied'), 'two fates');
+  objects(t, 'outcome', () => ledger.onOutcomeReported(put('a'), 'a', 'applied'), 'two fates');
   t.end();
 });
 
 test('the ledger detects writes by a previous lock holder, lost increments and fabricated responses', (t) => {
-  const time = { nowMs: () => 0, fastest: 1, tickMs: 20, leadersSince: () => 0 };
-  const ledger = new Ledger(told(), { gave: () => true }, time);
-  ledger.tookLock('lock0', 10);
-  ledger.wroteGuarded('lock0', 10, 15);
-  ledger.tookLock('lock0', 20);
-  ledger.judge();
-  ledger.wroteGuarded('lock0', 10, 25);
-  objects(t, 'fencing', () => ledger.judge(), 'a write of the holder before');
-  const counting = new Ledger(told(), { gave: () => true }, time);
-  counting.counted('count0', 'unknown');
-  counting.judge();
-  counting.recounted('count0', true);
-  objects(t, 'counter', () => counting.judge(), 'an increment that was acknowledged and is not there');
-  const liar = new Ledger(told(), { gave: () => false }, time);
+  const time = { nowMs: () => 0, fastestClockRate: 1, tickMs: 20, leadersSince: () => 0 };
+  const ledger = new GuaranteeChecker(told(), { hasProduced: () => true }, time);
+  ledger.onLockAcquired('lock0', 10);
+  ledger.onFencedWrite('lock0', 10, 15);
+  ledger.onLockAcquired('lock0', 20);
+  ledger.checkAtEnd();
+  ledger.onFencedWrite('lock0', 10, 25);
+  objects(t, 'fencing', () => ledger.checkAtEnd(), 'a write of the holder before');
+  const counting = new GuaranteeChecker(told(), { hasProduced: () => true }, time);
+  counting.onIncrement('count0', 'unknown');
+  counting.checkAtEnd();
+  counting.onIncrementResolved('count0', true);
+  objects(t, 'counter', () => counting.checkAtEnd(), 'an increment that was acknowledged and is not there');
+  const liar = new GuaranteeChecker(told(), { hasProduced: () => false }, time);
   const done: Response = { type: 'result', result: { type: 'done' } };
-  objects(t, 'answers', () => liar.judgeResult(encodeCommand(put('a')), done), 'an answer from nowhere');
+  objects(t, 'answers', () => liar.checkResult(encodeCommand(put('a')), done), 'an answer from nowhere');
   t.end();
 });
 
@@ -168,43 +173,43 @@ const done = (result: CommandResult): Response => ({ type: 'result', result });
 function doors() {
   const time = { nowMs: 0, loads: 1 };
   const states: StatesView = {
-    reachedWith: () => ({ revision: 5, compactRevision: 3 }),
-    loadsOf: () => time.loads,
+    progressAfter: () => ({ revision: 5, compactRevision: 3 }),
+    loadCountOf: () => time.loads,
   };
   return {
     time,
     judge: new MonotonicReadChecker(states, {
       nowMs: () => time.nowMs,
-      fastest: 1,
+      fastestClockRate: 1,
       tickMs: 20,
       isInOrder: true,
-      isOld: () => false,
+      runsOldRelease: () => false,
     }),
   };
 }
 
 test('a replica never reports an older revision than it reported before', (t) => {
   const { judge, time } = doors();
-  const early = judge.asks(first, look());
-  judge.asks(first, write)(done({ type: 'put', revision: 5 }));
+  const early = judge.onRequest(first, look());
+  judge.onRequest(first, write)(done({ type: 'put', revision: 5 }));
   early(seen(4));
   t.pass('a read that was there before the answer may be older');
-  judge.asks(first, look())(seen(5));
-  judge.asks(second, look())(seen(4));
+  judge.onRequest(first, look())(seen(5));
+  judge.onRequest(second, look())(seen(4));
   t.pass('another replica may be behind');
-  objects(t, 'older', () => judge.asks(first, look())(seen(4)), 'an older read');
-  objects(t, 'older', () => judge.asks(first, look(5))(refused('KVD_FUTURE_REVISION')), 'not yet there');
-  objects(t, 'older', () => judge.asks(first, look(2))(seen(2)), 'a read of what is compacted');
+  objects(t, 'older', () => judge.onRequest(first, look())(seen(4)), 'an older read');
+  objects(t, 'older', () => judge.onRequest(first, look(5))(refused('KVD_FUTURE_REVISION')), 'not yet there');
+  objects(t, 'older', () => judge.onRequest(first, look(2))(seen(2)), 'a read of what is compacted');
   objects(
     t,
     'older',
-    () => judge.watches(first, watch(3))({ type: 'created', revision: 2 }),
+    () => judge.onWatch(first, watch(3))({ type: 'created', revision: 2 }),
     'a watch of it',
   );
-  const later = judge.asks(first, look());
+  const later = judge.onRequest(first, look());
   time.loads += 1;
   later(seen(3));
-  judge.asks(first, look())(seen(3));
+  judge.onRequest(first, look())(seen(3));
   t.pass('it may have read an older state from its disk');
   t.end();
 });
@@ -213,69 +218,69 @@ test('rejections, events and progress notifications also count as reporting a re
   const tells = (name: string, tell: (judge: MonotonicReadChecker) => void, revision: number): void => {
     const { judge } = doors();
     tell(judge);
-    judge.asks(first, look())(seen(revision));
-    objects(t, 'older', () => judge.asks(first, look())(seen(revision - 1)), name);
+    judge.onRequest(first, look())(seen(revision));
+    objects(t, 'older', () => judge.onRequest(first, look())(seen(revision - 1)), name);
   };
   const future = refused('KVD_FUTURE_REVISION', 'revision 9 was asked for, but this replica is at 7');
-  tells('a refusal', (judge) => judge.asks(first, look(9))(future), 7);
+  tells('a refusal', (judge) => judge.onRequest(first, look(9))(future), 7);
   const compacted = refused('KVD_COMPACTED', 'revision 2 is compacted, the oldest that can be read is 4');
-  tells('another refusal', (judge) => judge.asks(first, look(2))(compacted), 4);
-  tells('a read', (judge) => judge.asks(first, look())(seen(6)), 6);
+  tells('another refusal', (judge) => judge.onRequest(first, look(2))(compacted), 4);
+  tells('a read', (judge) => judge.onRequest(first, look())(seen(6)), 6);
   tells(
     'progress',
-    (judge) => judge.watches(first, watch(3))({ type: 'progress', revision: 8, behind: false }),
+    (judge) => judge.onWatch(first, watch(3))({ type: 'progress', revision: 8, behind: false }),
     8,
   );
   tells(
     'events',
     (judge) =>
-      judge.watches(first, watch(3))({ type: 'events', previous: 2, revision: 6, more: false, events: [] }),
+      judge.onWatch(first, watch(3))({ type: 'events', previous: 2, revision: 6, more: false, events: [] }),
     6,
   );
   const { judge, time } = doors();
-  judge.watches(first, watch(9))({ type: 'created', revision: 8 });
-  judge.asks(first, look())(seen(4));
+  judge.onWatch(first, watch(9))({ type: 'created', revision: 8 });
+  judge.onRequest(first, look())(seen(4));
   t.pass('a watch that begins in the future tells nothing by that');
-  const answered = judge.asks(first, write);
+  const answered = judge.onRequest(first, write);
   time.nowMs = 990;
   answered(done({ type: 'put', revision: 5 }));
-  judge.asks(first, look())(seen(4));
+  judge.onRequest(first, look())(seen(4));
   t.pass('an answer at its deadline may come before its effect');
   t.end();
 });
 
 test('a watch from now on starts after every revision that any replica has reported', (t) => {
   const { judge } = doors();
-  const early = judge.watches(second, watch(0));
-  judge.asks(first, write)(done({ type: 'put', revision: 5 }));
+  const early = judge.onWatch(second, watch(0));
+  judge.onRequest(first, write)(done({ type: 'put', revision: 5 }));
   early({ type: 'created', revision: 4 });
-  judge.watches(second, watch(0))({ type: 'created', revision: 5 });
-  judge.watches(second, watch(4))({ type: 'created', revision: 3 });
+  judge.onWatch(second, watch(0))({ type: 'created', revision: 5 });
+  judge.onWatch(second, watch(4))({ type: 'created', revision: 3 });
   t.pass('a watch of the past begins where it was asked to');
-  const late = judge.watches(second, watch(0));
+  const late = judge.onWatch(second, watch(0));
   objects(t, 'older', () => late({ type: 'created', revision: 4 }), 'older than it told itself');
   const third = { replicaId: 3, incarnation: 'a3' };
-  objects(t, 'now', () => judge.watches(third, watch(0))({ type: 'created', revision: 4 }));
+  objects(t, 'now', () => judge.onWatch(third, watch(0))({ type: 'created', revision: 4 }));
   t.end();
 });
 
 test('a watch from now on misses no write that is later sent to the same replica', (t) => {
   const { judge } = doors();
-  const earlier = judge.asks(first, write);
-  const opened = judge.watches(first, watch(0));
+  const earlier = judge.onRequest(first, write);
+  const opened = judge.onWatch(first, watch(0));
   earlier(done({ type: 'put', revision: 1 }));
-  const later = judge.asks(first, { ...write, command: encodeCommand(put('b')) });
-  const elsewhere = judge.asks(second, { ...write, command: encodeCommand(put('c')) });
+  const later = judge.onRequest(first, { ...write, command: encodeCommand(put('b')) });
+  const elsewhere = judge.onRequest(second, { ...write, command: encodeCommand(put('c')) });
   opened({ type: 'created', revision: 3 });
   elsewhere(done({ type: 'put', revision: 2 }));
-  judge.asks(first, write)(done({ type: 'put', revision: 1 }));
+  judge.onRequest(first, write)(done({ type: 'put', revision: 1 }));
   t.pass('others may have changed something at the same time, and a repeated change is an old one');
   objects(t, 'now', () => later(done({ type: 'put', revision: 3 })));
   t.end();
 });
 
 test('the sequence numbers of journals and queues have no gaps, and nothing is added twice', (t) => {
-  const revision = (number: number, ...entries: readonly [key: string, value: string][]): PlainRevision => ({
+  const revision = (number: number, ...entries: readonly [key: string, value: string][]): ModelRevision => ({
     revision: number,
     note: { wallMs: 0, session: 0, sequence: 0, idempotencyKey: key, principal: '', reason: '' },
     events: entries.map(([name, value]) => {

@@ -3,7 +3,7 @@ import type { Ballot, Configuration, Identity, LogEntry, Persist, Value } from '
 import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
 import { test } from 'tap';
-import { History } from '../src/checkers/history.js';
+import { HistoryChecker } from '../src/checkers/history.js';
 import { StateChecker } from '../src/checkers/state-machines.js';
 import { ProtocolChecker } from '../src/checkers/protocol.js';
 import { objects } from './support/objects.js';
@@ -40,7 +40,7 @@ function founded(): ProtocolChecker {
 
 test('a value is chosen when a majority of the configured incarnations has it on disk', (t) => {
   const votes = founded();
-  t.ok(votes.founded);
+  t.ok(votes.isBootstrapped);
   votes.onWritten(identity(1), write(entry(2, ballot(1), batch('x'))), 0);
   votes.onWritten(identity(2, 'wiped'), write(entry(2, ballot(1), batch('x'))), 0);
   objects(t, 'quorum', () => votes.onApplied(identity(1), 2, batch('x')), 'a wiped replica does not count');
@@ -114,9 +114,9 @@ test('two processes never use the same ballot', (t) => {
 
 test('a replica knows the founding configuration once it has recorded slot 1 as chosen', (t) => {
   const votes = founded();
-  t.notOk(votes.knowsFounding(identity(2)), 'accepting slot 1 is not enough');
+  t.notOk(votes.knowsBootstrap(identity(2)), 'accepting slot 1 is not enough');
   knows(votes, 2, 1);
-  t.ok(votes.knowsFounding(identity(2)));
+  t.ok(votes.knowsBootstrap(identity(2)));
   t.end();
 });
 
@@ -124,7 +124,11 @@ test('a replica persists the configurations of the slots that it has recorded as
   const votes = founded();
   objects(t, 'S9', () => votes.onWritten(identity(2), { entries: [], chosenThrough: 1 }, 0));
   knows(votes, 2, 1);
-  const loaded = { durableThrough: 1, appliedThrough: 1, configurations: [...votes.chain.from(1, 1)] };
+  const loaded = {
+    durableThrough: 1,
+    appliedThrough: 1,
+    configurations: [...votes.chain.governingFrom(1, 1)],
+  };
   votes.onLoaded(identity(2), loaded);
   objects(t, 'S9', () => votes.onLoaded(identity(2), { ...loaded, configurations: [] }));
   t.end();
@@ -167,7 +171,7 @@ function accepted(votes: ProtocolChecker, ids: readonly number[], slot: number, 
 
 /** The replica records the slots through `chosenThrough` as chosen, with their configurations. */
 function knows(votes: ProtocolChecker, id: number, chosenThrough: number, life = 'a'): void {
-  const configurations = [...votes.chain.from(1, chosenThrough)];
+  const configurations = [...votes.chain.governingFrom(1, chosenThrough)];
   votes.onWritten(identity(id, life), { entries: [], chosenThrough, configurations }, 0);
 }
 
@@ -258,13 +262,21 @@ test('a membership change is complete when a prepare quorum has recorded every s
   reconfigured(votes, 2, [voter(1), voter(2)]);
   const isAlive = (): boolean => true;
   for (let slot = 3; slot <= 9; slot++) accepted(votes, [1, 2], slot, NOOP);
-  t.equal(votes.members.undone(isAlive).length, 2, 'holding the values is not enough');
+  t.equal(votes.members.constrainingConfigurations(isAlive).length, 2, 'holding the values is not enough');
   knows(votes, 1, 9);
-  t.equal(votes.members.undone(isAlive).length, 2);
+  t.equal(votes.members.constrainingConfigurations(isAlive).length, 2);
   knows(votes, 2, 9);
-  t.equal(votes.members.undone(({ replicaId }) => replicaId === 1).length, 2, 'a lost disk does not count');
-  t.equal(votes.members.undone(isAlive).length, 1);
-  t.equal(votes.members.undone(() => false).length, 1, 'a change that was done stays done');
+  t.equal(
+    votes.members.constrainingConfigurations(({ replicaId }) => replicaId === 1).length,
+    2,
+    'a lost disk does not count',
+  );
+  t.equal(votes.members.constrainingConfigurations(isAlive).length, 1);
+  t.equal(
+    votes.members.constrainingConfigurations(() => false).length,
+    1,
+    'a change that was done stays done',
+  );
   t.end();
 });
 
@@ -274,7 +286,7 @@ const after = (appliedThrough: number, stateHash: string) => ({
   revision: 1,
   compactRevision: 0,
   compactRevisionOf: () => 0,
-  auth: () => ({ enabled: false, name: '', admin: false, tokens: [] }),
+  authReport: () => ({ enabled: false, name: '', admin: false, tokens: [] }),
   clusterMs: 0,
 });
 
@@ -330,9 +342,9 @@ function historyOf(
     ('ok' | 'failed' | 'unknown')?,
     number?,
   ])[]
-): History {
+): HistoryChecker {
   let now = 0;
-  const history = new History(() => now++);
+  const history = new HistoryChecker(() => now++);
   told.forEach(([kind, key, value, revision, outcome = 'ok', modRevision = revision], index) => {
     const bytes = { key: Buffer.from(key), value: Buffer.from(value ?? '') };
     const entry = value === null ? null : { ...bytes, createRevision: 1, modRevision, version: 1, lease: 0 };
@@ -351,7 +363,7 @@ function historyOf(
 const judge =
   (...told: Parameters<typeof historyOf>) =>
   () =>
-    historyOf(...told).judge([]);
+    historyOf(...told).check([]);
 
 test('a linearizable history passes', (t) => {
   t.doesNotThrow(
@@ -373,7 +385,7 @@ test('a history that is not linearizable fails', (t) => {
     judge(['put', 'a', '1', 1], ['put', 'a', '2', 2], ['get', 'a', '1', 2, 'ok', 1]),
   );
   t.throws(judge(['put', 'a', '1', 1], ['get', 'a', '1', 2, 'ok', 2]), /revision 2|twice/, 'applied twice');
-  const history = new History(() => 0);
+  const history = new HistoryChecker(() => 0);
   const begin = (value: string) => history.begin(0, 0, { kind: 'put', keys: [value], value });
   const [first, second, third] = [begin('a'), begin('b'), begin('c')];
   const done = { type: 'result', result: { type: 'put', revision: 1 } } as const;
@@ -385,9 +397,9 @@ test('a history that is not linearizable fails', (t) => {
 
 test('the history checker finds violations without trusting revisions', (t) => {
   const stale = historyOf(['put', 'a', '1', 1], ['put', 'a', '2', 2], ['get', 'a', '1', 2, 'ok', 1]);
-  objects(t, 'linearizability', () => stale.judge([]));
+  objects(t, 'linearizability', () => stale.check([]));
   const lost = historyOf(['put', 'a', '1', 1]);
   const finals = [{ replica: '1', key: 'a', value: null }];
-  objects(t, 'lost-write', () => lost.judge(finals));
+  objects(t, 'lost-write', () => lost.check(finals));
   t.end();
 });

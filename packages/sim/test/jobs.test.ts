@@ -6,17 +6,17 @@
 import {
   type Command,
   encodeCommand,
-  JOBS_LEVEL,
+  JOBS_VERSION,
   NO_ORIGIN,
   op,
-  STRICT_QUEUES_LEVEL,
+  STRICT_QUEUES_VERSION,
   type TxnOperation,
 } from '@kvd/protocol';
 import { type Batch, encodeBatch } from '@kvd/replica';
 import { createMemoryState, DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
 import t from 'tap';
 import { text } from '../src/reference/txn-model.js';
-import { Reference } from '../src/reference/reference.js';
+import { ReferenceModel } from '../src/reference/reference.js';
 import { Random } from '../src/run/random.js';
 
 const ALPHA = 1;
@@ -29,10 +29,10 @@ const seeds =
     : [Number(process.env['SEED'])];
 
 class Pair {
-  readonly reference = new Reference();
+  readonly reference = new ReferenceModel();
   readonly state: KvState = createMemoryState(undefined, {
     ...DEFAULT_STATE_OPTIONS,
-    apartBytes: 40,
+    outOfLineBytes: 40,
     cacheBytes: 2 ** 20,
   });
   private slot = 0;
@@ -40,7 +40,7 @@ class Pair {
   level = 0;
 
   /** Founds the cluster, or raises its version. */
-  async found(level = JOBS_LEVEL): Promise<void> {
+  async found(level = JOBS_VERSION): Promise<void> {
     const member = {
       replicaId: 1,
       role: 'voter',
@@ -147,7 +147,7 @@ function draw(random: Random, pair: Pair, leases: readonly number[]): Command {
       ]);
     case -2: {
       // The reference does not model how 0.4.0 handles this.
-      if (pair.level < STRICT_QUEUES_LEVEL) return txn(op.get('x'));
+      if (pair.level < STRICT_QUEUES_VERSION) return txn(op.get('x'));
       const end = op.moveJob('q', id, 'done', { claim, value: random.pick([undefined, id]) });
       const again = op.enqueue('q', 'again', { id, attempts: random.integer(1, 3) });
       return txn(random.pick([end, op.delete(`${QUEUE}job/${id}`)]), again);
@@ -211,7 +211,7 @@ function draw(random: Random, pair: Pair, leases: readonly number[]): Command {
       ]);
     default: {
       const moment = { clusterMs, wallMs: START_MS + clusterMs };
-      const { queues, schedules } = pair.state.queuesToTend(moment);
+      const { queues, schedules } = pair.state.dueQueueWork(moment);
       const times = schedules.map(({ queue, id, atMs }) => ({
         queue,
         id,
@@ -231,7 +231,7 @@ t.test('the state machine and the reference model have the same jobs', async (t)
     const leases: number[] = [];
     const upgradeStep = random.pick([0, 0, 60, 120]);
     for (let step = 0; step < 120; step += 1) {
-      if (step === upgradeStep) await pair.found(STRICT_QUEUES_LEVEL);
+      if (step === upgradeStep) await pair.found(STRICT_QUEUES_VERSION);
       pair.clusterMs += random.pick([0, 0, 50, 200]);
       const isGrant = step < 3 || random.chance(0.05);
       const command: Command = isGrant

@@ -6,7 +6,7 @@ import { test } from 'tap';
 import type { Lesson } from '../../console/src/learn/lesson.js';
 import { PLANTED_BUGS } from '../src/bugs/index.js';
 import { LESSONS, narrateLesson, type NarratedLesson } from '../src/lessons/index.js';
-import { said, Story } from '../src/lessons/story.js';
+import { sentenceOf, Narrator } from '../src/lessons/story.js';
 
 /** Type check: the console can read the simulator's output. */
 const asShown = (told: NarratedLesson): Lesson => told;
@@ -61,20 +61,23 @@ for (const lesson of LESSONS) {
 }
 
 test("a lesson's sentence may consist only of verified facts", async (t) => {
-  const story = new Story(1);
+  const story = new Narrator(1);
   await story.open();
-  story.tell((f) => said`${f.leads(1)}.`);
+  story.narrate((f) => sentenceOf`${f.leads(1)}.`);
   t.equal(story.moments[0]?.sentence, 'Replica 1 is the leader with ballot 1.1.');
-  t.throws(() => story.tell((f) => said`${f.leads(2)}.`), /not true that replica 2 is the leader/);
-  t.throws(() => story.tell((f) => said`${f.died(1)}.`), /not true that replica 1 crashes/);
-  t.throws(() => story.tell((f) => said`${f.leads(1)}, and replica 2 leads, too.`), /is not a verified fact/);
+  t.throws(() => story.narrate((f) => sentenceOf`${f.leads(2)}.`), /not true that replica 2 is the leader/);
+  t.throws(() => story.narrate((f) => sentenceOf`${f.crashed(1)}.`), /not true that replica 1 crashes/);
   t.throws(
-    () => story.tell((f) => said`${f.leads(1)}.`, 'Replica 2 follows.'),
+    () => story.narrate((f) => sentenceOf`${f.leads(1)}, and replica 2 leads, too.`),
+    /is not a verified fact/,
+  );
+  t.throws(
+    () => story.narrate((f) => sentenceOf`${f.leads(1)}.`, 'Replica 2 follows.'),
     /must not mention a specific/,
   );
-  story.tell((f) => said`${f.leads(1)}.`, '', {
+  story.narrate((f) => sentenceOf`${f.leads(1)}.`, '', {
     text: 'Who will lead?',
     answers: { 'Replica 1': (f) => f.leads(1), 'The same one': (f) => f.leads(1) },
   });
-  t.throws(() => story.tell((f) => said`${f.leads(1)}.`), /has 2 right answers/);
+  t.throws(() => story.narrate((f) => sentenceOf`${f.leads(1)}.`), /has 2 right answers/);
 });

@@ -9,9 +9,9 @@ test('two in five seeds have spare machines, and plans have few witnesses and ev
   const asked = new Set<string>();
   let withSpares = 0;
   for (let seed = 1; seed <= 500; seed++) {
-    const { replicas, spares, witnesses, acceptQuorum, drift, faults } = randomPlan(seed, null);
+    const { replicas, spares, witnesses, acceptQuorum, clockRates, faults } = randomPlan(seed, null);
     if (spares > 0) withSpares += 1;
-    if (replicas + spares > 9 || drift.length !== replicas + spares)
+    if (replicas + spares > 9 || clockRates.length !== replicas + spares)
       t.fail(`seed ${seed}: too many machines`);
     if (acceptQuorum > replicas) t.fail(`seed ${seed}: an accept quorum of ${acceptQuorum}`);
     const founders = witnesses.filter((id) => id <= replicas).length;

@@ -2,21 +2,21 @@
  * Tests of the simulator's own tools: clock, random numbers, plans, journal, network, shrinking and the command
  * line.
  */
-import { LEVEL } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/protocol';
 import { test } from 'tap';
 import { VirtualClock } from '../src/run/clock.js';
 import { randomPlan } from '../src/plan/generate.js';
 import { Network } from '../src/network/network.js';
 import type { NetworkNode } from '../src/network/network-node.js';
-import { RunJournal } from '../src/run/event-log.js';
+import { EventLog } from '../src/run/event-log.js';
 import { formatIndices, parseOptions } from '../src/command/options.js';
 import { type Plan, select } from '../src/plan/plan.js';
-import { Progress } from '../src/command/progress.js';
+import { SeedProgress } from '../src/command/progress.js';
 import { Random } from '../src/run/random.js';
 import { planOf, SCENARIOS } from '../src/scenarios/index.js';
 import { shrink } from '../src/command/shrink.js';
 import { safety } from '../src/checkers/violation.js';
-import type { Outcome } from '../src/run/outcome.js';
+import type { RunOutcome } from '../src/run/outcome.js';
 
 test('events run in order of time, and in the order they were added when times are equal', (t) => {
   const clock = new VirtualClock();
@@ -108,7 +108,7 @@ test('every scenario has enough replicas, faults and operations', (t) => {
 test('the journal digest distinguishes runs by their events, the affected nodes and the order', (t) => {
   const digest = (...marks: [number, number, number][]) => {
     const clock = new VirtualClock();
-    const journal = new RunJournal(clock, false);
+    const journal = new EventLog(clock, false);
     for (const mark of marks) journal.mark(...mark);
     return journal.digest;
   };
@@ -126,7 +126,7 @@ test('the journal digest distinguishes runs by their events, the affected nodes 
 });
 
 /** The outcome of a fake run. */
-function outcomeOf(plan: Plan, fails: boolean): Outcome {
+function outcomeOf(plan: Plan, fails: boolean): RunOutcome {
   return {
     plan,
     violation: fails ? safety('made-up', 'it fails') : null,
@@ -140,14 +140,14 @@ function outcomeOf(plan: Plan, fails: boolean): Outcome {
 }
 
 /** A stub network node. The length of each frame that it receives is appended to `heard`. */
-const machine = (number: number, level = 0, heard: number[] = []): NetworkNode => ({
+const machine = (number: number, supportedVersion = 0, heard: number[] = []): NetworkNode => ({
   number,
   id: number,
   identity: { replicaId: number, incarnation: `${number}` },
-  life: 1,
+  processNumber: 1,
   address: `${number}`,
   clusterId: '',
-  level,
+  supportedVersion,
   dials: () => true,
   deliver: (run) => run(),
   onFrame: (_, bytes) => void heard.push(bytes.length),
@@ -159,24 +159,28 @@ const machine = (number: number, level = 0, heard: number[] = []): NetworkNode =
 test("an urgent frame may overtake long ones, unless a machine's version is too old for that", (t) => {
   const clock = new VirtualClock();
   const heard: number[] = [];
-  const [one, two, old] = [machine(1, LEVEL), machine(2, LEVEL, heard), machine(3, 4)] as const;
+  const [one, two, old] = [
+    machine(1, CLUSTER_VERSION),
+    machine(2, CLUSTER_VERSION, heard),
+    machine(3, 4),
+  ] as const;
   const weather = { loss: 0, duplication: 0, reordering: 0, delayMs: 10, jitterMs: 100 };
   const network = new Network(
     [one, two, old],
     weather,
     clock,
     new Random(1),
-    new RunJournal(clock, false),
+    new EventLog(clock, false),
     false,
     false,
   );
-  for (const station of [one, two, old]) network.stationUp(station);
+  for (const station of [one, two, old]) network.onNodeUp(station);
   while (clock.step(50));
-  t.notOk(network.isLate(one, two));
+  t.notOk(network.isBacklogged(one, two));
   for (let i = 0; i < 20; i += 1)
     for (const to of [two, old]) network.send(one, to, new Uint8Array(5000 + i));
   t.strictSame(
-    [network.isLate(one, two), network.isLate(two, one), network.isLate(one, old)],
+    [network.isBacklogged(one, two), network.isBacklogged(two, one), network.isBacklogged(one, old)],
     [true, false, false],
   );
   for (let i = 0; i < 3; i += 1) network.send(one, two, new Uint8Array(i), true);
@@ -188,7 +192,7 @@ test("an urgent frame may overtake long ones, unless a machine's version is too 
     Array.from({ length: 20 }, (_, i) => 5000 + i),
   );
   t.ok(heard.indexOf(2) < heard.length - 1, heard.join());
-  t.notOk(network.isLate(one, two));
+  t.notOk(network.isBacklogged(one, two));
   t.end();
 });
 
@@ -197,20 +201,20 @@ test('a long frame counts as arriving until its sender dies or the connection en
   const [one, two, three] = [machine(1), machine(2), machine(3)] as const;
   const weather = { loss: 0, duplication: 0, reordering: 0, delayMs: 100, jitterMs: 0 };
   const random = new Random(1);
-  const journal = new RunJournal(clock, false);
+  const journal = new EventLog(clock, false);
   const network = new Network([one, two, three], weather, clock, random, journal, false, true);
   const pass = (ms: number): void => {
     const untilMs = clock.nowMs + ms;
     while (clock.step(untilMs));
   };
-  for (const station of [one, two, three]) network.stationUp(station);
+  for (const station of [one, two, three]) network.onNodeUp(station);
   pass(50);
   for (const sender of [two, three]) t.ok(network.send(sender, one, new Uint8Array(5000)));
   t.strictSame(network.arriving(one), [2, 3]);
-  network.stationDown(two);
+  network.onNodeDown(two);
   t.strictSame(network.arriving(one), [3], 'the machine is gone for good, and nothing more comes from it');
-  network.stationDown(one);
-  network.stationUp(one);
+  network.onNodeDown(one);
+  network.onNodeUp(one);
   t.strictSame(network.arriving(one), [], 'a new process does not see what was sent to the one before');
   pass(50);
   t.ok(network.send(three, one, new Uint8Array(5000)));
@@ -272,7 +276,7 @@ test('printed lists of faults and operations can be parsed back', (t) => {
 
 test('progress is printed as a plain line when there is no terminal', (t) => {
   const lines: string[] = [];
-  const plain = new Progress(2, { write: (text: string) => lines.push(text) });
+  const plain = new SeedProgress(2, { write: (text: string) => lines.push(text) });
   plain.add(null);
   plain.add('safety');
   plain.end();

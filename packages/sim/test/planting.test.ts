@@ -2,7 +2,7 @@
 import { KvState } from '@kvd/state';
 import { test } from 'tap';
 import { type Bug, inClass } from '../src/bugs/bug.js';
-import { hunt } from '../src/bugs/index.js';
+import { findExposingSeed } from '../src/bugs/index.js';
 import { overrideProperty, wrap } from '../src/bugs/patch.js';
 import type { ReplicaOverrides } from '../src/overrides.js';
 
@@ -39,12 +39,12 @@ test('a patch that does not take effect throws', async (t) => {
 test('a bug that finds no target in a run does not count as found', async (t) => {
   const target: { method?: () => void } = {};
   const bug = bugWith({ replica: () => void wrap(target, 'method', (method) => method) });
-  await t.rejects(hunt(bug, 1), plantError(/no such method/));
+  await t.rejects(findExposingSeed(bug, 1), plantError(/no such method/));
 });
 
 test('a run that never installs the replacement fails', async (t) => {
   const bug = bugWith({ ...inClass(KvState, 'apply', (apply) => apply), state: () => undefined });
-  await t.rejects(hunt(bug, 1), plantError(/apply was never installed/));
+  await t.rejects(findExposingSeed(bug, 1), plantError(/apply was never installed/));
 });
 
 test('a search in which the replacement is never called fails', async (t) => {
@@ -52,7 +52,7 @@ test('a search in which the replacement is never called fails', async (t) => {
     method(): void {}
   }
   await t.rejects(
-    hunt(bugWith(inClass(Unused, 'method', (method) => method)), 1),
+    findExposingSeed(bugWith(inClass(Unused, 'method', (method) => method)), 1),
     plantError(/never called/),
   );
 });

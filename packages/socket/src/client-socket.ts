@@ -27,7 +27,7 @@ import {
   type WatchMessage,
   type WatchRequest,
   type Welcome,
-  whyNoKvd,
+  describeWrongEndpoint,
 } from '@kvd/protocol';
 import type { WebSocket } from 'ws';
 import type { TlsDialler } from './client-tls.js';
@@ -57,7 +57,7 @@ export interface ClientSocketOptions {
  */
 export interface ClientSocketEvents extends ServerFrameHandler {
   /** The replica signals that it is receiving a large message. */
-  onMoving(): void;
+  onTransferProgress(): void;
   /**
    * Called once, as the last event: the connection could not be established, or has closed. Never called before the
    * constructor has returned, or after close(). The code is KVD_UNAVAILABLE, KVD_PROTOCOL_VERSION, KVD_WRONG_CLUSTER,
@@ -85,8 +85,8 @@ export class ClientSocket implements ServerFrameHandler {
   private readonly deadline: DialDeadline;
   private readonly ws: WebSocket | null;
   /** Resolves when the connection has closed and none of its sockets or timers remain. */
-  readonly gone: Promise<void>;
-  private checked: CheckedConnection | null = null;
+  readonly whenClosed: Promise<void>;
+  private connection: CheckedConnection | null = null;
   private welcomed = false;
   private closed = false;
 
@@ -101,7 +101,7 @@ export class ClientSocket implements ServerFrameHandler {
       this.fail(unavailable(`${address} ${reason}`)),
     );
     this.ws = this.dial();
-    this.gone = new Promise((resolve) => {
+    this.whenClosed = new Promise((resolve) => {
       if (this.ws === null) resolve();
       else this.ws.on('close', () => resolve());
     });
@@ -113,8 +113,8 @@ export class ClientSocket implements ServerFrameHandler {
   }
 
   /** True if part of a large message has been received or sent since the last call. */
-  isMoving(): boolean {
-    return this.checked?.isMoving() ?? false;
+  isTransferring(): boolean {
+    return this.connection?.isTransferring() ?? false;
   }
 
   /** Bytes that were sent and have not left this process yet. */
@@ -172,7 +172,7 @@ export class ClientSocket implements ServerFrameHandler {
     });
     ws.on('open', () => {
       if (this.closed || socket === null) return;
-      this.checked = this.liveness.add(ws, socket, (reason) =>
+      this.connection = this.liveness.add(ws, socket, (reason) =>
         this.fail(unavailable(`${this.address}: ${reason}`)),
       );
       const { clusterId = '', name } = this.options;
@@ -181,22 +181,24 @@ export class ClientSocket implements ServerFrameHandler {
     });
     ws.on('message', (data, isBinary) => this.onMessage(asBytes(data), isBinary));
     ws.on('pong', () => {
-      if (!this.closed) this.events.onMoving();
+      if (!this.closed) this.events.onTransferProgress();
     });
     ws.on('unexpected-response', (request, response) => {
       void refusalIn(response).then((refusal) => {
         request.destroy();
-        const answer = `${response.statusCode ?? 0} ${response.statusMessage ?? ''}`.trimEnd();
+        const status = `${response.statusCode ?? 0} ${response.statusMessage ?? ''}`.trimEnd();
         if (refusal !== null) this.fail(new KvdError(refusal.code, `${this.address}: ${refusal.message}`));
         else if (response.statusCode === 503)
-          this.fail(new KvdError('KVD_OVERLOADED', `${this.address} responded with HTTP ${answer}`));
-        else this.fail(unavailable(`${this.address}: not a kvd server: it responded with HTTP ${answer}`));
+          this.fail(new KvdError('KVD_OVERLOADED', `${this.address} responded with HTTP ${status}`));
+        else this.fail(unavailable(`${this.address}: not a kvd server: it responded with HTTP ${status}`));
       });
     });
     ws.on('error', (error) => {
       const code = isBadCertificate(error) ? 'KVD_UNAUTHENTICATED' : 'KVD_UNAVAILABLE';
       // For a host with several addresses, Node.js gives an AggregateError without a message.
-      this.fail(new KvdError(code, `${this.address}: ${whyNoKvd(error) ?? errorMessage(error)}`));
+      this.fail(
+        new KvdError(code, `${this.address}: ${describeWrongEndpoint(error) ?? errorMessage(error)}`),
+      );
     });
     ws.on('close', (code, reason) => {
       this.fail(unavailable(`${this.address} closed the connection (${code} ${reason.toString()})`));
@@ -206,7 +208,7 @@ export class ClientSocket implements ServerFrameHandler {
 
   private onMessage(bytes: Uint8Array, isBinary: boolean): void {
     if (this.closed) return;
-    this.checked?.heard();
+    this.connection?.onActivity();
     try {
       if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'unexpected text message');
       decodeServerFrame(bytes, this);

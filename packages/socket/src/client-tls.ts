@@ -2,7 +2,7 @@
  * Client-side TLS for connections to replicas: reads certificates, and builds the options for each new connection.
  * Files are reread for each connection, so that a program need not restart when certificates are rotated.
  */
-import { reasonOf } from '@kvd/protocol';
+import { fsErrorReason } from '@kvd/protocol';
 import { X509Certificate } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';
@@ -43,10 +43,10 @@ export function tlsDialer(options: TlsOptions): TlsDialler {
   let secureContext = contextOf(pems);
   return () => {
     try {
-      const now = readAll(options);
-      if (PEM_OPTIONS.some((part) => now[part] !== pems[part])) {
-        secureContext = contextOf(now);
-        pems = now;
+      const current = readAll(options);
+      if (PEM_OPTIONS.some((option) => current[option] !== pems[option])) {
+        secureContext = contextOf(current);
+        pems = current;
       }
     } catch {
       // The files are being replaced. Keep using the last good ones.
@@ -66,45 +66,45 @@ type Pems = { readonly [P in PemOption]?: string };
 
 function readAll(options: TlsOptions): Pems {
   const pems: { [P in PemOption]?: string } = {};
-  for (const part of PEM_OPTIONS) {
-    const given = options[part];
-    if (given !== undefined) pems[part] = pemOf(part, given);
+  for (const option of PEM_OPTIONS) {
+    const source = options[option];
+    if (source !== undefined) pems[option] = pemOf(option, source);
   }
   return pems;
 }
 
 /** Text without a PEM header is the path of a file. */
-function pemOf(part: PemOption, given: string | Uint8Array): string {
-  const text = typeof given === 'string' ? given : Buffer.from(given).toString('latin1');
+function pemOf(option: PemOption, source: string | Uint8Array): string {
+  const text = typeof source === 'string' ? source : Buffer.from(source).toString('latin1');
   if (text.includes('-----BEGIN ')) return text;
-  if (typeof given !== 'string') throw new Error(`${part}: not in PEM format`);
+  if (typeof source !== 'string') throw new Error(`${option}: not in PEM format`);
   let content: string;
   try {
-    content = readFileSync(given, 'latin1');
+    content = readFileSync(source, 'latin1');
   } catch (error) {
-    throw new Error(`${part}: cannot read ${given}: ${reasonOf(error)}`, { cause: error });
+    throw new Error(`${option}: cannot read ${source}: ${fsErrorReason(error)}`, { cause: error });
   }
-  if (!content.includes('-----BEGIN ')) throw new Error(`${part}: ${given} is not in PEM format`);
+  if (!content.includes('-----BEGIN ')) throw new Error(`${option}: ${source} is not in PEM format`);
   return content;
 }
 
 function contextOf(pems: Pems): SecureContext {
-  for (const part of ['ca', 'cert'] as const) {
-    const pem = pems[part];
-    if (pem !== undefined) checked(part, () => new X509Certificate(pem));
+  for (const option of ['ca', 'cert'] as const) {
+    const pem = pems[option];
+    if (pem !== undefined) parseOrThrow(option, () => new X509Certificate(pem));
   }
-  return checked('key', () => createSecureContext({ ...pems }));
+  return parseOrThrow('key', () => createSecureContext({ ...pems }));
 }
 
-function checked<T>(part: PemOption, parse: () => T): T {
+function parseOrThrow<T>(option: PemOption, parse: () => T): T {
   try {
     return parse();
   } catch (error) {
-    const why = reasonOf(error);
+    const reason = fsErrorReason(error);
     throw new Error(
-      /key values mismatch/i.test(why)
+      /key values mismatch/i.test(reason)
         ? 'key: it does not match the certificate'
-        : `${part}: not a valid ${part === 'key' ? 'key' : 'certificate'} (${why})`,
+        : `${option}: not a valid ${option === 'key' ? 'key' : 'certificate'} (${reason})`,
       { cause: error },
     );
   }

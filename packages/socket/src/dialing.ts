@@ -20,27 +20,28 @@ const HAS_LOOKUP_OPTION = process.versions['deno'] === undefined;
 type LookupCallback = (error: NodeJS.ErrnoException | null, addresses: readonly LookupAddress[]) => void;
 
 class DnsCache {
-  private readonly known = new Map<string, readonly LookupAddress[]>();
+  private readonly addresses = new Map<string, readonly LookupAddress[]>();
   /** The callers that wait for a lookup in flight, so that a slow resolver is queried only once. */
   private readonly waiting = new Map<string, LookupCallback[]>();
 
-  lookup(name: string, options: LookupOptions, onAnswer: LookupCallback): void {
-    const known = this.known.get(name);
+  lookup(name: string, options: LookupOptions, callback: LookupCallback): void {
+    const cached = this.addresses.get(name);
     let isAnswered = false;
-    const answer: LookupCallback = (error, addresses) => {
+    const finish: LookupCallback = (error, addresses) => {
       if (isAnswered) return;
       isAnswered = true;
       clearTimeout(timer);
-      if (error === null || known === undefined) onAnswer(error, addresses);
-      else onAnswer(null, known);
+      if (error === null || cached === undefined) callback(error, addresses);
+      else callback(null, cached);
     };
-    const timer = known === undefined ? undefined : setTimeout(() => answer(null, known), CACHE_FALLBACK_MS);
+    const timer =
+      cached === undefined ? undefined : setTimeout(() => finish(null, cached), CACHE_FALLBACK_MS);
     const waiting = this.waiting.get(name);
     if (waiting !== undefined) {
-      waiting.push(answer);
+      waiting.push(finish);
       return;
     }
-    this.waiting.set(name, [answer]);
+    this.waiting.set(name, [finish]);
     lookup(name, { ...options, all: true }, (error, addresses) => {
       if (error === null) this.remember(name, addresses);
       const callbacks = this.waiting.get(name) ?? [];
@@ -50,8 +51,8 @@ class DnsCache {
   }
 
   private remember(name: string, addresses: readonly LookupAddress[]): void {
-    if (!this.known.has(name) && this.known.size >= NAMES_MAX) this.known.clear();
-    this.known.set(name, addresses);
+    if (!this.addresses.has(name) && this.addresses.size >= NAMES_MAX) this.addresses.clear();
+    this.addresses.set(name, addresses);
   }
 }
 
@@ -62,21 +63,21 @@ const dnsCache = new DnsCache();
 export class DialDeadline {
   /** True while the host name is being resolved. */
   isLookingUp: boolean;
-  private readonly answerMs: number;
-  private readonly onLate: (reason: string) => void;
+  private readonly timeoutMs: number;
+  private readonly onTimeout: (reason: string) => void;
   private timer: NodeJS.Timeout;
 
   /**
-   * `answerMs` counts from when the address is resolved. `onLate` is called at most once, and not after clear(); its
+   * `timeoutMs` counts from when the address is resolved. `onTimeout` is called at most once, and not after clear(); its
    * `reason` is worded to follow the address in a message.
    */
-  constructor(address: string, answerMs: number, onLate: (reason: string) => void) {
-    this.answerMs = answerMs;
-    this.onLate = onLate;
+  constructor(address: string, timeoutMs: number, onTimeout: (reason: string) => void) {
+    this.timeoutMs = timeoutMs;
+    this.onTimeout = onTimeout;
     const host = address.slice(0, address.lastIndexOf(':')).replace(/^\[|\]$/g, '');
     this.isLookingUp = HAS_LOOKUP_OPTION && isIP(host) === 0;
     this.timer = this.isLookingUp
-      ? setTimeout(() => onLate(`could not be resolved within ${LOOKUP_MS_MAX} ms`), LOOKUP_MS_MAX)
+      ? setTimeout(() => onTimeout(`could not be resolved within ${LOOKUP_MS_MAX} ms`), LOOKUP_MS_MAX)
       : this.wait();
   }
 
@@ -105,6 +106,6 @@ export class DialDeadline {
   }
 
   private wait(): NodeJS.Timeout {
-    return setTimeout(() => this.onLate(`did not respond within ${this.answerMs} ms`), this.answerMs);
+    return setTimeout(() => this.onTimeout(`did not respond within ${this.timeoutMs} ms`), this.timeoutMs);
   }
 }

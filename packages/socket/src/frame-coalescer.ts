@@ -7,7 +7,7 @@
  */
 
 /** Larger pieces are sent alone: copying them costs more than a message of their own. */
-const ALONE_BYTES = 64 * 1024;
+const UNCOALESCED_BYTES_MIN = 64 * 1024;
 
 export class FrameCoalescer {
   private chunks: Uint8Array[] = [];
@@ -26,7 +26,7 @@ export class FrameCoalescer {
 
   /** Adds one or more complete items, at most frameBytesMax in all. The bytes must not change afterwards. */
   push(bytes: Uint8Array): void {
-    if (bytes.length >= ALONE_BYTES) {
+    if (bytes.length >= UNCOALESCED_BYTES_MIN) {
       this.flush();
       this.sendFrame(bytes);
       return;

@@ -68,21 +68,21 @@ export class LivenessCheck {
     for (const entry of [...this.entries].sort((a, b) => b.unfinishedBytes - a.unfinishedBytes)) {
       if (excess <= 0) return;
       excess -= entry.unfinishedBytes;
-      entry.dead('too much data in incomplete messages');
+      entry.declareDead('too much data in incomplete messages');
     }
   }
 }
 
 /** A connection that is being checked. */
 export class CheckedConnection {
-  private signOfLife = true;
+  private hadActivity = true;
   private silentTicks = 0;
   /** Bytes read until the last sign of life. */
-  private readAtSign: number;
-  private leftAtTick = 0;
+  private readAtActivity: number;
+  private flushedAtTick = 0;
   private readAtTick = 0;
-  /** What isMoving() found at its last call. */
-  private asked = { readBytes: 0, leftBytes: 0, hadWaiting: false };
+  /** What isTransferring() found at its last call. */
+  private lastTransferCheck = { readBytes: 0, flushedBytes: 0, hadWaiting: false };
 
   constructor(
     private readonly ws: WebSocket,
@@ -90,9 +90,9 @@ export class CheckedConnection {
     private readonly onDead: (reason: string) => void,
     private readonly all: Set<CheckedConnection>,
   ) {
-    this.readAtSign = socket?.bytesRead ?? 0;
-    ws.on('ping', () => this.heard());
-    ws.on('pong', () => this.heard());
+    this.readAtActivity = socket?.bytesRead ?? 0;
+    ws.on('ping', () => this.onActivity());
+    ws.on('pong', () => this.onActivity());
   }
 
   /**
@@ -100,21 +100,27 @@ export class CheckedConnection {
    * counted.
    */
   get unfinishedBytes(): number {
-    return this.socket === null ? 0 : this.socket.bytesRead - this.readAtSign;
+    return this.socket === null ? 0 : this.socket.bytesRead - this.readAtActivity;
   }
 
   /** Must be called for every received message. Pings and pongs are detected automatically. */
-  heard(): void {
-    this.signOfLife = true;
-    this.readAtSign = this.socket?.bytesRead ?? 0;
+  onActivity(): void {
+    this.hadActivity = true;
+    this.readAtActivity = this.socket?.bytesRead ?? 0;
   }
 
   /** True if part of a large message has been received or sent since the last call. */
-  isMoving(): boolean {
-    const { readBytes, leftBytes, hadWaiting } = this.asked;
+  isTransferring(): boolean {
+    const { readBytes, flushedBytes, hadWaiting } = this.lastTransferCheck;
     const { bytesRead = 0, writableLength = 0 } = this.socket ?? {};
-    this.asked = { readBytes: bytesRead, leftBytes: this.leftBytes, hadWaiting: writableLength > 0 };
-    return (this.unfinishedBytes > 0 && bytesRead > readBytes) || (hadWaiting && this.leftBytes > leftBytes);
+    this.lastTransferCheck = {
+      readBytes: bytesRead,
+      flushedBytes: this.flushedBytes,
+      hadWaiting: writableLength > 0,
+    };
+    return (
+      (this.unfinishedBytes > 0 && bytesRead > readBytes) || (hadWaiting && this.flushedBytes > flushedBytes)
+    );
   }
 
   /** Stops the checks, for instance when the connection has closed. */
@@ -122,18 +128,18 @@ export class CheckedConnection {
     this.all.delete(this);
   }
 
-  dead(reason: string): void {
+  declareDead(reason: string): void {
     this.remove();
     this.onDead(reason);
   }
 
   tick(limits: LivenessLimits): void {
     const paused = this.ws.isPaused;
-    const isFast = this.takeRead() * 1000 >= SLOWEST_BYTES_PER_S * limits.tickMs;
+    const isFast = this.takeBytesRead() * 1000 >= SLOWEST_BYTES_PER_S * limits.tickMs;
     const isArriving = isFast && this.unfinishedBytes > 0;
-    const alive = paused ? this.writes() : this.signOfLife || isArriving;
+    const alive = paused ? this.hasFlushedSinceTick() : this.hadActivity || isArriving;
     if (isArriving && this.ws.readyState === WebSocket.OPEN) this.ws.pong();
-    this.signOfLife = false;
+    this.hadActivity = false;
     if (alive) {
       this.silentTicks = 0;
       return;
@@ -141,27 +147,27 @@ export class CheckedConnection {
     this.silentTicks += 1;
     const silentMs = this.silentTicks * limits.tickMs;
     if (silentMs >= limits.silentMaxMs) {
-      this.dead(paused ? `has not read for ${silentMs} ms` : `no complete message for ${silentMs} ms`);
+      this.declareDead(paused ? `has not read for ${silentMs} ms` : `no complete message for ${silentMs} ms`);
     } else if (silentMs >= limits.pingAfterMs && this.ws.readyState === WebSocket.OPEN) this.ws.ping();
   }
 
   /** Bytes read since the last tick. */
-  private takeRead(): number {
+  private takeBytesRead(): number {
     const before = this.readAtTick;
     this.readAtTick = this.socket?.bytesRead ?? 0;
     return this.readAtTick - before;
   }
 
   /** Nothing is read from a paused connection. Its sign of life is that it consumes what is written to it. */
-  private writes(): boolean {
+  private hasFlushedSinceTick(): boolean {
     if (this.socket === null) return true;
-    const before = this.leftAtTick;
-    this.leftAtTick = this.leftBytes;
-    return this.leftAtTick !== before;
+    const before = this.flushedAtTick;
+    this.flushedAtTick = this.flushedBytes;
+    return this.flushedAtTick !== before;
   }
 
   /** Bytes that were written and have left this process. */
-  private get leftBytes(): number {
+  private get flushedBytes(): number {
     return this.socket === null ? 0 : this.socket.bytesWritten - this.socket.writableLength;
   }
 }

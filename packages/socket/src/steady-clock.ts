@@ -58,12 +58,12 @@ export class SteadyClock {
     ) {
       this.checkedMs = nowMs;
       this.wallAheadMs = wallAheadMs;
-      this.look();
+      this.checkForSleep();
     }
     return nowMs + this.sleptMs;
   }
 
-  private look(): void {
+  private checkForSleep(): void {
     const uptimeMs = this.uptimeAheadMs === null ? null : this.uptime();
     if (uptimeMs === null) return;
     const sleptMs = uptimeMs - this.sources.monotonicMs() - (this.uptimeAheadMs ?? 0);

@@ -18,17 +18,17 @@ export const CLOSE = {
   stopping: 1001,
   protocolVersion: 4001,
   wrongCluster: 4002,
-  otherFounding: 4003,
+  foundingMismatch: 4003,
   wrongIdentity: 4004,
   badFrame: 4005,
   replaced: 4006,
   handshakeTimeout: 4007,
-  tooManyStrangers: 4008,
-  levelTooLow: 4009,
+  tooManyNonMembers: 4008,
+  clusterVersionTooLow: 4009,
   /** The peer's certificate is missing, or does not match its address. */
-  notProven: 4010,
+  unauthenticated: 4010,
   /** Two processes run on copies of one data directory. */
-  twins: 4011,
+  duplicateIncarnation: 4011,
 } as const;
 
 export type CloseCode = (typeof CLOSE)[keyof typeof CLOSE];
@@ -69,8 +69,8 @@ export function dialWebSocket(
 ): WebSocket {
   if (tls === null) return new WebSocket(`ws://${address}${path}`, options);
   // ws passes these on to tls.connect(). Its own types for them are wrong.
-  const ofTls: object = tls;
-  return new WebSocket(`wss://${address}${path}`, { ...options, ...ofTls });
+  const tlsOptions: object = tls;
+  return new WebSocket(`wss://${address}${path}`, { ...options, ...tlsOptions });
 }
 
 export function closeReason(text: string): string {

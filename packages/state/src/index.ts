@@ -1,6 +1,6 @@
 /** @kvd/state: the deterministic state machine, and how its state is stored, read and snapshotted. */
 export { describeLoggedCommand } from './apply/apply-errors.js';
-export { type Decoded, decodeSlot, type PlainCommand } from './apply/batches.js';
+export { type DecodedCommand, decodeSlot, type PlainCommand } from './apply/batches.js';
 export { CommandDispatcher } from './apply/command-dispatcher.js';
 export { RevisionCommitter } from './apply/revision-committer.js';
 export { SlotApplier } from './apply/slot-applier.js';
@@ -9,14 +9,14 @@ export { LeaseCommands } from './lease/apply-lease.js';
 export { JobDispatcher } from './queue/job-dispatcher.js';
 export { QueueTimerCommands } from './queue/apply-queue-timers.js';
 export { applyOffline, BackgroundFlush, flushOffline } from './apply/offline.js';
-export { compacted, StateModel } from './apply/state-model.js';
+export { compactedError, StateModel } from './apply/state-model.js';
 export { PermissionChecker } from './auth/permission-checker.js';
 export { QuotaAccounts } from './auth/quota-accounts.js';
-export { RightsTable } from './auth/auth-table.js';
+export { AuthTable } from './auth/auth-table.js';
 export { decodeRevisions } from './history/history-records.js';
 export type { ClockStamp } from './history/time-index.js';
 export { ambiguousTimeMessage, searchByTime, timeText } from './history/time-search.js';
-export { JournalTable, numberIn, RESTORE_STEP } from './journal/journal-table.js';
+export { JournalTable, sequenceNumberIn, RESTORE_STEP } from './journal/journal-table.js';
 export { DEFAULT_STATE_OPTIONS, type KvStateOptions } from './kv-state-options.js';
 export { KvState } from './kv-state.js';
 export { PLAIN_SCAN } from './kv/key-range.js';
@@ -32,7 +32,7 @@ export {
 export { KeySpace } from './kv/key-space.js';
 export { readLease } from './lease/lease-name.js';
 export { LeaseTable } from './lease/lease-table.js';
-export { completed } from './persistence/out-of-line-values.js';
+export { withLoadedValue } from './persistence/out-of-line-values.js';
 export {
   formatStateOps,
   freshState,
@@ -50,21 +50,21 @@ export {
   generationOf,
   generationPrefix,
   generationRanges,
-  isPresent,
+  isCurrentRecord,
   isRecordKey,
   KIND_IDEMPOTENCY,
   KIND_JOURNAL,
   KIND_KEY,
   KIND_LEASE,
   KIND_REVISION,
-  KIND_RIGHTS,
+  KIND_AUTH,
   KIND_VERSION,
   kvKey,
   LAST_VALUE_KEY,
   leaderFields,
   NOT_MEASURED,
   PREFIX_BYTES,
-  presentRange,
+  currentRecordsRange,
   sealFlush,
   sealStateHead,
   STATE_HEAD_KEY,

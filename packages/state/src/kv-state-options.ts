@@ -5,26 +5,26 @@ export interface KvStateOptions {
   /** Size of the cache of records that are on disk (record-cache.ts). */
   readonly cacheBytes: number;
   /** Values of this size or larger are stored separately (kv-record.ts). At least 1. May differ between replicas. */
-  readonly apartBytes: number;
+  readonly outOfLineBytes: number;
   /** The keys of a range or a lease are deleted in bulk (delete-set.ts) if there are at least this many. Default: 256. */
-  readonly togetherKeys?: number;
+  readonly bulkDeleteKeysMin?: number;
   /** The number of revisions in a history span (version-spans.ts). Must never change for a data directory. */
   readonly spanRevisions: number;
   /**
    * Where superseded versions are written. `one-order` is the layout of data directories older than the first release
    * (identity-file.ts); tests and the simulator use it.
    */
-  readonly versions: 'spans' | 'one-order';
+  readonly versionLayout: 'spans' | 'one-order';
   /** False for a scratch copy whose history is never read. Default: true. */
   readonly keepsHistory?: boolean;
   /** The number of events that a backward history read scans before it switches to a lookup by key. Default: 4096. */
-  readonly nearEvents?: number;
+  readonly initialScanEvents?: number;
   /**
    * The maximum number of keys that one page of a count covers; it may be exceeded by a few thousand. Default: 250,000.
    */
-  readonly countedKeys?: number;
+  readonly countPageKeysMax?: number;
   /** The highest supported cluster version. Default: LEVEL. The simulator uses it to emulate older releases. */
-  readonly level?: number;
+  readonly supportedVersion?: number;
   /**
    * Only for `kvctl recover`, never for a replica. Returns true where an outcome query is a placeholder for a skipped
    * command. The stored error then states that the command was skipped.
@@ -36,7 +36,7 @@ export const DEFAULT_STATE_OPTIONS: KvStateOptions = {
   // Enough for a million 100-byte records. Reading one from LevelDB takes fifty times as long. Memory is allocated only
   // when it is needed.
   cacheBytes: 192 * 1024 * 1024,
-  apartBytes: DEFAULT_OUT_OF_LINE_BYTES,
+  outOfLineBytes: DEFAULT_OUT_OF_LINE_BYTES,
   spanRevisions: DEFAULT_SPAN_REVISIONS,
-  versions: 'spans',
+  versionLayout: 'spans',
 };

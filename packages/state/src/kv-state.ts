@@ -8,14 +8,14 @@
  */
 import type { Slot, Value } from '@kvd/paxos';
 import type { CommandResult, Revision } from '@kvd/protocol';
-import type { Done, SnapshotInstaller, SnapshotReader, StateMachine, TakenRevision } from '@kvd/replica';
+import type { Done, SnapshotInstaller, SnapshotReader, StateMachine, AppliedRevision } from '@kvd/replica';
 import {
   asStoreError,
   failureOf,
   type OrderedStore,
   runInSerialQueue,
   SerialQueue,
-  type Steps,
+  type Coroutine,
   StoreError,
   type StoreOp,
   wait,
@@ -35,7 +35,7 @@ import { discardGenerations, type InstallTarget, StateInstaller } from './snapsh
 import { type LoadedState, scrubState, loadStateSteps, type Tables } from './persistence/state-loader.js';
 import {
   flushKey,
-  MARKERS_KEPT,
+  MARKERS_RETAINED,
   sealFlush,
   sealStateHead,
   STATE_HEAD_KEY,
@@ -48,10 +48,10 @@ export class KvState extends StateQueries implements StateMachine {
   durableThrough: Slot;
 
   private readonly queue = new SerialQueue();
-  private readonly preparation = new SlotPreparer();
+  private readonly slotPreparer = new SlotPreparer();
   slotApplier: SlotApplier;
   /** Number of the last flush written. */
-  private flush: number;
+  private lastFlushNumber: number;
   private lastGeneration: number;
   /** The head that was written last. */
   diskHead: StateHead;
@@ -61,14 +61,14 @@ export class KvState extends StateQueries implements StateMachine {
   private watched = false;
   private frozen: FrozenState | null = null;
   /** The error that prevents flushing until a reload. */
-  private poison: Error | null = null;
+  private flushError: Error | null = null;
   /** The error that prevents applying and flushing until a reload, because memory may hold a partial slot. */
-  private broken: Error | null = null;
+  private applyError: Error | null = null;
 
   constructor(store: OrderedStore, loaded: LoadedState, options: KvStateOptions = DEFAULT_STATE_OPTIONS) {
     super(store, new StateModel(store, loaded, options), options);
     this.slotApplier = new SlotApplier(this.model, options);
-    this.flush = loaded.flush;
+    this.lastFlushNumber = loaded.flush;
     this.lastGeneration = loaded.lastGeneration;
     this.diskHead = loaded.head;
     this.durableThrough = loaded.head.appliedThrough;
@@ -82,34 +82,34 @@ export class KvState extends StateQueries implements StateMachine {
   }
 
   get dirtyKeys(): number {
-    const { space, tables } = this.model;
-    let size = Math.max(space.writeBack.dirtyKeys, space.history.size);
+    const { keySpace, tables } = this.model;
+    let size = Math.max(keySpace.writeBack.dirtyKeys, keySpace.history.size);
     for (const { dirtySize } of tables.all) size += dirtySize;
     return size;
   }
 
   get dirtyBytes(): number {
-    return this.model.space.writeBack.activeBytes;
+    return this.model.keySpace.writeBack.activeBytes;
   }
 
   prepare(value: Value, done: Done<void>): boolean {
-    return this.preparation.prepare(this.model, value, done);
+    return this.slotPreparer.prepare(this.model, value, done);
   }
 
   readsRanges(command: Uint8Array): boolean {
     return readsRanges(command);
   }
 
-  foresee(command: Uint8Array, done: (refusal: CommandResult | null) => void): void {
-    this.preparation.foresee(this.slotApplier.commands, command, done);
+  prefetch(command: Uint8Array, done: (refusal: CommandResult | null) => void): void {
+    this.slotPreparer.prefetch(this.slotApplier.commands, command, done);
   }
 
   /** @param lastRevision skips the commands after the one that created this revision. Replicas never pass it. */
   apply(slot: Slot, value: Value, lastRevision?: Revision): readonly CommandResult[] {
     if (slot !== this.appliedThrough + 1)
       throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
-    if (this.broken !== null) throw this.broken;
-    const { batch, ranges } = this.preparation.take(value);
+    if (this.applyError !== null) throw this.applyError;
+    const { batch, ranges } = this.slotPreparer.take(value);
     try {
       return this.slotApplier.apply(slot, value, batch, ranges, lastRevision);
     } catch (thrown) {
@@ -117,38 +117,38 @@ export class KvState extends StateQueries implements StateMachine {
       const error = asApplyError(
         thrown,
         { slot, value, index: this.slotApplier.commandIndex },
-        this.model.rights,
+        this.model.auth,
       );
-      this.broken = asStoreError(error);
+      this.applyError = asStoreError(error);
       throw error;
     }
   }
 
   watchRevisions(wanted: boolean): void {
     this.watched = wanted;
-    this.model.space.watchRevisions(wanted);
+    this.model.keySpace.watchRevisions(wanted);
   }
 
-  takeRevisions(): readonly TakenRevision[] {
-    return this.model.space.takeRevisions();
+  takeRevisions(): readonly AppliedRevision[] {
+    return this.model.keySpace.takeRevisions();
   }
 
   freeze(): Slot {
-    if (this.frozen === null && this.broken === null) {
-      const { space } = this.model;
+    if (this.frozen === null && this.applyError === null) {
+      const { keySpace } = this.model;
       const head = this.model.head(this.diskHead);
-      const layer = space.writeBack.freeze();
-      this.preparation.foresight.onFreeze(space.writeBack.active);
-      const history = space.history.freeze();
-      const tables = this.model.tables.all.map((table) => table.takeChanges(this.flush + 1));
+      const layer = keySpace.writeBack.freeze();
+      this.slotPreparer.prefetcher.onFreeze(keySpace.writeBack.active);
+      const history = keySpace.history.freeze();
+      const tables = this.model.tables.all.map((table) => table.takeChanges(this.lastFlushNumber + 1));
       this.frozen = { head, layer, history, tables };
     }
     return this.frozen?.head.appliedThrough ?? this.durableThrough;
   }
 
   writeFrozen(done: Done<void>): void {
-    this.inTurn(this.flushFrozen(), (error) => {
-      if (error === null) this.compactMore();
+    this.runSerially(this.flushFrozen(), (error) => {
+      if (error === null) this.continueCompaction();
       done(error, undefined);
     });
   }
@@ -159,10 +159,10 @@ export class KvState extends StateQueries implements StateMachine {
 
   /** Flushes the state and opens a reader of it. For a state without a log, as in a recovery. */
   openFlushed(extent: SnapshotExtent, done: Done<SnapshotReader>): void {
-    this.inTurn(this.flushedSnapshot(extent), done);
+    this.runSerially(this.flushedSnapshot(extent), done);
   }
 
-  private *flushedSnapshot(extent: SnapshotExtent): Steps<StateSnapshot> {
+  private *flushedSnapshot(extent: SnapshotExtent): Coroutine<StateSnapshot> {
     yield* this.flushFrozen();
     if (this.appliedThrough !== this.durableThrough) {
       this.freeze();
@@ -178,7 +178,7 @@ export class KvState extends StateQueries implements StateMachine {
   openDurable(extent: SnapshotExtent, done: Done<StateSnapshot>): void {
     this.queue.run((release) => {
       let snapshot: StateSnapshot;
-      let failure = this.broken ?? this.poison;
+      let failure = this.applyError ?? this.flushError;
       try {
         if (failure === null) snapshot = new StateSnapshot(this.store, extent);
       } catch (error) {
@@ -194,7 +194,7 @@ export class KvState extends StateQueries implements StateMachine {
     const { epoch } = this;
     const target: InstallTarget = {
       store: this.store,
-      commit: (head, tables, done) => this.inTurn(this.commit(epoch, head, tables), done),
+      commitInstall: (head, tables, done) => this.runSerially(this.commitInstall(epoch, head, tables), done),
     };
     return new StateInstaller(target, this.lastGeneration);
   }
@@ -208,28 +208,28 @@ export class KvState extends StateQueries implements StateMachine {
   }
 
   reload(done: Done<void>): void {
-    this.inTurn(this.reopen(), done);
+    this.runSerially(this.reopen(), done);
   }
 
-  private *reopen(): Steps {
+  private *reopen(): Coroutine {
     const { store } = this;
     const failure =
       (yield* failureOf((done) => store.close(done))) ?? (yield* failureOf((done) => store.open(done)));
     // A database with a corrupt state is still open. Only an install, which replaces the whole state, may write to it.
-    this.poison = isDamage(failure) ? null : failure;
-    if (this.poison !== null) throw this.poison;
+    this.flushError = isCorruption(failure) ? null : failure;
+    if (this.flushError !== null) throw this.flushError;
     try {
       if (failure !== null) throw failure;
-      this.adopt(yield* loadStateSteps(store));
+      this.replaceState(yield* loadStateSteps(store));
     } catch (error) {
-      this.broken = asStoreError(error);
+      this.applyError = asStoreError(error);
       throw error;
     }
   }
 
   close(done: Done<void>): void {
     this.queue.run((release) => {
-      this.poison ??= new StoreError('closed', 'the state is closed');
+      this.flushError ??= new StoreError('closed', 'the state is closed');
       this.store.close((error) => {
         release();
         done(error, undefined);
@@ -238,48 +238,52 @@ export class KvState extends StateQueries implements StateMachine {
   }
 
   /** Runs steps that write, or that must not overlap with a write. */
-  private inTurn<T>(steps: Steps<T>, done: Done<T>): void {
+  private runSerially<T>(steps: Coroutine<T>, done: Done<T>): void {
     runInSerialQueue(this.queue, this.store, steps, done);
   }
 
-  private adopt(loaded: LoadedState): void {
+  private replaceState(loaded: LoadedState): void {
     this.model = new StateModel(this.store, loaded, this.options);
     this.slotApplier = new SlotApplier(this.model, this.options);
-    this.preparation.clear();
-    this.model.space.watchRevisions(this.watched);
+    this.slotPreparer.clear();
+    this.model.keySpace.watchRevisions(this.watched);
     this.diskHead = loaded.head;
     this.compacting = false;
     this.compacted = NOT_COMPACTED;
-    this.flush = loaded.flush;
+    this.lastFlushNumber = loaded.flush;
     this.lastGeneration = Math.max(loaded.lastGeneration, this.lastGeneration);
     this.durableThrough = loaded.head.appliedThrough;
     this.frozen = null;
-    this.poison = null;
-    this.broken = null;
+    this.flushError = null;
+    this.applyError = null;
     this.epoch += 1;
     this.discardOtherGenerations();
   }
 
   /** Writes the frozen state. Must run in the serial queue. */
-  private *flushFrozen(): Steps {
+  private *flushFrozen(): Coroutine {
     const { frozen } = this;
-    const poison = this.broken ?? this.poison;
-    if (poison !== null) throw poison;
+    const failure = this.applyError ?? this.flushError;
+    if (failure !== null) throw failure;
     if (frozen === null) return;
     const flushed = this.diskHead.revision;
     const { keepsHistory = true } = this.options;
-    const past = keepsHistory ? frozen.history : new HistoryLayer();
-    const history = new HistoryRecords(past, this.flush + 1, flushed, this.model.spans);
+    const historyLayer = keepsHistory ? frozen.history : new HistoryLayer();
+    const history = new HistoryRecords(historyLayer, this.lastFlushNumber + 1, flushed, this.model.spans);
     const headAfter = (): StateHead => {
-      const { kept, programsFrom } = this.diskHead;
-      const hash = kept.hash.clone();
+      const { retainedHistory, systemHistoryFrom } = this.diskHead;
+      const hash = retainedHistory.hash.clone();
       hash.add(history.hash);
-      return { ...frozen.head, programsFrom, kept: { ...kept, records: kept.records + history.count, hash } };
+      return {
+        ...frozen.head,
+        systemHistoryFrom,
+        retainedHistory: { ...retainedHistory, records: retainedHistory.records + history.count, hash },
+      };
     };
-    const ops = operationsOf(frozen, history, flushed, this.model.space.writeBack);
+    const ops = operationsOf(frozen, history, flushed, this.model.keySpace.writeBack);
     yield* wait((done) => this.writePages(inPages(ops), headAfter, done));
-    this.model.space.writeBack.thaw();
-    this.model.space.history.thaw();
+    this.model.keySpace.writeBack.releaseFrozen();
+    this.model.keySpace.history.releaseFrozen();
     this.durableThrough = frozen.head.appliedThrough;
     this.frozen = null;
   }
@@ -297,7 +301,7 @@ export class KvState extends StateQueries implements StateMachine {
     headAfter: () => StateHead,
     done: Done<void>,
   ): void {
-    const number = this.flush + 1;
+    const number = this.lastFlushNumber + 1;
     let head = this.diskHead;
     function* all(): Generator<readonly StoreOp[]> {
       let records = 1;
@@ -310,29 +314,35 @@ export class KvState extends StateQueries implements StateMachine {
         { key: STATE_HEAD_KEY, value: sealStateHead(number, head) },
         { key: flushKey(number), value: sealFlush(number, head.appliedThrough, records) },
       ];
-      if (number > MARKERS_KEPT) last.push({ key: flushKey(number - MARKERS_KEPT), value: null });
+      if (number > MARKERS_RETAINED) last.push({ key: flushKey(number - MARKERS_RETAINED), value: null });
       yield last;
     }
-    this.store.batchOf(all(), (error) => {
+    this.store.batchFromPages(all(), (error) => {
       if (error === null) {
-        this.flush = number;
+        this.lastFlushNumber = number;
         this.diskHead = head;
-      } else this.poison = asStoreError(error);
-      done(this.poison, undefined);
+      } else this.flushError = asStoreError(error);
+      done(this.flushError, undefined);
     });
   }
 
   /** Switches to the installed generation in one batch. The old generation is removed later. (S10) */
-  private *commit(epoch: number, head: StateHead, tables: Tables): Steps {
+  private *commitInstall(epoch: number, head: StateHead, tables: Tables): Coroutine {
     if (epoch !== this.epoch)
       throw new StoreError('closed', 'the state was replaced during the installation');
-    if (this.poison !== null) throw this.poison;
+    if (this.flushError !== null) throw this.flushError;
     yield* wait((done) => this.writeHead(head, [], done));
     try {
       const queues = yield* wait<QueueTable>((done) => loadQueues(this.store, head.generation, done));
-      this.adopt({ head, flush: this.flush, tables, queues, lastGeneration: head.generation });
+      this.replaceState({
+        head,
+        flush: this.lastFlushNumber,
+        tables,
+        queues,
+        lastGeneration: head.generation,
+      });
     } catch (error) {
-      this.broken = asStoreError(error);
+      this.applyError = asStoreError(error);
       throw error;
     }
   }
@@ -341,28 +351,28 @@ export class KvState extends StateQueries implements StateMachine {
    * Removes compacted history from disk one page at a time, each in its own batch between flushes. It uses the compact
    * revisions on disk, not those that have been applied but not yet flushed.
    */
-  compactMore(): void {
+  continueCompaction(): void {
     const { all, programs } = this.compacted;
     const isDone =
       all === this.diskHead.compactRevision && programs === systemCompactedThrough(this.diskHead);
     if (this.compacting || isDone) return;
     this.compacting = true;
     const { epoch } = this;
-    this.inTurn(this.compactNext(epoch), (error) => {
+    this.runSerially(this.compactNext(epoch), (error) => {
       if (epoch !== this.epoch) return;
       this.compacting = false;
-      if (isDamage(error)) this.broken = error;
-      if (error === null) this.compactMore();
+      if (isCorruption(error)) this.applyError = error;
+      if (error === null) this.continueCompaction();
     });
   }
 
-  private *compactNext(epoch: number): Steps {
+  private *compactNext(epoch: number): Coroutine {
     if (epoch !== this.epoch) return;
-    const refused = this.broken ?? this.poison;
-    if (refused !== null) throw refused;
+    const failure = this.applyError ?? this.flushError;
+    if (failure !== null) throw failure;
     const head = this.diskHead;
     const systemKeysOnly = this.compacted.all === head.compactRevision;
-    const page = yield* compactPage(this.model, head, this.flush + 1, systemKeysOnly);
+    const page = yield* compactPage(this.model, head, this.lastFlushNumber + 1, systemKeysOnly);
     if (epoch !== this.epoch) return;
     if (page.isLast)
       this.compacted = systemKeysOnly
@@ -387,6 +397,6 @@ export class KvState extends StateQueries implements StateMachine {
 
 const NOT_COMPACTED = { all: -1, programs: -1 };
 
-function isDamage(error: Error | null): boolean {
+function isCorruption(error: Error | null): boolean {
   return error instanceof StoreError && error.kind === 'damaged';
 }

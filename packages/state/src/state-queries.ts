@@ -26,7 +26,7 @@ import {
   type RevisionAtRequest,
   type ScanPage,
   type ScanRequest,
-  STRICT_QUEUES_LEVEL,
+  STRICT_QUEUES_VERSION,
   type TokenId,
 } from '@kvd/protocol';
 import type {
@@ -36,17 +36,17 @@ import type {
   HistoryQuery,
   LeaderBallot,
   ClockReading,
-  Presence,
+  WorkerPresenceState,
   DueQueueWork,
   ScheduleFilter,
-  Rights,
-  JournalSurplus,
+  AuthState,
+  ExpiredJournalEntries,
 } from '@kvd/replica';
-import { keyText, type OrderedStore, run, type Steps, StoreError } from '@kvd/storage';
+import { keyText, type OrderedStore, run, type Coroutine, StoreError } from '@kvd/storage';
 import { journalsPage } from './journal/list-journals.js';
 import type { StateModel } from './apply/state-model.js';
 import { authReport } from './auth/auth-report.js';
-import type { RightsTable } from './auth/auth-table.js';
+import type { AuthTable } from './auth/auth-table.js';
 import { type KeyChange, keyChangesAt, type KeyChangesQuery } from './history/key-changes.js';
 import { BackwardHistoryPage } from './history/history-backward.js';
 import { entryAt, pageForward } from './history/history-reader.js';
@@ -55,13 +55,13 @@ import { hashKeys, type KeysHash, type KeysHashQuery } from './kv/keys-hash.js';
 import { NO_REVISION, revisionAt } from './history/revision-at.js';
 import { scanState } from './kv/scan.js';
 import { jobsPage } from './queue/jobs-page.js';
-import { asText } from './queue/queue-keys.js';
+import { toKeyString } from './queue/queue-keys.js';
 import { keyStringRangeOf } from './kv/key-range.js';
 import { entryOf } from './kv/kv-record.js';
 import type { KvStateOptions } from './kv-state-options.js';
 import type { Retention } from './persistence/state-records.js';
 
-const REPLACED = 'the state was replaced during the read, which must begin again';
+const STATE_REPLACED_MESSAGE = 'the state was replaced during the read, which must begin again';
 
 export abstract class StateQueries {
   /** Incremented when the whole state is replaced. This invalidates any read or install that began earlier. */
@@ -82,8 +82,8 @@ export abstract class StateQueries {
   }
 
   get marks(): HistoryMarks {
-    const { others, programs } = this.model.space.meters;
-    return { others: others.marks, programs: programs.marks };
+    const { user, system } = this.model.keySpace.meters;
+    return { user: user.marks, system: system.marks };
   }
 
   get retention(): Retention {
@@ -112,7 +112,7 @@ export abstract class StateQueries {
 
   /** The current number of keys. */
   get keys(): number {
-    return this.model.space.keys;
+    return this.model.keySpace.keyCount;
   }
 
   /** Hash of the contents at appliedThrough, independent of their order, 16 hex digits. */
@@ -125,7 +125,7 @@ export abstract class StateQueries {
   }
 
   get(key: Uint8Array): Entry | null {
-    const record = this.model.space.lookup(keyText(key));
+    const record = this.model.keySpace.lookup(keyText(key));
     return record === null ? null : entryOf(key, record);
   }
 
@@ -134,7 +134,7 @@ export abstract class StateQueries {
   }
 
   scan(request: ScanRequest, done: Done<ScanPage>): void {
-    this.read(scanState(this.model, request, this.options.countedKeys), done);
+    this.read(scanState(this.model, request, this.options.countPageKeysMax), done);
   }
 
   /** Hashes all keys with their values. */
@@ -148,11 +148,11 @@ export abstract class StateQueries {
   }
 
   history(query: HistoryQuery, done: Done<HistoryPage>): void {
-    this.read(pageForward(this.model, query, this.options.nearEvents), done);
+    this.read(pageForward(this.model, query, this.options.initialScanEvents), done);
   }
 
   historyBack(query: HistoryBackQuery, done: Done<HistoryPage>): void {
-    this.read(new BackwardHistoryPage(this.model, query).read(this.options.nearEvents), done);
+    this.read(new BackwardHistoryPage(this.model, query).read(this.options.initialScanEvents), done);
   }
 
   revisionAt(request: RevisionAtRequest, now: ClockReading, done: Done<RevisionAt>): void {
@@ -180,40 +180,41 @@ export abstract class StateQueries {
   }
 
   /** Returns and resets the long polls to wake, as keys built by `waitsFor()`. */
-  takeJobNews(isWanted: boolean): Iterable<string> | null {
+  takeJobChanges(isWanted: boolean): Iterable<string> | null {
     return this.model.queues.takeWakeups(isWanted);
   }
 
-  presenceOf(queue: string, worker: string): Presence {
+  presenceOf(queue: string, worker: string): WorkerPresenceState {
     const { queues } = this.model;
-    const found = queues.get(asText(queue))?.workers.get(asText(worker));
-    const hasMeaning = this.model.levelAt(this.model.appliedThrough + 1) >= STRICT_QUEUES_LEVEL;
-    if (!hasMeaning || found === undefined || !found.isRegistered || found.concurrency === 0) return 'absent';
+    const found = queues.get(toKeyString(queue))?.workers.get(toKeyString(worker));
+    const isSupported = this.model.clusterVersionAt(this.model.appliedThrough + 1) >= STRICT_QUEUES_VERSION;
+    if (!isSupported || found === undefined || !found.isRegistered || found.concurrency === 0)
+      return 'absent';
     return found.isOffline ? 'offline' : 'online';
   }
 
-  queuesToTend(moment: ClockReading, isWanted: ScheduleFilter = () => true): DueQueueWork {
-    return this.model.queues.timers.nextRound(moment, this.model.space, isWanted);
+  dueQueueWork(moment: ClockReading, isWanted: ScheduleFilter = () => true): DueQueueWork {
+    return this.model.queues.timers.nextRound(moment, this.model.keySpace, isWanted);
   }
 
-  surplusOfJournals(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<JournalSurplus> {
-    return this.model.journals.surplus(nowMs, prefixes);
+  expiredJournalEntries(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<ExpiredJournalEntries> {
+    return this.model.journals.expiredEntries(nowMs, prefixes);
   }
 
-  get rights(): Rights {
-    return this.model.rights;
+  get authState(): AuthState {
+    return this.model.auth;
   }
 
   /** The passwords, and the keys that verify logins. */
-  get logins(): Pick<RightsTable, 'loginKeys' | 'passwordOf'> {
-    return this.model.rights;
+  get logins(): Pick<AuthTable, 'loginKeys' | 'passwordOf'> {
+    return this.model.auth;
   }
 
   refusalOf(needs: () => readonly RequiredPermission[], token: TokenId, wallMs: number): Refusal | null {
-    return this.model.judge.refusalOf(needs, token, wallMs);
+    return this.model.permissionChecker.authorize(needs, token, wallMs);
   }
 
-  auth(token: TokenId, wallMs: number, list: boolean): AuthReport {
+  authReport(token: TokenId, wallMs: number, list: boolean): AuthReport {
     return authReport(this.model, token, wallMs, list);
   }
 
@@ -225,7 +226,7 @@ export abstract class StateQueries {
     return this.model.leases.due(nowMs, max);
   }
 
-  private read<T>(steps: Steps<T>, done: Done<T>): void {
+  private read<T>(steps: Coroutine<T>, done: Done<T>): void {
     run(this.store, steps, this.failIfReplaced(done));
   }
 
@@ -237,7 +238,7 @@ export abstract class StateQueries {
     const { epoch } = this;
     return (error, result) => {
       const isReplaced = epoch !== this.epoch && (opensReaders || error instanceof StoreError);
-      done(isReplaced ? new KvdError('KVD_UNAVAILABLE', REPLACED) : error, result);
+      done(isReplaced ? new KvdError('KVD_UNAVAILABLE', STATE_REPLACED_MESSAGE) : error, result);
     };
   }
 }

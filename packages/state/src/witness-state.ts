@@ -19,19 +19,19 @@ import {
   type ClockReading,
   NO_LEADER,
   type DueQueueWork,
-  type Rights,
+  type AuthState,
   type SnapshotInstaller,
   type SnapshotReader,
   type StateMachine,
-  type TakenRevision,
+  type AppliedRevision,
 } from '@kvd/replica';
-import { damaged, type DurableMark, StoreError } from '@kvd/storage';
+import { damaged, type DurableProgress, StoreError } from '@kvd/storage';
 import { errorResult } from './apply/batches.js';
 import { addConfiguration, trimConfigurations } from './apply/configurations.js';
 
 /** What a witness needs from its log. */
 interface WitnessLog {
-  readonly durable: DurableMark;
+  readonly durable: DurableProgress;
   /** Calls `task` later, but never after the process died. */
   defer(task: () => void): void;
 }
@@ -46,26 +46,26 @@ export class WitnessState implements StateMachine {
   readonly stateHash = '';
   readonly dirtyKeys = 0;
   /** A witness has no permission data, so the daemon queries the leader. */
-  readonly rights: Rights = {
+  readonly authState: AuthState = {
     enabled: false,
     version: 0,
-    changes: 0,
+    changeCount: 0,
     rateOf: () => 0,
     rateBytesOf: () => 0,
     nameOf: () => '',
-    nextEndMs: null,
-    takeNews: () => [],
+    nextExpiryMs: null,
+    takeAuditEvents: () => [],
   };
   readonly hasLeases = false;
   readonly dirtyBytes = 0;
   readonly compactRevision = 0;
   readonly retention = { keepRevisions: 0, keepMs: 0 };
-  readonly marks = { others: [], programs: [] };
+  readonly marks = { user: [], system: [] };
   appliedThrough: Slot;
   /** Configurations that were applied and may not be on disk yet. */
   private recent: ConfigurationAt[] = [];
   /** The number of reloads. An install that began before the last reload is invalid. */
-  private life = 0;
+  private epoch = 0;
 
   constructor(private readonly log: WitnessLog) {
     this.appliedThrough = log.durable.chosenThrough;
@@ -94,7 +94,7 @@ export class WitnessState implements StateMachine {
     return false;
   }
 
-  foresee(_command: Uint8Array, done: (refusal: null) => void): void {
+  prefetch(_command: Uint8Array, done: (noStateError: null) => void): void {
     done(null);
   }
 
@@ -111,7 +111,7 @@ export class WitnessState implements StateMachine {
     return value.type === 'batch' ? resultsOf(value.bytes) : [];
   }
 
-  takeRevisions(): readonly TakenRevision[] {
+  takeRevisions(): readonly AppliedRevision[] {
     return [];
   }
 
@@ -125,23 +125,23 @@ export class WitnessState implements StateMachine {
     return [];
   }
 
-  readonly get: StateMachine['get'] = refuse;
-  readonly jobs: StateMachine['jobs'] = refuse;
-  readonly auth: StateMachine['auth'] = refuse;
-  readonly leases: StateMachine['leases'] = refuse;
-  readonly journals: StateMachine['journals'] = refuse;
+  readonly get: StateMachine['get'] = reject;
+  readonly jobs: StateMachine['jobs'] = reject;
+  readonly authReport: StateMachine['authReport'] = reject;
+  readonly leases: StateMachine['leases'] = reject;
+  readonly journals: StateMachine['journals'] = reject;
 
-  private readonly refuseLater = <T>(_request: unknown, done: Done<T>): void => {
+  private readonly rejectLater = <T>(_request: unknown, done: Done<T>): void => {
     this.log.defer(() => done(refusal(), undefined as T));
   };
 
-  readonly getAt: StateMachine['getAt'] = this.refuseLater;
-  readonly scan: StateMachine['scan'] = this.refuseLater;
-  readonly history: StateMachine['history'] = this.refuseLater;
-  readonly historyBack: StateMachine['historyBack'] = this.refuseLater;
-  readonly journal: StateMachine['journal'] = this.refuseLater;
+  readonly getAt: StateMachine['getAt'] = this.rejectLater;
+  readonly scan: StateMachine['scan'] = this.rejectLater;
+  readonly history: StateMachine['history'] = this.rejectLater;
+  readonly historyBack: StateMachine['historyBack'] = this.rejectLater;
+  readonly journal: StateMachine['journal'] = this.rejectLater;
 
-  takeJobNews(): null {
+  takeJobChanges(): null {
     return null;
   }
 
@@ -149,12 +149,12 @@ export class WitnessState implements StateMachine {
     return 'absent';
   }
 
-  queuesToTend(): DueQueueWork {
+  dueQueueWork(): DueQueueWork {
     return { queues: [], schedules: [] };
   }
 
   revisionAt(request: RevisionAtRequest, _now: ClockReading, done: Done<RevisionAt>): void {
-    this.refuseLater(request, done);
+    this.rejectLater(request, done);
   }
 
   /** A witness serves no reads from its state, so there is nothing to deny. */
@@ -162,7 +162,7 @@ export class WitnessState implements StateMachine {
     return null;
   }
 
-  surplusOfJournals(): readonly [] {
+  expiredJournalEntries(): readonly [] {
     return [];
   }
 
@@ -176,16 +176,16 @@ export class WitnessState implements StateMachine {
   }
 
   openSnapshot(done: Done<SnapshotReader>): void {
-    this.refuseLater(null, done);
+    this.rejectLater(null, done);
   }
 
   createInstaller(): SnapshotInstaller {
-    return new SkipInstaller(this.log, this.life, (slot, life) => this.skipTo(slot, life));
+    return new SkipInstaller(this.log, this.epoch, (slot, epoch) => this.skipTo(slot, epoch));
   }
 
   reload(done: Done<void>): void {
     this.log.defer(() => {
-      this.life += 1;
+      this.epoch += 1;
       this.recent = [];
       this.appliedThrough = this.log.durable.chosenThrough;
       done(null, undefined);
@@ -196,8 +196,9 @@ export class WitnessState implements StateMachine {
     this.log.defer(() => done(null, undefined));
   }
 
-  private skipTo(slot: Slot, life: number): Error | null {
-    if (life !== this.life) return new StoreError('closed', 'the state was reloaded during the installation');
+  private skipTo(slot: Slot, epoch: number): Error | null {
+    if (epoch !== this.epoch)
+      return new StoreError('closed', 'the state was reloaded during the installation');
     this.recent = [];
     this.appliedThrough = slot;
     return null;
@@ -210,7 +211,7 @@ class SkipInstaller implements SnapshotInstaller {
 
   constructor(
     private readonly log: WitnessLog,
-    private readonly life: number,
+    private readonly epoch: number,
     private readonly skipTo: (slot: Slot, life: number) => Error | null,
   ) {}
 
@@ -221,7 +222,7 @@ class SkipInstaller implements SnapshotInstaller {
   }
 
   finish(slot: Slot, done: Done<void>): void {
-    this.log.defer(() => done(this.failure ?? this.skipTo(slot, this.life), undefined));
+    this.log.defer(() => done(this.failure ?? this.skipTo(slot, this.epoch), undefined));
   }
 
   abort(): void {
@@ -243,6 +244,6 @@ function refusal(): KvdError {
   return new KvdError('KVD_UNAVAILABLE', NO_STATE);
 }
 
-function refuse(): never {
+function reject(): never {
   throw refusal();
 }

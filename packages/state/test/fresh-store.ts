@@ -2,7 +2,7 @@
 import type { Command, CommandResult } from '@kvd/protocol';
 import type { Test } from 'tap';
 import { LevelStore, MemoryContent, MemoryStore, type OrderedStore } from '@kvd/storage';
-import { levelOptions } from '@kvd/directory';
+import { levelDbOptions } from '@kvd/directory';
 import type { KvState } from '../src/kv-state.js';
 import { formatStateOps } from '../src/persistence/state-loader.js';
 import { call, run, scratch } from './helpers.js';
@@ -11,7 +11,7 @@ export const KINDS = ['a memory store', 'LevelDB'] as const;
 
 export async function freshStore(t: Test, kind: (typeof KINDS)[number]): Promise<OrderedStore> {
   if (kind === 'a memory store') return freshMemoryStore();
-  const store = await LevelStore.open(scratch(t), { ...levelOptions('state'), createIfMissing: true });
+  const store = await LevelStore.open(scratch(t), { ...levelDbOptions('state'), createIfMissing: true });
   t.teardown(() => call<void>((done) => store.close(done)));
   await call<void>((done) => store.batch(formatStateOps(), done));
   return store;

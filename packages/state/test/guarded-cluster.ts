@@ -3,9 +3,9 @@ import {
   type Command,
   type CommandResult,
   encodeCommand,
-  IDENTITY_LEVEL,
+  TOKEN_IDENTITY_VERSION,
   NO_ORIGIN,
-  OWN_TOKEN,
+  INTERNAL_TOKEN,
   tokenIdOf,
 } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
@@ -27,7 +27,7 @@ export class Cluster {
     this.state = new KvState(store, freshState());
   }
 
-  static async start(level = IDENTITY_LEVEL): Promise<Cluster> {
+  static async start(level = TOKEN_IDENTITY_VERSION): Promise<Cluster> {
     const cluster = new Cluster(await freshMemoryStore());
     await cluster.setLevel(level);
     const enable = {
@@ -50,7 +50,7 @@ export class Cluster {
 
   /** Runs commands as `who`, which is either a token's secret or its id. */
   async as(who: string, ...commands: readonly Command[]): Promise<CommandResult> {
-    const token = who.length === 32 ? who : who === '' ? OWN_TOKEN : tokenIdOf(who);
+    const token = who.length === 32 ? who : who === '' ? INTERNAL_TOKEN : tokenIdOf(who);
     const asked = commands.map((command) =>
       encodeCommand({ type: 'asked', token, command: encodeCommand(command) }),
     );

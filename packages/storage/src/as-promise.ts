@@ -10,8 +10,8 @@ export function asPromise<T>(start: (done: Done<T>) => void): Promise<T> {
   });
 }
 
-export function closed(open: Pick<OrderedStore, 'close'>): Promise<void> {
-  return asPromise((done) => open.close(done));
+export function closeStore(store: Pick<OrderedStore, 'close'>): Promise<void> {
+  return asPromise((done) => store.close(done));
 }
 
 /** Writes the operations as one batch, if there are any. */
@@ -32,7 +32,7 @@ export async function loadFrom<T>(
     if (loaded === null) throw damaged('the database could not be loaded');
     return loaded;
   } catch (error) {
-    await closed(store);
+    await closeStore(store);
     throw error;
   }
 }

@@ -16,15 +16,15 @@ import type { SerialQueue } from './database/serial-queue.js';
 import { asStoreError } from './errors.js';
 
 /** A coroutine that returns a T. It starts when it is run. */
-export type Steps<T = void> = Generator<(done: Done<unknown>) => void, T, unknown>;
+export type Coroutine<T = void> = Generator<(done: Done<unknown>) => void, T, unknown>;
 
-type Deferring = Pick<OrderedStore, 'defer'>;
+type Scheduler = Pick<OrderedStore, 'defer'>;
 
 /**
  * Runs the coroutine. `done` is never called before this function has returned. On failure it receives no result, and
  * the error is a KvdError: other kinds of errors are treated as disk failures.
  */
-export function run<T>(store: Deferring, steps: Steps<T>, done: Done<T>): void {
+export function run<T>(store: Scheduler, steps: Coroutine<T>, done: Done<T>): void {
   let hasReturned = false;
   const end = (error: Error | null, result?: T): void => {
     if (hasReturned) done(error, result as T);
@@ -47,8 +47,8 @@ export function run<T>(store: Deferring, steps: Steps<T>, done: Done<T>): void {
 /** Runs the coroutine once all earlier ones in the queue have finished. */
 export function runInSerialQueue<T>(
   queue: SerialQueue,
-  store: Deferring,
-  steps: Steps<T>,
+  store: Scheduler,
+  steps: Coroutine<T>,
   done: Done<T>,
 ): void {
   queue.run((release) =>
@@ -60,38 +60,38 @@ export function runInSerialQueue<T>(
 }
 
 /** Waits for a callback-style operation. */
-export function* wait<T = void>(start: (done: Done<T>) => void): Steps<T> {
+export function* wait<T = void>(start: (done: Done<T>) => void): Coroutine<T> {
   return (yield start) as T;
 }
 
 /** Like `wait()`, but returns the operation's error, or null. */
-export function failureOf(start: (done: Done<void>) => void): Steps<Error | null> {
+export function failureOf(start: (done: Done<void>) => void): Coroutine<Error | null> {
   return wait((done) => start((error) => done(null, error)));
 }
 
 /** Yields, so that other tasks can run. */
-export function later(store: Deferring): Steps {
+export function yieldToScheduler(store: Scheduler): Coroutine {
   return wait((done) => store.defer(() => done(null, undefined)));
 }
 
-export function nextPairs(reader: RangeReader, pairsMax: number): Steps<readonly Pair[]> {
+export function nextPairs(reader: RangeReader, pairsMax: number): Coroutine<readonly Pair[]> {
   return wait((done) => reader.next(pairsMax, done));
 }
 
 export function getMany(
   reader: RangeReader,
   keys: readonly Buffer[],
-): Steps<readonly (Buffer | undefined)[]> {
+): Coroutine<readonly (Buffer | undefined)[]> {
   return wait((done) => reader.getMany(keys, done));
 }
 
 /** Visits all pairs of a reader, and closes it. */
-export function eachPair(reader: RangeReader, visit: (pair: Pair) => void): Steps {
+export function eachPair(reader: RangeReader, visit: (pair: Pair) => void): Coroutine {
   return wait((done) => forEachPair(reader, visit, done));
 }
 
 /** Closes the readers when the coroutine finishes, whether it succeeds or fails. */
-export function* closing<T>(readers: readonly { close(): void }[], steps: Steps<T>): Steps<T> {
+export function* withReaders<T>(readers: readonly { close(): void }[], steps: Coroutine<T>): Coroutine<T> {
   try {
     return yield* steps;
   } finally {
@@ -104,7 +104,7 @@ export function firstPairs(
   store: OrderedStore,
   pairsMax: number,
   ...ranges: readonly KeyRange[]
-): Steps<readonly Pair[]> {
+): Coroutine<readonly Pair[]> {
   const reader = store.range(...ranges);
-  return closing([reader], nextPairs(reader, pairsMax));
+  return withReaders([reader], nextPairs(reader, pairsMax));
 }

@@ -69,7 +69,7 @@ const NO_SPACE = /ENOSPC|EDQUOT|EMFILE|ENFILE|no space left|quota exceeded|too m
  * Errors that file systems report when the network or cable to the disk is disconnected. Also matches the error for a
  * pipe in place of a file, which tests use to simulate a hanging disk.
  */
-const AWAY =
+const DISK_UNREACHABLE =
   /ESPIPE|ESTALE|ETIMEDOUT|ENOTCONN|ENXIO|ENODEV|EHOSTDOWN|EREMOTEIO|system error -116|stale file handle|connection timed out|not connected|no such device|host is down|remote i\/o/i;
 
 /** Converts any error to a StoreError of the matching kind. */
@@ -77,7 +77,7 @@ export function asStoreError(error: unknown): StoreError {
   if (error instanceof StoreError) return error;
   const text = messageOf(error);
   if (NO_SPACE.test(text)) return new StoreError('no-space', text);
-  if (AWAY.test(text)) return new StoreError('away', text);
+  if (DISK_UNREACHABLE.test(text)) return new StoreError('away', text);
   const code = codeOf(error);
   if (code === 'LEVEL_LOCKED') return new StoreError('locked', text);
   if (code === 'LEVEL_CORRUPTION') return damaged(text);

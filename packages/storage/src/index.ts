@@ -1,13 +1,13 @@
 /** @kvd/storage: the storage engines (LevelDB and in memory), and the Paxos log with its write-ahead log (WAL). */
-export { asPromise, closed, loadFrom, writeAll } from './as-promise.js';
+export { asPromise, closeStore, loadFrom, writeAll } from './as-promise.js';
 export {
   type Block,
   BLOCK_HEADER_BYTES,
   type BlockFile,
-  blockOf,
+  encodeBlockFrame,
   BlockReader,
-  endBodyOf,
-  openBlock,
+  encodeEndBody,
+  decodeBlock,
   SHA256_BYTES,
 } from './bytes/blocks.js';
 export { ByteArena } from './bytes/byte-arena.js';
@@ -28,23 +28,23 @@ export { extendedRecord } from './bytes/extended-record.js';
 export {
   decodeBody,
   decodeRecord,
-  nameOf,
+  formatKey,
   seal,
   sealedCrc,
   sealNumbered,
   unseal,
 } from './bytes/record-envelope.js';
 export {
-  closing,
+  withReaders,
   eachPair,
   failureOf,
   firstPairs,
   getMany,
-  later,
+  yieldToScheduler,
   nextPairs,
   run,
   runInSerialQueue,
-  type Steps,
+  type Coroutine,
   wait,
 } from './coroutines.js';
 export { MemoryContent, MemoryStore, type Schedule, scheduleMicrotask } from './database/memory-store.js';
@@ -77,14 +77,14 @@ export {
   StoreError,
   type StoreErrorKind,
 } from './errors.js';
-export { liveTables, liveWriteAheadFiles } from './leveldb/level-manifest.js';
+export { liveTables, liveLevelLogFiles } from './leveldb/level-manifest.js';
 export { LevelStore, type LevelStoreOptions } from './leveldb/level-store.js';
-export { mustCheckState, stateWasChecked } from './leveldb/misordered-versions.js';
+export { mustCheckState, markStateChecked } from './leveldb/misordered-versions.js';
 export { checkTables } from './leveldb/table-check.js';
 export {
   checkedEntry,
   formatLogOps,
-  freshLog,
+  emptyLog,
   type LoadedLog,
   loadLog,
   lostTailError,
@@ -94,16 +94,16 @@ export {
   entryKey,
   HEAD_KEY,
   IDENTITY_KEY,
-  type Marker,
+  type LogMarker,
   type StoredLogHead,
   unsealConfigurations,
   unsealEntry,
   unsealHead,
   unsealIdentity,
 } from './log/log-records.js';
-export { type DurableMark, OrderedLogStore } from './log/log-store.js';
-export { DiskSideFile, formatSide, MemorySideFile, type SideFile } from './log/ack-file.js';
-export { DiskWalFile, SECTOR_BYTES, type WalFile, writesIn } from './log/wal-file.js';
-export { WRITE_AHEAD_LEVEL, WriteAheadLog } from './log/write-ahead-log.js';
+export { type DurableProgress, OrderedLogStore } from './log/log-store.js';
+export { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from './log/ack-file.js';
+export { DiskWalFile, SECTOR_BYTES, type WalFile, decodeWalWrites } from './log/wal-file.js';
+export { WAL_VERSION, WriteAheadLog } from './log/write-ahead-log.js';
 export { checkReadable, isUnreadable, readFully, readText, withFile, withReadRetries } from './read-retry.js';
 export { CAN_SYNC_DIRECTORIES, syncDirectory, writeSynced } from './synced-files.js';

@@ -13,7 +13,7 @@ import { damaged } from './errors.js';
 const UNREADABLE = /\bEIO\b|\bEBADMSG\b|unknown system error -(74|117)\b|input\/output error/i;
 /** Delays before the second and the third attempt. */
 const RETRY_DELAYS_MS = [100, 900];
-const PIECE_BYTES = 1024 * 1024;
+const CHUNK_BYTES = 1024 * 1024;
 
 export function isUnreadable(error: unknown): boolean {
   return error instanceof Error && UNREADABLE.test(error.message);
@@ -78,10 +78,10 @@ export function readFully(file: number, buffer: Buffer, position: number): numbe
  */
 export function checkReadable(name: string, path: string): void {
   const file = withReadRetries(name, () => openSync(path, 'r'));
-  const piece = Buffer.allocUnsafeSlow(PIECE_BYTES);
+  const chunk = Buffer.allocUnsafeSlow(CHUNK_BYTES);
   try {
-    for (let position = 0, read = piece.length; read === piece.length; position += read)
-      read = withReadRetries(name, () => readFully(file, piece, position));
+    for (let position = 0, read = chunk.length; read === chunk.length; position += read)
+      read = withReadRetries(name, () => readFully(file, chunk, position));
   } finally {
     closeSync(file);
   }

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { type Durability, durabilityOf, type Runtime } from '../src/durability.js';
 import { LevelStore } from '../src/leveldb/level-store.js';
-import { levelOptions } from '@kvd/directory';
+import { levelDbOptions } from '@kvd/directory';
 import { DiskWalFile, SECTOR_BYTES } from '../src/log/wal-file.js';
 import { call, scratch } from '../../state/test/helpers.js';
 
@@ -51,7 +51,7 @@ async function openDatabase(t: Test, runtime: Runtime): Promise<[LevelStore, Obs
       (name) => name.endsWith('.log') && readFileSync(join(folder, name)).includes(VOTE),
     ),
   );
-  const options = { ...levelOptions('log'), createIfMissing: true, durability: drive.durability };
+  const options = { ...levelDbOptions('log'), createIfMissing: true, durability: drive.durability };
   return [await LevelStore.open(folder, options), drive, folder];
 }
 
@@ -61,7 +61,7 @@ test('on macOS, a batch or an open completes only after the drive cache is flush
   await call<void>((done) => store.batch(OPS, done));
   t.same(drive.takeEvents(), IN_ORDER);
   t.equal(drive.flushedInode, statSync(folder).ino);
-  await call<void>((done) => store.batchOf([OPS, OPS], done));
+  await call<void>((done) => store.batchFromPages([OPS, OPS], done));
   t.same(drive.takeEvents(), IN_ORDER, 'a batch of several pages');
   await call<void>((done) => store.close(done));
   await call<void>((done) => store.open(done));
@@ -94,7 +94,7 @@ test('the WAL file relies on O_DSYNC only in Node.js on Linux', async (t) => {
     const path = join(folder, 'AHEAD');
     const drive = new ObservedDrive(runtime, () => readFileSync(path).indexOf(VOTE) === SECTOR_BYTES);
     const file = new DiskWalFile(folder, drive.durability);
-    file.make();
+    file.create();
     await call<void>((done) => file.write(Buffer.alloc(SECTOR_BYTES, VOTE), SECTOR_BYTES, done));
     t.same(drive.events, runtime === LINUX ? [] : IN_ORDER, JSON.stringify(runtime));
     if (runtime !== LINUX) t.equal(drive.flushedInode, statSync(path).ino);

@@ -1,6 +1,6 @@
 /** Starts the replicas of a test cluster, waits until they are ready, and injects faults on demand. */
 import { connect, type ConnectOptions, type KvdClient } from '@kvd/client';
-import { checkNoOptions, checkOptionNames, whyNoReplicaOn } from '@kvd/protocol';
+import { checkNoOptions, checkOptionNames, unsupportedPlatformReason } from '@kvd/protocol';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { get } from 'node:http';
 import { createServer } from 'node:net';
@@ -9,7 +9,7 @@ import path from 'node:path';
 import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { PartitionProxy } from './partition-proxy.js';
-import { PORT_TAKEN, Replica } from './replica-process.js';
+import { EXIT_PORT_IN_USE, ReplicaProcess } from './replica-process.js';
 
 export interface ClusterOptions {
   /** Number of replicas, 1 to 9. Default: 1. */
@@ -36,12 +36,12 @@ const POLL_MS = 10;
 /** The maximum number of start attempts: another process may take a port after it was found free. */
 const STARTS_MAX = 5;
 /** A short election timeout: a single replica need not wait for any other before it becomes leader. */
-const FAST = ['--election-timeout-ms', '40'];
+const SINGLE_REPLICA_FLAGS = ['--election-timeout-ms', '40'];
 
 /** Starts a cluster. Its processes and data are removed on stop(), and when this process exits. */
 export async function startCluster(options: ClusterOptions = {}): Promise<TestCluster> {
   checkOptionNames('startCluster', options, ['replicas', 'flags', 'timeoutMs']);
-  const unsupported = whyNoReplicaOn(process.platform);
+  const unsupported = unsupportedPlatformReason(process.platform);
   if (unsupported !== null) throw new Error(unsupported);
   const { replicas = 1, flags = [], timeoutMs = TIMEOUT_MS } = options;
   if (!Number.isInteger(replicas) || replicas < 1 || replicas > REPLICAS_MAX)
@@ -52,27 +52,27 @@ export async function startCluster(options: ClusterOptions = {}): Promise<TestCl
       await cluster.start(timeoutMs);
       return cluster;
     } catch (error) {
-      const isTaken = cluster.exitCodes.includes(PORT_TAKEN);
+      const isPortInUse = cluster.exitCodes.includes(EXIT_PORT_IN_USE);
       await cluster.stop();
-      if (!isTaken || starts === STARTS_MAX) throw error;
+      if (!isPortInUse || starts === STARTS_MAX) throw error;
     }
   }
 }
 
 export class TestCluster {
-  readonly #replicas: readonly Replica[];
+  readonly #replicas: readonly ReplicaProcess[];
   /** One proxy for each direction between each two replicas. */
-  readonly #wires: readonly ProxiedLink[];
+  readonly #links: readonly ProxiedLink[];
   /** The data directory of each replica. If the test process is killed, each replica removes its own. */
   readonly #directories: readonly string[];
 
   private constructor(
-    replicas: readonly Replica[],
-    wires: readonly ProxiedLink[],
+    replicas: readonly ReplicaProcess[],
+    links: readonly ProxiedLink[],
     directories: readonly string[],
   ) {
     this.#replicas = replicas;
-    this.#wires = wires;
+    this.#links = links;
     this.#directories = directories;
   }
 
@@ -81,21 +81,21 @@ export class TestCluster {
     const ports = await freePorts(count);
     const directories = await Promise.all(ports.map(() => mkdtemp(path.join(tmpdir(), 'kvd-test-'))));
     const ids = ports.map((_, index) => index + 1);
-    const wires: ProxiedLink[] = [];
+    const links: ProxiedLink[] = [];
     for (const from of ids)
       for (const [index, port] of ports.entries())
-        if (index + 1 !== from) wires.push({ from, to: index + 1, proxy: await PartitionProxy.to(port) });
+        if (index + 1 !== from) links.push({ from, to: index + 1, proxy: await PartitionProxy.to(port) });
     const peers = ports.map((port, index) => `${index + 1}=${HOST}:${port}`).join(',');
     const replicas = ports.map((port, index) => {
       const id = index + 1;
-      const dial = wires
+      const dial = links
         .filter(({ from }) => from === id)
         .map(({ to, proxy }) => `${to}=${HOST}:${proxy.port}`);
-      const own = dial.length === 0 ? FAST : ['--dial', dial.join(',')];
+      const replicaFlags = dial.length === 0 ? SINGLE_REPLICA_FLAGS : ['--dial', dial.join(',')];
       const data = directories[index] ?? '';
-      return new Replica(id, port, ['--peers', peers, '--data', data, ...own, ...flags]);
+      return new ReplicaProcess(id, port, ['--peers', peers, '--data', data, ...replicaFlags, ...flags]);
     });
-    return new TestCluster(replicas, wires, directories);
+    return new TestCluster(replicas, links, directories);
   }
 
   /** HOST:PORT of each replica. */
@@ -117,9 +117,9 @@ export class TestCluster {
   async start(timeoutMs: number): Promise<void> {
     for (const replica of this.#replicas) replica.start();
     await this.#until(timeoutMs, 'the cluster to be ready', async () => {
-      if (!this.#replicas.every(({ listens }) => listens)) return false;
-      const answers = await Promise.all(this.#replicas.map(({ port }) => isReady(port)));
-      return answers.every(Boolean);
+      if (!this.#replicas.every(({ isListening }) => isListening)) return false;
+      const readiness = await Promise.all(this.#replicas.map(({ port }) => isReady(port)));
+      return readiness.every(Boolean);
     });
   }
 
@@ -148,7 +148,7 @@ export class TestCluster {
   /** Kills a replica to simulate a crash. Its data is kept. */
   async kill(id: number): Promise<void> {
     checkNoOptions('kill', arguments[1]);
-    await this.#replica(id).end('SIGKILL');
+    await this.#replica(id).kill('SIGKILL');
   }
 
   /** Restarts a replica that was killed, and waits until it is ready. */
@@ -159,7 +159,7 @@ export class TestCluster {
     await this.#until(
       TIMEOUT_MS,
       `replica ${id} to be ready`,
-      async () => replica.listens && (await isReady(replica.port)),
+      async () => replica.isListening && (await isReady(replica.port)),
     );
   }
 
@@ -178,20 +178,20 @@ export class TestCluster {
   partition(...ids: readonly number[]): void {
     checkNoOptions('partition', ids.at(-1));
     for (const id of ids) this.#replica(id);
-    for (const { from, to, proxy } of this.#wires) proxy.isCut = ids.includes(from) !== ids.includes(to);
+    for (const { from, to, proxy } of this.#links) proxy.isCut = ids.includes(from) !== ids.includes(to);
   }
 
   /** Ends the partition. */
   heal(): void {
     checkNoOptions('heal', arguments[0]);
-    for (const { proxy } of this.#wires) proxy.isCut = false;
+    for (const { proxy } of this.#links) proxy.isCut = false;
   }
 
   /** Stops all replicas and removes their data. */
   async stop(): Promise<void> {
     checkNoOptions('stop', arguments[0]);
-    await Promise.all(this.#replicas.map((replica) => replica.end('SIGKILL')));
-    await Promise.all(this.#wires.map(({ proxy }) => proxy.close()));
+    await Promise.all(this.#replicas.map((replica) => replica.kill('SIGKILL')));
+    await Promise.all(this.#links.map(({ proxy }) => proxy.close()));
     for (const directory of this.#directories) await rm(directory, { recursive: true, force: true });
   }
 
@@ -199,7 +199,7 @@ export class TestCluster {
     await this.stop();
   }
 
-  #replica(id: number): Replica {
+  #replica(id: number): ReplicaProcess {
     const replica = this.#replicas.find((each) => each.id === id);
     if (replica === undefined) throw new RangeError(`there is no replica ${id}`);
     return replica;
@@ -208,8 +208,8 @@ export class TestCluster {
   async #until(timeoutMs: number, what: string, condition: () => Promise<boolean>): Promise<void> {
     const deadlineMs = performance.now() + timeoutMs;
     while (!(await condition())) {
-      const ended = this.#replicas.find(({ exitCode }) => exitCode !== null && exitCode !== 0);
-      if (ended !== undefined || performance.now() > deadlineMs) {
+      const exited = this.#replicas.find(({ exitCode }) => exitCode !== null && exitCode !== 0);
+      if (exited !== undefined || performance.now() > deadlineMs) {
         const logs = this.#replicas.map(({ id, log }) => `replica ${id}:\n${log}`).join('\n');
         throw new Error(`gave up waiting for ${what}\n${logs}`);
       }

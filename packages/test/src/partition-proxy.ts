@@ -12,7 +12,7 @@ export class PartitionProxy {
 
   private constructor(server: Server, toPort: number) {
     this.#server = server;
-    server.on('connection', (from) => this.#carry(from, toPort));
+    server.on('connection', (from) => this.#forward(from, toPort));
   }
 
   /** Listens on its own port, and forwards connections to `toPort`. */
@@ -40,7 +40,7 @@ export class PartitionProxy {
     return new Promise((resolve) => this.#server.close(() => resolve()));
   }
 
-  #carry(from: Socket, toPort: number): void {
+  #forward(from: Socket, toPort: number): void {
     if (this.#isCut) {
       from.destroy();
       return;

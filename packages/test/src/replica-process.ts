@@ -5,13 +5,13 @@ import { fileURLToPath } from 'node:url';
 
 const PROGRAM = fileURLToPath(new URL('../../../bin/kvd', import.meta.url));
 /** What kvd exits with when its port is taken. */
-export const PORT_TAKEN = 5;
+export const EXIT_PORT_IN_USE = 5;
 const LOG_BYTES = 4_096;
 
-export class Replica {
+export class ReplicaProcess {
   #child: ChildProcess | null = null;
   #log = '';
-  #listens = false;
+  #isListening = false;
 
   constructor(
     readonly id: number,
@@ -24,8 +24,8 @@ export class Replica {
   }
 
   /** False until the replica accepts connections. Polling it earlier would slow down its startup. */
-  get listens(): boolean {
-    return this.#listens;
+  get isListening(): boolean {
+    return this.#isListening;
   }
 
   get exitCode(): number | null {
@@ -42,10 +42,10 @@ export class Replica {
     const args = [PROGRAM, '--id', String(this.id), '--ephemeral', '--log-level', 'warn', ...this.flags];
     const child = spawn(process.execPath, args, { stdio: 'pipe' });
     this.#child = child;
-    this.#listens = false;
+    this.#isListening = false;
     // The only line that a replica prints says that it is ready.
     child.stdout.on('data', () => {
-      this.#listens = true;
+      this.#isListening = true;
     });
     child.stderr.on('data', (text: Buffer) => {
       this.#log = (this.#log + text.toString()).slice(-LOG_BYTES);
@@ -61,14 +61,14 @@ export class Replica {
     this.#child?.kill(name);
   }
 
-  async end(name: 'SIGTERM' | 'SIGKILL'): Promise<void> {
+  async kill(name: 'SIGTERM' | 'SIGKILL'): Promise<void> {
     const child = this.#child;
     if (child === null || !this.isRunning) return;
-    const ended = once(child, 'exit');
+    const exited = once(child, 'exit');
     child.ref();
     child.kill(name);
     // A paused process receives SIGTERM only when it is resumed.
     if (name === 'SIGTERM') child.kill('SIGCONT');
-    await ended;
+    await exited;
   }
 }

@@ -44,7 +44,7 @@ import {
 } from '@kvd/socket';
 
 /** Authentication and authorization failures, which are logged. */
-const REFUSALS: ReadonlySet<ErrorCode> = new Set(['KVD_UNAUTHENTICATED', 'KVD_FORBIDDEN']);
+const AUTH_ERROR_CODES: ReadonlySet<ErrorCode> = new Set(['KVD_UNAUTHENTICATED', 'KVD_FORBIDDEN']);
 
 const MIB = 1024 * 1024;
 
@@ -110,8 +110,8 @@ export interface ClientConnectionHost {
   admit(bytes: number): boolean;
   release(bytes: number): void;
   /** The connection has ended. */
-  forget(connection: ClientConnection): void;
-  logOf(level: 'debug' | 'warn', event: string, connection: ClientConnection, reason: string): void;
+  remove(connection: ClientConnection): void;
+  logConnection(level: 'debug' | 'warn', event: string, connection: ClientConnection, reason: string): void;
   logRefusal(connection: ClientConnection, reason: string): void;
 }
 
@@ -121,7 +121,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   /** 'doomed' means that the connection is terminated at the end of this event loop turn. */
   private phase: 'handshake' | 'open' | 'doomed' | 'closed' = 'handshake';
   private readonly coalescer = new FrameCoalescer(CLIENT_FRAME_BYTES_MAX, (frame) => this.sendFrame(frame));
-  private readonly checked: CheckedConnection;
+  private readonly liveness: CheckedConnection;
   private readonly deadline: NodeJS.Timeout;
   /** The bytes held for each unanswered request, by request id. */
   private readonly unanswered = new Map<number, number>();
@@ -136,13 +136,13 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     /** The token that the client presented. */
     readonly token: TokenId,
   ) {
-    this.checked = listener.liveness.add(ws, socket, (reason) => this.terminate(reason));
+    this.liveness = listener.liveness.add(ws, socket, (reason) => this.terminate(reason));
     this.deadline = setTimeout(() => {
       this.end(CLOSE.handshakeTimeout, 'timed out waiting for the hello');
     }, listener.limits.handshakeMs);
     ws.on('message', (data, isBinary) => this.onMessage(asBytes(data), isBinary));
-    ws.on('error', (error) => this.broken(error.message));
-    ws.on('close', () => this.closed('closed'));
+    ws.on('error', (error) => this.onSocketError(error.message));
+    ws.on('close', () => this.onClosed('closed'));
   }
 
   get unansweredRequests(): number {
@@ -166,15 +166,15 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.unansweredBytes -= bytes;
     this.listener.release(bytes);
     const error = errorIn(response);
-    if (error !== null && REFUSALS.has(error.code)) this.listener.logRefusal(this, error.message);
-    this.answer(requestId, response);
+    if (error !== null && AUTH_ERROR_CODES.has(error.code)) this.listener.logRefusal(this, error.message);
+    this.sendResponse(requestId, response);
   }
 
   /** Sends a message to a watch. Nothing is sent to a watch that has ended or was closed. */
-  tell(watchId: number, message: WatchMessage): void {
+  notify(watchId: number, message: WatchMessage): void {
     if (!this.watches.has(watchId)) return;
     if (message.type === 'ended') this.watches.delete(watchId);
-    if (this.hasRoom()) this.coalescer.push(encodeWatchMessage(watchId, message));
+    if (this.maySend()) this.coalescer.push(encodeWatchMessage(watchId, message));
   }
 
   sendWelcome(bytes: Uint8Array): void {
@@ -182,7 +182,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   }
 
   onHello(hello: ClientHello): void {
-    if (this.isOver()) return;
+    if (this.isEnded()) return;
     if (this.phase === 'open') throw new KvdError('KVD_BAD_FRAME', 'unexpected second hello');
     const welcome = this.listener.welcome();
     if (hello.clusterId !== '' && welcome.clusterId !== '' && hello.clusterId !== welcome.clusterId) {
@@ -195,13 +195,13 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   }
 
   onRequest(requestId: number, request: Request): void {
-    if (!this.accepts('a request')) return;
+    if (!this.checkOpen('a request')) return;
     if (this.unanswered.has(requestId))
       throw new KvdError('KVD_BAD_FRAME', `request id ${requestId} is in use`);
     const bytes = request.type === 'mutate' ? request.command.length : 0;
-    const refusal = this.overload(bytes);
+    const refusal = this.whyOverloaded(bytes);
     if (refusal !== null) {
-      this.answer(requestId, errorResponse('KVD_OVERLOADED', refusal));
+      this.sendResponse(requestId, errorResponse('KVD_OVERLOADED', refusal));
       return;
     }
     this.unanswered.set(requestId, bytes);
@@ -210,18 +210,18 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   }
 
   onInvalidRequest(requestId: number, error: KvdError): void {
-    if (!this.accepts('a request')) return;
-    this.answer(requestId, errorResponse(error.code, error.message));
+    if (!this.checkOpen('a request')) return;
+    this.sendResponse(requestId, errorResponse(error.code, error.message));
   }
 
   onInvalidWatch(watchId: number, { code, message }: KvdError): void {
-    if (!this.accepts('a watch')) return;
+    if (!this.checkOpen('a watch')) return;
     this.beginWatch(watchId);
-    this.tell(watchId, { type: 'ended', code, message, resumeRevision: 0 });
+    this.notify(watchId, { type: 'ended', code, message, resumeRevision: 0 });
   }
 
   onWatch(watchId: number, request: WatchRequest): void {
-    if (!this.accepts('a watch')) return;
+    if (!this.checkOpen('a watch')) return;
     const { watchesMax } = this.listener.limits;
     const isFull = this.watches.size >= watchesMax;
     this.beginWatch(watchId);
@@ -231,7 +231,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     }
     const message = `too many watches on this connection (limit ${watchesMax})`;
     const { fromRevision: resumeRevision } = request;
-    this.tell(watchId, { type: 'ended', code: 'KVD_OVERLOADED', message, resumeRevision });
+    this.notify(watchId, { type: 'ended', code: 'KVD_OVERLOADED', message, resumeRevision });
   }
 
   private beginWatch(watchId: number): void {
@@ -240,7 +240,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   }
 
   onUnwatch(watchId: number): void {
-    if (!this.accepts('an unwatch')) return;
+    if (!this.checkOpen('an unwatch')) return;
     // The watch may have ended while the client's message was in flight.
     if (this.watches.delete(watchId)) this.listener.handler.onUnwatch(this, watchId);
   }
@@ -249,7 +249,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   refuse(error: KvdError): void {
     if (this.phase === 'closed') return;
     this.coalescer.push(encodeResponse(0, errorResponse(error.code, error.message)));
-    this.listener.logOf('warn', 'client-refused', this, `${error.code}: ${error.message}`);
+    this.listener.logConnection('warn', 'client-refused', this, `${error.code}: ${error.message}`);
     this.end(closeCodeOf(error), error.message);
   }
 
@@ -258,25 +258,25 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     if (this.phase === 'closed') return;
     this.coalescer.flush();
     this.ws.close(code, closeReason(reason));
-    this.closed(reason);
+    this.onClosed(reason);
   }
 
   /**
    * Returns false if the connection has ended.
    * @throws KvdError KVD_BAD_FRAME: no hello has been received yet
    */
-  private accepts(what: string): boolean {
+  private checkOpen(what: string): boolean {
     if (this.phase === 'handshake') throw new KvdError('KVD_BAD_FRAME', `${what} before the hello`);
     return this.phase === 'open';
   }
 
-  private isOver(): boolean {
+  private isEnded(): boolean {
     return this.phase === 'doomed' || this.phase === 'closed';
   }
 
   private onMessage(bytes: Uint8Array, isBinary: boolean): void {
-    if (this.isOver()) return;
-    this.checked.heard();
+    if (this.isEnded()) return;
+    this.liveness.onActivity();
     try {
       if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'unexpected text message');
       decodeClientFrame(bytes, this);
@@ -287,7 +287,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   }
 
   /** Admission control: returns why a request cannot be accepted, or null if it was admitted. */
-  private overload(bytes: number): string | null {
+  private whyOverloaded(bytes: number): string | null {
     const { requestsMax, requestBytesMax } = this.listener.limits;
     if (this.unanswered.size >= requestsMax)
       return `too many pending requests on this connection (limit ${requestsMax})`;
@@ -298,7 +298,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   }
 
   /** May anything be sent? A client that reads none of its responses is disconnected. */
-  private hasRoom(): boolean {
+  private maySend(): boolean {
     if (this.phase !== 'open') return false;
     const buffered = this.bufferedBytes;
     if (buffered <= 2 * this.listener.limits.bufferedHardBytes) return true;
@@ -308,8 +308,8 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     return false;
   }
 
-  private answer(requestId: number, response: Response): void {
-    if (!this.hasRoom()) return;
+  private sendResponse(requestId: number, response: Response): void {
+    if (!this.maySend()) return;
     const { bufferedHardBytes } = this.listener.limits;
     const buffered = this.bufferedBytes;
     let bytes = encodeResponse(requestId, response);
@@ -346,32 +346,32 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
 
   private terminate(reason: string): void {
     if (this.phase === 'closed') return;
-    this.listener.logOf('warn', 'client-cut', this, reason);
+    this.listener.logConnection('warn', 'client-cut', this, reason);
     this.coalescer.clear();
     this.ws.terminate();
-    this.closed(reason);
+    this.onClosed(reason);
   }
 
   /** ws closes the connection itself, and sends the client the reason, when a message is too large or not masked. */
-  private broken(reason: string): void {
+  private onSocketError(reason: string): void {
     if (this.phase === 'closed') return;
-    this.listener.logOf('warn', 'client-broken', this, reason);
-    this.closed(reason);
+    this.listener.logConnection('warn', 'client-broken', this, reason);
+    this.onClosed(reason);
   }
 
   /** Ends the connection for the listener and the replica. The socket may take longer to close. */
-  private closed(reason: string): void {
+  private onClosed(reason: string): void {
     if (this.phase === 'closed') return;
     this.phase = 'closed';
     clearTimeout(this.deadline);
-    this.checked.remove();
+    this.liveness.remove();
     this.listener.release(this.unansweredBytes);
     this.unanswered.clear();
     this.unansweredBytes = 0;
     this.watches.clear();
     // A paused socket would never receive the other end's close frame.
     if (this.ws.isPaused) this.ws.resume();
-    this.listener.logOf('debug', 'client-closed', this, reason);
-    this.listener.forget(this);
+    this.listener.logConnection('debug', 'client-closed', this, reason);
+    this.listener.remove(this);
   }
 }

@@ -135,19 +135,19 @@ export class ClientListener implements ClientConnectionHost {
     this.requestBytes -= bytes;
   }
 
-  forget(connection: ClientConnection): void {
+  remove(connection: ClientConnection): void {
     this.connections.delete(connection);
     this.handler.onClosed(connection);
   }
 
-  logOf(level: 'debug' | 'warn', event: string, connection: ClientConnection, reason: string): void {
+  logConnection(level: 'debug' | 'warn', event: string, connection: ClientConnection, reason: string): void {
     const { name, remoteAddress } = connection;
     this.log(level, event, { client: name, remoteAddress, reason });
   }
 
   logRefusal({ name, remoteAddress, token }: ClientConnection, reason: string): void {
     const fields = { client: name, remoteAddress, reason };
-    this.refusals.note(token || remoteAddress, REFUSAL_LINES_MAX, `${remoteAddress} ${reason}`, fields);
+    this.refusals.record(token || remoteAddress, REFUSAL_LINES_MAX, `${remoteAddress} ${reason}`, fields);
   }
 
   private log(level: 'debug' | 'warn', event: string, fields: Readonly<Record<string, unknown>>): void {
@@ -156,7 +156,7 @@ export class ClientListener implements ClientConnectionHost {
       return;
     }
     // A refused connection is retried from another port, so all of them are rate-limited together.
-    const suppressed = this.logLimiter.pass(event);
+    const suppressed = this.logLimiter.admit(event);
     if (suppressed !== null) this.options.trace.event(level, event, { ...fields, suppressed });
   }
 }

@@ -39,16 +39,16 @@ export interface DuplicateDetectorHost {
    * lost.
    */
   readmit(inbound: InboundPeerConnection, peer: Identity, isLost: boolean): void;
-  log(level: 'error', event: string, about: string, fields: Readonly<Record<string, unknown>>): void;
+  log(level: 'error', event: string, key: string, fields: Readonly<Record<string, unknown>>): void;
 }
 
 /** After this multiple of aloneMs, a replica that does not lead trusts the remaining process. */
 const NON_LEADER_WAIT_FACTOR = 6;
 /** More incarnations than a cluster has replicas. The oldest are forgotten. */
-const KNOWN_MAX = 64;
+const DUPLICATES_MAX = 64;
 
 export class DuplicateIncarnationDetector {
-  private readonly known = new Map<Incarnation, DuplicateIncarnation>();
+  private readonly duplicates = new Map<Incarnation, DuplicateIncarnation>();
   private readonly timers = new Set<NodeJS.Timeout>();
 
   constructor(private readonly host: DuplicateDetectorHost) {}
@@ -56,59 +56,70 @@ export class DuplicateIncarnationDetector {
   /** Pairs of processes that were both connected recently, and those of which one remains and may not vote yet. */
   get reports(): readonly DuplicateIncarnationReport[] {
     const sinceMs = performance.now() - this.host.aloneMs;
-    return [...this.known.values()]
+    return [...this.duplicates.values()]
       .filter(({ seenMs, muted }) => seenMs > sinceMs || (muted !== null && muted.isOpen && muted.isMuted))
       .map(({ id, addresses }) => ({ id, addresses: [...addresses].sort() }));
   }
 
   /** Returns false if everything that arrives on the new connection is to be ignored. */
   admit(inbound: InboundPeerConnection, peer: Identity): boolean {
-    const duplicate = this.known.get(peer.incarnation);
+    const duplicate = this.duplicates.get(peer.incarnation);
     if (duplicate === undefined) return true;
     duplicate.muted = inbound;
-    this.tryLater(inbound, peer, duplicate);
+    this.scheduleReadmission(inbound, peer, duplicate);
     return false;
   }
 
   /** Closes the older of two connections, or both if each has its own process. */
   async compare(peer: Identity, older: InboundPeerConnection, newer: InboundPeerConnection): Promise<void> {
-    const alive = await Promise.all([older.answers(), newer.answers()]);
+    const alive = await Promise.all([older.respondsToPing(), newer.respondsToPing()]);
     if (alive.includes(false)) {
       older.close(CLOSE.replaced, 'replaced by a newer connection from the same replica');
       return;
     }
     const { replicaId: id, incarnation } = peer;
-    const duplicate = this.known.get(incarnation) ?? { id, addresses: new Set(), seenMs: 0, muted: null };
-    this.known.delete(incarnation);
-    this.known.set(incarnation, duplicate);
-    for (const [oldest] of this.known) if (this.known.size > KNOWN_MAX) this.known.delete(oldest);
+    const duplicate = this.duplicates.get(incarnation) ?? {
+      id,
+      addresses: new Set(),
+      seenMs: 0,
+      muted: null,
+    };
+    this.duplicates.delete(incarnation);
+    this.duplicates.set(incarnation, duplicate);
+    for (const [oldest] of this.duplicates)
+      if (this.duplicates.size > DUPLICATES_MAX) this.duplicates.delete(oldest);
     duplicate.seenMs = performance.now();
-    for (const { theirs } of [older, newer]) if (theirs !== null) duplicate.addresses.add(theirs.address);
+    for (const { handshake } of [older, newer])
+      if (handshake !== null) duplicate.addresses.add(handshake.address);
     const reason = reasonOf(duplicate);
     this.host.log('error', 'peer-twins', incarnation, {
       peer: id,
       addresses: [...duplicate.addresses],
       reason,
     });
-    for (const inbound of [older, newer]) inbound.close(CLOSE.twins, reason);
+    for (const inbound of [older, newer]) inbound.close(CLOSE.duplicateIncarnation, reason);
   }
 
   close(): void {
     for (const timer of this.timers) clearTimeout(timer);
   }
 
-  private tryLater(inbound: InboundPeerConnection, peer: Identity, duplicate: DuplicateIncarnation): void {
+  private scheduleReadmission(
+    inbound: InboundPeerConnection,
+    peer: Identity,
+    duplicate: DuplicateIncarnation,
+  ): void {
     const { aloneMs } = this.host;
     const timer = setTimeout(() => {
       this.timers.delete(timer);
       if (!inbound.isOpen) return;
       const sinceMs = performance.now() - duplicate.seenMs;
       const isLost = this.host.isLeading();
-      const isOver = sinceMs >= (isLost ? aloneMs : NON_LEADER_WAIT_FACTOR * aloneMs);
-      if (isOver && !isLost) this.known.delete(peer.incarnation);
-      if (isOver) this.host.readmit(inbound, peer, isLost);
+      const hasWaitedEnough = sinceMs >= (isLost ? aloneMs : NON_LEADER_WAIT_FACTOR * aloneMs);
+      if (hasWaitedEnough && !isLost) this.duplicates.delete(peer.incarnation);
+      if (hasWaitedEnough) this.host.readmit(inbound, peer, isLost);
       // The process will redial. The reason explains why it has to wait.
-      else inbound.close(CLOSE.twins, reasonOf(duplicate));
+      else inbound.close(CLOSE.duplicateIncarnation, reasonOf(duplicate));
     }, aloneMs);
     this.timers.add(timer);
   }

@@ -7,7 +7,7 @@ import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
 import { FOUNDING_BYTES_MAX, KvdError } from '@kvd/protocol';
-import { decodePeerHello, DIALLED_HEADER, encodePeerHello, LEVEL_HEADER } from '@kvd/replica';
+import { decodePeerHello, DIALED_HEADER, encodePeerHello, CLUSTER_VERSION_HEADER } from '@kvd/replica';
 import type { WebSocket } from 'ws';
 import {
   asBytes,
@@ -23,29 +23,29 @@ import type { IncomingMessage } from 'node:http';
 import {
   checkCertificate,
   checkPeerHello,
-  numberIn,
+  integerHeader,
   type PeerHandshake,
-  type Refusal,
+  type HandshakeRefusal,
 } from './peer-handshake.js';
 import type { PeerHost } from './peer-host.js';
 
 /** What an inbound connection needs from the mesh that it belongs to. */
 export interface InboundPeerConnectionHost extends PeerHost {
   /** Checks a peer whose hello is valid. Returns why it is refused nevertheless, or null. */
-  admit(peer: Identity): Refusal | null;
-  onProven(socket: Duplex): void;
+  admit(peer: Identity): HandshakeRefusal | null;
+  onAuthenticated(socket: Duplex): void;
   /** A replica of another cluster has dialed this replica as one of its members. */
-  onRival(theirs: PeerHandshake): void;
+  onForeignCluster(theirs: PeerHandshake): void;
   /** The handshake is done. */
-  onEstablished(inlet: InboundPeerConnection, peer: Identity, theirs: PeerHandshake): void;
+  onEstablished(inbound: InboundPeerConnection, peer: Identity, theirs: PeerHandshake): void;
   /** @throws KvdError KVD_BAD_FRAME: the bytes are not valid */
   onFrame(peer: Identity, bytes: Uint8Array): void;
   /** Called once, even if there was no handshake. */
-  onClosed(inlet: InboundPeerConnection): void;
+  onClosed(inbound: InboundPeerConnection): void;
 }
 
 /** No more than this is buffered for a peer that does not read. */
-const AHEAD_BYTES_MAX = 1024 * 1024;
+const PRIORITY_BYTES_MAX = 1024 * 1024;
 /** A hello contains the founding list and little else. Unauthenticated peers can send no more than that. */
 const HELLO_BYTES_MAX = FOUNDING_BYTES_MAX + 1024;
 /** A peer's own connection is dead when nothing arrives for this long although data is in flight. */
@@ -59,16 +59,19 @@ export class InboundPeerConnection {
   /** If true, everything that arrives is dropped. */
   isMuted = false;
   /** The hello of the peer. */
-  theirs: PeerHandshake | null = null;
+  handshake: PeerHandshake | null = null;
   private closing = false;
   private readonly remoteAddress: string;
   /** The highest cluster version that the peer supports. */
-  private readonly level: number;
+  private readonly supportedVersion: number;
   /** The id that the peer has dialed, or 0 if unknown. */
-  private readonly dialled: number;
+  private readonly dialedId: number;
   /** When isAlive() last found that more data had arrived. */
-  private seen: { readonly bytesRead: number | undefined; readonly atMs: number } = { bytesRead: 0, atMs: 0 };
-  private readonly checked: CheckedConnection;
+  private lastRead: { readonly bytesRead: number | undefined; readonly atMs: number } = {
+    bytesRead: 0,
+    atMs: 0,
+  };
+  private readonly liveness: CheckedConnection;
   private readonly deadline: NodeJS.Timeout;
 
   constructor(
@@ -78,9 +81,9 @@ export class InboundPeerConnection {
     request: IncomingMessage,
   ) {
     this.remoteAddress = remoteAddressOf(request);
-    this.level = numberIn(request.headers, LEVEL_HEADER);
-    this.dialled = numberIn(request.headers, DIALLED_HEADER);
-    this.checked = host.liveness.add(ws, socket, (reason) => {
+    this.supportedVersion = integerHeader(request.headers, CLUSTER_VERSION_HEADER);
+    this.dialedId = integerHeader(request.headers, DIALED_HEADER);
+    this.liveness = host.liveness.add(ws, socket, (reason) => {
       this.log('warn', 'peer-silent', reason);
       ws.terminate();
     });
@@ -88,19 +91,19 @@ export class InboundPeerConnection {
       () => this.refuse(CLOSE.handshakeTimeout, 'timed out waiting for the hello'),
       host.limits.handshakeMs,
     );
-    this.boundHello();
+    this.limitHelloSize();
     ws.on('message', (data, isBinary) => this.onMessage(asBytes(data), isBinary));
     ws.on('error', (error) => this.log('warn', 'peer-broken', error.message));
     ws.on('close', () => {
       clearTimeout(this.deadline);
-      this.checked.remove();
+      this.liveness.remove();
       host.onClosed(this);
     });
   }
 
   /** Returns false if the frame was dropped. */
-  sendAhead(bytes: Uint8Array): boolean {
-    if (!this.isOpen || this.ws.bufferedAmount > AHEAD_BYTES_MAX) return false;
+  sendPriority(bytes: Uint8Array): boolean {
+    if (!this.isOpen || this.ws.bufferedAmount > PRIORITY_BYTES_MAX) return false;
     this.ws.send(bytes);
     return true;
   }
@@ -112,8 +115,8 @@ export class InboundPeerConnection {
   isAlive(): boolean {
     const nowMs = performance.now();
     const { bytesRead } = this.socket as Partial<Socket>;
-    if (bytesRead !== this.seen.bytesRead) this.seen = { bytesRead, atMs: nowMs };
-    return nowMs - this.seen.atMs < DEAD_MS;
+    if (bytesRead !== this.lastRead.bytesRead) this.lastRead = { bytesRead, atMs: nowMs };
+    return nowMs - this.lastRead.atMs < DEAD_MS;
   }
 
   get isOpen(): boolean {
@@ -121,7 +124,7 @@ export class InboundPeerConnection {
   }
 
   /** Pings the other end to check whether a process still uses this connection. */
-  answers(): Promise<boolean> {
+  respondsToPing(): Promise<boolean> {
     return new Promise((resolve) => {
       const nonce = String(Math.random());
       const end = (isAlive: boolean): void => {
@@ -142,12 +145,12 @@ export class InboundPeerConnection {
 
   /** True if part of a large message has arrived since the last call. */
   isArriving(): boolean {
-    return this.checked.isMoving();
+    return this.liveness.isTransferring();
   }
 
   /** Checks the peer again after the cluster id or the cluster version has changed. */
   recheck(): void {
-    const refusal = this.theirs === null ? null : checkPeerHello(this.host.hello(), this.theirs, null);
+    const refusal = this.handshake === null ? null : checkPeerHello(this.host.hello(), this.handshake, null);
     if (refusal !== null) this.refuse(refusal.code, refusal.reason);
   }
 
@@ -158,7 +161,7 @@ export class InboundPeerConnection {
   }
 
   /** Terminates the connection if more data than a hello arrives before the handshake. */
-  private boundHello(): void {
+  private limitHelloSize(): void {
     let length = 0;
     const onData = (chunk: Buffer): void => {
       length += chunk.length;
@@ -173,14 +176,19 @@ export class InboundPeerConnection {
 
   private onMessage(bytes: Uint8Array, isBinary: boolean): void {
     if (this.closing) return;
-    this.checked.heard();
+    this.liveness.onActivity();
     try {
       if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'unexpected text message');
-      if (this.peer === null) this.onHello({ ...decodePeerHello(bytes), level: this.level, clusterLevel: 0 });
+      if (this.peer === null)
+        this.onHello({
+          ...decodePeerHello(bytes),
+          supportedVersion: this.supportedVersion,
+          clusterVersion: 0,
+        });
       else if (!this.isMuted) this.host.onFrame(this.peer, bytes);
     } catch (error) {
-      const bad = asRefusal(error);
-      this.refuse(closeCodeOf(bad), bad.message);
+      const refusal = asRefusal(error);
+      this.refuse(closeCodeOf(refusal), refusal.message);
     }
   }
 
@@ -188,14 +196,15 @@ export class InboundPeerConnection {
     const ours = this.host.hello();
     const peer = { replicaId: theirs.replicaId, incarnation: theirs.incarnation };
     // Checked in this order because the later refusals reveal which cluster this is, and who its members are.
-    const isForOther = this.dialled !== 0 && this.dialled !== ours.replicaId;
+    const isForOther = this.dialedId !== 0 && this.dialedId !== ours.replicaId;
     const refusal =
       checkCertificate(this.host.tls, this.socket, theirs) ??
       checkPeerHello(ours, theirs, null) ??
       (isForOther ? null : this.host.admit(peer));
     if (refusal !== null && !(isForOther && refusal.code === CLOSE.wrongIdentity)) {
       this.refuse(refusal.code, refusal.reason);
-      if (refusal.code === CLOSE.wrongCluster && this.dialled === ours.replicaId) this.host.onRival(theirs);
+      if (refusal.code === CLOSE.wrongCluster && this.dialedId === ours.replicaId)
+        this.host.onForeignCluster(theirs);
       return;
     }
     if (isForOther) {
@@ -205,10 +214,10 @@ export class InboundPeerConnection {
       return;
     }
     clearTimeout(this.deadline);
-    this.theirs = theirs;
+    this.handshake = theirs;
     this.peer = peer;
     this.ws.send(encodePeerHello(ours));
-    this.host.onProven(this.socket);
+    this.host.onAuthenticated(this.socket);
     this.host.onEstablished(this, peer, theirs);
   }
 

@@ -3,8 +3,8 @@
 type Fields = Readonly<Record<string, unknown>>;
 
 interface Interval {
-  readonly said: Set<string>;
-  leftOut: number;
+  readonly logged: Set<string>;
+  suppressed: number;
   last: Fields;
   readonly timer: NodeJS.Timeout;
 }
@@ -27,16 +27,16 @@ export class RefusalLog {
   }
 
   /** @param what a deduplication key: refusals with the same one get only one line */
-  note(client: string, linesMax: number, what: string, fields: Fields): void {
-    const who = this.#intervals.has(client) || this.#intervals.size < CLIENTS_MAX ? client : '';
-    const interval = this.#intervals.get(who);
+  record(client: string, linesMax: number, key: string, fields: Fields): void {
+    const bucket = this.#intervals.has(client) || this.#intervals.size < CLIENTS_MAX ? client : '';
+    const interval = this.#intervals.get(bucket);
     if (interval === undefined) {
-      this.#begin(who, what, fields, 0);
-    } else if (interval.said.size < linesMax && !interval.said.has(what)) {
-      interval.said.add(what);
+      this.#begin(bucket, key, fields, 0);
+    } else if (interval.logged.size < linesMax && !interval.logged.has(key)) {
+      interval.logged.add(key);
       this.#log({ ...fields, suppressed: 0 });
     } else {
-      interval.leftOut += 1;
+      interval.suppressed += 1;
       interval.last = fields;
     }
   }
@@ -46,18 +46,18 @@ export class RefusalLog {
     this.#intervals.clear();
   }
 
-  #begin(who: string, what: string, fields: Fields, suppressed: number): void {
-    const timer = setTimeout(() => this.#end(who), this.#intervalMs);
+  #begin(bucket: string, key: string, fields: Fields, suppressed: number): void {
+    const timer = setTimeout(() => this.#end(bucket), this.#intervalMs);
     timer.unref();
-    this.#intervals.set(who, { said: new Set([what]), leftOut: 0, last: fields, timer });
+    this.#intervals.set(bucket, { logged: new Set([key]), suppressed: 0, last: fields, timer });
     this.#log({ ...fields, suppressed });
   }
 
-  #end(who: string): void {
-    const interval = this.#intervals.get(who);
-    this.#intervals.delete(who);
-    if (interval !== undefined && interval.leftOut > 0)
-      this.#begin(who, '', interval.last, interval.leftOut - 1);
+  #end(bucket: string): void {
+    const interval = this.#intervals.get(bucket);
+    this.#intervals.delete(bucket);
+    if (interval !== undefined && interval.suppressed > 0)
+      this.#begin(bucket, '', interval.last, interval.suppressed - 1);
   }
 }
 
@@ -73,7 +73,7 @@ export class LogLimiter {
    * Returns null if a line with this key is to be suppressed, and otherwise how many were suppressed since the last
    * one.
    */
-  pass(key: string): number | null {
+  admit(key: string): number | null {
     const nowMs = performance.now();
     const last = this.lastMs.get(key);
     if (last !== undefined && nowMs - last.atMs < this.intervalMs) {

@@ -12,33 +12,33 @@ import { type ConnectionOptions, TLSSocket } from 'node:tls';
 /** A peer-hello, together with what is sent alongside it in a header. */
 export interface PeerHandshake extends PeerHello {
   /** The highest cluster version that its sender supports. */
-  readonly level: number;
+  readonly supportedVersion: number;
   /** The version of its sender's cluster, as far as known. It is not transmitted, so it is 0 for a peer. */
-  readonly clusterLevel: number;
+  readonly clusterVersion: number;
 }
 
 /** Why a connection is refused. */
-export interface Refusal {
+export interface HandshakeRefusal {
   readonly code: CloseCode;
   readonly reason: string;
 }
 
 /**
- * `dialled` is the id under which the sender of `theirs` was dialed, or null if it dialed this replica. Decoding the
+ * `dialedId` is the id under which the sender of `theirs` was dialed, or null if it dialed this replica. Decoding the
  * hello has already checked the protocol version.
  */
 export function checkPeerHello(
   ours: PeerHandshake,
   theirs: PeerHandshake,
-  dialled: number | null,
-): Refusal | null {
+  dialedId: number | null,
+): HandshakeRefusal | null {
   if (ours.clusterId !== '' && theirs.clusterId !== '' && ours.clusterId !== theirs.clusterId) {
     const reason = `replica ${theirs.replicaId} belongs to cluster ${theirs.clusterId}, not ${ours.clusterId}`;
     return { code: CLOSE.wrongCluster, reason };
   }
   if (hasOtherFounders(ours.founding, theirs.founding)) {
     const reason = `replica ${theirs.replicaId} was founded with ${theirs.founding}, not ${ours.founding}`;
-    return { code: CLOSE.otherFounding, reason };
+    return { code: CLOSE.foundingMismatch, reason };
   }
   if (theirs.replicaId === ours.replicaId) {
     const reason =
@@ -47,21 +47,21 @@ export function checkPeerHello(
         : `another process is running as replica ${ours.replicaId}, with incarnation ${theirs.incarnation}`;
     return { code: CLOSE.wrongIdentity, reason };
   }
-  if (dialled !== null && theirs.replicaId !== dialled) {
+  if (dialedId !== null && theirs.replicaId !== dialedId) {
     return {
       code: CLOSE.wrongIdentity,
-      reason: `expected replica ${dialled} at this address, but found replica ${theirs.replicaId}`,
+      reason: `expected replica ${dialedId} at this address, but found replica ${theirs.replicaId}`,
     };
   }
-  if (theirs.level < ours.clusterLevel) {
-    const reason = `replica ${theirs.replicaId} is too old: it supports cluster version ${theirs.level}, but the cluster is at version ${ours.clusterLevel}`;
-    return { code: CLOSE.levelTooLow, reason };
+  if (theirs.supportedVersion < ours.clusterVersion) {
+    const reason = `replica ${theirs.replicaId} is too old: it supports cluster version ${theirs.supportedVersion}, but the cluster is at version ${ours.clusterVersion}`;
+    return { code: CLOSE.clusterVersionTooLow, reason };
   }
   return null;
 }
 
 /** The number in a header of a request or its response, or 0 if there is none. */
-export function numberIn(headers: IncomingHttpHeaders, name: string): number {
+export function integerHeader(headers: IncomingHttpHeaders, name: string): number {
   const value = headers[name];
   return typeof value === 'string' && /^\d{1,10}$/.test(value) ? Number(value) : 0;
 }
@@ -81,9 +81,9 @@ export interface PeerTls {
    */
   readonly acceptsPlain: boolean;
   /** Options for the next connection to a peer. They trust the certificates of the cluster's CA, for any host. */
-  dial(): ConnectionOptions;
+  connectionOptions(): ConnectionOptions;
   /** Why the other end of a connection is not a replica at `address` (HOST:PORT), or null if it may be one. */
-  whyNoReplica(socket: TLSSocket, address: string): string | null;
+  whyNotReplica(socket: TLSSocket, address: string): string | null;
 }
 
 /** TLS clients without a certificate are refused before their hello; replicas and other known clients only after it. */
@@ -96,14 +96,14 @@ export function checkCertificate(
   tls: PeerTls | null,
   socket: Duplex | null,
   { replicaId, address }: PeerHandshake,
-): Refusal | null {
+): HandshakeRefusal | null {
   if (tls === null) return null;
   if (!(socket instanceof TLSSocket)) {
     if (tls.acceptsPlain) return null;
-    return { code: CLOSE.notProven, reason: `replica ${replicaId} connects without TLS` };
+    return { code: CLOSE.unauthenticated, reason: `replica ${replicaId} connects without TLS` };
   }
-  const why = tls.whyNoReplica(socket, address);
-  return why === null
+  const reason = tls.whyNotReplica(socket, address);
+  return reason === null
     ? null
-    : { code: CLOSE.notProven, reason: `replica ${replicaId} at ${address}: ${why}` };
+    : { code: CLOSE.unauthenticated, reason: `replica ${replicaId} at ${address}: ${reason}` };
 }

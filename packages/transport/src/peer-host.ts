@@ -23,12 +23,12 @@ export const DEFAULT_PEER_LIMITS = {
    * peer's id. Replicas that have since become members still count until they reconnect, so this must allow for all
    * members.
    */
-  strangersMax: MEMBERS_MAX,
+  nonMembersMax: MEMBERS_MAX,
   /**
    * After a duplicate incarnation (two processes on copies of one data directory), the remaining process is accepted
    * again once it has been alone for this long.
    */
-  twinAloneMs: 5_000,
+  duplicateAloneMs: 5_000,
   /** Interval at which a repeated line is logged. */
   logIntervalMs: 10_000,
   // These are LivenessLimits.
@@ -48,11 +48,11 @@ export interface PeerHost {
   readonly tls: PeerTls | null;
   /** This replica's current hello. */
   hello(): PeerHandshake;
-  /** Lines with the same event and the same `about` count as repeats, and are rate-limited. */
+  /** Lines with the same event and the same `key` count as repeats, and are rate-limited. */
   log(
     level: 'info' | 'warn' | 'error',
     event: string,
-    about: string,
+    key: string,
     fields: Readonly<Record<string, unknown>>,
   ): void;
 }

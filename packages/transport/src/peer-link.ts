@@ -12,8 +12,8 @@
  */
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
-import { errorMessage, PEER_FRAME_BYTES_MAX, whyNoTls } from '@kvd/protocol';
-import { decodePeerHello, DIALLED_HEADER, encodePeerHello, LEVEL_HEADER } from '@kvd/replica';
+import { errorMessage, PEER_FRAME_BYTES_MAX, describeTlsError } from '@kvd/protocol';
+import { decodePeerHello, DIALED_HEADER, encodePeerHello, CLUSTER_VERSION_HEADER } from '@kvd/replica';
 import { WebSocket } from 'ws';
 import {
   asBytes,
@@ -31,7 +31,7 @@ import {
 import {
   checkCertificate,
   checkPeerHello,
-  numberIn,
+  integerHeader,
   type PeerHandshake,
   type PeerTls,
 } from './peer-handshake.js';
@@ -45,11 +45,11 @@ export interface PeerLinkHost extends PeerHost {
    *
    * @throws KvdError KVD_BAD_FRAME: the bytes are not valid
    */
-  onAhead(peer: PeerHandshake, bytes: Uint8Array): void;
+  onPriorityFrame(peer: PeerHandshake, bytes: Uint8Array): void;
   /** The peer has detected a duplicate incarnation: two processes run on copies of this replica's directory. */
-  onTwin(reason: string): void;
+  onDuplicateDetected(reason: string): void;
   /** A replica of this cluster other than the dialed one has answered. */
-  onOther(peer: PeerHandshake, address: string): void;
+  onUnexpectedReplica(peer: PeerHandshake, address: string): void;
 }
 
 type LinkState =
@@ -80,7 +80,7 @@ export const ZERO_PEER_COUNTS = {
 export type PeerCounts = typeof ZERO_PEER_COUNTS;
 
 /** With this much in flight the link is late. At 1 MB per second, that takes 65 ms to send. */
-const LATE_BYTES = 64 * 1024;
+const BACKLOG_BYTES = 64 * 1024;
 
 export class PeerLink {
   private state: LinkState;
@@ -91,32 +91,32 @@ export class PeerLink {
   /** The buffer has overflowed. Messages are dropped until half of it has been sent. */
   private full = false;
   /** TLS has just failed, and the peer may not have it enabled yet: dial once without it. */
-  private triesPlain = false;
+  private triesPlaintext = false;
   /** True if the last answer came from a replica of another cluster. */
   isReplaced = false;
   /** The index of the address being dialed. It advances to the next one when the peer is not found there. */
-  private turn = 0;
+  private addressIndex = 0;
 
   constructor(
     private readonly host: PeerLinkHost,
     private readonly peerId: number,
     /** Addresses where the peer may be, the most likely one first. */
-    private places: readonly string[],
+    private addresses: readonly string[],
     private readonly counts: PeerCounts,
   ) {
     this.state = this.dial();
   }
 
   get address(): string {
-    return this.places[this.turn] ?? '';
+    return this.addresses[this.addressIndex] ?? '';
   }
 
   /** Updates the peer's possible addresses. Returns false if a new link would find it sooner. */
-  looksAt(places: readonly string[]): boolean {
-    const turn = places.indexOf(this.address);
-    if (this.places.join() !== places.join() && (!this.connected || turn < 0)) return false;
-    this.places = places;
-    this.turn = turn;
+  updateAddresses(addresses: readonly string[]): boolean {
+    const index = addresses.indexOf(this.address);
+    if (this.addresses.join() !== addresses.join() && (!this.connected || index < 0)) return false;
+    this.addresses = addresses;
+    this.addressIndex = index;
     return true;
   }
 
@@ -136,21 +136,22 @@ export class PeerLink {
   }
 
   /** The peer has just connected to this replica, so it is up: dial immediately, skipping the rest of the backoff. */
-  peerCameIn(peer: Identity, address: string): void {
+  onPeerConnected(peer: Identity, address: string): void {
     const { state } = this;
-    const turn = this.places.indexOf(address);
+    const index = this.addresses.indexOf(address);
     if (state.phase === 'up') {
       // The peer has moved, or another process has replaced it at its address. A process with the same id at another
       // address is a second one, and the link is kept.
       const isSame = state.peer.incarnation === peer.incarnation;
       if (isSame === (address === state.peer.address)) return;
       state.ws.terminate();
-      if (turn >= 0) this.turn = turn;
+      if (index >= 0) this.addressIndex = index;
       return;
     }
-    if (state.phase === 'closed' || (state.phase === 'dialling' && [this.turn, -1].includes(turn))) return;
-    this.leave(state);
-    this.turn = Math.max(0, turn);
+    if (state.phase === 'closed' || (state.phase === 'dialling' && [this.addressIndex, -1].includes(index)))
+      return;
+    this.clearTimer(state);
+    this.addressIndex = Math.max(0, index);
     this.state = this.dial();
     if (state.phase === 'dialling') state.ws.terminate();
   }
@@ -171,23 +172,23 @@ export class PeerLink {
     return this.state.phase === 'up' ? this.state.peer : null;
   }
 
-  get isLate(): boolean {
-    return this.connected && this.flow.sent - this.flow.read >= LATE_BYTES;
+  get isBacklogged(): boolean {
+    return this.connected && this.flow.sent - this.flow.read >= BACKLOG_BYTES;
   }
 
   /** Flushes buffered messages and closes the link permanently. */
   close(): void {
     const state = this.state;
     if (state.phase === 'up') this.coalescer.flush();
-    this.leave(state);
+    this.clearTimer(state);
     this.state = { phase: 'closed' };
     if (state.phase === 'up' || state.phase === 'dialling') state.ws.close(CLOSE.stopping, 'stopping');
   }
 
   private dial(): LinkState {
     const { limits } = this.host;
-    const tls = this.triesPlain ? null : this.host.tls;
-    this.triesPlain = false;
+    const tls = this.triesPlaintext ? null : this.host.tls;
+    this.triesPlaintext = false;
     const deadline = new DialDeadline(this.address, limits.handshakeMs, (reason) => {
       this.log('warn', 'peer-unreachable', reason);
       ws.terminate();
@@ -197,37 +198,37 @@ export class PeerLink {
       const options = {
         ...clientOptions(PEER_FRAME_BYTES_MAX, deadline),
         headers: {
-          [LEVEL_HEADER]: String(this.host.hello().level),
-          [DIALLED_HEADER]: String(this.peerId),
+          [CLUSTER_VERSION_HEADER]: String(this.host.hello().supportedVersion),
+          [DIALED_HEADER]: String(this.peerId),
         },
       };
-      ws = dialWebSocket(this.address, '/peer', options, tls?.dial() ?? null);
+      ws = dialWebSocket(this.address, '/peer', options, tls?.connectionOptions() ?? null);
     } catch (error) {
       deadline.clear();
       this.host.log('error', 'peer-address-invalid', this.address, {
         peer: this.peerId,
         reason: String(error),
       });
-      this.tryNext();
-      return this.wait();
+      this.advanceAddress();
+      return this.scheduleRedial();
     }
     let socket: Duplex | null = null;
-    let checked: CheckedConnection | null = null;
+    let liveness: CheckedConnection | null = null;
     let level = 0;
     ws.on('upgrade', (response) => {
       socket = response.socket;
-      level = numberIn(response.headers, LEVEL_HEADER);
+      level = integerHeader(response.headers, CLUSTER_VERSION_HEADER);
     });
     ws.on('open', () => {
       if (!this.isCurrent(ws) || socket === null) return;
-      checked = this.host.liveness.add(ws, socket, (reason) => {
+      liveness = this.host.liveness.add(ws, socket, (reason) => {
         this.log('warn', 'peer-silent', reason);
         ws.terminate();
       });
       ws.send(encodePeerHello(this.host.hello()));
     });
     ws.on('message', (data) => {
-      checked?.heard();
+      liveness?.onActivity();
       this.onMessage(ws, socket, asBytes(data), level);
     });
     ws.on('pong', (data) => {
@@ -237,14 +238,14 @@ export class PeerLink {
     });
     ws.on('error', (error) => {
       if (!this.isCurrent(ws)) return;
-      // whyNoTls() is undefined for failures unrelated to TLS, for instance when nothing listens on the port.
-      const noTls = whyNoTls(error);
+      // describeTlsError() is undefined for failures unrelated to TLS, for instance when nothing listens on the port.
+      const noTls = describeTlsError(error);
       this.log('warn', 'peer-unreachable', noTls ?? withHint(errorMessage(error)));
       if (noTls !== undefined) this.fallBack(ws, tls);
     });
     ws.on('close', (code, reason) => {
-      checked?.remove();
-      if (code === CLOSE.notProven) this.fallBack(ws, tls);
+      liveness?.remove();
+      if (code === CLOSE.unauthenticated) this.fallBack(ws, tls);
       this.onClose(ws, code, reason.toString());
     });
     return { phase: 'dialling', ws, deadline };
@@ -255,12 +256,12 @@ export class PeerLink {
    * already used plaintext.
    */
   private fallBack(ws: WebSocket, tls: PeerTls | null): void {
-    if (this.isCurrent(ws) && tls?.acceptsPlain) this.triesPlain = true;
+    if (this.isCurrent(ws) && tls?.acceptsPlain) this.triesPlaintext = true;
   }
 
-  private wait(): LinkState {
+  private scheduleRedial(): LinkState {
     const dial = (): LinkState => (this.state = this.dial());
-    if (this.triesPlain) return { phase: 'waiting', timer: setTimeout(dial, 0) };
+    if (this.triesPlaintext) return { phase: 'waiting', timer: setTimeout(dial, 0) };
     const { backoffMinMs, backoffMaxMs } = this.host.limits;
     const fullMs = Math.min(backoffMaxMs, backoffMinMs * 2 ** Math.min(this.failures, 16));
     this.failures += 1;
@@ -269,33 +270,33 @@ export class PeerLink {
   }
 
   /** The peer's hello comes first, and after that only urgent messages. */
-  private onMessage(ws: WebSocket, socket: Duplex | null, bytes: Uint8Array, level: number): void {
+  private onMessage(ws: WebSocket, socket: Duplex | null, bytes: Uint8Array, supportedVersion: number): void {
     const state = this.state;
     if (!this.isCurrent(ws)) return;
     let peer: PeerHandshake;
     try {
       if (state.phase === 'up') {
-        this.host.onAhead(state.peer, bytes);
+        this.host.onPriorityFrame(state.peer, bytes);
         return;
       }
-      peer = { ...decodePeerHello(bytes), level, clusterLevel: 0 };
+      peer = { ...decodePeerHello(bytes), supportedVersion, clusterVersion: 0 };
     } catch (error) {
-      const bad = asRefusal(error);
-      this.refuse(ws, closeCodeOf(bad), bad.message);
+      const invalid = asRefusal(error);
+      this.refuse(ws, closeCodeOf(invalid), invalid.message);
       return;
     }
     const { tls } = this.host;
     const refusal =
       checkPeerHello(this.host.hello(), peer, this.peerId) ?? checkCertificate(tls, socket, peer);
     if (refusal !== null) {
-      if (refusal.code === CLOSE.notProven) this.fallBack(ws, tls);
+      if (refusal.code === CLOSE.unauthenticated) this.fallBack(ws, tls);
       const isOther = refusal.code === CLOSE.wrongIdentity;
-      if (isOther) this.host.onOther(peer, this.address);
+      if (isOther) this.host.onUnexpectedReplica(peer, this.address);
       // The peer is expected at the first address. The others are tried without logging.
-      this.refuse(ws, refusal.code, refusal.reason, isOther && this.turn > 0);
+      this.refuse(ws, refusal.code, refusal.reason, isOther && this.addressIndex > 0);
       return;
     }
-    this.leave(state);
+    this.clearTimer(state);
     // The failure count is reset only after the link has stayed up for a while, so that the backoff also grows for a
     // peer that closes every connection immediately.
     const stable = setTimeout(() => (this.failures = 0), this.host.limits.stableMs);
@@ -315,7 +316,7 @@ export class PeerLink {
   private onClose(ws: WebSocket, code: number, reason: string): void {
     const state = this.state;
     if (!this.isCurrent(ws)) return;
-    if (code === CLOSE.twins) this.host.onTwin(reason);
+    if (code === CLOSE.duplicateIncarnation) this.host.onDuplicateDetected(reason);
     this.isReplaced ||= code === CLOSE.wrongCluster;
     if (code >= CLOSE.protocolVersion && code !== CLOSE.replaced)
       this.log('error', 'peer-refused-us', reason);
@@ -325,14 +326,14 @@ export class PeerLink {
   }
 
   private retryLater(): void {
-    if (this.state.phase === 'dialling' && !this.triesPlain) this.tryNext();
-    this.leave(this.state);
+    if (this.state.phase === 'dialling' && !this.triesPlaintext) this.advanceAddress();
+    this.clearTimer(this.state);
     this.coalescer.clear();
-    this.state = this.wait();
+    this.state = this.scheduleRedial();
   }
 
-  private tryNext(): void {
-    this.turn = (this.turn + 1) % this.places.length;
+  private advanceAddress(): void {
+    this.addressIndex = (this.addressIndex + 1) % this.addresses.length;
   }
 
   private isCurrent(ws: WebSocket): boolean {
@@ -340,7 +341,7 @@ export class PeerLink {
   }
 
   /** Stops the timer of a state. */
-  private leave(state: LinkState): void {
+  private clearTimer(state: LinkState): void {
     if (state.phase === 'waiting') clearTimeout(state.timer);
     else if (state.phase === 'dialling') state.deadline.clear();
     else if (state.phase === 'up') clearTimeout(state.stable);
@@ -376,7 +377,7 @@ export class PeerLink {
     this.state.ws.send(frame);
     const { flow } = this;
     flow.sent += frame.length;
-    if (flow.sent - flow.pinged < LATE_BYTES) return;
+    if (flow.sent - flow.pinged < BACKLOG_BYTES) return;
     flow.pinged = flow.sent;
     this.state.ws.ping(String(flow.sent));
   }

@@ -2,7 +2,7 @@
  * The network among replicas: an outbound connection (PeerLink) to every peer for sending, and an inbound connection
  * from each for receiving. It notifies the replica of new connections and of arriving messages.
  *
- * Replicas that are not peers may connect too, up to `strangersMax`: the replica itself decides who is a member, and
+ * Replicas that are not peers may connect too, up to `nonMembersMax`: the replica itself decides who is a member, and
  * which of two replicas with the same id is the right one. Of several connections from one incarnation, only the newest
  * is used.
  *
@@ -12,9 +12,15 @@
 import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
 import type { ClusterId, Identity, Incarnation, ReplicaId } from '@kvd/paxos';
-import { AHEAD_LEVEL, KvdError, LEVEL, PEER_FRAME_BYTES_MAX, PROTOCOL_VERSION } from '@kvd/protocol';
 import {
-  LEVEL_HEADER,
+  PRIORITY_HEARTBEAT_VERSION,
+  KvdError,
+  CLUSTER_VERSION,
+  PEER_FRAME_BYTES_MAX,
+  PROTOCOL_VERSION,
+} from '@kvd/protocol';
+import {
+  CLUSTER_VERSION_HEADER,
   type PeerAddresses,
   type Random,
   type Trace,
@@ -25,7 +31,7 @@ import { WebSocketServer } from 'ws';
 import { CLOSE, LivenessCheck, refuseUpgrade, serverOptions } from '@kvd/socket';
 import { LogLimiter } from './log-limits.js';
 import { InboundPeerConnection, type InboundPeerConnectionHost } from './inbound-peer-connection.js';
-import { hasCertificate, type PeerHandshake, type PeerTls, type Refusal } from './peer-handshake.js';
+import { hasCertificate, type PeerHandshake, type PeerTls, type HandshakeRefusal } from './peer-handshake.js';
 import { ZERO_PEER_COUNTS, type PeerCounts, PeerLink, type PeerLinkHost } from './peer-link.js';
 import { type DuplicateIncarnationReport, DuplicateIncarnationDetector } from './duplicate-incarnations.js';
 import { DEFAULT_PEER_LIMITS, type PeerLimits } from './peer-host.js';
@@ -39,16 +45,16 @@ export interface PeerMeshOptions {
   /** The founding list, `ID=HOST:PORT,…` sorted by id, or '' if unknown. */
   readonly founding: string;
   /** The highest cluster version that this replica supports. Default: LEVEL. */
-  readonly level?: number;
+  readonly supportedVersion?: number;
   readonly handler: TransportHandler;
   readonly trace: Trace;
   readonly limits?: Partial<PeerLimits>;
   /** The TLS settings. Default: none, so connections are plaintext. */
   readonly tls?: PeerTls | null;
   /** Called when the other end of an inbound connection has identified itself as a replica. */
-  readonly onProven?: (socket: Duplex) => void;
+  readonly onAuthenticated?: (socket: Duplex) => void;
   /** Called when a replica of another cluster has dialed this replica as one of its members. */
-  readonly onRival?: (theirs: PeerHandshake) => void;
+  readonly onForeignCluster?: (theirs: PeerHandshake) => void;
   /** The source of jitter for the reconnect backoff. */
   readonly random?: Random;
 }
@@ -65,7 +71,7 @@ export interface PeerStats extends Readonly<PeerCounts> {
   readonly bufferedBytes: number;
 }
 
-const CUT_OFF = 'partitioned by fault injection';
+const PARTITIONED_REASON = 'partitioned by fault injection';
 const NONE: ReadonlyMap<Incarnation, InboundPeerConnection> = new Map();
 
 export class PeerMesh implements Transport {
@@ -84,16 +90,16 @@ export class PeerMesh implements Transport {
   private readonly inbounds = new Set<InboundPeerConnection>();
   private readonly established = new Map<ReplicaId, Map<Incarnation, InboundPeerConnection>>();
   private readonly host: PeerLinkHost & InboundPeerConnectionHost;
-  private readonly twins: DuplicateIncarnationDetector;
+  private readonly duplicates: DuplicateIncarnationDetector;
   /** Why peers ignore this replica, and when a peer reported that. */
-  private refused = { reason: '', atMs: 0 };
+  private muted = { reason: '', atMs: 0 };
   private clusterId: ClusterId;
-  private clusterLevel = 0;
+  private clusterVersion = 0;
   private closed = false;
-  private cutOff = false;
-  private cut: ReadonlySet<ReplicaId> = new Set();
+  private isolated = false;
+  private blocked: ReadonlySet<ReplicaId> = new Set();
   /** The peers that setPeers() was last called with. */
-  private named: readonly PeerAddresses[] = [];
+  private requestedPeers: readonly PeerAddresses[] = [];
 
   constructor(private readonly options: PeerMeshOptions) {
     this.limits = { ...DEFAULT_PEER_LIMITS, ...options.limits };
@@ -101,31 +107,37 @@ export class PeerMesh implements Transport {
     this.logLimiter = new LogLimiter(this.limits.logIntervalMs);
     this.clusterId = options.clusterId;
     this.host = this.createHost();
-    this.twins = new DuplicateIncarnationDetector({
-      aloneMs: this.limits.twinAloneMs,
+    this.duplicates = new DuplicateIncarnationDetector({
+      aloneMs: this.limits.duplicateAloneMs,
       isLeading: () => options.handler.isLeading(),
       readmit: (inbound, peer, isLost) => {
         inbound.isMuted = false;
-        if (inbound.theirs !== null) this.listen(peer, inbound.theirs);
-        if (isLost) options.handler.onTwinGone(peer);
+        if (inbound.handshake !== null) this.acceptMessages(peer, inbound.handshake);
+        if (isLost) options.handler.onDuplicateGone(peer);
       },
       log: (...line) => this.host.log(...line),
     });
-    this.server.on('headers', (headers) => headers.push(`${LEVEL_HEADER}: ${this.host.hello().level}`));
+    this.server.on('headers', (headers) =>
+      headers.push(`${CLUSTER_VERSION_HEADER}: ${this.host.hello().supportedVersion}`),
+    );
   }
 
   send(to: ReplicaId, bytes: Uint8Array): boolean {
     return this.links.get(to)?.send(bytes) ?? false;
   }
 
-  isLate(to: ReplicaId): boolean {
+  isBacklogged(to: ReplicaId): boolean {
     const link = this.links.get(to);
-    return link?.isLate === true && Math.min(link.peer?.level ?? 0, this.host.hello().level) >= AHEAD_LEVEL;
+    return (
+      link?.isBacklogged === true &&
+      Math.min(link.peer?.supportedVersion ?? 0, this.host.hello().supportedVersion) >=
+        PRIORITY_HEARTBEAT_VERSION
+    );
   }
 
-  sendAhead(to: ReplicaId, bytes: Uint8Array): boolean {
-    const peer = this.isLate(to) ? this.links.get(to)?.peer : null;
-    if (!peer || !this.inboundsOf(to).get(peer.incarnation)?.sendAhead(bytes)) return false;
+  sendPriority(to: ReplicaId, bytes: Uint8Array): boolean {
+    const peer = this.isBacklogged(to) ? this.links.get(to)?.peer : null;
+    if (!peer || !this.inboundsOf(to).get(peer.incarnation)?.sendPriority(bytes)) return false;
     const counts = this.countsOf(to);
     counts.framesSent += 1;
     counts.messagesSent += 1;
@@ -133,7 +145,7 @@ export class PeerMesh implements Transport {
     return true;
   }
 
-  arriving(): ReplicaId[] {
+  peersWithPartialFrames(): ReplicaId[] {
     const ids: ReplicaId[] = [];
     for (const [id, inbounds] of this.established) {
       for (const inbound of inbounds.values()) if (!inbound.isMuted && inbound.isArriving()) ids.push(id);
@@ -141,46 +153,47 @@ export class PeerMesh implements Transport {
     return ids;
   }
 
-  get isCutOff(): boolean {
-    return this.cutOff;
+  get isIsolated(): boolean {
+    return this.isolated;
   }
 
   /**
    * Setting this to true simulates a network partition: all connections to and from peers are closed, and none are
    * opened or accepted until it is false again. Clients are not affected.
    */
-  set isCutOff(isCutOff: boolean) {
-    if (this.closed || this.cutOff === isCutOff) return;
-    const { named } = this;
-    if (isCutOff) this.setPeers([]);
-    this.cutOff = isCutOff;
-    this.setPeers(named);
-    if (isCutOff) for (const inbound of this.inbounds) inbound.close(CLOSE.stopping, CUT_OFF);
+  set isIsolated(isIsolated: boolean) {
+    if (this.closed || this.isolated === isIsolated) return;
+    const { requestedPeers } = this;
+    if (isIsolated) this.setPeers([]);
+    this.isolated = isIsolated;
+    this.setPeers(requestedPeers);
+    if (isIsolated) for (const inbound of this.inbounds) inbound.close(CLOSE.stopping, PARTITIONED_REASON);
   }
 
   /** The peers from which this replica is deliberately partitioned: no connection to or from them is opened or kept. */
-  get cutPeers(): ReadonlySet<ReplicaId> {
-    return this.cut;
+  get blockedPeers(): ReadonlySet<ReplicaId> {
+    return this.blocked;
   }
 
-  set cutPeers(ids: ReadonlySet<ReplicaId>) {
+  set blockedPeers(ids: ReadonlySet<ReplicaId>) {
     if (this.closed) return;
-    this.cut = ids;
-    this.setPeers(this.named);
+    this.blocked = ids;
+    this.setPeers(this.requestedPeers);
     for (const inbound of this.inbounds)
-      if (inbound.peer !== null && ids.has(inbound.peer.replicaId)) inbound.close(CLOSE.stopping, CUT_OFF);
+      if (inbound.peer !== null && ids.has(inbound.peer.replicaId))
+        inbound.close(CLOSE.stopping, PARTITIONED_REASON);
   }
 
   setPeers(peers: readonly PeerAddresses[]): void {
     if (this.closed) return;
-    this.named = peers;
-    if (this.cutOff) return;
-    const wanted = new Map(peers.map(({ id, address, others = [] }) => [id, [address, ...others]]));
-    for (const id of this.cut) wanted.delete(id);
+    this.requestedPeers = peers;
+    if (this.isolated) return;
+    const wanted = new Map(peers.map(({ id, address, fallbacks = [] }) => [id, [address, ...fallbacks]]));
+    for (const id of this.blocked) wanted.delete(id);
     wanted.delete(this.options.identity.replicaId);
     for (const [id, link] of this.links) {
       const addresses = wanted.get(id);
-      if (addresses !== undefined && link.looksAt(addresses)) continue;
+      if (addresses !== undefined && link.updateAddresses(addresses)) continue;
       link.close();
       this.links.delete(id);
       if (addresses === undefined) this.counts.delete(id);
@@ -195,9 +208,9 @@ export class PeerMesh implements Transport {
   }
 
   setCluster(clusterId: ClusterId, level: number): void {
-    if (clusterId === this.clusterId && level === this.clusterLevel) return;
+    if (clusterId === this.clusterId && level === this.clusterVersion) return;
     this.clusterId = clusterId;
-    this.clusterLevel = level;
+    this.clusterVersion = level;
     for (const link of this.links.values()) link.recheck();
     for (const inbound of this.inbounds) inbound.recheck();
   }
@@ -217,14 +230,14 @@ export class PeerMesh implements Transport {
 
   private whyNoUpgrade(socket: Duplex): string | null {
     if (this.closed) return 'stopping';
-    if (this.cutOff) return CUT_OFF;
+    if (this.isolated) return PARTITIONED_REASON;
     if (!hasCertificate(socket)) return 'a replica must present a certificate';
     return this.inbounds.size >= this.limits.incomingMax ? 'too many connections' : null;
   }
 
   /** Duplicate incarnations: pairs of processes that run as one replica. */
-  get twinReports(): readonly DuplicateIncarnationReport[] {
-    return this.twins.reports;
+  get duplicateReports(): readonly DuplicateIncarnationReport[] {
+    return this.duplicates.reports;
   }
 
   isReplaced(id: ReplicaId): boolean {
@@ -232,8 +245,8 @@ export class PeerMesh implements Transport {
   }
 
   whyMuted(): string {
-    const { reason, atMs } = this.refused;
-    return performance.now() - atMs < 2 * this.limits.twinAloneMs ? reason : '';
+    const { reason, atMs } = this.muted;
+    return performance.now() - atMs < 2 * this.limits.duplicateAloneMs ? reason : '';
   }
 
   stats(): PeerStats[] {
@@ -253,7 +266,7 @@ export class PeerMesh implements Transport {
   close(): void {
     if (this.closed) return;
     this.closed = true;
-    this.twins.close();
+    this.duplicates.close();
     for (const link of this.links.values()) link.close();
     for (const inbound of this.inbounds) inbound.close(CLOSE.stopping, 'stopping');
     this.liveness.close();
@@ -262,7 +275,7 @@ export class PeerMesh implements Transport {
 
   private createHost(): PeerLinkHost & InboundPeerConnectionHost {
     const { identity, address, founding, trace } = this.options;
-    const { random = Math.random, level = LEVEL, tls = null } = this.options;
+    const { random = Math.random, supportedVersion = CLUSTER_VERSION, tls = null } = this.options;
     return {
       limits: this.limits,
       liveness: this.liveness,
@@ -276,31 +289,31 @@ export class PeerMesh implements Transport {
         address,
         // Only replicas that have no cluster yet must agree on the founding members.
         founding: this.clusterId === '' ? founding : '',
-        level,
-        clusterLevel: this.clusterLevel,
+        supportedVersion,
+        clusterVersion: this.clusterVersion,
       }),
       admit: (peer) => this.admit(peer),
-      onProven: (socket) => this.options.onProven?.(socket),
-      onRival: (theirs) => this.options.onRival?.(theirs),
+      onAuthenticated: (socket) => this.options.onAuthenticated?.(socket),
+      onForeignCluster: (theirs) => this.options.onForeignCluster?.(theirs),
       onEstablished: (inbound, peer, theirs) => this.onEstablished(inbound, peer, theirs),
       onFrame: (peer, bytes) => this.onFrame(peer, bytes),
-      onAhead: ({ replicaId, incarnation, level }, bytes) => {
-        if (level < AHEAD_LEVEL)
+      onPriorityFrame: ({ replicaId, incarnation, supportedVersion: level }, bytes) => {
+        if (level < PRIORITY_HEARTBEAT_VERSION)
           throw new KvdError('KVD_BAD_FRAME', 'the peer sent a message on a connection that only we send on');
         const inbound = this.inboundsOf(replicaId).get(incarnation);
         if (inbound?.isAlive() && !inbound.isMuted) this.onFrame({ replicaId, incarnation }, bytes);
       },
       onClosed: (inbound) => this.onInboundClosed(inbound),
-      onTwin: (reason) => {
-        this.refused = { reason, atMs: performance.now() };
+      onDuplicateDetected: (reason) => {
+        this.muted = { reason, atMs: performance.now() };
       },
       // It may be a member that this replica does not know yet, and that knows the others.
-      onOther: ({ replicaId }, address) => {
-        if (replicaId !== identity.replicaId && !this.cut.has(replicaId)) this.dial(replicaId, [address]);
+      onUnexpectedReplica: ({ replicaId }, address) => {
+        if (replicaId !== identity.replicaId && !this.blocked.has(replicaId)) this.dial(replicaId, [address]);
       },
-      log: (level, event, about, fields) => {
+      log: (level, event, key, fields) => {
         if (this.closed) return;
-        const suppressed = this.logLimiter.pass(`${event} ${about}`);
+        const suppressed = this.logLimiter.admit(`${event} ${key}`);
         if (suppressed !== null)
           trace.event(level, event, suppressed > 0 ? { ...fields, suppressed } : fields);
       },
@@ -328,19 +341,20 @@ export class PeerMesh implements Transport {
    * Reserves capacity for members when a replica wipes its directory repeatedly, or when replicas connect that are not
    * peers.
    */
-  private admit(peer: Identity): Refusal | null {
-    if (this.cut.has(peer.replicaId)) return { code: CLOSE.stopping, reason: CUT_OFF };
-    const ofItsId = this.inboundsOf(peer.replicaId);
-    const isFirst = this.expected.has(peer.replicaId) && ofItsId.size === 0;
-    if (isFirst || ofItsId.has(peer.incarnation) || this.strangers < this.limits.strangersMax) return null;
-    const reason = `replica ${peer.replicaId} is not expected, and ${this.limits.strangersMax} other such replicas are connected`;
-    return { code: CLOSE.tooManyStrangers, reason };
+  private admit(peer: Identity): HandshakeRefusal | null {
+    if (this.blocked.has(peer.replicaId)) return { code: CLOSE.stopping, reason: PARTITIONED_REASON };
+    const byIncarnation = this.inboundsOf(peer.replicaId);
+    const isFirst = this.expected.has(peer.replicaId) && byIncarnation.size === 0;
+    if (isFirst || byIncarnation.has(peer.incarnation) || this.nonMemberCount < this.limits.nonMembersMax)
+      return null;
+    const reason = `replica ${peer.replicaId} is not expected, and ${this.limits.nonMembersMax} other such replicas are connected`;
+    return { code: CLOSE.tooManyNonMembers, reason };
   }
 
   /**
    * Number of connections from ids that were not expected, and of those beyond the first from an expected id.
    */
-  private get strangers(): number {
+  private get nonMemberCount(): number {
     let count = 0;
     for (const [id, inbounds] of this.established) count += inbounds.size - (this.expected.has(id) ? 1 : 0);
     return count;
@@ -349,11 +363,11 @@ export class PeerMesh implements Transport {
   private onEstablished(inbound: InboundPeerConnection, peer: Identity, theirs: PeerHandshake): void {
     const { replicaId, incarnation } = peer;
     const { address } = theirs;
-    const ofItsId = this.established.get(replicaId) ?? new Map<Incarnation, InboundPeerConnection>();
-    this.established.set(replicaId, ofItsId);
-    const before = ofItsId.get(incarnation);
-    const others = [...ofItsId.keys()].filter((other) => other !== incarnation);
-    ofItsId.set(incarnation, inbound);
+    const byIncarnation = this.established.get(replicaId) ?? new Map<Incarnation, InboundPeerConnection>();
+    this.established.set(replicaId, byIncarnation);
+    const before = byIncarnation.get(incarnation);
+    const others = [...byIncarnation.keys()].filter((other) => other !== incarnation);
+    byIncarnation.set(incarnation, inbound);
     if (others.length > 0) {
       const fields = { peer: replicaId, address, incarnation, others };
       this.host.log('warn', 'peer-other-incarnation', `${replicaId}`, fields);
@@ -361,26 +375,26 @@ export class PeerMesh implements Transport {
     if (before !== undefined) {
       if (!before.isMuted) this.options.handler.onPeerDisconnected(peer);
       before.isMuted = true;
-      void this.twins.compare(peer, before, inbound);
+      void this.duplicates.compare(peer, before, inbound);
     }
-    if (this.twins.admit(inbound, peer)) this.listen(peer, theirs);
+    if (this.duplicates.admit(inbound, peer)) this.acceptMessages(peer, theirs);
     else inbound.isMuted = true;
   }
 
   /** Starts accepting the peer's messages on this connection. */
-  private listen(peer: Identity, { address, clusterId, level }: PeerHandshake): void {
-    this.options.handler.onPeerConnected(peer, address, clusterId, level);
-    this.links.get(peer.replicaId)?.peerCameIn(peer, address);
+  private acceptMessages(peer: Identity, { address, clusterId, supportedVersion }: PeerHandshake): void {
+    this.options.handler.onPeerConnected(peer, address, clusterId, supportedVersion);
+    this.links.get(peer.replicaId)?.onPeerConnected(peer, address);
   }
 
   private onInboundClosed(inbound: InboundPeerConnection): void {
     this.inbounds.delete(inbound);
     const { peer } = inbound;
     if (peer === null) return;
-    const ofItsId = this.established.get(peer.replicaId);
-    if (ofItsId?.get(peer.incarnation) !== inbound) return;
-    ofItsId.delete(peer.incarnation);
-    if (ofItsId.size === 0) {
+    const byIncarnation = this.established.get(peer.replicaId);
+    if (byIncarnation?.get(peer.incarnation) !== inbound) return;
+    byIncarnation.delete(peer.incarnation);
+    if (byIncarnation.size === 0) {
       this.established.delete(peer.replicaId);
       if (!this.links.has(peer.replicaId)) this.counts.delete(peer.replicaId);
     }

@@ -128,7 +128,7 @@ function dial(t: Test, address: string, options: Partial<ClientSocketOptions> = 
       onWelcome: (welcome) => welcomes.push(welcome),
       onResponse: (requestId, response) => responses.push([requestId, response]),
       onWatchMessage: (watchId, message) => told.push([watchId, message]),
-      onMoving: () => undefined,
+      onTransferProgress: () => undefined,
       onClosed: (error) => errors.push(error),
     },
   );
@@ -204,10 +204,10 @@ test('watches and their messages are multiplexed with requests and responses, in
   t.equal(listener.stats().watches, 2);
   const sink = watching[0]?.sink;
   t.equal(sink, asked[0]?.sink, 'one sink for all of a connection');
-  sink?.tell(5, { type: 'created', revision: 6 });
-  sink?.tell(5, eventsOf(100));
+  sink?.notify(5, { type: 'created', revision: 6 });
+  sink?.notify(5, eventsOf(100));
   asked[0]?.sink.reply(1, done);
-  sink?.tell(5, { type: 'progress', revision: 9, behind: true });
+  sink?.notify(5, { type: 'progress', revision: 9, behind: true });
   await until('all is told', () => client.told.length === 3 && client.responses.length === 1);
   t.strictSame(client.told, [
     [5, { type: 'created', revision: 6 }],
@@ -218,9 +218,9 @@ test('watches and their messages are multiplexed with requests and responses, in
   const raw = await Stranger.open(t, url);
   raw.ws.send(Buffer.concat([helloBytes(), encodeWatch(1, watchA), encodeRequest(1, get('k'))]));
   await until('it watches and is welcome', () => watching.length === 3 && raw.received.length === 1);
-  watching[2]?.sink.tell(1, { type: 'created', revision: 6 });
+  watching[2]?.sink.notify(1, { type: 'created', revision: 6 });
   asked[1]?.sink.reply(1, done);
-  watching[2]?.sink.tell(1, eventsOf(10));
+  watching[2]?.sink.notify(1, eventsOf(10));
   await until('there is something', () => raw.received.length > 1);
   await turn();
   t.equal(raw.received.length, 2, 'three items, one ws message');
@@ -230,10 +230,10 @@ test('watches and their messages are multiplexed with requests and responses, in
   client.socket.unwatch(6);
   await until('they are given up', () => unwatched.length === 2);
   t.strictSame(unwatched, [5, 6], 'an unknown watch is not closed at the replica');
-  sink?.tell(5, eventsOf(1));
+  sink?.notify(5, eventsOf(1));
   client.socket.watch(5, watchA);
   await until('the id is used again', () => watching.length === 4);
-  sink?.tell(5, { type: 'created', revision: 8 });
+  sink?.notify(5, { type: 'created', revision: 8 });
   await until('it is told', () => client.told.length === 4);
   t.strictSame(client.told[3], [5, { type: 'created', revision: 8 }], 'and nothing in between');
 });
@@ -249,8 +249,8 @@ test('an ended watch frees capacity for another; a watch above the limit ends im
     [1, 2],
   );
   const sink = watching[0]?.sink;
-  sink?.tell(1, { type: 'ended', code: 'KVD_COMPACTED', message: 'restart at 9', resumeRevision: 9 });
-  sink?.tell(1, eventsOf(1));
+  sink?.notify(1, { type: 'ended', code: 'KVD_COMPACTED', message: 'restart at 9', resumeRevision: 9 });
+  sink?.notify(1, eventsOf(1));
   await until('it is told', () => client.told.length === 2);
   client.socket.unwatch(1);
   client.socket.watch(1, watchA);
@@ -259,7 +259,7 @@ test('an ended watch frees capacity for another; a watch above the limit ends im
   client.socket.close();
   await until('the replica is told', () => closed.length === 1);
   t.equal(closed[0], sink);
-  sink?.tell(2, eventsOf(1));
+  sink?.notify(2, eventsOf(1));
   t.match(listener.stats(), { watches: 0, bufferedBytes: 0 });
   await turn();
   t.equal(client.told.length, 2);
@@ -278,7 +278,7 @@ test('the largest event can be sent, and the unread bytes are counted and bounde
     more: false,
     events: [{ type: 'put', entry, previous: entry }],
   };
-  watching[0]?.sink.tell(1, largest);
+  watching[0]?.sink.notify(1, largest);
   await until('it is told', () => client.told.length === 1);
   t.strictSame(client.told[0], [1, largest]);
   t.equal(client.errors.length, 0);
@@ -292,7 +292,7 @@ test('the largest event can be sent, and the unread bytes are counted and bounde
   let sent = 0;
   // The sender should have applied backpressure long before. Even if it does not, a client's buffer must stay bounded.
   for (; sent < 1_000 && closed.length === 0; sent += 1) {
-    sink?.tell(1, eventsOf(MIB));
+    sink?.notify(1, eventsOf(MIB));
     await turn();
   }
   t.ok(sent < 100, `cut after ${sent} MiB`);

@@ -163,7 +163,7 @@ export class Told {
     return this.leads;
   }
 
-  onTwinGone(from: Identity): void {
+  onDuplicateGone(from: Identity): void {
     this.links.push(`!${from.replicaId}${from.incarnation[0] ?? ''}`);
   }
 

@@ -57,13 +57,13 @@ test('a link is partitioned at one end and then healed; other links stay up', as
   const comeIn = (node: Node) => node.mesh.stats().flatMap((peer) => (peer.incoming ? peer.id : []));
   const isWhole = () => nodes.every((node) => links(node).length === 2 && comeIn(node).length === 2);
   await until('all are connected', isWhole);
-  a.mesh.cutPeers = new Set([2]);
+  a.mesh.blockedPeers = new Set([2]);
   t.equal(a.mesh.send(2, Uint8Array.of(1)), false);
   await until('both ways are cut', () => links(b).length === 1 && comeIn(b).length === 1);
   t.same([links(a), links(b), links(c)], [[3], [3], [1, 2]]);
   a.mesh.setPeers(peersOf(...nodes));
   t.same(links(a), [3], 'it stays cut when the members change');
-  a.mesh.cutPeers = new Set();
+  a.mesh.blockedPeers = new Set();
   await until('the link is back', isWhole);
 });
 
@@ -185,10 +185,10 @@ test('a peer is found at any of its candidate addresses, and unlisted members ar
     Node,
   ];
   const gone = '127.0.0.1:1';
-  const others = [a, d, c, b].map(({ address }) => address);
+  const fallbacks = [a, d, c, b].map(({ address }) => address);
   a.mesh.setPeers([
-    { id: 2, address: gone, others },
-    { id: 3, address: gone, others },
+    { id: 2, address: gone, fallbacks },
+    { id: 3, address: gone, fallbacks },
   ]);
   const isUp = (id: number, address: string): boolean =>
     a.mesh.stats().some((peer) => peer.id === id && peer.connected && peer.address === address);
@@ -199,7 +199,7 @@ test('a peer is found at any of its candidate addresses, and unlisted members ar
     'each has one connection',
   );
   for (const { log } of [a, b, c, d]) t.strictSame(log.named('peer-refused'), [], 'trying is no error');
-  a.mesh.setPeers([{ id: 2, address: b.address, others: [gone] }]);
+  a.mesh.setPeers([{ id: 2, address: b.address, fallbacks: [gone] }]);
   t.ok(isUp(2, b.address), 'a link stays that is where the peer is');
 });
 
@@ -291,7 +291,7 @@ test('a slow message arrives however long it takes, and its sender receives pong
   let wasArriving = 0;
   const line = setInterval(() => {
     slow.write(message.subarray(sent, (sent += 400)));
-    wasArriving += node.mesh.arriving().length;
+    wasArriving += node.mesh.peersWithPartialFrames().length;
   }, 10);
   await until('all of it is there', () => node.told.frames.length > 0);
   clearInterval(line);
@@ -299,7 +299,7 @@ test('a slow message arrives however long it takes, and its sender receives pong
   t.strictSame(node.told.links, ['+22'], 'on the connection that it began on');
   t.ok(pongs > 10, `${pongs} signs of life`);
   t.ok(wasArriving > 10, 'the replica knows that a message is arriving');
-  t.strictSame(node.mesh.arriving(), []);
+  t.strictSame(node.mesh.peersWithPartialFrames(), []);
 });
 
 /** Replica 1 reaches replica 2 through a gate. */
@@ -318,12 +318,12 @@ const URGENT = Uint8Array.of(2);
 
 test('an urgent message overtakes large messages in flight', async (t) => {
   const [a, b, gate] = await gated(t);
-  t.equal(a.mesh.isLate(2), false);
-  t.equal(a.mesh.sendAhead(2, URGENT), false, 'there is nothing to overtake');
+  t.equal(a.mesh.isBacklogged(2), false);
+  t.equal(a.mesh.sendPriority(2, URGENT), false, 'there is nothing to overtake');
   gate.set(false);
   for (let i = 0; i < 10; i += 1) a.mesh.send(2, LONG);
-  t.equal(a.mesh.isLate(2), true);
-  t.equal(a.mesh.sendAhead(2, URGENT), true);
+  t.equal(a.mesh.isBacklogged(2), true);
+  t.equal(a.mesh.sendPriority(2, URGENT), true);
   await until('it arrives', () => b.told.frames.length === 1);
   t.strictSame(
     [b.told.frames[0]?.from, Buffer.from(b.told.frames[0]?.bytes ?? [])],
@@ -332,16 +332,16 @@ test('an urgent message overtakes large messages in flight', async (t) => {
   t.match(stats(a), { framesSent: 11, messagesSent: 11, bytesSent: 1_000_001 });
   gate.set(true);
   await until('the long ones arrive', () => b.told.frames.length === 11);
-  await until('the way is free', () => !a.mesh.isLate(2));
+  await until('the way is free', () => !a.mesh.isBacklogged(2));
   t.match(stats(b), { framesReceived: 11, bytesReceived: 1_000_001 });
 });
 
 test('a peer running an early release is sent no urgent messages out of order', async (t) => {
-  const [a, , gate] = await gated(t, { level: 4 });
+  const [a, , gate] = await gated(t, { supportedVersion: 4 });
   gate.set(false);
   for (let i = 0; i < 10; i += 1) a.mesh.send(2, LONG);
-  t.equal(a.mesh.isLate(2), false);
-  t.equal(a.mesh.sendAhead(2, URGENT), false);
+  t.equal(a.mesh.isBacklogged(2), false);
+  t.equal(a.mesh.sendPriority(2, URGENT), false);
 });
 
 test('urgent messages do not keep a peer alive when its main connection is dead', async (t) => {
@@ -349,7 +349,7 @@ test('urgent messages do not keep a peer alive when its main connection is dead'
   gate.set(false);
   for (let i = 0; i < 10; i += 1) a.mesh.send(2, LONG);
   let sent = 0;
-  const beats = setInterval(() => (sent += a.mesh.sendAhead(2, URGENT) ? 1 : 0), 10);
+  const beats = setInterval(() => (sent += a.mesh.sendPriority(2, URGENT) ? 1 : 0), 10);
   t.teardown(() => clearInterval(beats));
   await until('b hears them no more', () => sent > b.told.frames.length + 20);
   t.ok(b.told.frames.length > 0, 'at first it did');
@@ -403,13 +403,13 @@ test('a newer connection of an incarnation replaces the older one', async (t) =>
 });
 
 test('two processes on copies of one data directory are both ignored until one exits', async (t) => {
-  const a = await startNode(t, 1, { limits: { twinAloneMs: 300 } });
+  const a = await startNode(t, 1, { limits: { duplicateAloneMs: 300 } });
   const limits = { backoffMaxMs: 50, logIntervalMs: 0 };
   const twins = [await startNode(t, 2, { limits }), await startNode(t, 2, { limits })] as const;
   for (const twin of twins) twin.mesh.setPeers(peersOf(a));
   await until('both are told', () => twins.every(({ mesh }) => mesh.whyMuted() !== ''));
   t.match(twins[0].mesh.whyMuted(), 'two processes run as replica 2');
-  t.strictSame(a.mesh.twinReports, [{ id: 2, addresses: twins.map(({ address }) => address).sort() }]);
+  t.strictSame(a.mesh.duplicateReports, [{ id: 2, addresses: twins.map(({ address }) => address).sort() }]);
   const isHeard = (): boolean =>
     a.told.links.filter((link) => link === '+22').length >
     a.told.links.filter((link) => link === '-22').length;
@@ -421,13 +421,13 @@ test('two processes on copies of one data directory are both ignored until one e
   twins[1].mesh.close();
   await until('the other one is heard again', isHeard);
   t.equal(a.told.links.at(-1), '!22', 'and is told at once that it may lack promises');
-  t.strictSame(a.mesh.twinReports, []);
+  t.strictSame(a.mesh.duplicateReports, []);
 });
 
 test('at a non-leader, the surviving duplicate incarnation learns why it is ignored, and is eventually accepted', async (t) => {
-  const a = await startNode(t, 1, { limits: { twinAloneMs: 200 } });
+  const a = await startNode(t, 1, { limits: { duplicateAloneMs: 200 } });
   a.told.leads = false;
-  const limits = { backoffMaxMs: 50, twinAloneMs: 200 };
+  const limits = { backoffMaxMs: 50, duplicateAloneMs: 200 };
   const twins = [await startNode(t, 2, { limits }), await startNode(t, 2, { limits })] as const;
   for (const twin of twins) twin.mesh.setPeers(peersOf(a));
   await until('both are told', () => twins.every(({ mesh }) => mesh.whyMuted() !== ''));
@@ -485,7 +485,7 @@ test('a peer whose address changes is dialed at the new address', async (t) => {
 });
 
 test('a limited number of non-members can connect, and members always can', async (t) => {
-  const node = await startNode(t, 1, { limits: { strangersMax: 2 } });
+  const node = await startNode(t, 1, { limits: { nonMembersMax: 2 } });
   node.mesh.setPeers([{ id: 2, address: '127.0.0.1:1' }]);
   const fourth = await stranger(t, node, hello(4));
   await until('one is in', () => node.told.links.length === 1);
@@ -573,8 +573,8 @@ test('closing a mesh flushes queued messages, and nothing is sent afterwards', a
 });
 
 test('peers exchange their supported cluster versions, and one that sends none has version 0', async (t) => {
-  const a = await startNode(t, 1, { level: 3 });
-  const b = await startNode(t, 2, { level: 2 });
+  const a = await startNode(t, 1, { supportedVersion: 3 });
+  const b = await startNode(t, 2, { supportedVersion: 2 });
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
   await until('both send', () => stats(a).connected && stats(b).connected);
   t.same([a.told.levels, b.told.levels], [[2], [3]]);
@@ -585,8 +585,8 @@ test('peers exchange their supported cluster versions, and one that sends none h
 });
 
 test('both ends reject a replica that does not support the cluster version', async (t) => {
-  const a = await startNode(t, 1, { level: 1 });
-  const b = await startNode(t, 2, { level: 0 });
+  const a = await startNode(t, 1, { supportedVersion: 1 });
+  const b = await startNode(t, 2, { supportedVersion: 0 });
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
   await until('both send', () => stats(a).connected && stats(b).connected);
   a.mesh.setCluster(incarnation('c'), 1);

@@ -1,5 +1,5 @@
 /** Tests that a planted bug is found, and prints how many seeds and how much CPU time that took. */
-import { type Bug, hunt } from '@kvd/sim';
+import { type Bug, findExposingSeed } from '@kvd/sim';
 import type { Test } from 'tap';
 import { say } from './say.js';
 
@@ -8,7 +8,7 @@ const SEEDS_MAX = 2000;
 export function mustBeFound(t: Test, bug: Bug): void {
   t.test(`${bug.name}: ${bug.title}`, { timeout: 1_800_000 }, async (t) => {
     const began = process.cpuUsage();
-    const { seed, seeds, violation } = await hunt(bug, SEEDS_MAX);
+    const { seed, seeds, violation } = await findExposingSeed(bug, SEEDS_MAX);
     const { user, system } = process.cpuUsage(began);
     const seconds = ((user + system) / 1e6).toFixed(1);
     say(

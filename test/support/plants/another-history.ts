@@ -10,8 +10,8 @@ wrap(KeySpace.prototype, 'commit', (commit, space) => (changes, note) => {
   const isAffected = (space.revision + 1) % 20 === 0 && changes.length === 1;
   if (!isAffected || !first?.key.startsWith('drill/') || first.after === null) return commit(changes, note);
   space.revision += 1;
-  const event = { ...space['change'](first), kind: 'delete' } as const;
+  const event = { ...space['applyChange'](first), kind: 'delete' } as const;
   space.history.active.revisions.add({ revision: space.revision, note, events: [event] });
-  if (space['watched']) space['tell']([{ ...first, after: null }], note);
+  if (space['watched']) space['queueEvents']([{ ...first, after: null }], note);
   return space.revision;
 });

@@ -3,52 +3,52 @@ import type { KvdClient } from '@kvd/client';
 import { randomBytes } from 'node:crypto';
 import { setImmediate, setTimeout } from 'node:timers/promises';
 import { seededRandom } from '../random.js';
-import { KeySpace } from './keys.js';
+import { BenchKeys } from './keys.js';
 import { Meter } from './meter.js';
 import { Metronome } from './metronome.js';
 import { JOURNAL, makeOperations } from './operations.js';
 import { ClosedLoop, OpenLoop } from './pacer.js';
 import { Progress } from './progress.js';
-import type { Measured } from './report.js';
-import { Values } from './values.js';
-import { fired, Watchers } from './watchers.js';
-import { type BenchSetting, mixer } from './workloads.js';
+import type { BenchOutcome } from './report.js';
+import { ValueGenerator } from './values.js';
+import { whenAborted, Watchers } from './watchers.js';
+import { type BenchSettings, operationChooser } from './workloads.js';
 
-const LOADING_MAX = 1_024;
+const LOADING_IN_FLIGHT_MAX = 1_024;
 const LOADING_BYTES_MAX = 16 * 1024 * 1024;
 /** Time for the timer thread to start. */
-const BEGIN_MS = 100;
+const TIMER_STARTUP_MS = 100;
 /** After an interruption, in-flight operations get only this long to finish. */
 const DRAIN_AFTER_STOP_MS = 1_000;
 /** Keys per range deletion. Replicas serve no other requests while they apply one. */
 const DELETE_BATCH_KEYS = 1_000;
 
 export class Bench {
-  readonly keys: KeySpace;
+  readonly keys: BenchKeys;
   readonly meter = new Meter();
-  private readonly values: Values;
+  private readonly values: ValueGenerator;
   private readonly progress = new Progress();
 
   /** Loading and measuring end early when `stop` fires. */
   constructor(
-    private readonly setting: BenchSetting,
+    private readonly setting: BenchSettings,
     private readonly clients: readonly KvdClient[],
     private readonly stop: AbortSignal,
   ) {
     // Each run has its own prefix, so that it disturbs no other run and no keys under bench/.
-    this.keys = new KeySpace(`bench/${randomBytes(4).toString('hex')}/`, setting.keys);
-    this.values = new Values(seededRandom(setting.seed + 1), setting.valueBytes);
+    this.keys = new BenchKeys(`bench/${randomBytes(4).toString('hex')}/`, setting.keys);
+    this.values = new ValueGenerator(seededRandom(setting.seed + 1), setting.valueBytes);
   }
 
   /** Stores every key. @throws KvdError of the first put that failed */
-  async load(): Promise<void> {
+  async loadKeys(): Promise<void> {
     const { keys, values, stop, progress } = this;
     let next = 0;
     let loaded = 0;
     const failures: unknown[] = [];
     progress.begin({ name: 'loading', total: keys.loaded, done: () => loaded });
-    await this.inLanes(
-      Math.min(LOADING_MAX, Math.ceil(LOADING_BYTES_MAX / (values.bytes + 1))),
+    await this.runWorkers(
+      Math.min(LOADING_IN_FLIGHT_MAX, Math.ceil(LOADING_BYTES_MAX / (values.bytes + 1))),
       async (client) => {
         while (next < keys.loaded && failures.length === 0 && !stop.aborted)
           await client.put(keys.name(next++), values.next()).then(
@@ -62,7 +62,7 @@ export class Bench {
   }
 
   /** `timeoutMs` is the time for watchers to start, and to catch up at the end. */
-  async measure(timeoutMs: number): Promise<Measured> {
+  async measure(timeoutMs: number): Promise<BenchOutcome> {
     const { setting, clients, keys, values, meter, progress, stop } = this;
     const { workload, rate, count } = setting;
     const now = (): number => performance.now();
@@ -70,9 +70,9 @@ export class Bench {
     const watchers = new Watchers(meter);
     await watchers.open(clients, keys.prefix, setting.watchers, stop, timeoutMs);
     const operations = makeOperations(workload, keys, values, random, watchers);
-    const next = mixer(workload.mix, random);
+    const next = operationChooser(workload.mix, random);
 
-    const beginMs = now() + (rate === null ? 0 : BEGIN_MS);
+    const beginMs = now() + (rate === null ? 0 : TIMER_STARTUP_MS);
     const measureMs = beginMs + setting.warmUpMs;
     const endMs = measureMs + setting.durationMs;
     const bounds = { beginMs, measureMs, endMs, count };
@@ -84,23 +84,23 @@ export class Bench {
       name: 'measuring',
       ...(Number.isFinite(endMs)
         ? { total: Math.round(endMs - beginMs), done: () => Math.round(now() - beginMs) }
-        : { total: count, done: () => meter.figures().count }),
-      operations: () => meter.ended,
+        : { total: count, done: () => meter.stats().count }),
+      operations: () => meter.completed,
       failures: () => meter.failures,
     });
 
     let unfinished = setting.inFlight;
-    const lanes = this.inLanes(unfinished, async (client) => {
+    const workers = this.runWorkers(unfinished, async (client) => {
       for (;;) {
-        const given = pacer.take();
-        const startMs = given instanceof Promise ? await given : given;
+        const scheduled = pacer.nextStartMs();
+        const startMs = scheduled instanceof Promise ? await scheduled : scheduled;
         if (startMs === null) break;
         const kind = next();
         try {
           const result = await operations[kind](client, startMs);
-          meter.succeeded(kind, startMs, now(), result !== undefined);
+          meter.recordSuccess(kind, startMs, now(), result !== undefined);
         } catch (error) {
-          meter.failed(kind, startMs, error);
+          meter.recordFailure(kind, startMs, error);
           // The client may reject an operation immediately, without sending it. Yield to the event loop so that other
           // work can run.
           await setImmediate();
@@ -108,21 +108,21 @@ export class Bench {
       }
       unfinished--;
     });
-    const interrupted = fired(stop).then(() => {
+    const interrupted = whenAborted(stop).then(() => {
       pacer.stop();
       meter.close(now());
       return setTimeout(DRAIN_AFTER_STOP_MS, undefined, { ref: false });
     });
 
-    const cpuMs = now();
+    const cpuStartMs = now();
     const cpuBefore = process.cpuUsage();
     try {
-      await Promise.race([lanes, interrupted]);
+      await Promise.race([workers, interrupted]);
       meter.close(now());
       const { user, system } = process.cpuUsage(cpuBefore);
-      const clientCpu = (user + system) / 1000 / (now() - cpuMs);
-      await watchers.end(AbortSignal.any([stop, AbortSignal.timeout(timeoutMs)]));
-      return { skipped: pacer.skipped, unfinished, watchersBehind: watchers.behind, clientCpu };
+      const clientCpu = (user + system) / 1000 / (now() - cpuStartMs);
+      await watchers.drainAndClose(AbortSignal.any([stop, AbortSignal.timeout(timeoutMs)]));
+      return { skipped: pacer.skipped, unfinished, watchersBehind: watchers.laggingCount, clientCpu };
     } finally {
       progress.end();
       await metronome?.stop();
@@ -130,7 +130,7 @@ export class Bench {
   }
 
   /** Deletes the keys of the run, also those that it inserted. @throws KvdError */
-  async remove(): Promise<void> {
+  async removeKeys(): Promise<void> {
     const { keys, progress, setting } = this;
     const client = this.clients[0] as KvdClient;
     let from = 0;
@@ -152,10 +152,10 @@ export class Bench {
   }
 
   /** Runs `count` concurrent worker loops, which share the connections. */
-  private inLanes(count: number, lane: (client: KvdClient) => Promise<void>): Promise<unknown> {
+  private runWorkers(count: number, worker: (client: KvdClient) => Promise<void>): Promise<unknown> {
     const { clients } = this;
     return Promise.all(
-      Array.from({ length: count }, (_, index) => lane(clients[index % clients.length] as KvdClient)),
+      Array.from({ length: count }, (_, index) => worker(clients[index % clients.length] as KvdClient)),
     );
   }
 }

@@ -9,13 +9,13 @@ const DIGITS = 10;
 
 export type Distribution = 'uniform' | 'zipfian' | 'latest';
 
-export class KeySpace {
+export class BenchKeys {
   /** One above the highest number that may exist. */
   end: number;
   /** All keys below this number exist. */
   count: number;
   /** Keys that were inserted out of order, while an earlier one is still missing. */
-  private readonly ahead = new Set<number>();
+  private readonly insertedOutOfOrder = new Set<number>();
 
   constructor(
     readonly prefix: string,
@@ -30,21 +30,21 @@ export class KeySpace {
   }
 
   /** Returns the number for the next insert. */
-  insert(): number {
+  beginInsert(): number {
     return this.end++;
   }
 
   /**
    * Records that an insert has finished. As in YCSB, a failed insert counts too, so that it does not block later ones.
    */
-  inserted(number: number): void {
-    this.ahead.add(number);
-    while (this.ahead.delete(this.count)) this.count++;
+  finishInsert(number: number): void {
+    this.insertedOutOfOrder.add(number);
+    while (this.insertedOutOfOrder.delete(this.count)) this.count++;
   }
 }
 
 /** Returns a function that chooses keys. The same random numbers give the same keys. */
-export function keyChoice(distribution: Distribution, keys: KeySpace, random: () => number): () => number {
+export function keyChooser(distribution: Distribution, keys: BenchKeys, random: () => number): () => number {
   switch (distribution) {
     case 'uniform':
       return () => Math.floor(random() * keys.count);

@@ -6,13 +6,13 @@
  */
 import { KvdError } from '@kvd/client';
 import { createHistogram, type RecordableHistogram } from 'node:perf_hooks';
-import { KINDS, type Kind } from './workloads.js';
+import { OPERATION_KINDS, type OperationKind } from './workloads.js';
 
 const MICROSECONDS_MAX = 3_600_000_000;
-const FIGURES = 3;
+const SIGNIFICANT_DIGITS = 3;
 
 /** The figures of one kind of operation, or of all. Latencies are in ms, and null when nothing succeeded. */
-export interface Figures {
+export interface OperationStats {
   /** Operations per second. */
   readonly throughput: number;
   /** The number of latency samples. */
@@ -33,15 +33,15 @@ export interface Figures {
 class Series {
   readonly latencies = newHistogram();
   readonly errors = new Map<string, number>();
-  endedInside = 0;
+  completedInWindow = 0;
   absent = 0;
 }
 
 export class Meter {
   /** The number of all operations so far, also outside of the window. */
-  ended = 0;
+  completed = 0;
   failures = 0;
-  private readonly series = new Map<Kind, Series>();
+  private readonly series = new Map<OperationKind, Series>();
   private openedMs = Number.POSITIVE_INFINITY;
   private closedMs = Number.POSITIVE_INFINITY;
 
@@ -61,54 +61,54 @@ export class Meter {
   }
 
   /** The kinds that occurred, in the order of KINDS. */
-  get kinds(): Kind[] {
-    return KINDS.filter((kind) => this.series.has(kind));
+  get kinds(): OperationKind[] {
+    return OPERATION_KINDS.filter((kind) => this.series.has(kind));
   }
 
-  succeeded(kind: Kind, startMs: number, endMs: number, found = true): void {
-    this.ended++;
+  recordSuccess(kind: OperationKind, startMs: number, endMs: number, found = true): void {
+    this.completed++;
     if (endMs < this.openedMs) return;
     const series = this.seriesOf(kind);
-    if (endMs <= this.closedMs) series.endedInside++;
-    if (!this.isInside(startMs)) return;
+    if (endMs <= this.closedMs) series.completedInWindow++;
+    if (!this.isInWindow(startMs)) return;
     series.latencies.record(toMicroseconds(endMs - startMs));
     if (!found) series.absent++;
   }
 
-  failed(kind: Kind, startMs: number, error: unknown): void {
+  recordFailure(kind: OperationKind, startMs: number, error: unknown): void {
     // Any other error is a bug of kvctl.
     if (!(error instanceof KvdError)) throw error;
-    this.ended++;
+    this.completed++;
     this.failures++;
-    if (!this.isInside(startMs)) return;
+    if (!this.isInWindow(startMs)) return;
     const { errors } = this.seriesOf(kind);
     errors.set(error.code, (errors.get(error.code) ?? 0) + 1);
   }
 
   /** Returns the figures of these kinds together. */
-  figures(kinds: readonly Kind[] = this.kinds): Figures {
+  stats(kinds: readonly OperationKind[] = this.kinds): OperationStats {
     const latencies = newHistogram();
     const errors: Record<string, number> = {};
-    let endedInside = 0;
+    let completedInWindow = 0;
     let absent = 0;
     for (const kind of kinds) {
       const series = this.series.get(kind);
       if (series === undefined) continue;
       latencies.add(series.latencies);
-      endedInside += series.endedInside;
+      completedInWindow += series.completedInWindow;
       absent += series.absent;
       for (const [code, count] of series.errors) errors[code] = (errors[code] ?? 0) + count;
     }
     const { measuredMs } = this;
-    const throughput = measuredMs > 0 ? round((endedInside * 1000) / measuredMs, 1) : 0;
+    const throughput = measuredMs > 0 ? round((completedInWindow * 1000) / measuredMs, 1) : 0;
     return { throughput, ...summaryOf(latencies), absent, errors };
   }
 
-  private isInside(startMs: number): boolean {
+  private isInWindow(startMs: number): boolean {
     return startMs >= this.openedMs && startMs < this.closedMs;
   }
 
-  private seriesOf(kind: Kind): Series {
+  private seriesOf(kind: OperationKind): Series {
     let series = this.series.get(kind);
     if (series === undefined) {
       series = new Series();
@@ -119,14 +119,14 @@ export class Meter {
 }
 
 function newHistogram(): RecordableHistogram {
-  return createHistogram({ lowest: 1, highest: MICROSECONDS_MAX, figures: FIGURES });
+  return createHistogram({ lowest: 1, highest: MICROSECONDS_MAX, figures: SIGNIFICANT_DIGITS });
 }
 
 function toMicroseconds(ms: number): number {
   return Math.min(MICROSECONDS_MAX, Math.max(1, Math.round(ms * 1000)));
 }
 
-function summaryOf(latencies: RecordableHistogram): Omit<Figures, 'throughput' | 'absent' | 'errors'> {
+function summaryOf(latencies: RecordableHistogram): Omit<OperationStats, 'throughput' | 'absent' | 'errors'> {
   const { count } = latencies;
   const ms = (microseconds: number): number | null => (count === 0 ? null : round(microseconds / 1000, 3));
   return {

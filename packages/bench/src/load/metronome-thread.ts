@@ -3,20 +3,20 @@
  * handled the previous one.
  */
 import { parentPort, workerData } from 'node:worker_threads';
-import { hrtimeMs, type MetronomePlan, STOPPED, TICK_IN_FLIGHT } from './metronome.js';
+import { hrtimeMs, type MetronomeOptions, STOPPED, TICK_IN_FLIGHT } from './metronome.js';
 
-const { state, firstMs, periodMs } = workerData as MetronomePlan;
+const { state, firstMs, periodMs } = workerData as MetronomeOptions;
 
-for (let dueMs = firstMs; sleptUntil(dueMs); dueMs = nextDueMs(dueMs)) {
+for (let dueMs = firstMs; sleepUntil(dueMs); dueMs = nextDueMs(dueMs)) {
   if (Atomics.compareExchange(state, TICK_IN_FLIGHT, 0, 1) === 0) parentPort?.postMessage(null);
 }
 
 /** Returns false when it was stopped. */
-function sleptUntil(dueMs: number): boolean {
-  const restMs = dueMs - hrtimeMs();
-  return restMs <= 0
+function sleepUntil(dueMs: number): boolean {
+  const remainingMs = dueMs - hrtimeMs();
+  return remainingMs <= 0
     ? Atomics.load(state, STOPPED) === 0
-    : Atomics.wait(state, STOPPED, 0, restMs) === 'timed-out';
+    : Atomics.wait(state, STOPPED, 0, remainingMs) === 'timed-out';
 }
 
 /** Skips ticks that are already in the past. */

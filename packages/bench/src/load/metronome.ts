@@ -11,7 +11,7 @@ const PERIOD_MS_MIN = 0.25;
 export const STOPPED = 0;
 export const TICK_IN_FLIGHT = 1;
 
-export interface MetronomePlan {
+export interface MetronomeOptions {
   readonly state: Int32Array;
   /** On the clock of hrtimeMs(), which all threads share. */
   readonly firstMs: number;
@@ -24,12 +24,12 @@ export class Metronome {
 
   /** Ticks at `beginMs` (performance.now()) and then every `intervalMs`. Very short intervals are coalesced. */
   constructor(beginMs: number, intervalMs: number, onTick: () => void) {
-    const plan: MetronomePlan = {
+    const options: MetronomeOptions = {
       state: this.state,
       firstMs: beginMs - performance.now() + hrtimeMs(),
       periodMs: intervalMs * Math.max(1, Math.ceil(PERIOD_MS_MIN / intervalMs)),
     };
-    this.thread = new Worker(new URL('./metronome-thread.js', import.meta.url), { workerData: plan });
+    this.thread = new Worker(new URL('./metronome-thread.js', import.meta.url), { workerData: options });
     this.thread.on('message', () => {
       Atomics.store(this.state, TICK_IN_FLIGHT, 0);
       onTick();

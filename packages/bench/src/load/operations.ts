@@ -3,8 +3,8 @@
  * be measured, too.
  */
 import { compare, type KvdClient, op } from '@kvd/client';
-import { type KeySpace, keyChoice } from './keys.js';
-import type { Values } from './values.js';
+import { type BenchKeys, keyChooser } from './keys.js';
+import type { ValueGenerator } from './values.js';
 import type { Watchers } from './watchers.js';
 import type { ClientOperationKind, Workload } from './workloads.js';
 
@@ -21,27 +21,27 @@ type Operation = (client: KvdClient, startMs: number) => Promise<unknown>;
 
 export function makeOperations(
   workload: Workload,
-  keys: KeySpace,
-  values: Values,
+  keys: BenchKeys,
+  values: ValueGenerator,
   random: () => number,
   watchers: Watchers,
 ): Readonly<Record<ClientOperationKind, Operation>> {
-  const choose = keyChoice(workload.distribution, keys, random);
+  const choose = keyChooser(workload.distribution, keys, random);
   const key = (): string => keys.name(choose());
   /** A put whose value contains its start time, so that watchers can measure the delay. */
-  const announce: Operation = async (client, startMs) => {
-    watchers.expect((await client.put(key(), values.stamped(startMs))).revision);
+  const timestampedPut: Operation = async (client, startMs) => {
+    watchers.expect((await client.put(key(), values.timestamped(startMs))).revision);
     return true;
   };
   return {
-    put: workload.name === 'watch' ? announce : (client) => client.put(key(), values.next()),
+    put: workload.name === 'watch' ? timestampedPut : (client) => client.put(key(), values.next()),
     get: (client) => client.get(key()),
     append: (client) => client.journal(JOURNAL).append(values.next()),
     txn: async (client) => {
-      const one = choose();
-      const other = choose();
+      const first = choose();
+      const second = choose();
       // A transaction may change a key only once.
-      const both = [keys.name(one), keys.name(other === one ? (one + 1) % keys.count : other)];
+      const both = [keys.name(first), keys.name(second === first ? (first + 1) % keys.count : second)];
       const { succeeded } = await client.transact({
         compares: both.map((name) => compare.exists(name)),
         success: both.map((name) => op.put(name, values.next())),
@@ -50,8 +50,8 @@ export function makeOperations(
       return succeeded || undefined;
     },
     insert: (client) => {
-      const number = keys.insert();
-      return client.put(keys.name(number), values.next()).finally(() => keys.inserted(number));
+      const number = keys.beginInsert();
+      return client.put(keys.name(number), values.next()).finally(() => keys.finishInsert(number));
     },
     scan: async (client) => {
       let last: unknown;

@@ -3,7 +3,7 @@
  * its next operation, and stops when it gets null. The clock is injected.
  */
 
-export interface Bounds {
+export interface RunSchedule {
   /** When the warm-up begins. */
   readonly beginMs: number;
   /** When the measurement begins. */
@@ -16,7 +16,7 @@ export interface Bounds {
 
 interface Pacer {
   /** Returns the time from which the latency of the next operation is measured, or null if no operations remain. */
-  take(): number | null | Promise<number | null>;
+  nextStartMs(): number | null | Promise<number | null>;
   /** No operation begins after this. */
   stop(): void;
   /** The number of operations that were due and did not begin, because all workers were busy. */
@@ -26,20 +26,20 @@ interface Pacer {
 /** Starts the next operation of a worker as soon as the previous one finishes. */
 export class ClosedLoop implements Pacer {
   readonly skipped = 0;
-  private left: number;
+  private remaining: number;
   private stopped = false;
 
   constructor(
-    private readonly bounds: Bounds,
+    private readonly bounds: RunSchedule,
     private readonly now: () => number,
   ) {
-    this.left = bounds.count;
+    this.remaining = bounds.count;
   }
 
-  take(): number | null {
+  nextStartMs(): number | null {
     const nowMs = this.now();
     if (this.stopped || nowMs >= this.bounds.endMs) return null;
-    if (nowMs >= this.bounds.measureMs && this.left-- <= 0) return null;
+    if (nowMs >= this.bounds.measureMs && this.remaining-- <= 0) return null;
     return nowMs;
   }
 
@@ -58,37 +58,40 @@ export class OpenLoop implements Pacer {
   /** The number of the next operation. */
   private next = 0;
   /** Operations left after the warm-up. */
-  private left: number;
-  private begun = 0;
+  private remaining: number;
+  private started = 0;
   /** No operation is due from then on. */
   private endMs: number;
-  private readonly idle: { readonly dueMs: number; readonly wake: (startMs: number | null) => void }[] = [];
+  private readonly idleWorkers: {
+    readonly dueMs: number;
+    readonly wake: (startMs: number | null) => void;
+  }[] = [];
 
   constructor(
-    private readonly bounds: Bounds,
+    private readonly bounds: RunSchedule,
     perSecond: number,
     private readonly now: () => number,
   ) {
     this.intervalMs = 1000 / perSecond;
     this.endMs = bounds.endMs;
-    this.left = bounds.count;
+    this.remaining = bounds.count;
   }
 
-  take(): number | null | Promise<number | null> {
+  nextStartMs(): number | null | Promise<number | null> {
     const dueMs = this.bounds.beginMs + this.next * this.intervalMs;
     const nowMs = this.now();
     if (dueMs >= this.endMs || nowMs >= this.endMs) return null;
-    if (dueMs >= this.bounds.measureMs && this.left-- <= 0) {
+    if (dueMs >= this.bounds.measureMs && this.remaining-- <= 0) {
       this.endMs = dueMs;
       return null;
     }
     this.next++;
     if (dueMs <= nowMs) {
-      this.begun++;
+      this.started++;
       return dueMs;
     }
     return new Promise((wake) => {
-      this.idle.push({ dueMs, wake });
+      this.idleWorkers.push({ dueMs, wake });
     });
   }
 
@@ -96,24 +99,24 @@ export class OpenLoop implements Pacer {
   tick(): void {
     const nowMs = this.now();
     let due = 0;
-    for (const { dueMs, wake } of this.idle) {
+    for (const { dueMs, wake } of this.idleWorkers) {
       if (dueMs > nowMs) break;
-      this.begun++;
+      this.started++;
       due++;
       wake(dueMs);
     }
-    if (due > 0) this.idle.splice(0, due);
+    if (due > 0) this.idleWorkers.splice(0, due);
   }
 
   stop(): void {
     this.endMs = Math.min(this.endMs, this.now());
-    for (const { wake } of this.idle.splice(0)) wake(null);
+    for (const { wake } of this.idleWorkers.splice(0)) wake(null);
   }
 
   get skipped(): number {
     const untilMs = Math.min(this.endMs, this.now());
     // Rounding may make the sum slightly too large.
     const due = Math.ceil((untilMs - this.bounds.beginMs) / this.intervalMs - 1e-6);
-    return Math.max(0, due - this.begun);
+    return Math.max(0, due - this.started);
   }
 }

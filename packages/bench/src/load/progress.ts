@@ -1,11 +1,11 @@
 /** Shows a progress bar for each phase of a benchmark run. Shows nothing if stderr is not a terminal. */
 import { SingleBar } from 'cli-progress';
-import { number } from '../format.js';
+import { formatNumber } from '../format.js';
 
 const UPDATE_MS = 200;
 
 /** One phase of a run, and its progress. */
-export interface Phase {
+export interface ProgressPhase {
   readonly name: string;
   readonly total: number;
   readonly done: () => number;
@@ -20,7 +20,7 @@ export class Progress {
 
   constructor(private readonly stderr: NodeJS.WriteStream = process.stderr) {}
 
-  begin({ name, total, done, operations = done, failures }: Phase): void {
+  begin({ name, total, done, operations = done, failures }: ProgressPhase): void {
     this.end();
     if (!this.stderr.isTTY) return;
     const bar = new SingleBar({
@@ -35,8 +35,8 @@ export class Progress {
       const now = { operations: operations(), ms: performance.now() };
       const rate = Math.round(((now.operations - before.operations) * 1000) / (now.ms - before.ms));
       before = now;
-      const errors = failures?.() ? `, ${number(failures())} errors` : '';
-      bar.update(Math.min(total, done()), { rate: number(rate), errors });
+      const errors = failures?.() ? `, ${formatNumber(failures())} errors` : '';
+      bar.update(Math.min(total, done()), { rate: formatNumber(rate), errors });
     }, UPDATE_MS);
     this.bar = bar;
   }

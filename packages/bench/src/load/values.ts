@@ -3,9 +3,9 @@
 /** Values are slices of one buffer, so generating one is free, as in db_bench. */
 const POOL_BYTES = 1024 * 1024;
 /** The length of the timestamp at the start of a stamped value. */
-export const STAMP_BYTES = 8;
+export const TIMESTAMP_BYTES = 8;
 
-export class Values {
+export class ValueGenerator {
   private readonly pool: Uint8Array;
 
   constructor(
@@ -18,18 +18,18 @@ export class Values {
   }
 
   next(): Uint8Array {
-    const at = Math.floor(this.random() * POOL_BYTES);
-    return this.pool.subarray(at, at + this.bytes);
+    const offset = Math.floor(this.random() * POOL_BYTES);
+    return this.pool.subarray(offset, offset + this.bytes);
   }
 
-  /** Returns a value that begins with a time, which stampOf() reads. */
-  stamped(momentMs: number): Uint8Array {
+  /** Returns a value that begins with a time, which timestampOf() reads. */
+  timestamped(timeMs: number): Uint8Array {
     const value = new Uint8Array(this.next());
-    new DataView(value.buffer).setFloat64(0, momentMs);
+    new DataView(value.buffer).setFloat64(0, timeMs);
     return value;
   }
 }
 
-export function stampOf(value: Uint8Array): number {
-  return new DataView(value.buffer, value.byteOffset, STAMP_BYTES).getFloat64(0);
+export function timestampOf(value: Uint8Array): number {
+  return new DataView(value.buffer, value.byteOffset, TIMESTAMP_BYTES).getFloat64(0);
 }

@@ -1,15 +1,15 @@
 /** Watches all keys of a run. Each event is measured from the start of its put, which the value contains. */
 import type { KvdClient, Watch } from '@kvd/client';
 import { once } from 'node:events';
-import { TrialSetupError } from '../setup-error.js';
+import { RunSetupError } from '../setup-error.js';
 import type { Meter } from './meter.js';
-import { stampOf } from './values.js';
+import { timestampOf } from './values.js';
 
 export class Watchers {
   /** The last revision that each watcher has seen. */
-  private readonly seen: number[] = [];
+  private readonly seenRevisions: number[] = [];
   private watches: readonly Watch[] = [];
-  private acknowledged = 0;
+  private acknowledgedRevision = 0;
   private wake: () => void = () => undefined;
 
   constructor(private readonly meter: Meter) {}
@@ -17,7 +17,7 @@ export class Watchers {
   /**
    * Resolves once the cluster has started `count` watches, or when `stop` aborts.
    *
-   * @throws `TrialSetupError` if that takes longer than `timeoutMs`; KvdError if the cluster rejects a watch
+   * @throws `RunSetupError` if that takes longer than `timeoutMs`; KvdError if the cluster rejects a watch
    */
   async open(
     clients: readonly KvdClient[],
@@ -35,30 +35,31 @@ export class Watchers {
     });
     const all = await Promise.race([
       Promise.all(opened),
-      fired(AbortSignal.any([stop, AbortSignal.timeout(timeoutMs)])),
+      whenAborted(AbortSignal.any([stop, AbortSignal.timeout(timeoutMs)])),
     ]);
     if (all === undefined && !stop.aborted)
-      throw new TrialSetupError(`not all watches started within ${timeoutMs} ms`);
+      throw new RunSetupError(`not all watches started within ${timeoutMs} ms`);
   }
 
   /** Notes an acknowledged put, whose revision every watcher must see. */
   expect(revision: number): void {
-    if (revision > this.acknowledged) this.acknowledged = revision;
+    if (revision > this.acknowledgedRevision) this.acknowledgedRevision = revision;
   }
 
   /** The number of watchers that have not seen everything yet. */
-  get behind(): number {
-    return this.watches.filter((_, index) => (this.seen[index] ?? 0) < this.acknowledged).length;
+  get laggingCount(): number {
+    return this.watches.filter((_, index) => (this.seenRevisions[index] ?? 0) < this.acknowledgedRevision)
+      .length;
   }
 
   /** Waits until all watchers have seen every acknowledged put, or until `stop` fires. Then closes them. */
-  async end(stop: AbortSignal): Promise<void> {
-    const stopped = fired(stop);
-    while (this.behind > 0 && !stop.aborted) {
-      const more = new Promise<void>((resolve) => {
+  async drainAndClose(stop: AbortSignal): Promise<void> {
+    const stopped = whenAborted(stop);
+    while (this.laggingCount > 0 && !stop.aborted) {
+      const progressed = new Promise<void>((resolve) => {
         this.wake = resolve;
       });
-      await Promise.race([more, stopped]);
+      await Promise.race([progressed, stopped]);
     }
     for (const watch of this.watches) watch.close();
   }
@@ -68,17 +69,17 @@ export class Watchers {
       for await (const { events, revision } of watch.batches()) {
         const nowMs = performance.now();
         for (const { value } of events)
-          if (value !== undefined) this.meter.succeeded('event', stampOf(value), nowMs);
-        this.seen[index] = revision;
+          if (value !== undefined) this.meter.recordSuccess('event', timestampOf(value), nowMs);
+        this.seenRevisions[index] = revision;
         this.wake();
       }
     } catch (error) {
-      this.meter.failed('event', performance.now(), error);
+      this.meter.recordFailure('event', performance.now(), error);
     }
   }
 }
 
 /** Resolves when `signal` aborts. */
-export async function fired(signal: AbortSignal): Promise<void> {
+export async function whenAborted(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, 'abort');
 }

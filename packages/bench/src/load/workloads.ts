@@ -6,13 +6,22 @@
 import type { Distribution } from './keys.js';
 
 /** An `event` is a watch event delivered to a watcher. All other kinds are operations that a client runs. */
-export const KINDS = ['put', 'get', 'append', 'txn', 'insert', 'scan', 'read-modify-write', 'event'] as const;
-export type Kind = (typeof KINDS)[number];
-export type ClientOperationKind = Exclude<Kind, 'event'>;
+export const OPERATION_KINDS = [
+  'put',
+  'get',
+  'append',
+  'txn',
+  'insert',
+  'scan',
+  'read-modify-write',
+  'event',
+] as const;
+export type OperationKind = (typeof OPERATION_KINDS)[number];
+export type ClientOperationKind = Exclude<OperationKind, 'event'>;
 
 export interface Workload {
   readonly name: WorkloadName;
-  readonly about: string;
+  readonly description: string;
   /** The share of each operation. They add up to 1. */
   readonly mix: Readonly<Partial<Record<ClientOperationKind, number>>>;
   readonly distribution: Distribution;
@@ -28,32 +37,36 @@ const simple = { distribution: 'uniform', valueBytes: VALUE_BYTES } as const;
 const ycsb = { distribution: 'zipfian', valueBytes: RECORD_BYTES } as const;
 
 const WORKLOADS = {
-  put: { about: 'puts', mix: { put: 1 }, ...simple },
-  get: { about: 'gets', mix: { get: 1 }, ...simple },
-  mixed: { about: 'puts and gets; --reads sets the share of gets', mix: { put: 0.5, get: 0.5 }, ...simple },
-  append: { about: 'appends to one journal', mix: { append: 1 }, ...simple },
-  txn: { about: 'transactions that compare two keys and put both', mix: { txn: 1 }, ...simple },
+  put: { description: 'puts', mix: { put: 1 }, ...simple },
+  get: { description: 'gets', mix: { get: 1 }, ...simple },
+  mixed: {
+    description: 'puts and gets; --reads sets the share of gets',
+    mix: { put: 0.5, get: 0.5 },
+    ...simple,
+  },
+  append: { description: 'appends to one journal', mix: { append: 1 }, ...simple },
+  txn: { description: 'transactions that compare two keys and put both', mix: { txn: 1 }, ...simple },
   watch: {
-    about: 'the time from the start of a put until a watcher has its event',
+    description: 'the time from the start of a put until a watcher has its event',
     mix: { put: 1 },
     ...simple,
   },
-  'ycsb-a': { about: 'update heavy: 50 % gets, 50 % puts', mix: { get: 0.5, put: 0.5 }, ...ycsb },
-  'ycsb-b': { about: 'read mostly: 95 % gets, 5 % puts', mix: { get: 0.95, put: 0.05 }, ...ycsb },
-  'ycsb-c': { about: 'read only', mix: { get: 1 }, ...ycsb },
+  'ycsb-a': { description: 'update heavy: 50 % gets, 50 % puts', mix: { get: 0.5, put: 0.5 }, ...ycsb },
+  'ycsb-b': { description: 'read mostly: 95 % gets, 5 % puts', mix: { get: 0.95, put: 0.05 }, ...ycsb },
+  'ycsb-c': { description: 'read only', mix: { get: 1 }, ...ycsb },
   'ycsb-d': {
-    about: 'read latest: 95 % gets, mostly of new keys, 5 % inserts',
+    description: 'read latest: 95 % gets, mostly of new keys, 5 % inserts',
     mix: { get: 0.95, insert: 0.05 },
     ...ycsb,
     distribution: 'latest',
   },
   'ycsb-e': {
-    about: 'short ranges: 95 % scans of 1 to 100 entries, 5 % inserts',
+    description: 'short ranges: 95 % scans of 1 to 100 entries, 5 % inserts',
     mix: { scan: 0.95, insert: 0.05 },
     ...ycsb,
   },
   'ycsb-f': {
-    about: 'read-modify-write: 50 % gets, 50 % get and put of a key',
+    description: 'read-modify-write: 50 % gets, 50 % get and put of a key',
     mix: { get: 0.5, 'read-modify-write': 0.5 },
     ...ycsb,
   },
@@ -69,23 +82,25 @@ export function workloadOf(name: WorkloadName, reads: number | undefined): Workl
 }
 
 /** Returns a function that chooses the next operation. */
-export function mixer(mix: Workload['mix'], random: () => number): () => ClientOperationKind {
-  const kinds = KINDS.filter((kind): kind is ClientOperationKind => kind !== 'event' && (mix[kind] ?? 0) > 0);
+export function operationChooser(mix: Workload['mix'], random: () => number): () => ClientOperationKind {
+  const kinds = OPERATION_KINDS.filter(
+    (kind): kind is ClientOperationKind => kind !== 'event' && (mix[kind] ?? 0) > 0,
+  );
   const [only, ...others] = kinds;
   if (only === undefined) throw new Error('the workload has no operations');
   if (others.length === 0) return () => only;
   return () => {
-    let left = random();
+    let remaining = random();
     for (const kind of others) {
-      left -= mix[kind] ?? 0;
-      if (left < 0) return kind;
+      remaining -= mix[kind] ?? 0;
+      if (remaining < 0) return kind;
     }
     return only;
   };
 }
 
 /** The configuration of a benchmark run. */
-export interface BenchSetting {
+export interface BenchSettings {
   readonly workload: Workload;
   /** The rate of an open loop, in operations per second. Null: a closed loop. */
   readonly rate: number | null;

@@ -32,7 +32,7 @@ export class Zipfian {
     this.alpha = 1 / (1 - theta);
     this.zetaOfTwo = zetaBetween(0, 2, theta);
     this.boundOfOne = 1 + 0.5 ** theta;
-    this.eta = this.etaNow();
+    this.eta = this.computeEta();
   }
 
   next(): number {
@@ -52,10 +52,10 @@ export class Zipfian {
     if (ranks <= this.ranks) return;
     this.zeta += zetaBetween(this.ranks, ranks, this.theta);
     this.ranks = ranks;
-    this.eta = this.etaNow();
+    this.eta = this.computeEta();
   }
 
-  private etaNow(): number {
+  private computeEta(): number {
     return (1 - (2 / this.ranks) ** (1 - this.theta)) / (1 - this.zetaOfTwo / this.zeta);
   }
 }
@@ -63,7 +63,7 @@ export class Zipfian {
 /** Draws Zipfian numbers below `items`, scattered so that the popular ones are not adjacent. */
 export function scatteredZipfian(random: () => number, items: number): () => number {
   const ranks = new Zipfian(random, SCATTERED_RANKS, THETA, SCATTERED_ZETA);
-  return () => hashed(ranks.next()) % items;
+  return () => hashInteger(ranks.next()) % items;
 }
 
 /** The sum of 1 / i^theta for `after` < i <= `through`. */
@@ -74,11 +74,11 @@ export function zetaBetween(after: number, through: number, theta: number): numb
 }
 
 /** Hashes an integer to 32 bits, by applying the MurmurHash3 finalizer to its high and low halves. */
-function hashed(number: number): number {
-  return finalised(finalised(Math.floor(number / 2 ** 32)) ^ (number >>> 0));
+function hashInteger(number: number): number {
+  return fmix32(fmix32(Math.floor(number / 2 ** 32)) ^ (number >>> 0));
 }
 
-function finalised(bits: number): number {
+function fmix32(bits: number): number {
   let mixed = Math.imul(bits ^ (bits >>> 16), 0x85ebca6b);
   mixed = Math.imul(mixed ^ (mixed >>> 13), 0xc2b2ae35);
   return (mixed ^ (mixed >>> 16)) >>> 0;

@@ -9,14 +9,14 @@
  * reveal lost writes. The linearizability search finds the remaining cases: final values that no ordering consistent
  * with all responses produces.
  */
-import { readingsOf, writesByKey } from './reads-and-writes.js';
+import { observedReadsOf, writesByKey } from './reads-and-writes.js';
 import { Findings } from './finding.js';
 import { actionsOf, mayChange } from '../history/actions.js';
-import { type FinalRead, type History, initialOf } from '../history/operation.js';
-import { hasPrefix, integerOf, shown } from '../history/text.js';
+import { type FinalRead, type History, initialValueOf } from '../history/operation.js';
+import { hasPrefix, integerOf, formatValue } from '../history/text.js';
 import { nameOperation } from '../history/describe.js';
 import { partition } from '../linearizability/partition.js';
-import { at, countWhile, distinct, groupBy, least, most, getOrCreate, sortedBy } from '../lists.js';
+import { at, countWhile, distinct, groupBy, minOf, maxOf, getOrCreate, sortedBy } from '../lists.js';
 import { isKnown, type KeyAccess, accessesOf, writes } from '../search/steps.js';
 
 /**
@@ -26,15 +26,15 @@ import { isKnown, type KeyAccess, accessesOf, writes } from '../search/steps.js'
 export function checkLostWrites(history: History): Findings {
   const findings = new Findings();
   if (history.finals?.length) checkFinals(history, history.finals, findings);
-  if (initialOf(history) === null) checkVersions(history, findings);
+  if (initialValueOf(history) === null) checkVersions(history, findings);
   return findings;
 }
 
 function checkFinals(history: History, finals: readonly FinalRead[], findings: Findings): void {
   const changes = new Map<string, KeyAccess[]>();
   for (const { keys, steps } of partition(history).groups) {
-    for (const use of steps.flatMap(accessesOf).filter(writes))
-      getOrCreate(changes, at(keys, use.key), () => []).push(use);
+    for (const access of steps.flatMap(accessesOf).filter(writes))
+      getOrCreate(changes, at(keys, access.key), () => []).push(access);
   }
   for (const [key, reads] of groupBy(finals, (read) => read.key)) {
     for (const read of reads) {
@@ -45,14 +45,14 @@ function checkFinals(history: History, finals: readonly FinalRead[], findings: F
     for (const other of reads) {
       const { modRevision = first.modRevision } = other;
       if (first.value === other.value && (first.modRevision ?? modRevision) === modRevision) continue;
-      const explanation = `in the end replica ${first.replica} holds ${describeFinalRead(first)} under ${shown(key)}, but replica ${other.replica} ${describeFinalRead(other)}`;
+      const explanation = `in the end replica ${first.replica} holds ${describeFinalRead(first)} under ${formatValue(key)}, but replica ${other.replica} ${describeFinalRead(other)}`;
       findings.add('replicas-differ', key, [], explanation);
     }
   }
 }
 
 function describeFinalRead({ value, modRevision }: FinalRead): string {
-  return shown(value) + (modRevision === undefined ? '' : ` (revision ${modRevision})`);
+  return formatValue(value) + (modRevision === undefined ? '' : ` (revision ${modRevision})`);
 }
 
 function checkFinal(
@@ -64,20 +64,25 @@ function checkFinal(
   const { replica, key, value, modRevision } = read;
   let lost = changes.filter(({ step }) => (step.revision ?? 0) > (modRevision ?? Infinity));
   if (lost.length === 0) {
-    const latestStart = most(changes.filter(isKnown), ({ start }) => start);
+    const latestStart = maxOf(changes.filter(isKnown), ({ start }) => start);
     const last = changes.filter(({ end }) => end >= latestStart);
     if (last.some(({ sets, appends }) => (appends === undefined ? sets === value : value?.endsWith(appends))))
       return;
     lost = last.filter(isKnown);
   }
-  const holds = `replica ${replica} holds ${shown(value)}`;
+  const description = `replica ${replica} holds ${formatValue(value)}`;
   const revision = modRevision === undefined ? '' : ` of revision ${modRevision}`;
   for (const { operation } of lost.map(({ step }) => step)) {
-    const explanation = `${nameOperation(history, operation)} was acknowledged, but ${holds}${revision} in the end`;
+    const explanation = `${nameOperation(history, operation)} was acknowledged, but ${description}${revision} in the end`;
     findings.add('lost-write', key, [operation], explanation);
   }
-  if (lost.length > 0 || value === initialOf(history)) return;
-  findings.add('lost-write', key, [], `${holds} under ${shown(key)} in the end, which nobody wrote`);
+  if (lost.length > 0 || value === initialValueOf(history)) return;
+  findings.add(
+    'lost-write',
+    key,
+    [],
+    `${description} under ${formatValue(key)} in the end, which nobody wrote`,
+  );
 }
 
 function checkSum(
@@ -86,19 +91,19 @@ function checkSum(
   read: FinalRead,
   findings: Findings,
 ): void {
-  const [initial, held] = [integerOf(initialOf(history)), integerOf(read.value)];
+  const [initial, held] = [integerOf(initialValueOf(history)), integerOf(read.value)];
   if (initial === undefined || held === undefined || changes.length === 0) return;
   if (changes.some(({ adds }) => adds === undefined)) return;
   let [lowest, highest] = [initial, initial];
-  for (const [step, ofWays] of groupBy(changes, (use) => use.step)) {
-    const sums = ofWays.map(({ adds = 0 }) => BigInt(adds));
+  for (const [step, accesses] of groupBy(changes, (access) => access.step)) {
+    const sums = accesses.map(({ adds = 0 }) => BigInt(adds));
     if (!isKnown(step)) sums.push(0n);
     lowest += sums.reduce((a, b) => (b < a ? b : a));
     highest += sums.reduce((a, b) => (b > a ? b : a));
   }
   if (lowest <= held && held <= highest) return;
   const range = lowest === highest ? lowest : `from ${lowest} to ${highest}`;
-  const explanation = `replica ${read.replica} holds ${held} under ${shown(read.key)} in the end, but the increments add up to ${range}`;
+  const explanation = `replica ${read.replica} holds ${held} under ${formatValue(read.key)} in the end, but the increments add up to ${range}`;
   findings.add('sum-wrong', read.key, [], explanation);
 }
 
@@ -108,7 +113,7 @@ function checkSum(
  * Reports each key at most once, and skips keys that already have a finding.
  */
 function checkVersions(history: History, findings: Findings): void {
-  const readings = readingsOf(history).filter(({ version }) => version !== undefined);
+  const readings = observedReadsOf(history).filter(({ version }) => version !== undefined);
   if (readings.length === 0) return;
   const prefixDeletions = history.operations.flatMap((operation) => {
     return actionsOf(operation)
@@ -128,7 +133,7 @@ function checkVersions(history: History, findings: Findings): void {
     ];
     return {
       ends: sortedBy(ends, Number),
-      firstDeletion: least(deletions, ({ operation }) => operation.start),
+      firstDeletion: minOf(deletions, ({ operation }) => operation.start),
     };
   };
   for (const { key, version = 0, index, start, end, name } of readings) {
@@ -136,7 +141,7 @@ function checkVersions(history: History, findings: Findings): void {
     const acknowledged = countWhile(ends, (writeEnd) => writeEnd < start);
     const mayBeDeleted = firstDeletion < Infinity && firstDeletion <= end;
     if (version >= acknowledged || findings.keys.has(key) || mayBeDeleted) continue;
-    const explanation = `${name()}: version ${version} of ${shown(key)}, but ${acknowledged} writes of it were acknowledged before`;
+    const explanation = `${name()}: version ${version} of ${formatValue(key)}, but ${acknowledged} writes of it were acknowledged before`;
     findings.add('lost-write', key, [index], explanation);
   }
 }

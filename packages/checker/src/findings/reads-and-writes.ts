@@ -1,11 +1,17 @@
 /** Extracts the reads and writes of a history from its responses, for the checks that need no search. */
 import { actionsOf, mayChange, assignedRevision, resultingValue } from '../history/actions.js';
-import { type Answer, type History, initialOf, type Operation, type Value } from '../history/operation.js';
+import {
+  type ResponseFields,
+  type History,
+  initialValueOf,
+  type Operation,
+  type Value,
+} from '../history/operation.js';
 import { nameOperation } from '../history/describe.js';
 import { groupBy, getOrCreate } from '../lists.js';
 
 /** A write to a key that took effect, or may have. */
-export interface Write {
+export interface ObservedWrite {
   readonly key: string;
   /** See resultingValue. */
   readonly value: Value | undefined;
@@ -16,18 +22,18 @@ export interface Write {
 }
 
 /** Appends the writes of an operation to `writes`. Prefix deletions are not included. */
-export function writesOf(operation: Operation, index: number, writes: Write[] = []): Write[] {
+export function writesOf(operation: Operation, index: number, writes: ObservedWrite[] = []): ObservedWrite[] {
   const revision = assignedRevision(operation);
-  for (const told of actionsOf(operation)) {
-    if ('key' in told.action && mayChange(told))
-      writes.push({ key: told.action.key, value: resultingValue(told), operation, index, revision });
+  for (const executed of actionsOf(operation)) {
+    if ('key' in executed.action && mayChange(executed))
+      writes.push({ key: executed.action.key, value: resultingValue(executed), operation, index, revision });
   }
   return writes;
 }
 
 /** The writes of each key, in the order of the history. */
-export function writesByKey(history: History): Map<string, Write[]> {
-  const writes: Write[] = [];
+export function writesByKey(history: History): Map<string, ObservedWrite[]> {
+  const writes: ObservedWrite[] = [];
   history.operations.forEach((operation, index) => writesOf(operation, index, writes));
   return groupBy(writes, ({ key }) => key);
 }
@@ -38,25 +44,25 @@ export function writesByKey(history: History): Map<string, Write[]> {
  */
 export function soleWriters(
   history: History,
-  byKey: ReadonlyMap<string, Write[]>,
-): (reading: Reading) => Write | undefined {
-  const isComputed = ({ value, operation }: Write) => {
+  byKey: ReadonlyMap<string, ObservedWrite[]>,
+): (reading: ObservedRead) => ObservedWrite | undefined {
+  const isComputed = ({ value, operation }: ObservedWrite) => {
     const calls = operation.op === 'txn' ? [...operation.success, ...operation.failure] : [operation];
     return value === undefined || calls.some(({ op }) => op === 'add');
   };
-  const byValue = new Map<string, Map<Value, Write[]>>();
+  const byValue = new Map<string, Map<Value, ObservedWrite[]>>();
   return ({ key, value }) => {
     const ofKey = byKey.get(key) ?? [];
     const writes = getOrCreate(byValue, key, () =>
       groupBy(ofKey.some(isComputed) ? [] : ofKey, (write) => write.value),
     ).get(value);
-    const isSole = value !== initialOf(history) && writes?.[0]?.index === writes?.at(-1)?.index;
+    const isSole = value !== initialValueOf(history) && writes?.[0]?.index === writes?.at(-1)?.index;
     return isSole ? writes?.[0] : undefined;
   };
 }
 
 /** A read of an existing entry, either by a client or as a final read. */
-export interface Reading {
+export interface ObservedRead {
   readonly key: string;
   readonly value: string;
   readonly modRevision: number | undefined;
@@ -71,9 +77,14 @@ export interface Reading {
 }
 
 /** Returns the clients' reads in history order, followed by the final reads. */
-export function readingsOf(history: History): Reading[] {
-  const readings: Reading[] = [];
-  const note = (key: string, { value, modRevision, version }: Answer, index: number, name: () => string) => {
+export function observedReadsOf(history: History): ObservedRead[] {
+  const readings: ObservedRead[] = [];
+  const addRead = (
+    key: string,
+    { value, modRevision, version }: ResponseFields,
+    index: number,
+    name: () => string,
+  ) => {
     const { start = Infinity, end } = history.operations[index] ?? {};
     if (typeof value === 'string')
       readings.push({ key, value, modRevision, version, index, start, end: end ?? Infinity, name });
@@ -81,11 +92,11 @@ export function readingsOf(history: History): Reading[] {
   history.operations.forEach((operation, index) => {
     const name = () => nameOperation(history, index);
     for (const { action, result } of actionsOf(operation)) {
-      if (action.op === 'get') note(action.key, result, index, name);
-      else for (const entry of result.entries ?? []) note(entry.key, entry, index, name);
+      if (action.op === 'get') addRead(action.key, result, index, name);
+      else for (const entry of result.entries ?? []) addRead(entry.key, entry, index, name);
     }
   });
   for (const read of history.finals ?? [])
-    note(read.key, read, -1, () => `what replica ${read.replica} holds in the end`);
+    addRead(read.key, read, -1, () => `what replica ${read.replica} holds in the end`);
   return readings;
 }

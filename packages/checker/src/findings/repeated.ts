@@ -7,40 +7,46 @@
  * - a string that was appended once appears twice;
  * - the store's revision advanced by more than the number of mutations started, if the history contains all of them.
  */
-import { type Reading, readingsOf, soleWriters, type Write, writesByKey } from './reads-and-writes.js';
+import {
+  type ObservedRead,
+  observedReadsOf,
+  soleWriters,
+  type ObservedWrite,
+  writesByKey,
+} from './reads-and-writes.js';
 import { Findings } from './finding.js';
 import { hasChanged } from '../history/actions.js';
-import { type Answer, type History, initialOf, type Operation } from '../history/operation.js';
-import { shown } from '../history/text.js';
+import { type ResponseFields, type History, initialValueOf, type Operation } from '../history/operation.js';
+import { formatValue } from '../history/text.js';
 import { nameOperation } from '../history/describe.js';
-import { at, countWhile, distinct, groupBy, most, getOrCreate, sortedBy } from '../lists.js';
+import { at, countWhile, distinct, groupBy, maxOf, getOrCreate, sortedBy } from '../lists.js';
 
 export function checkRepeated(history: History): Findings {
   const findings = new Findings();
-  const readings = readingsOf(history);
+  const readings = observedReadsOf(history);
   const writes = writesByKey(history);
   const report = (key: string | null, operations: number[], explanation: string) => {
     findings.add('applied-twice', key, sortedBy(distinct(operations), Number), explanation);
   };
-  const tookEffectTwice = ({ key, index }: Write, readers: number[], proof: string) => {
+  const tookEffectTwice = ({ key, index }: ObservedWrite, readers: number[], proof: string) => {
     report(key, [index, ...readers], `${nameOperation(history, index)} took effect twice: ${proof}`);
   };
 
   function checkRevisionsOfValues(): void {
     const writerOf = soleWriters(history, writes);
-    const firstReadings = new Map<Write, Reading>();
-    const told = new Set<Write>();
+    const firstReadings = new Map<ObservedWrite, ObservedRead>();
+    const reported = new Set<ObservedWrite>();
     for (const reading of readings) {
       const { modRevision, index, name } = reading;
       if (modRevision === undefined) continue;
       const writer = writerOf(reading);
-      if (writer === undefined || told.has(writer)) continue;
+      if (writer === undefined || reported.has(writer)) continue;
       const first =
         writer.revision === undefined ? getOrCreate(firstReadings, writer, () => reading) : undefined;
       const revision = writer.revision ?? first?.modRevision ?? modRevision;
       // A smaller revision is a different anomaly, not a duplicate. revisions.ts detects it.
       if (modRevision <= revision) continue;
-      told.add(writer);
+      reported.add(writer);
       const from = first === undefined ? 'its write returned' : `${first.name()} found`;
       tookEffectTwice(
         writer,
@@ -60,19 +66,19 @@ export function checkRepeated(history: History): Findings {
         Number,
       );
     };
-    const told = new Set<string>();
+    const reported = new Set<string>();
     for (const { key, version, index, end, name } of readings) {
       if (version === undefined) continue;
-      const begun = countWhile(
+      const started = countWhile(
         getOrCreate(starts, key, () => startsOf(key)),
         (start) => start <= end,
       );
-      if (version <= begun || told.has(key)) continue;
-      told.add(key);
+      if (version <= started || reported.has(key)) continue;
+      reported.add(key);
       report(
         key,
         [index],
-        `${name()}: version ${version} of ${shown(key)}, but only ${begun} writes of it had begun`,
+        `${name()}: version ${version} of ${formatValue(key)}, but only ${started} writes of it had begun`,
       );
     }
   }
@@ -80,7 +86,7 @@ export function checkRepeated(history: History): Findings {
   /**
    * Looks for duplicates in the longest value of an append-only key, provided the appended pieces can be distinguished.
    */
-  function checkAppends(key: string, ofKey: readonly Reading[]): void {
+  function checkAppends(key: string, ofKey: readonly ObservedRead[]): void {
     const pieces = groupBy(writes.get(key) ?? [], ({ operation, value }) => {
       if (operation.op === 'append') return operation.value || undefined;
       return value === null ? undefined : '';
@@ -103,24 +109,24 @@ export function checkRepeated(history: History): Findings {
   }
 
   function checkCount(base: number): void {
-    const mutations: (Operation & Answer)[] = history.operations.filter(
+    const mutations: (Operation & ResponseFields)[] = history.operations.filter(
       ({ op }) => op !== 'get' && op !== 'scan',
     );
-    const asked = mutations.filter((each) => each.outcome === 'unknown' || hasChanged(each)).length;
+    const mutationCount = mutations.filter((each) => each.outcome === 'unknown' || hasChanged(each)).length;
     const highest = Math.max(
-      most(mutations, ({ revision = 0 }) => revision),
-      most(readings, ({ modRevision = 0 }) => modRevision),
+      maxOf(mutations, ({ revision = 0 }) => revision),
+      maxOf(readings, ({ modRevision = 0 }) => modRevision),
     );
-    if (highest - base <= asked) return;
+    if (highest - base <= mutationCount) return;
     report(
       null,
       [],
-      `revisions ${base + 1} to ${highest} are ${highest - base} mutations, but only ${asked} can have created a revision`,
+      `revisions ${base + 1} to ${highest} are ${highest - base} mutations, but only ${mutationCount} can have created a revision`,
     );
   }
 
   checkRevisionsOfValues();
-  if (initialOf(history) === null) checkVersions();
+  if (initialValueOf(history) === null) checkVersions();
   if (!history.initial)
     for (const [key, ofKey] of groupBy(readings, ({ key }) => key)) checkAppends(key, ofKey);
   if (history.baseRevision !== undefined) checkCount(history.baseRevision);

@@ -11,17 +11,17 @@
  *   between.
  */
 import {
-  type Reading,
-  readingsOf,
+  type ObservedRead,
+  observedReadsOf,
   soleWriters,
-  type Write,
+  type ObservedWrite,
   writesByKey,
   writesOf,
 } from './reads-and-writes.js';
 import { Findings } from './finding.js';
 import { hasChanged, assignedRevision } from '../history/actions.js';
-import type { Answer, History, Operation } from '../history/operation.js';
-import { integerOf, shown } from '../history/text.js';
+import type { ResponseFields, History, Operation } from '../history/operation.js';
+import { integerOf, formatValue } from '../history/text.js';
 import { nameOperation } from '../history/describe.js';
 import { at, countWhile, getOrCreate, sortedBy } from '../lists.js';
 
@@ -34,21 +34,23 @@ interface ObservedRevision {
   /** The key that was read. Null for a mutation, whose revision applies to the whole store. */
   readonly key: string | null;
   /** True if the operation created this revision, so no earlier operation can have it. */
-  readonly took: boolean;
+  readonly isCreator: boolean;
 }
 
 export function checkRevisions(history: History): Findings {
   const findings = new Findings();
   const { operations } = history;
   const name = (index: number) => nameOperation(history, index);
-  const readings = readingsOf(history).filter((reading): reading is Reading & { modRevision: number } => {
-    return reading.index >= 0 && reading.modRevision !== undefined;
-  });
+  const readings = observedReadsOf(history).filter(
+    (reading): reading is ObservedRead & { modRevision: number } => {
+      return reading.index >= 0 && reading.modRevision !== undefined;
+    },
+  );
   const ofMutations: ObservedRevision[] = [];
-  operations.forEach((operation: Operation & Answer, index) => {
+  operations.forEach((operation: Operation & ResponseFields, index) => {
     const { outcome, start, end, revision } = operation;
     if (outcome !== 'ok' || end === null || revision === undefined) return;
-    ofMutations.push({ index, start, end, revision, key: null, took: hasChanged(operation) });
+    ofMutations.push({ index, start, end, revision, key: null, isCreator: hasChanged(operation) });
   });
   if (ofMutations.length + readings.length === 0) return findings;
   const writes = writesByKey(history);
@@ -61,31 +63,36 @@ export function checkRevisions(history: History): Findings {
    */
   function checkOrder(): void {
     const ofReads = readings.map(({ index, start, end, modRevision, key }) => {
-      return { index, start, end, revision: modRevision, key, took: false };
+      return { index, start, end, revision: modRevision, key, isCreator: false };
     });
     const observations = sortedBy([...ofMutations, ...ofReads], ({ index }) => index);
     const byEnd = sortedBy(observations, ({ end }) => end);
     const highest = new Map<string | null, ObservedRevision>();
     let ended = 0;
-    for (const { index, start, revision, key, took } of sortedBy(observations, ({ start }) => start)) {
-      for (let over = byEnd[ended]; over !== undefined && over.end < start; over = byEnd[++ended]) {
-        const written = over.took ? writesOf(at(operations, over.index), over.index) : [];
-        for (const about of [{ key: null }, over, ...written]) {
-          if (over.revision > (highest.get(about.key)?.revision ?? -Infinity)) highest.set(about.key, over);
+    for (const { index, start, revision, key, isCreator } of sortedBy(observations, ({ start }) => start)) {
+      for (
+        let completed = byEnd[ended];
+        completed !== undefined && completed.end < start;
+        completed = byEnd[++ended]
+      ) {
+        const written = completed.isCreator ? writesOf(at(operations, completed.index), completed.index) : [];
+        for (const about of [{ key: null }, completed, ...written]) {
+          if (completed.revision > (highest.get(about.key)?.revision ?? -Infinity))
+            highest.set(about.key, completed);
         }
       }
       const before = highest.get(key);
       if (before === undefined || revision > before.revision) continue;
       // Two operations that were assigned the same revision are reported by `checkShared()`.
-      if (revision === before.revision && (!took || before.took)) continue;
+      if (revision === before.revision && (!isCreator || before.isCreator)) continue;
       const explanation = `${name(index)} has revision ${revision}, but ${name(before.index)}, which ended before it began, has ${before.revision}`;
       findings.add('revision-went-back', key, [before.index, index], explanation);
     }
   }
 
   function checkShared(): void {
-    for (const { index, revision, took } of ofMutations) {
-      const first = took ? getOrCreate(operationByRevision, revision, () => index) : index;
+    for (const { index, revision, isCreator } of ofMutations) {
+      const first = isCreator ? getOrCreate(operationByRevision, revision, () => index) : index;
       if (first === index) continue;
       findings.add(
         'revision-shared',
@@ -98,33 +105,36 @@ export function checkRevisions(history: History): Findings {
 
   function checkReads(): void {
     const writerOf = soleWriters(history, writes);
-    const firstReadings = new Map<string, Reading>();
+    const firstReadings = new Map<string, ObservedRead>();
     for (const reading of readings) {
       const { key, value, modRevision, index } = reading;
       const report = (other: number, what: string) => {
         findings.add('revision-mismatch', key, [other, index], `${name(index)}: ${what}`);
       };
-      const [taker, writer] = [operationByRevision.get(modRevision), writerOf(reading)];
-      if (taker !== undefined && !couldLeave(at(operations, taker), reading)) {
-        report(taker, `${shown(value)} at revision ${modRevision}, which is that of ${name(taker)}`);
+      const [creator, writer] = [operationByRevision.get(modRevision), writerOf(reading)];
+      if (creator !== undefined && !couldHaveWritten(at(operations, creator), reading)) {
+        report(
+          creator,
+          `${formatValue(value)} at revision ${modRevision}, which is that of ${name(creator)}`,
+        );
       } else if (writer?.revision !== undefined && writer.revision !== modRevision) {
         report(
           writer.index,
-          `${shown(value)} at revision ${modRevision}, but ${name(writer.index)} returned revision ${writer.revision}`,
+          `${formatValue(value)} at revision ${modRevision}, but ${name(writer.index)} returned revision ${writer.revision}`,
         );
       }
       const first = getOrCreate(firstReadings, `${modRevision} ${key}`, () => reading);
       if (first.value === value) continue;
       report(
         first.index,
-        `two values of ${shown(key)} at revision ${modRevision}: ${shown(first.value)} and ${shown(value)}`,
+        `two values of ${formatValue(key)} at revision ${modRevision}: ${formatValue(first.value)} and ${formatValue(value)}`,
       );
     }
   }
 
   function checkCompared(): void {
-    const revisionOf = ({ revision = 0 }: Write) => revision;
-    const byRevision = new Map<string, Write[]>();
+    const revisionOf = ({ revision = 0 }: ObservedWrite) => revision;
+    const byRevision = new Map<string, ObservedWrite[]>();
     operations.forEach((txn, index) => {
       const taken = assignedRevision(txn);
       if (txn.op !== 'txn' || !txn.succeeded || taken === undefined) return;
@@ -136,7 +146,7 @@ export function checkRevisions(history: History): Findings {
         const between = ofKey[countWhile(ofKey, (write) => revisionOf(write) <= compare.number)];
         if (between === undefined || revisionOf(between) >= taken) continue;
         const explanation =
-          `${name(index)} took revision ${taken} and found ${shown(compare.key)} at ${compare.number}, ` +
+          `${name(index)} took revision ${taken} and found ${formatValue(compare.key)} at ${compare.number}, ` +
           `but ${name(between.index)} wrote it at ${between.revision}`;
         findings.add('revision-mismatch', compare.key, [between.index, index], explanation);
       }
@@ -151,7 +161,7 @@ export function checkRevisions(history: History): Findings {
 }
 
 /** True when the key may hold the value right after `operation`. */
-function couldLeave(operation: Operation, { key, value }: Reading): boolean {
+function couldHaveWritten(operation: Operation, { key, value }: ObservedRead): boolean {
   return writesOf(operation, 0).some((write) => {
     if (write.key !== key) return false;
     if (operation.op === 'append') return value.endsWith(operation.value);

@@ -9,7 +9,7 @@
 import { type Edn, EdnNumber, EdnString, parseEdn } from './edn.js';
 import { type History, malformed, type Operation, type Outcome, type Value } from '../history/operation.js';
 
-interface Event {
+interface JepsenEvent {
   readonly process: string;
   readonly type: 'invoke' | Outcome;
   readonly f: 'get' | 'put' | 'append' | 'delete' | 'cas';
@@ -24,13 +24,13 @@ interface Event {
 }
 
 const LINE = /jepsen\.util - (\S+)\s+(:\S+)\s+(:\S+)\s+(.*?)\s*$/;
-const TYPES = new Map<unknown, Event['type']>([
+const TYPES = new Map<unknown, JepsenEvent['type']>([
   [':invoke', 'invoke'],
   [':ok', 'ok'],
   [':fail', 'fail'],
   [':info', 'unknown'],
 ]);
-const FUNCTIONS = new Map<unknown, Event['f']>([
+const FUNCTIONS = new Map<unknown, JepsenEvent['f']>([
   [':read', 'get'],
   [':get', 'get'],
   [':write', 'put'],
@@ -44,7 +44,7 @@ const FUNCTIONS = new Map<unknown, Event['f']>([
 const REGISTER = 'register';
 
 /** Parses a line of Jepsen's log. Returns undefined for an action of the nemesis. */
-export function parseJepsenLine(text: string): Event | undefined {
+export function parseJepsenLine(text: string): JepsenEvent | undefined {
   const [, process = '', typeName, functionName, argument = ''] = LINE.exec(text) ?? [];
   if (process === ':nemesis') return undefined;
   const type = TYPES.get(typeName);
@@ -60,7 +60,7 @@ export function parseJepsenLine(text: string): Event | undefined {
 }
 
 /** Parses a line with an EDN map. Returns undefined for an action of the nemesis. */
-export function parseEdnLine(text: string): Event | undefined {
+export function parseEdnLine(text: string): JepsenEvent | undefined {
   const map = parseEdn(text);
   if (!(map instanceof Map)) throw malformed('expected a map {:process …, :type …, :f …, :value …}');
   const process = map.get(':process');
@@ -77,10 +77,10 @@ export function parseEdnLine(text: string): Event | undefined {
 
 /** The values of an event. Undefined for a failure or a timeout, which have none. */
 function valuesOf(
-  type: Event['type'],
-  f: Event['f'],
+  type: JepsenEvent['type'],
+  f: JepsenEvent['f'],
   value?: Edn,
-): Pick<Event, 'value' | 'expected'> | undefined {
+): Pick<JepsenEvent, 'value' | 'expected'> | undefined {
   if (type === 'fail' || type === 'unknown') return undefined;
   if (f !== 'cas') return { value: textOf(value) };
   if (!Array.isArray(value) || value.length !== 2) throw malformed('the value of a cas is not [from to]');
@@ -97,11 +97,11 @@ function textOf(value: Edn = null): Value {
 export class EventsReader {
   private readonly operations: Operation[] = [];
   /** The in-flight operation of each process, and its index in `operations`. */
-  private readonly underWay = new Map<string, { event: Event; index: number; line: number }>();
+  private readonly inFlight = new Map<string, { event: JepsenEvent; index: number; line: number }>();
 
   /** `initial` is what a key holds before it is written. A nil in the history means the same. */
   constructor(
-    private readonly parse: (text: string) => Event | undefined,
+    private readonly parse: (text: string) => JepsenEvent | undefined,
     private readonly initial: Value,
   ) {}
 
@@ -116,7 +116,7 @@ export class EventsReader {
     const { process, type, f, key, error } = event;
     if (type === 'invoke') {
       // A process that invokes a new operation has abandoned the one in flight.
-      this.underWay.set(process, { event, index: this.operations.length, line });
+      this.inFlight.set(process, { event, index: this.operations.length, line });
       this.operations.push({
         client: process,
         start: line,
@@ -127,30 +127,30 @@ export class EventsReader {
       });
       return;
     }
-    const begun = this.underWay.get(process);
-    if (begun?.event.f !== f || begun.event.key !== key) {
+    const invocation = this.inFlight.get(process);
+    if (invocation?.event.f !== f || invocation.event.key !== key) {
       throw malformed(`process ${process} completes a ${f} that it did not invoke`);
     }
-    this.underWay.delete(process);
-    this.operations[begun.index] = {
+    this.inFlight.delete(process);
+    this.operations[invocation.index] = {
       client: process,
-      start: begun.line,
+      start: invocation.line,
       end: line,
       outcome: type,
-      line: begun.line,
+      line: invocation.line,
       ...(error !== undefined && { error }),
-      ...this.callOf(begun.event, type === 'ok' ? event : undefined),
+      ...this.callOf(invocation.event, type === 'ok' ? event : undefined),
     };
   }
 
-  /** Returns the request fields, plus the response fields if `answer` is given. */
-  private callOf({ f, key, ...request }: Event, answer?: Event) {
+  /** Returns the request fields, plus the response fields if `completion` is given. */
+  private callOf({ f, key, ...request }: JepsenEvent, completion?: JepsenEvent) {
     const value = request.value ?? this.initial;
-    if (f === 'get') return { op: f, key, ...(answer && { value: answer.value ?? this.initial }) };
+    if (f === 'get') return { op: f, key, ...(completion && { value: completion.value ?? this.initial }) };
     if (f === 'append') return { op: f, key, value: value ?? '' };
     if (f !== 'cas')
       return value === null ? ({ op: 'delete', key } as const) : ({ op: 'put', key, value } as const);
     const expected = request.expected ?? this.initial;
-    return { op: f, key, expected, value, ...(answer && { swapped: !answer.failedComparison }) };
+    return { op: f, key, expected, value, ...(completion && { swapped: !completion.failedComparison }) };
   }
 }

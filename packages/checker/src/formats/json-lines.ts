@@ -4,7 +4,7 @@
  * I/O.
  */
 import {
-  type Call,
+  type OperationRequest,
   type FinalRead,
   type History,
   malformed,
@@ -12,15 +12,15 @@ import {
   type Operation,
   type Value,
 } from '../history/operation.js';
-import { bytesOf, integerOf, isPlain, isRaw, textOf } from '../history/text.js';
+import { bytesOf, integerOf, isWellFormed, isRaw, textOf } from '../history/text.js';
 
 /** Formats an operation as a line of JSON, without the line end. */
 export function formatOperation(operation: Operation): string {
-  return JSON.stringify(encoded({ ...operation, line: undefined }));
+  return JSON.stringify(encodeFields({ ...operation, line: undefined }));
 }
 
 export function formatFinal(final: FinalRead): string {
-  return JSON.stringify(encoded({ op: 'final', ...final, line: undefined }));
+  return JSON.stringify(encodeFields({ op: 'final', ...final, line: undefined }));
 }
 
 /**
@@ -28,13 +28,13 @@ export function formatFinal(final: FinalRead): string {
  * `baseRevision`.
  */
 export function formatHeader(header: { initial?: Value; baseRevision?: number }): string {
-  return JSON.stringify(encoded({ op: 'history', ...header }));
+  return JSON.stringify(encodeFields({ op: 'history', ...header }));
 }
 
 /** Converts fields to their JSON representation. Strings that represent non-UTF-8 bytes are encoded as base64. */
-export function encoded(fields: object): object {
+export function encodeFields(fields: object): object {
   const entries = Object.entries(fields).map(([name, value]: [string, unknown]): [string, unknown] => {
-    if (Array.isArray(value)) return [name, value.map(encoded)];
+    if (Array.isArray(value)) return [name, value.map(encodeFields)];
     if (typeof value !== 'string' || !isRaw(value)) return [name, value];
     return [`${name}Base64`, bytesOf(value).toString('base64')];
   });
@@ -87,19 +87,19 @@ function isObject(value: unknown): value is Fields {
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
-function refuse(name: string, what: string): never {
+function rejectField(name: string, what: string): never {
   throw malformed(`"${name}" ${what}`);
 }
 
-/** A field that is accepted unchanged if `fits` returns true. */
-function checked(fits: (field: unknown) => boolean, otherwise: string): Field {
-  return (from, name) => (fits(from[name]) ? from[name] : refuse(name, otherwise));
+/** A field that is accepted unchanged if `isValid` returns true. */
+function checked(isValid: (field: unknown) => boolean, problem: string): Field {
+  return (from, name) => (isValid(from[name]) ? from[name] : rejectField(name, problem));
 }
 
 function required(field: Field): Field {
   return (from, name) => {
     const found = field(from, name);
-    return found === undefined ? refuse(name, 'is missing') : found;
+    return found === undefined ? rejectField(name, 'is missing') : found;
   };
 }
 
@@ -115,7 +115,7 @@ function list(what: string, shapeOf: (each: Fields) => Shape, absent?: readonly 
   return (from, name) => {
     const items = from[name];
     if (items === undefined) return absent;
-    if (!Array.isArray(items)) refuse(name, 'is not an array');
+    if (!Array.isArray(items)) rejectField(name, 'is not an array');
     return items.map((each: unknown) => {
       if (!isObject(each)) throw malformed(`${what} is not an object`);
       return read(each, shapeOf(each));
@@ -128,18 +128,18 @@ const value: Field = (from, name) => {
   const base64Name = `${name}Base64`;
   const [field, base64] = [from[name], from[base64Name]];
   if (base64 !== undefined) {
-    if (typeof base64 !== 'string') refuse(base64Name, 'is not a string');
+    if (typeof base64 !== 'string') rejectField(base64Name, 'is not a string');
     const bytes = Buffer.from(base64, 'base64');
-    return bytes.toString('base64') === base64 ? textOf(bytes) : refuse(base64Name, 'is not base64');
+    return bytes.toString('base64') === base64 ? textOf(bytes) : rejectField(base64Name, 'is not base64');
   }
   if (field === undefined || field === null) return field;
-  if (typeof field !== 'string') refuse(name, 'is neither a string nor null');
-  return isPlain(field)
+  if (typeof field !== 'string') rejectField(name, 'is neither a string nor null');
+  return isWellFormed(field)
     ? field
-    : refuse(name, `contains a lone surrogate; use "${base64Name}" for binary data`);
+    : rejectField(name, `contains a lone surrogate; use "${base64Name}" for binary data`);
 };
 const valueOrNull = required(value);
-const text: Field = (from, name) => valueOrNull(from, name) ?? refuse(name, 'is null');
+const text: Field = (from, name) => valueOrNull(from, name) ?? rejectField(name, 'is null');
 const time = checked(Number.isFinite, 'is not a number');
 const flag = checked(
   (field) => field === undefined || typeof field === 'boolean',
@@ -154,14 +154,14 @@ const count = checked(
 const participantName: Field = (from, name) => {
   const field = from[name];
   const isName = typeof field === 'string' || typeof field === 'number';
-  return isName ? String(field) : refuse(name, 'is neither a string nor a number');
+  return isName ? String(field) : rejectField(name, 'is neither a string nor a number');
 };
 
 /** An integer of any size: a number, or a string where a number would not be exact. */
 const decimal: Field = (from, name) => {
   const field = from[name];
   const isInteger = typeof field === 'string' ? integerOf(field) !== undefined : Number.isSafeInteger(field);
-  return isInteger ? String(field) : refuse(name, 'is neither an integer nor a decimal string');
+  return isInteger ? String(field) : rejectField(name, 'is neither an integer nor a decimal string');
 };
 
 const FOUND = { value, modRevision: count, version: count };
@@ -183,13 +183,13 @@ const compares = list(
 const actionOp = choice('get', 'put', 'delete', 'add', 'scan', 'delete-prefix');
 const actions = list(
   'an action',
-  (action) => ({ op: actionOp, ...CALLS[actionOp(action, 'op') as Call['op']][0] }),
+  (action) => ({ op: actionOp, ...CALLS[actionOp(action, 'op') as OperationRequest['op']][0] }),
   [],
 );
 const results = list('a result', () => ({ ...FOUND, entries, deleted: count }));
 
 /** The request fields and response fields of each kind of operation. */
-const CALLS: Record<Call['op'], readonly [Shape, Shape]> = {
+const CALLS: Record<OperationRequest['op'], readonly [Shape, Shape]> = {
   get: [{ key: text }, FOUND],
   put: [{ key: text, value: text }, { revision: count }],
   append: [{ key: text, value: text }, { revision: count }],
@@ -213,11 +213,11 @@ const CALLS: Record<Call['op'], readonly [Shape, Shape]> = {
 function readOperation(from: Fields, line: number): Operation {
   const { op, outcome, error } = from;
   if (outcome !== 'ok' && outcome !== 'fail' && outcome !== 'unknown') {
-    refuse('outcome', 'is not one of ok, fail, unknown');
+    rejectField('outcome', 'is not one of ok, fail, unknown');
   }
   const start = time(from, 'start');
   const end = (from['end'] ?? null) === null ? null : time(from, 'end');
-  if (end !== null && Number(end) < Number(start)) refuse('end', 'is before "start"');
+  if (end !== null && Number(end) < Number(start)) rejectField('end', 'is before "start"');
   const common = {
     client: participantName(from, 'client'),
     start,
@@ -228,15 +228,15 @@ function readOperation(from: Fields, line: number): Operation {
     op,
   };
   if (typeof op !== 'string' || !Object.hasOwn(CALLS, op)) {
-    refuse('op', `is ${JSON.stringify(op) ?? 'missing'}, not a known operation`);
+    rejectField('op', `is ${JSON.stringify(op) ?? 'missing'}, not a known operation`);
   }
-  for (const shape of CALLS[op as Call['op']]) read(from, shape, common);
+  for (const shape of CALLS[op as OperationRequest['op']]) read(from, shape, common);
   const operation = common as Operation;
   if (operation.op === 'txn') {
     const { length } = operation.succeeded === false ? operation.failure : operation.success;
     const resultCount = operation.results?.length ?? length;
-    if (resultCount !== length) refuse('results', `has ${resultCount} of the ${length} actions`);
+    if (resultCount !== length) rejectField('results', `has ${resultCount} of the ${length} actions`);
   }
   const missing = missingField(operation);
-  return missing === undefined ? operation : refuse(missing, 'is missing');
+  return missing === undefined ? operation : rejectField(missing, 'is missing');
 }

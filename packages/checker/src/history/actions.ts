@@ -2,12 +2,12 @@
  * A uniform view of operations, shared by all checks: which branches an operation may have taken, the result of each
  * action, and what it wrote. An operation that is not a transaction is treated as one branch with one action.
  */
-import type { Answer, Call, Operation, Value } from './operation.js';
+import type { ResponseFields, OperationRequest, Operation, Value } from './operation.js';
 
 /** An action and the result returned to the client, or {} if there was none. */
 export interface ActionWithResult {
-  readonly action: Exclude<Call, { op: 'txn' }>;
-  readonly result: Answer;
+  readonly action: Exclude<OperationRequest, { op: 'txn' }>;
+  readonly result: ResponseFields;
 }
 
 export interface Branch {
@@ -64,7 +64,7 @@ export function assignedRevision(operation: Operation): number | undefined {
 }
 
 /** Returns every key that appears in an operation's request or response. */
-export function namedKeys(operation: Operation & Answer): readonly string[] {
+export function namedKeys(operation: Operation & ResponseFields): readonly string[] {
   if ('key' in operation) return [operation.key];
   const requested =
     operation.op === 'txn' ? [...operation.compares, ...operation.success, ...operation.failure] : [];

@@ -1,6 +1,6 @@
 /** Human-readable descriptions of operations. */
 import type { Compare, EntryRead, History, Operation, TxnOperation } from './operation.js';
-import { shown } from './text.js';
+import { formatValue } from './text.js';
 import { branchesOf, type ActionWithResult } from './actions.js';
 import { at } from '../lists.js';
 
@@ -25,7 +25,7 @@ export function describeOperation(operation: Operation, { key = true } = {}): st
 /** Names the keys of a violation, or the first few of them. */
 export function describeKeys(keys: readonly string[]): string {
   const name = keys.length === 1 ? 'Key' : 'Keys';
-  return `${name} ${listed(keys, (key) => shown(key), 'keys', KEYS_SHOWN)}`;
+  return `${name} ${formatList(keys, (key) => formatValue(key), 'keys', KEYS_SHOWN)}`;
 }
 
 /** Names an operation in a sentence: what it was, its client, and its line or index. */
@@ -45,9 +45,10 @@ export function describeTime(time: number | null): string {
 }
 
 function describeCall(call: ActionWithResult['action'], key: boolean): string {
-  const head = call.op + ('prefix' in call ? ` ${shown(call.prefix)}*` : key ? ` ${shown(call.key)}` : '');
-  if (call.op === 'put' || call.op === 'append') return `${head} ${shown(call.value)}`;
-  if (call.op === 'cas') return `${head} ${shown(call.expected)} to ${shown(call.value)}`;
+  const head =
+    call.op + ('prefix' in call ? ` ${formatValue(call.prefix)}*` : key ? ` ${formatValue(call.key)}` : '');
+  if (call.op === 'put' || call.op === 'append') return `${head} ${formatValue(call.value)}`;
+  if (call.op === 'cas') return `${head} ${formatValue(call.expected)} to ${formatValue(call.value)}`;
   return call.op === 'add' ? `${head} ${call.delta}` : head;
 }
 
@@ -59,39 +60,43 @@ function describeResponse({
   if (op === 'cas') return swapped ? ' -> swapped' : ' -> not swapped';
   if (entries !== undefined) return ` -> {${describeEntries(entries)}}`;
   if (deleted !== undefined) return ` -> deleted ${deleted}`;
-  return (op === 'get' || op === 'add') && value !== undefined ? ` -> ${shown(value)}` : '';
+  return (op === 'get' || op === 'add') && value !== undefined ? ` -> ${formatValue(value)}` : '';
 }
 
 function describeEntries(entries: readonly EntryRead[]): string {
-  return listed(entries, ({ key, value }) => `${shown(key, 20)}: ${shown(value, 20)}`, 'entries');
+  return formatList(
+    entries,
+    ({ key, value }) => `${formatValue(key, 20)}: ${formatValue(value, 20)}`,
+    'entries',
+  );
 }
 
 /** Describes the branch that a transaction took, or its first branch if there was no response. */
 function describeTxn(txn: TxnOperation): string {
   const { succeeded, actions } = at(branchesOf(txn), 0);
-  const words = listed(
+  const words = formatList(
     actions,
-    (told) => describeCall(told.action, true) + describeResponse(told),
+    (executed) => describeCall(executed.action, true) + describeResponse(executed),
     'actions',
   );
   if (txn.compares.length === 0) return `txn [${words}]`;
-  return `txn if ${listed(txn.compares, describeCompare, 'compares')}:${succeeded ? '' : ' else'} [${words}]`;
+  return `txn if ${formatList(txn.compares, describeCompare, 'compares')}:${succeeded ? '' : ' else'} [${words}]`;
 }
 
 function describeCompare(compare: Compare): string {
-  const key = shown(compare.key);
+  const key = formatValue(compare.key);
   if (compare.target === 'exists') return `${key} ${compare.exists ? 'exists' : 'is absent'}`;
-  if (compare.target === 'value') return `${key} ${compare.comparison} ${shown(compare.value)}`;
+  if (compare.target === 'value') return `${key} ${compare.comparison} ${formatValue(compare.value)}`;
   return `${compare.target} of ${key} ${compare.comparison} ${compare.number}`;
 }
 
-function listed<T>(
+function formatList<T>(
   items: readonly T[],
   word: (item: T) => string,
   plural: string,
-  most = PARTS_SHOWN,
+  limit = PARTS_SHOWN,
 ): string {
-  const words = items.slice(0, most).map(word);
-  if (items.length > most) words.push(`… ${items.length} ${plural}`);
+  const words = items.slice(0, limit).map(word);
+  if (items.length > limit) words.push(`… ${items.length} ${plural}`);
   return words.join(', ');
 }

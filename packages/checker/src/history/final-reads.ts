@@ -2,7 +2,7 @@
  * Converts final reads into operations, so that the linearizability search has to account for them too. They are placed
  * after all other operations.
  */
-import { most } from '../lists.js';
+import { maxOf } from '../lists.js';
 import type { History, Operation } from './operation.js';
 
 /**
@@ -14,7 +14,7 @@ export function withFinalReads(history: History, skippedKeys?: ReadonlySet<strin
   const { operations, finals = [] } = history;
   const latest = Math.max(
     0,
-    most(operations, ({ start, end }) => end ?? start),
+    maxOf(operations, ({ start, end }) => end ?? start),
   );
   const time = Math.max(latest + 1, nextAbove(latest));
   const gets = new Map<string, Operation>();

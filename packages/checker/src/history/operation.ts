@@ -48,7 +48,7 @@ export type Compare =
     };
 
 /** A client request. */
-export type Call =
+export type OperationRequest =
   | { readonly op: 'get'; readonly key: string }
   | { readonly op: 'put'; readonly key: string; readonly value: string }
   | { readonly op: 'delete'; readonly key: string }
@@ -75,13 +75,16 @@ export type Call =
     };
 
 /** An action in a transaction. See Call. */
-export type Action = Extract<Call, { op: 'get' | 'put' | 'delete' | 'add' | 'scan' | 'delete-prefix' }>;
+export type Action = Extract<
+  OperationRequest,
+  { op: 'get' | 'put' | 'delete' | 'add' | 'scan' | 'delete-prefix' }
+>;
 
 /**
  * All fields that the response to an executed operation can have. `Operation` defines which fields belong to which kind
  * of operation.
  */
-export interface Answer {
+export interface ResponseFields {
   /** For get: the value, null if absent. For add: the sum. */
   readonly value?: Value;
   /** For get of a key that exists. */
@@ -103,7 +106,7 @@ export interface Answer {
 }
 
 /** The result of one action in a transaction. Fields that were not reported to the client are absent. */
-export type ActionResult = Pick<Answer, 'value' | 'modRevision' | 'version' | 'entries' | 'deleted'>;
+export type ActionResult = Pick<ResponseFields, 'value' | 'modRevision' | 'version' | 'entries' | 'deleted'>;
 
 interface OperationBase {
   /** The client that sent the request. A client may have several operations in flight. */
@@ -123,9 +126,9 @@ interface OperationBase {
 }
 
 /** A request of kind `Op`, together with the response fields that belong to it. */
-type OperationOfKind<Op, Told extends keyof Answer> = OperationBase &
-  Extract<Call, { op: Op }> &
-  Pick<Answer, Told>;
+type OperationOfKind<Op, ResponseField extends keyof ResponseFields> = OperationBase &
+  Extract<OperationRequest, { op: Op }> &
+  Pick<ResponseFields, ResponseField>;
 
 export type TxnOperation = OperationOfKind<'txn', 'succeeded' | 'results' | 'revision'>;
 
@@ -182,7 +185,7 @@ export class HistoryError extends Error {
 }
 
 /** The field that the response to each kind of operation must have. */
-const REQUIRED_FIELD: Partial<Record<Call['op'], keyof Answer>> = {
+const REQUIRED_FIELD: Partial<Record<OperationRequest['op'], keyof ResponseFields>> = {
   get: 'value',
   scan: 'entries',
   cas: 'swapped',
@@ -190,7 +193,7 @@ const REQUIRED_FIELD: Partial<Record<Call['op'], keyof Answer>> = {
 };
 
 /** Returns the name of a field that the operation lacks although its outcome `ok` requires it. */
-export function missingField(operation: Operation & Answer): string | undefined {
+export function missingField(operation: Operation & ResponseFields): string | undefined {
   if (operation.outcome !== 'ok') return undefined;
   if (operation.end === null) return 'end';
   const needed = REQUIRED_FIELD[operation.op];
@@ -207,6 +210,6 @@ export function checkSize(count: number, max: number, what: string, line = 0): v
 }
 
 /** Returns the initial value of every key. */
-export function initialOf(history: History): Value {
+export function initialValueOf(history: History): Value {
   return history.initial ?? null;
 }

@@ -4,8 +4,8 @@
  */
 import { formatFinal, formatHeader, formatOperation } from '../formats/json-lines.js';
 import {
-  type Answer,
-  type Call,
+  type ResponseFields,
+  type OperationRequest,
   type FinalRead,
   type History,
   checkSize,
@@ -27,18 +27,18 @@ export interface RecorderOptions {
 
 /** How an operation ended: its response, or the reason why there is none. */
 export type Completion =
-  | ({ readonly outcome: 'ok' } & Answer)
+  | ({ readonly outcome: 'ok' } & ResponseFields)
   | { readonly outcome: 'fail' | 'unknown'; readonly error?: string };
 
 interface Invocation {
   readonly client: string;
-  readonly call: Call;
+  readonly call: OperationRequest;
   readonly start: number;
 }
 
 export class HistoryRecorder {
   private readonly operations: Operation[] = [];
-  private readonly underWay = new Map<number, Invocation>();
+  private readonly inFlight = new Map<number, Invocation>();
   private readonly finals: FinalRead[] = [];
   private nextId = 1;
   private last = -Infinity;
@@ -52,10 +52,10 @@ export class HistoryRecorder {
    * Records the start of an operation. Call it right before sending. Returns the number to pass to
    * `complete`.
    */
-  invoke(client: string, call: Call): number {
+  invoke(client: string, call: OperationRequest): number {
     checkSize(this.size + 1, OPERATIONS_MAX, 'operations');
     const id = this.nextId++;
-    this.underWay.set(id, { client, call, start: this.time() });
+    this.inFlight.set(id, { client, call, start: this.time() });
     return id;
   }
 
@@ -64,7 +64,7 @@ export class HistoryRecorder {
    * @throws HistoryError when no operation with that number is in flight, or the response is incomplete
    */
   complete(id: number, completion: Completion): void {
-    const invocation = this.underWay.get(id);
+    const invocation = this.inFlight.get(id);
     if (invocation === undefined) throw malformed(`operation ${id} is not in flight`);
     const { client, call, start } = invocation;
     // `completion` comes from the caller and must not overwrite the request fields, so `call` is spread again at the
@@ -72,8 +72,8 @@ export class HistoryRecorder {
     const operation = { client, ...call, start, end: this.time(), ...completion, ...call } as Operation;
     const missing = missingField(operation);
     if (missing !== undefined) throw malformed(`operation ${id} has no ${missing}`);
-    this.underWay.delete(id);
-    this.note(operation);
+    this.inFlight.delete(id);
+    this.append(operation);
   }
 
   /** Records what a replica holds at the end. */
@@ -84,15 +84,15 @@ export class HistoryRecorder {
 
   /** Ends the recording. Operations in flight get an unknown outcome. */
   close(): void {
-    for (const operation of this.open()) this.note(operation);
-    this.underWay.clear();
+    for (const operation of this.openOperations()) this.append(operation);
+    this.inFlight.clear();
   }
 
   /** Returns the history so far. Operations in flight have an unknown outcome. */
   history(): History {
     const { baseRevision } = this.options;
     return {
-      operations: [...this.operations, ...this.open()],
+      operations: [...this.operations, ...this.openOperations()],
       finals: [...this.finals],
       ...(baseRevision === undefined ? {} : { baseRevision }),
     };
@@ -100,16 +100,16 @@ export class HistoryRecorder {
 
   /** The number of operations, including those in flight. */
   get size(): number {
-    return this.operations.length + this.underWay.size;
+    return this.operations.length + this.inFlight.size;
   }
 
-  private open(): Operation[] {
-    return [...this.underWay.values()].map(
+  private openOperations(): Operation[] {
+    return [...this.inFlight.values()].map(
       ({ client, call, start }) => ({ client, ...call, start, end: null, outcome: 'unknown' }) as Operation,
     );
   }
 
-  private note(operation: Operation): void {
+  private append(operation: Operation): void {
     this.operations.push(operation);
     this.options.write?.(formatOperation(operation));
   }

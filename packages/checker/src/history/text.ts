@@ -25,7 +25,7 @@ export function isRaw(text: string): boolean {
 }
 
 /** True when `text` can be written as UTF-8, so that it stands for itself. */
-export function isPlain(text: string): boolean {
+export function isWellFormed(text: string): boolean {
   return !LONE_SURROGATE.test(text);
 }
 
@@ -54,13 +54,13 @@ export function printable(line: string): string {
  * Formats a value for display: quoted, with control characters escaped, at most `charactersMax` characters long. Null
  * becomes `absent`.
  */
-export function shown(value: string | null, charactersMax = 40): string {
+export function formatValue(value: string | null, charactersMax = 40): string {
   if (value === null) return 'absent';
-  if (isRaw(value)) return `0x${clipped(bytesOf(value).toString('hex'), charactersMax)}`;
-  return JSON.stringify(clipped(value, charactersMax));
+  if (isRaw(value)) return `0x${truncateMiddle(bytesOf(value).toString('hex'), charactersMax)}`;
+  return JSON.stringify(truncateMiddle(value, charactersMax));
 }
 
-function clipped(text: string, charactersMax: number): string {
+function truncateMiddle(text: string, charactersMax: number): string {
   if (text.length <= charactersMax) return text;
   const half = Math.floor(charactersMax / 2);
   return `${text.slice(0, half)}…${text.slice(-half)}`;

@@ -2,10 +2,10 @@
  * Produces a one-sentence explanation for the common kinds of linearizability violation. It states only what follows
  * from the operations.
  */
-import { type History, initialOf } from '../history/operation.js';
-import { shown } from '../history/text.js';
+import { type History, initialValueOf } from '../history/operation.js';
+import { formatValue } from '../history/text.js';
 import { nameOperation } from '../history/describe.js';
-import { at, distinct, most } from '../lists.js';
+import { at, distinct, maxOf } from '../lists.js';
 import type { Counterexample } from '../search/minimize.js';
 import { keysOf, type KeyAccess, accessesOf } from '../search/steps.js';
 
@@ -20,15 +20,15 @@ export function explain(
   const others = steps.filter((step) => step !== last).flatMap(accessesOf);
   const [culprit] = culprits;
   // Only steps that read and write single values can be explained in one sentence.
-  const isPlain = ({ looks, way, excludes, adds }: KeyAccess) =>
-    (!looks || (way.length === 1 && excludes !== undefined)) && adds === undefined;
-  if (culprit !== undefined && keysOf(steps).length === 1 && [culprit, ...others].every(isPlain)) {
+  const isSimpleAccess = ({ inspectsValue, way, excludes, adds }: KeyAccess) =>
+    (!inspectsValue || (way.length === 1 && excludes !== undefined)) && adds === undefined;
+  if (culprit !== undefined && keysOf(steps).length === 1 && [culprit, ...others].every(isSimpleAccess)) {
     const why = explainImpossibleRead(history, at(keys, culprit.key), others, culprit);
     if (why !== undefined) return `${subject} found ${why}`;
   }
   if (!isLastToBlame) return `no order explains all responses, the last of which is to ${subject}`;
   const among = distinct(
-    culprits.flatMap(({ key, requires }) => (requires === undefined ? [] : shown(at(keys, key)))),
+    culprits.flatMap(({ key, requires }) => (requires === undefined ? [] : formatValue(at(keys, key)))),
   );
   if (among.length < 2)
     return `no order explains all responses; without ${subject} the others can be ordered`;
@@ -47,7 +47,7 @@ function explainImpossibleRead(
   if (value === undefined) {
     return excludes === undefined
       ? undefined
-      : `a value other than ${shown(excludes)}, which no order of the other operations produces`;
+      : `a value other than ${formatValue(excludes)}, which no order of the other operations produces`;
   }
   if (others.some(({ appends }) => appends !== undefined)) {
     // The culprit should have read an append if no step can have overwritten it.
@@ -56,7 +56,7 @@ function explainImpossibleRead(
     return missed && `nothing of ${name(missed)}, which completed before it began`;
   }
   const sources = others.filter(({ sets }) => sets === value);
-  if (sources.length === 0 && value !== initialOf(history)) {
+  if (sources.length === 0 && value !== initialValueOf(history)) {
     const failed = history.operations.findIndex((each) => {
       return (
         each.outcome === 'fail' &&
@@ -65,14 +65,14 @@ function explainImpossibleRead(
         each.value === value
       );
     });
-    return `${shown(value)}, which ${failed < 0 ? 'nobody had begun to write' : `only ${nameOperation(history, failed)} wrote, and that failed`}`;
+    return `${formatValue(value)}, which ${failed < 0 ? 'nobody had begun to write' : `only ${nameOperation(history, failed)} wrote, and that failed`}`;
   }
-  const written = most(sources, ({ end }) => end);
-  const between = others.filter((use) => written < use.start && use.end < start);
+  const written = maxOf(sources, ({ end }) => end);
+  const between = others.filter((access) => written < access.start && access.end < start);
   const overwriter = between.find(({ sets = value }) => sets !== value);
   if (overwriter !== undefined)
-    return `${shown(value)}, although ${name(overwriter)} overwrote that value before it began`;
+    return `${formatValue(value)}, although ${name(overwriter)} overwrote that value before it began`;
   const reader = between.find(({ requires = value }) => requires !== value);
-  if (reader === undefined) return `${shown(value)}, which no order of the other operations produces`;
-  return `${shown(value)}, although ${name(reader)} before it had already found ${shown(reader.requires ?? null)}`;
+  if (reader === undefined) return `${formatValue(value)}, which no order of the other operations produces`;
+  return `${formatValue(value)}, although ${name(reader)} before it had already found ${formatValue(reader.requires ?? null)}`;
 }

@@ -3,10 +3,10 @@
  * detect.
  */
 import { actionsOf, type ActionWithResult } from '../history/actions.js';
-import { type History, initialOf } from '../history/operation.js';
-import { compareBytes, hasPrefix, shown } from '../history/text.js';
+import { type History, initialValueOf } from '../history/operation.js';
+import { compareBytes, hasPrefix, formatValue } from '../history/text.js';
 import { getOrCreate } from '../lists.js';
-import { Spans } from '../search/removal.js';
+import { IntervalSet } from '../search/removal.js';
 import { accessesOf, writes } from '../search/steps.js';
 import type { Partition } from './partition.js';
 
@@ -16,22 +16,22 @@ export interface InvalidResponse {
   /** The key that the response is wrong about. For a deletion, the requested key or prefix. */
   readonly key: string;
   /** What is wrong, as the end of a sentence that begins with the operation. */
-  readonly what: string;
+  readonly problem: string;
 }
 
 type ResponseDefect = Omit<InvalidResponse, 'operation'>;
 
 export function findInvalidResponses(history: History, partition: Partition): InvalidResponse[] {
-  const wrong: InvalidResponse[] = [];
+  const invalid: InvalidResponse[] = [];
   history.operations.forEach((operation, index) => {
-    for (const told of actionsOf(operation)) {
-      const found = checkScanResult(told) ?? checkDeletedCount(told, partition);
+    for (const executed of actionsOf(operation)) {
+      const found = checkScanResult(executed) ?? checkDeletedCount(executed, partition);
       if (found === undefined) continue;
-      wrong.push({ operation: index, ...found });
+      invalid.push({ operation: index, ...found });
       break;
     }
   });
-  return [...wrong, ...findWrongCounts(history, partition)];
+  return [...invalid, ...findWrongCounts(history, partition)];
 }
 
 /** Checks that the entries of a scan are sorted in byte order, unique, under the prefix, and within the limit. */
@@ -39,15 +39,17 @@ function checkScanResult({ action, result: { entries = [] } }: ActionWithResult)
   if (action.op !== 'scan') return undefined;
   let before: string | undefined;
   for (const { key } of entries) {
-    if (!hasPrefix(key, action.prefix)) return { key, what: `found ${shown(key)}, which has another prefix` };
+    if (!hasPrefix(key, action.prefix))
+      return { key, problem: `found ${formatValue(key)}, which has another prefix` };
     const order = before === undefined ? -1 : compareBytes(before, key);
-    if (order === 0) return { key, what: `found ${shown(key)} twice` };
-    if (order > 0) return { key, what: `found ${shown(key)} after ${shown(before ?? null)}, out of order` };
+    if (order === 0) return { key, problem: `found ${formatValue(key)} twice` };
+    if (order > 0)
+      return { key, problem: `found ${formatValue(key)} after ${formatValue(before ?? null)}, out of order` };
     before = key;
   }
   const { limit = 0 } = action;
   if (limit === 0 || entries.length <= limit) return undefined;
-  return { key: before ?? '', what: `found ${entries.length} entries, more than its limit of ${limit}` };
+  return { key: before ?? '', problem: `found ${entries.length} entries, more than its limit of ${limit}` };
 }
 
 function checkDeletedCount(
@@ -55,13 +57,13 @@ function checkDeletedCount(
   { keysUnder }: Partition,
 ): ResponseDefect | undefined {
   if (action.op === 'delete' && deleted > 1)
-    return { key: action.key, what: `deleted ${deleted}, but it names only one key` };
+    return { key: action.key, problem: `deleted ${deleted}, but it names only one key` };
   if (action.op !== 'delete-prefix') return undefined;
   const count = keysUnder(action.prefix).length;
   if (deleted <= count) return undefined;
   return {
     key: action.prefix,
-    what: `deleted ${deleted}, but the history has only ${count} keys with that prefix`,
+    problem: `deleted ${deleted}, but the history has only ${count} keys with that prefix`,
   };
 }
 
@@ -72,27 +74,27 @@ function checkDeletedCount(
  * transactions touch are always treated as uncertain here. The search checks a prefix exactly if all its keys are in
  * one group.
  */
-function findWrongCounts(history: History, { lone, keysUnder }: Partition): InvalidResponse[] {
-  const changes = new Map<string, [Spans, Spans]>();
-  const beginsThere = initialOf(history) !== null;
+function findWrongCounts(history: History, { singleKeyGroups, keysUnder }: Partition): InvalidResponse[] {
+  const changes = new Map<string, [IntervalSet, IntervalSet]>();
+  const existsInitially = initialValueOf(history) !== null;
 
   /**
    * Whether a deletion that ran from `start` to `end` definitely found the key (true) or definitely did not (false).
    */
   function existedDuring(key: string, start: number, end: number): boolean | undefined {
-    const steps = lone.get(key)?.steps;
+    const steps = singleKeyGroups.get(key)?.steps;
     if (steps === undefined) return undefined;
-    const [puts, deletions] = getOrCreate(changes, key, (): [Spans, Spans] => {
-      const uses = steps.flatMap(accessesOf).filter(writes);
+    const [puts, deletions] = getOrCreate(changes, key, (): [IntervalSet, IntervalSet] => {
+      const accesses = steps.flatMap(accessesOf).filter(writes);
       return [
-        new Spans(uses.filter(({ sets }) => sets !== null)),
-        new Spans(uses.filter(({ sets }) => sets === null)),
+        new IntervalSet(accesses.filter(({ sets }) => sets !== null)),
+        new IntervalSet(accesses.filter(({ sets }) => sets === null)),
       ];
     });
-    const written = puts.lastStartBefore(start) ?? (beginsThere ? -Infinity : undefined);
+    const written = puts.lastStartBefore(start) ?? (existsInitially ? -Infinity : undefined);
     // The only deletion since that write is the one being checked.
     if (written !== undefined && deletions.countBetween(written, end) === 1) return true;
-    const deleted = deletions.lastStartBefore(start) ?? (beginsThere ? undefined : -Infinity);
+    const deleted = deletions.lastStartBefore(start) ?? (existsInitially ? undefined : -Infinity);
     return deleted !== undefined && puts.countBetween(deleted, end) === 0 ? false : undefined;
   }
 
@@ -102,14 +104,14 @@ function findWrongCounts(history: History, { lone, keysUnder }: Partition): Inva
     const keys = keysUnder(prefix);
     if (deleted === 0 || keys.length < 2 || deleted > keys.length) return [];
     const found = keys.map((key) => existedDuring(key, start, end ?? Infinity));
-    const least = found.filter((isThere) => isThere === true).length;
-    const most = found.filter((isThere) => isThere !== false).length;
+    const least = found.filter((existed) => existed === true).length;
+    const most = found.filter((existed) => existed !== false).length;
     if (least <= deleted && deleted <= most) return [];
     const bound = deleted < least ? `at least ${least}` : `at most ${most}`;
     return {
       operation: index,
       key: prefix,
-      what: `deleted ${deleted}, but ${bound} of ${keys.length} keys existed`,
+      problem: `deleted ${deleted}, but ${bound} of ${keys.length} keys existed`,
     };
   });
 }

@@ -8,14 +8,14 @@
  */
 import { findInvalidResponses, type InvalidResponse } from './invalid-responses.js';
 import { explain } from './explain.js';
-import { type History, initialOf } from '../history/operation.js';
+import { type History, initialValueOf } from '../history/operation.js';
 import { compareBytes } from '../history/text.js';
 import { nameOperation } from '../history/describe.js';
 import { at, distinct, sortedBy } from '../lists.js';
-import { type Group, partition } from './partition.js';
+import { type KeyGroup, partition } from './partition.js';
 import { minimize } from '../search/minimize.js';
-import { Problem } from '../search/problem.js';
-import { search, type Verdict } from '../search/search.js';
+import { SearchProblem } from '../search/problem.js';
+import { search, type SearchVerdict } from '../search/search.js';
 import { isKnown, keysOf } from '../search/steps.js';
 
 /** A counterexample: a small set of operations that cannot be linearized. */
@@ -105,19 +105,24 @@ export function checkLinearizability(history: History, options: CheckOptions = {
     throw new TypeError('the option timeLimitMs requires the option now');
   const untilMs = now() + timeLimitMs;
   const split = partition(history);
-  const violated = findInvalidResponses(history, split).map((wrong): ViolatedGroup => {
-    return { keys: [wrong.key], show: () => invalidResponseViolation(history, wrong) };
+  const violated = findInvalidResponses(history, split).map((invalid): ViolatedGroup => {
+    return { keys: [invalid.key], show: () => invalidResponseViolation(history, invalid) };
   });
   const keys = new Set([...violated, ...split.groups].flatMap((part) => part.keys)).size;
-  let spent = 0;
+  let stepsUsed = 0;
 
   /** Searches for at most `stepsMax` steps, and until `lastMs`. */
-  function attempt(problem: () => Problem, variant: number, stepsMax: number, lastMs: number): Verdict {
+  function attempt(
+    problem: () => SearchProblem,
+    variant: number,
+    stepsMax: number,
+    lastMs: number,
+  ): SearchVerdict {
     if (now() > lastMs) return { answer: 'stopped' };
-    const last = spent + stepsMax;
+    const last = stepsUsed + stepsMax;
     return search(
       problem(),
-      { spend: () => ++spent <= last && (spent % STEPS_PER_CLOCK_CHECK !== 0 || now() <= lastMs) },
+      { spend: () => ++stepsUsed <= last && (stepsUsed % STEPS_PER_CLOCK_CHECK !== 0 || now() <= lastMs) },
       variant,
     );
   }
@@ -127,38 +132,39 @@ export function checkLinearizability(history: History, options: CheckOptions = {
    * ends quickly, so most attempts are short. Some are longer, for groups that are expensive under any variant. Returns
    * true if an attempt reached a verdict.
    */
-  function decide(group: Group, isFirst: boolean, lastMs: number): boolean {
-    let problem: Problem | undefined;
-    const prepare = () => (problem ??= new Problem(group.steps, group.keys.length, initialOf(history)));
+  function decide(group: KeyGroup, isFirst: boolean, lastMs: number): boolean {
+    let problem: SearchProblem | undefined;
+    const prepare = () =>
+      (problem ??= new SearchProblem(group.steps, group.keys.length, initialValueOf(history)));
     const shortest = Math.max(
       isFirst ? FIRST_TRY_STEPS : SHORT_TRY_STEPS,
       TRY_STEPS_PER_OPERATION * group.steps.length,
     );
-    const last = spent + stepLimit;
+    const last = stepsUsed + stepLimit;
     for (let variant = isFirst ? 0 : 1; ; variant++) {
       // Every second attempt has the shortest length, every fourth has twice that, and so on.
       const length = shortest * (variant & -variant || 1);
-      const { answer, notReached } = attempt(prepare, variant, Math.min(length, last - spent), lastMs);
+      const { answer, notReached } = attempt(prepare, variant, Math.min(length, last - stepsUsed), lastMs);
       if (answer === 'no')
         violated.push({ keys: group.keys, show: (share) => minimizeViolation(group, notReached, share) });
       if (answer !== 'stopped') return true;
-      if (isFirst || spent >= last || now() > lastMs) return false;
+      if (isFirst || stepsUsed >= last || now() > lastMs) return false;
     }
   }
 
   function minimizeViolation(
-    { keys: all, steps }: Group,
+    { keys: all, steps }: KeyGroup,
     notReached: number | undefined,
     share: number,
   ): Violation {
-    const [last, lastMs] = [spent + MINIMIZE_STEPS * share, now() + MINIMIZE_MS * share];
-    const isSpent = () => spent >= last || now() > lastMs;
-    const piece = minimize(steps, all.length, notReached, {
-      isSpent,
-      judge: (trial) => {
-        if (isSpent()) return { answer: 'stopped' };
+    const [last, lastMs] = [stepsUsed + MINIMIZE_STEPS * share, now() + MINIMIZE_MS * share];
+    const isExhausted = () => stepsUsed >= last || now() > lastMs;
+    const counterexample = minimize(steps, all.length, notReached, {
+      isExhausted,
+      check: (trial) => {
+        if (isExhausted()) return { answer: 'stopped' };
         return attempt(
-          () => new Problem(trial, all.length, initialOf(history)),
+          () => new SearchProblem(trial, all.length, initialValueOf(history)),
           0,
           MINIMIZE_TRIAL_STEPS,
           lastMs,
@@ -169,8 +175,8 @@ export function checkLinearizability(history: History, options: CheckOptions = {
       minimal,
       effectOnly,
       last: { operation: culprit },
-    } = piece;
-    const concerned = keysOf(piece.steps)
+    } = counterexample;
+    const concerned = keysOf(counterexample.steps)
       .map((key) => at(all, key))
       .sort(compareBytes);
     const reach =
@@ -180,23 +186,23 @@ export function checkLinearizability(history: History, options: CheckOptions = {
     return {
       key: concerned[0] ?? '',
       keys: concerned,
-      operations: piece.steps.map(({ operation }) => operation),
+      operations: counterexample.steps.map(({ operation }) => operation),
       culprit,
-      open: piece.steps.filter((step) => !isKnown(step)).map(({ operation }) => operation),
+      open: counterexample.steps.filter((step) => !isKnown(step)).map(({ operation }) => operation),
       effectOnly,
       minimal,
-      explanation: minimal ? explain(history, all, piece) : NOT_MINIMAL + reach,
+      explanation: minimal ? explain(history, all, counterexample) : NOT_MINIMAL + reach,
     };
   }
 
-  const hard = sortedBy(split.groups, ({ steps }) => steps.length).filter(
+  const unresolved = sortedBy(split.groups, ({ steps }) => steps.length).filter(
     (group) => !decide(group, true, untilMs),
   );
   // Each remaining group gets an equal share of the remaining time.
-  const undecided = hard.filter(
-    (group, index) => !decide(group, false, now() + (untilMs - now()) / (hard.length - index)),
+  const undecided = unresolved.filter(
+    (group, index) => !decide(group, false, now() + (untilMs - now()) / (unresolved.length - index)),
   );
-  const steps = spent;
+  const steps = stepsUsed;
   const violations = violated.slice(0, violationsMax).map(({ show }, _, { length }) => show(1 / length));
   return {
     verdict: violated.length > 0 ? 'violated' : undecided.length > 0 ? 'undecided' : 'linearizable',
@@ -209,8 +215,8 @@ export function checkLinearizability(history: History, options: CheckOptions = {
   };
 }
 
-function invalidResponseViolation(history: History, { key, operation, what }: InvalidResponse): Violation {
-  const explanation = `${nameOperation(history, operation)} ${what}`;
+function invalidResponseViolation(history: History, { key, operation, problem }: InvalidResponse): Violation {
+  const explanation = `${nameOperation(history, operation)} ${problem}`;
   return {
     key,
     keys: [key],

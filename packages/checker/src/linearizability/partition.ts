@@ -16,16 +16,16 @@ import { makeMove, type Move, type Step, writes } from '../search/steps.js';
 /** The maximum number of moves, not counting compares. One scan can expand into many moves. */
 const MOVES_MAX = 5_000_000;
 
-export interface Group {
+export interface KeyGroup {
   readonly keys: readonly string[];
   /** The steps in the order of the history. */
   readonly steps: Step[];
 }
 
 export interface Partition {
-  readonly groups: readonly Group[];
+  readonly groups: readonly KeyGroup[];
   /** The groups of the keys that no transaction or addition touches. */
-  readonly lone: ReadonlyMap<string, Group>;
+  readonly singleKeyGroups: ReadonlyMap<string, KeyGroup>;
   /** Lists the keys of the history under a prefix; no others can be read or deleted. */
   readonly keysUnder: (prefix: string) => readonly string[];
 }
@@ -47,34 +47,36 @@ export function partition({ operations }: History): Partition {
     return parts.flatMap((part) => ('key' in part ? part.key : keysUnder(part.prefix)));
   };
 
-  const keyLocations = new Map<string, { readonly group: Group; readonly place: number }>();
+  const keyLocations = new Map<string, { readonly group: KeyGroup; readonly index: number }>();
   const makeGroup = (keys: readonly string[]) => {
-    const group: Group = { keys, steps: [] };
-    keys.forEach((key, place) => keyLocations.set(key, { group, place }));
+    const group: KeyGroup = { keys, steps: [] };
+    keys.forEach((key, index) => keyLocations.set(key, { group, index }));
     return group;
   };
   const locationOf = (key: string) =>
-    keyLocations.get(key) as { readonly group: Group; readonly place: number };
+    keyLocations.get(key) as { readonly group: KeyGroup; readonly index: number };
   const connected = connect(operations.filter(({ outcome }) => outcome !== 'fail').map(touchedBy)).map(
     makeGroup,
   );
-  const lone = new Map(named.filter((key) => !keyLocations.has(key)).map((key) => [key, makeGroup([key])]));
+  const singleKeyGroups = new Map(
+    named.filter((key) => !keyLocations.has(key)).map((key) => [key, makeGroup([key])]),
+  );
 
   /** The moves of the branch being built, by group. */
-  let made = new Map<Group, Move[]>();
+  let movesByGroup = new Map<KeyGroup, Move[]>();
   let count = 0;
 
   function add(key: string, move: Partial<Move>): void {
     checkSize(++count, MOVES_MAX, 'operations and reads of scans');
-    const { group, place } = locationOf(key);
-    getOrCreate(made, group, () => []).push(makeMove(place, move));
+    const { group, index } = locationOf(key);
+    getOrCreate(movesByGroup, group, () => []).push(makeMove(index, move));
   }
 
   /** Adds the precondition, in the group of `key`, that between `least` and `most` of the compares hold. */
   function addTally(key: string, compares: readonly Compare[], least: number, most: number): void {
     add(key, {
       tally: {
-        compares: compares.map((compare) => ({ key: locationOf(compare.key).place, compare })),
+        compares: compares.map((compare) => ({ key: locationOf(compare.key).index, compare })),
         least,
         most,
       },
@@ -152,14 +154,14 @@ export function partition({ operations }: History): Partition {
     if (operation.outcome === 'fail') return;
     const end = (operation.outcome === 'ok' ? operation.end : null) ?? Infinity;
     for (const { succeeded, actions } of branchesOf(operation)) {
-      made = new Map();
+      movesByGroup = new Map();
       const compares = operation.op === 'txn' ? operation.compares : [];
       count -= succeeded ? compares.length : 1;
       if (succeeded) compares.forEach(addCompare);
       else
         for (const key of touchedBy(operation).slice(0, 1)) addTally(key, compares, 0, compares.length - 1);
       actions.forEach(addAction);
-      for (const [{ steps }, way] of made) {
+      for (const [{ steps }, way] of movesByGroup) {
         // With an unknown outcome, a way that writes nothing is equivalent to omitting the operation.
         if (end === Infinity && !way.some(writes)) continue;
         const others = steps.at(-1)?.operation === index ? steps.pop()?.ways : undefined;
@@ -175,8 +177,8 @@ export function partition({ operations }: History): Partition {
     }
   });
   return {
-    groups: [...lone.values(), ...connected.filter(({ steps }) => steps.length > 0)],
-    lone,
+    groups: [...singleKeyGroups.values(), ...connected.filter(({ steps }) => steps.length > 0)],
+    singleKeyGroups,
     keysUnder,
   };
 }

@@ -28,14 +28,14 @@ export interface HtmlOptions {
 
 const CONTEXT_MAX = 60;
 const OPERATIONS_MAX = 200;
-const COLUMN = 160;
+const COLUMN_WIDTH = 160;
 const COLUMN_MIN = 14;
 const CHART_WIDTH = 1300;
-const ROW = 34;
+const ROW_HEIGHT = 34;
 /** The height of the time axis below the rows. */
-const FOOT = 24;
-const LEFT = 110;
-const CHARACTER = 7;
+const AXIS_HEIGHT = 24;
+const LABEL_WIDTH = 110;
+const CHARACTER_WIDTH = 7;
 
 /** Escapes text for HTML. Characters that XML and HTML do not allow in any form are replaced. */
 export function escapeHtml(text: string): string {
@@ -142,39 +142,39 @@ function operationRow(history: History, violation: Violation, index: number): st
 }
 
 function chart({ rows, times }: Timeline, violation: Violation): string {
-  const column = Math.max(COLUMN_MIN, Math.min(COLUMN, CHART_WIDTH / (times.length + 1)));
-  const xOf = (place: number) => Math.round(LEFT + place * column);
+  const column = Math.max(COLUMN_MIN, Math.min(COLUMN_WIDTH, CHART_WIDTH / (times.length + 1)));
+  const xOf = (columnIndex: number) => Math.round(LABEL_WIDTH + columnIndex * column);
   const width = xOf(times.length + 1);
-  const bottom = rows.length * ROW;
-  const every = Math.ceil((10 * CHARACTER) / column);
+  const bottom = rows.length * ROW_HEIGHT;
+  const every = Math.ceil((10 * CHARACTER_WIDTH) / column);
   const shapes: string[] = [];
-  times.forEach((time, place) => {
-    const x = xOf(place);
+  times.forEach((time, columnIndex) => {
+    const x = xOf(columnIndex);
     shapes.push(`<line class="tick" x1="${x}" y1="0" x2="${x}" y2="${bottom}" />`);
-    if (place % every === 0)
+    if (columnIndex % every === 0)
       shapes.push(`<text class="time" x="${x}" y="${bottom + 16}">${describeTime(time)}</text>`);
   });
   rows.forEach(({ client }, row) => {
-    const y = row * ROW + ROW / 2 + 4;
-    shapes.push(`<text class="client" x="4" y="${y}">${escapeHtml(clip(client, LEFT))}</text>`);
+    const y = row * ROW_HEIGHT + ROW_HEIGHT / 2 + 4;
+    shapes.push(`<text class="client" x="4" y="${y}">${escapeHtml(clip(client, LABEL_WIDTH))}</text>`);
   });
   rows.forEach(({ bars }, row) => {
     bars.forEach((bar, i) => {
       const isOpen = bar.to === Infinity;
-      const [x, y] = [xOf(bar.from), row * ROW + 5];
+      const [x, y] = [xOf(bar.from), row * ROW_HEIGHT + 5];
       const barWidth = Math.max(6, (isOpen ? width - 4 : xOf(bar.to)) - x);
       // A label may be wider than its bar, up to the next bar.
-      const free = LEFT + (bars[i + 1]?.from ?? times.length + 1) * column - x;
+      const free = LABEL_WIDTH + (bars[i + 1]?.from ?? times.length + 1) * column - x;
       const words = describeOperation(bar.operation, { key: violation.keys.length > 1 });
       shapes.push(
         `<g class="bar ${bar.role}${isOpen ? ' open' : ''}"><title>${escapeHtml(details(bar, violation))}</title>` +
-          `<rect x="${x}" y="${y}" width="${barWidth}" height="${ROW - 10}" rx="4" />` +
+          `<rect x="${x}" y="${y}" width="${barWidth}" height="${ROW_HEIGHT - 10}" rx="4" />` +
           `<text x="${x + 5}" y="${y + 16}">${escapeHtml(clip(words, Math.max(barWidth, free) - 10))}</text></g>`,
       );
     });
   });
   return `<div class="chart">
-<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${bottom + FOOT}" role="img" aria-label="operations over time">
+<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${bottom + AXIS_HEIGHT}" role="img" aria-label="operations over time">
 ${shapes.join('\n')}
 </svg>
 </div>`;
@@ -197,7 +197,7 @@ function details({ operation, index }: Bar, violation: Violation): string {
 
 /** The beginning of `text` that fits into `width` pixels. */
 function clip(text: string, width: number): string {
-  const most = Math.max(0, Math.floor(width / CHARACTER));
+  const most = Math.max(0, Math.floor(width / CHARACTER_WIDTH));
   if (text.length <= most) return text;
   return most < 3 ? '' : `${text.slice(0, most - 1)}…`;
 }

@@ -4,7 +4,7 @@
  */
 import type { HistoryReport } from '../check.js';
 import { withFinalReads } from '../history/final-reads.js';
-import { encoded } from '../formats/json-lines.js';
+import { encodeFields } from '../formats/json-lines.js';
 import type { History } from '../history/operation.js';
 
 /** The maximum number of operations listed for one violation. The latest ones are kept. */
@@ -36,13 +36,13 @@ export function jsonReport(history: History, report: HistoryReport): object {
     repeated: repeated.count,
     revisions: revisions.count,
     violations: linearizability.violations.map(({ key, keys, explanation, minimal, ...violation }) => ({
-      ...encoded({ key }),
-      ...(keys.length > 1 ? { keys: keys.map((each) => encoded({ key: each })) } : {}),
+      ...encodeFields({ key }),
+      ...(keys.length > 1 ? { keys: keys.map((each) => encodeFields({ key: each })) } : {}),
       explanation,
       minimal,
       size: violation.operations.length,
       operations: violation.operations.slice(-OPERATIONS_MAX).map((index) => ({
-        ...encoded(operations[index] ?? {}),
+        ...encodeFields(operations[index] ?? {}),
         ...(index === violation.culprit && { culprit: true }),
         ...(violation.open.includes(index) && { open: true }),
         ...(violation.effectOnly.includes(index) && { effectOnly: true }),
@@ -50,7 +50,7 @@ export function jsonReport(history: History, report: HistoryReport): object {
     })),
     findings: [...lost.list, ...repeated.list, ...revisions.list].map(({ kind, key, explanation }) => ({
       kind,
-      ...encoded({ key }),
+      ...encodeFields({ key }),
       explanation,
     })),
   };

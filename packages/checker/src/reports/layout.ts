@@ -8,7 +8,7 @@ import { namedKeys } from '../history/actions.js';
 import type { History, Operation } from '../history/operation.js';
 import { describeKeys, describeTime } from '../history/describe.js';
 import type { Violation } from '../linearizability/linearizability.js';
-import { at, least, sortedBy } from '../lists.js';
+import { at, minOf, sortedBy } from '../lists.js';
 
 /** The lists of findings that are not empty, with their titles. */
 export function findingsOf({
@@ -70,10 +70,10 @@ export interface Timeline {
 export function makeTimeline(
   history: History,
   violation: Violation,
-  piece: readonly number[],
+  counterexample: readonly number[],
   context: readonly number[] = [],
 ): Timeline {
-  const events = [...piece, ...context].flatMap((index) => {
+  const events = [...counterexample, ...context].flatMap((index) => {
     const { start, end, outcome } = at(history.operations, index);
     const isOpen = violation.open.includes(index) || outcome === 'unknown' || end === null;
     return (isOpen ? [start] : [start, end]).map((time, side) => ({ time, side, index }));
@@ -84,7 +84,8 @@ export function makeTimeline(
     if (side > 0) return;
     const operation = at(history.operations, index);
     const last = events.findLastIndex((event) => event.index === index);
-    const role = index === violation.culprit ? 'culprit' : piece.includes(index) ? 'piece' : 'context';
+    const role =
+      index === violation.culprit ? 'culprit' : counterexample.includes(index) ? 'piece' : 'context';
     const bar: Bar = { operation, index, from, to: last > from ? last : Infinity, role };
     const { client } = operation;
     const free = rows.find((row) => row.client === client && row.bars.every(({ to }) => to < from));
@@ -101,13 +102,13 @@ export function makeTimeline(
  */
 export function contextOf({ operations }: History, violation: Violation, count: number): readonly number[] {
   const startOf = (index: number) => at(operations, index).start;
-  const first = least(violation.operations, startOf);
+  const first = minOf(violation.operations, startOf);
   const last = at(operations, violation.culprit).end ?? Infinity;
-  const [keys, inPiece] = [new Set(violation.keys), new Set(violation.operations)];
+  const [keys, inCounterexample] = [new Set(violation.keys), new Set(violation.operations)];
   const near = operations.flatMap((operation, index) => {
     const isOfKey = operation.op !== 'scan' && namedKeys(operation).some((key) => keys.has(key));
     const isNear = operation.start <= last && (operation.end ?? Infinity) >= first;
-    return isOfKey && isNear && !inPiece.has(index) ? [index] : [];
+    return isOfKey && isNear && !inCounterexample.has(index) ? [index] : [];
   });
   // The latest ones are closest to the culprit.
   return sortedBy(near, startOf).slice(-count);

@@ -11,12 +11,12 @@
  */
 import type { Value } from '../history/operation.js';
 import { at, countWhile, suffixMinima, getOrCreate, sortedBy } from '../lists.js';
-import { changes, isKnown, type Step, type Timed, type KeyAccess } from './steps.js';
+import { changes, isKnown, type Step, type TimeInterval, type KeyAccess } from './steps.js';
 
 /** A step in a search. */
-export interface Entry extends Timed {
+export interface SearchStep extends TimeInterval {
   readonly step: Step;
-  readonly uses: readonly KeyAccess[];
+  readonly accesses: readonly KeyAccess[];
   /** True when it changes nothing. */
   readonly isRead: boolean;
   /**
@@ -24,40 +24,40 @@ export interface Entry extends Timed {
    * how many of them are taken. `first` is scratch space for the search: the in-flight step of this kind that ends
    * first.
    */
-  readonly kind: { readonly open: Entry[]; taken: number; first: Entry | undefined };
+  readonly kind: { readonly open: SearchStep[]; taken: number; first: SearchStep | undefined };
   /** Its index when steps are ordered by end time. Infinity if it is open. */
   rank: number;
   /** Its bit in the masks of known steps, or in those of open steps. */
   bit: number;
   /** In a register, the value that the step requires, and the value that it writes. */
-  demanded: ValueUsage | undefined;
-  given: ValueUsage | undefined;
+  required: ValueUsage | undefined;
+  written: ValueUsage | undefined;
 }
 
 /** The current position of a search. See `Frame` in search.ts. */
-interface Position {
-  readonly begun: number;
-  readonly underWay: readonly Entry[];
+interface SearchPosition {
+  readonly started: number;
+  readonly inFlight: readonly SearchStep[];
   readonly horizon: number;
 }
 
 /** Tracks the steps that require or set one value. */
 class ValueUsage {
   /** The known steps that require the value, and all steps that set it, ordered by end time. */
-  readonly demanders: Entry[] = [];
-  readonly sources: Entry[] = [];
+  readonly readers: SearchStep[] = [];
+  readonly sources: SearchStep[] = [];
   /**
    * Counts of the remaining steps that require the value: all of them, the known ones, and the known ones that set a
    * different value.
    */
-  interests = 0;
-  demands = 0;
+  remainingReaders = 0;
+  remainingKnownReaders = 0;
   swaps = 0;
   /** Counts of the remaining known and open steps that set the value. */
   knownSources = 0;
   openSources = 0;
   /** Computed lazily. */
-  need: ValueDemand | undefined;
+  demand: ValueDemand | undefined;
 
   constructor(readonly value: Value) {}
 }
@@ -76,7 +76,7 @@ interface ValueDemand {
     readonly inTime: number;
   }[];
   /** The known steps that require the value and set a different one, ordered by end time. */
-  readonly swaps: readonly Entry[];
+  readonly swaps: readonly SearchStep[];
   /**
    * Suffix minima of the spare supply of writes. For a step of the chain, the term is minus its 1-based position, minus
    * the number of writes that start too late for it. For a swap, it is the number of later swaps, minus the number of
@@ -89,63 +89,65 @@ interface ValueDemand {
 export class Lookahead {
   /** Appending creates values that are not known beforehand, so values cannot be counted. */
   readonly hasAppends: boolean;
-  private readonly places = new Map<Value, ValueUsage>();
+  private readonly usages = new Map<Value, ValueUsage>();
   /** The number of remaining steps that can distinguish values without requiring a specific one. */
   private observers = 0;
   /** The required values, sorted. Set only if there are appends and no step excludes a value. */
-  private readonly demandedTexts: readonly string[] | undefined;
+  private readonly requiredTexts: readonly string[] | undefined;
 
   constructor(
-    private readonly byStart: readonly Entry[],
-    private readonly byEnd: readonly Entry[],
-    private readonly open: readonly Entry[],
+    private readonly byStart: readonly SearchStep[],
+    private readonly byEnd: readonly SearchStep[],
+    private readonly open: readonly SearchStep[],
   ) {
     const entries = [...byEnd, ...open];
-    const usageOf = (value: Value) => getOrCreate(this.places, value, () => new ValueUsage(value));
+    const usageOf = (value: Value) => getOrCreate(this.usages, value, () => new ValueUsage(value));
     for (const entry of entries) {
-      const use = useOf(entry);
-      if (use.requires !== undefined) entry.demanded = usageOf(use.requires);
-      if (use.sets !== undefined && changes(use)) entry.given = usageOf(use.sets);
-      if (isKnown(entry)) entry.demanded?.demanders.push(entry);
-      entry.given?.sources.push(entry);
+      const access = accessOf(entry);
+      if (access.requires !== undefined) entry.required = usageOf(access.requires);
+      if (access.sets !== undefined && changes(access)) entry.written = usageOf(access.sets);
+      if (isKnown(entry)) entry.required?.readers.push(entry);
+      entry.written?.sources.push(entry);
       this.count(entry, 1);
     }
-    const uses = entries.map(useOf);
-    this.hasAppends = uses.some(({ appends }) => appends !== undefined);
-    if (this.hasAppends && !uses.some(({ looks }) => looks)) {
-      this.demandedTexts = uses
+    const accesses = entries.map(accessOf);
+    this.hasAppends = accesses.some(({ appends }) => appends !== undefined);
+    if (this.hasAppends && !accesses.some(({ inspectsValue }) => inspectsValue)) {
+      this.requiredTexts = accesses
         .flatMap(({ requires }) => (requires === undefined ? [] : (requires ?? '')))
         .sort();
     }
   }
 
   /** Adds a step to the counts of remaining steps, or removes it from them. */
-  count(entry: Entry, by: number): void {
-    const { demanded, given } = entry;
-    const { looks, appends } = useOf(entry);
+  count(entry: SearchStep, by: number): void {
+    const { required, written } = entry;
+    const { inspectsValue, appends } = accessOf(entry);
     const byKnown = isKnown(entry) ? by : 0;
-    if (looks || appends !== undefined) this.observers += by;
-    if (demanded !== undefined) {
-      demanded.interests += by;
-      demanded.demands += byKnown;
-      if (given !== undefined) demanded.swaps += byKnown;
+    if (inspectsValue || appends !== undefined) this.observers += by;
+    if (required !== undefined) {
+      required.remainingReaders += by;
+      required.remainingKnownReaders += byKnown;
+      if (written !== undefined) required.swaps += byKnown;
     }
-    if (given !== undefined) {
-      given.knownSources += byKnown;
-      given.openSources += by - byKnown;
+    if (written !== undefined) {
+      written.knownSources += byKnown;
+      written.openSources += by - byKnown;
     }
   }
 
   /** True if `other` is best taken just before `entry`, which overwrites it before any step can observe it. */
-  hides(entry: Entry, other: Entry): boolean {
+  hides(entry: SearchStep, other: SearchStep): boolean {
     return (
-      this.observers === 0 && (entry.demanded ?? other.demanded) === undefined && other.given?.interests === 0
+      this.observers === 0 &&
+      (entry.required ?? other.required) === undefined &&
+      other.written?.remainingReaders === 0
     );
   }
 
   /** The rank by which some step must observe the effect of this one. */
-  urgencyOf({ given, rank }: Entry, horizon: number): number {
-    const next = given?.demanders[countWhile(given.demanders, ({ end }) => end < horizon)];
+  urgencyOf({ written, rank }: SearchStep, horizon: number): number {
+    const next = written?.readers[countWhile(written.readers, ({ end }) => end < horizon)];
     return Math.min(rank, next?.rank ?? rank);
   }
 
@@ -153,19 +155,21 @@ export class Lookahead {
    * True if no linearization can continue from this position. A step has just changed the value from `before` to
    * `value`.
    */
-  isHopeless(before: Value, value: Value, position: Position): boolean {
+  isInfeasible(before: Value, value: Value, position: SearchPosition): boolean {
     if (this.hasAppends) return !this.canBeRead(value ?? '', position);
-    return this.isShort(before, before === value, position) || this.isShort(value, true, position);
+    return (
+      this.hasTooFewWrites(before, before === value, position) || this.hasTooFewWrites(value, true, position)
+    );
   }
 
   /** True if too few of the remaining steps set `value` to satisfy all the steps that will require it. */
-  private isShort(value: Value, isThere: boolean, { horizon }: Position): boolean {
-    const usage = this.places.get(value);
-    if (usage === undefined || usage.demands === 0) return false;
+  private hasTooFewWrites(value: Value, isCurrent: boolean, { horizon }: SearchPosition): boolean {
+    const usage = this.usages.get(value);
+    if (usage === undefined || usage.remainingKnownReaders === 0) return false;
     const { knownSources, openSources } = usage;
-    const supply = Number(isThere) + knownSources + openSources;
+    const supply = Number(isCurrent) + knownSources + openSources;
     if (supply === 0) return true;
-    const { chain, chainSpare, swaps, swapSpare } = (usage.need ??= this.needOf(usage));
+    const { chain, chainSpare, swaps, swapSpare } = (usage.demand ??= this.demandOf(usage));
     const swap = countWhile(swaps, ({ end }) => end < horizon);
     if (supply - usage.swaps + (swapSpare[swap] ?? Infinity) < 0) return true;
     const first = countWhile(chain, ({ start }) => start <= horizon);
@@ -174,22 +178,23 @@ export class Lookahead {
     // If a step that cannot be taken yet must first show a different value, the current value will be overwritten and
     // does not count.
     const usable =
-      Number(isThere && link.departure <= horizon) + openSources + Math.min(knownSources, link.inTime);
+      Number(isCurrent && link.departure <= horizon) + openSources + Math.min(knownSources, link.inTime);
     return usable + first + at(chainSpare, first) < 0;
   }
 
-  private needOf({ value, demanders, sources }: ValueUsage): ValueDemand {
+  private demandOf({ value, readers, sources }: ValueUsage): ValueDemand {
     const { byStart, byEnd } = this;
-    const showsOther = (entry: Entry) => {
-      const { requires = value, sets = value } = useOf(entry);
+    const showsOther = (entry: SearchStep) => {
+      const { requires = value, sets = value } = accessOf(entry);
       return requires !== value || sets !== value;
     };
     const starts = sortedBy(sources, ({ start }) => start);
-    const tooLateFor = (step: Entry) => starts.length - countWhile(starts, ({ start }) => start <= step.end);
+    const tooLateFor = (step: SearchStep) =>
+      starts.length - countWhile(starts, ({ start }) => start <= step.end);
     const chain = [];
     /** The first end of a step that shows another value after the last step of the chain. */
     let left = -Infinity;
-    for (const step of demanders) {
+    for (const step of readers) {
       if (step.start <= left) continue;
       left = Infinity;
       for (
@@ -210,7 +215,7 @@ export class Lookahead {
       const inTime = countWhile(sources, isKnown) - countWhile(sources, ({ end }) => end < departure);
       chain.push({ start: step.start, departure, inTime, tooLate: tooLateFor(step) });
     }
-    const swaps = demanders.filter(({ given }) => given !== undefined);
+    const swaps = readers.filter(({ written }) => written !== undefined);
     return {
       chain,
       swaps,
@@ -221,7 +226,7 @@ export class Lookahead {
 
   /** With appends, true if no appending to `value` can produce a value that some step requires. */
   isDeadEnd(value: Value): boolean {
-    const [texts, text] = [this.demandedTexts, value ?? ''];
+    const [texts, text] = [this.requiredTexts, value ?? ''];
     return texts !== undefined && !texts[countWhile(texts, (demanded) => demanded < text)]?.startsWith(text);
   }
 
@@ -229,21 +234,21 @@ export class Lookahead {
    * Returns false if a read must come before any step can overwrite the value, and the result of that read does not
    * begin with the current string.
    */
-  private canBeRead(text: string, { underWay, begun }: Position): boolean {
-    let read: Entry | undefined;
+  private canBeRead(text: string, { inFlight, started }: SearchPosition): boolean {
+    let read: SearchStep | undefined;
     for (let i = 0; ; i++) {
-      const entry = underWay[i] ?? this.byStart[begun + i - underWay.length];
+      const entry = inFlight[i] ?? this.byStart[started + i - inFlight.length];
       if (entry === undefined || entry.start > (read?.end ?? Infinity)) break;
-      if (entry.given !== undefined) return true;
-      if (entry.isRead && entry.demanded !== undefined && entry.end < (read?.end ?? Infinity)) read = entry;
+      if (entry.written !== undefined) return true;
+      if (entry.isRead && entry.required !== undefined && entry.end < (read?.end ?? Infinity)) read = entry;
     }
-    if (read === undefined || (useOf(read).requires ?? '').startsWith(text)) return true;
+    if (read === undefined || (accessOf(read).requires ?? '').startsWith(text)) return true;
     return this.open.some(
-      ({ given, kind }) => given !== undefined && (kind.open[kind.taken]?.start ?? Infinity) <= read.end,
+      ({ written, kind }) => written !== undefined && (kind.open[kind.taken]?.start ?? Infinity) <= read.end,
     );
   }
 }
 
-function useOf({ uses }: Entry): KeyAccess {
-  return uses[0] as KeyAccess;
+function accessOf({ accesses }: SearchStep): KeyAccess {
+  return accesses[0] as KeyAccess;
 }

@@ -4,8 +4,8 @@
  * counterexample is therefore a proof on its own.
  */
 import { at, countWhile, distinct, sortedBy } from '../lists.js';
-import { beginning, effectOf, hasPrecondition, withoutKeys, withoutUnobserved } from './removal.js';
-import type { Verdict } from './search.js';
+import { prefixThrough, effectOf, hasPrecondition, withoutKeys, withoutUnobserved } from './removal.js';
+import type { SearchVerdict } from './search.js';
 import { isKnown, keysOf, type Step } from './steps.js';
 
 export interface Counterexample {
@@ -23,8 +23,8 @@ export interface Counterexample {
 
 /** Runs the search on candidate counterexamples, within one budget for all of them. */
 export interface TrialRunner {
-  judge(steps: readonly Step[]): Verdict;
-  isSpent(): boolean;
+  check(steps: readonly Step[]): SearchVerdict;
+  isExhausted(): boolean;
 }
 
 /**
@@ -33,7 +33,7 @@ export interface TrialRunner {
  */
 const PREFIX_SEARCH_MAX = 5_000;
 /** The number of steps left intact in the first attempt. Each further attempt leaves four times as many. */
-const WHOLE_FIRST = 16;
+const INITIAL_INTACT_STEPS = 16;
 
 /** `keys` is the size of the group. `notReached` comes from the search that found no linearization of the steps. */
 export function minimize(
@@ -43,106 +43,107 @@ export function minimize(
   trials: TrialRunner,
 ): Counterexample {
   const originals = new Map(steps.map((step) => [step.operation, step]));
-  let piece = sortedBy(steps, ({ start }) => start);
+  let current = sortedBy(steps, ({ start }) => start);
   let isMinimal = true;
 
-  function tryPiece(candidate: Step[]): boolean {
-    const verdict = trials.judge(candidate);
+  function tryCandidate(candidate: Step[]): boolean {
+    const verdict = trials.check(candidate);
     if (verdict.answer === 'stopped') isMinimal = false;
     if (verdict.answer !== 'no') return false;
-    piece = candidate;
+    current = candidate;
     notReached = verdict.notReached;
     return true;
   }
 
   /** Drops everything after the first end time that no linearization gets past. */
   function truncateTail(): void {
-    const ends = distinct(sortedBy(piece.filter(isKnown), ({ end }) => end).map(({ end }) => end));
-    const mayBePassed = (end: number) => trials.judge(beginning(piece, end)).answer !== 'no';
-    piece = beginning(piece, notReached ?? at(ends, countWhile(ends.slice(0, -1), mayBePassed)));
+    const ends = distinct(sortedBy(current.filter(isKnown), ({ end }) => end).map(({ end }) => end));
+    const mayBePassed = (end: number) => trials.check(prefixThrough(current, end)).answer !== 'no';
+    current = prefixThrough(current, notReached ?? at(ends, countWhile(ends.slice(0, -1), mayBePassed)));
   }
 
   /**
    * Reduces all but the last few steps to their effects. It starts by keeping few steps intact, because a small
    * counterexample is checked quickly.
    */
-  function dropEarlyDemands(): void {
-    for (let whole = WHOLE_FIRST; whole < piece.length; whole *= 4) {
-      const early = piece.length - whole;
-      const effects = piece.map((step, place) =>
-        place < early && isKnown(step) && hasPrecondition(step) ? effectOf(step) : step,
+  function dropEarlyPreconditions(): void {
+    for (let intact = INITIAL_INTACT_STEPS; intact < current.length; intact *= 4) {
+      const early = current.length - intact;
+      const effects = current.map((step, index) =>
+        index < early && isKnown(step) && hasPrecondition(step) ? effectOf(step) : step,
       );
-      if (tryPiece(withoutUnobserved(effects, 0, early))) return;
+      if (tryCandidate(withoutUnobserved(effects, 0, early))) return;
     }
   }
 
   function dropKeys(size: number): void {
-    const used = keysOf(piece);
+    const used = keysOf(current);
     for (const dropped of chunks(used, size))
-      if (dropped.size < used.length) tryPiece(withoutKeys(piece, dropped));
+      if (dropped.size < used.length) tryCandidate(withoutKeys(current, dropped));
   }
 
-  function dropDemands(size: number): void {
-    for (const unwanted of chunks(piece.filter(hasPrecondition), size)) {
-      tryPiece(piece.map((step) => (unwanted.has(step) ? effectOf(step) : step)));
+  function dropPreconditions(size: number): void {
+    for (const unwanted of chunks(current.filter(hasPrecondition), size)) {
+      tryCandidate(current.map((step) => (unwanted.has(step) ? effectOf(step) : step)));
     }
   }
 
   function dropSteps(size: number): void {
-    for (let from = 0; from < piece.length && !trials.isSpent(); ) {
-      const smaller = withoutUnobserved(piece, from, from + size);
-      if (smaller.length === piece.length || !tryPiece(smaller)) from += size;
+    for (let from = 0; from < current.length && !trials.isExhausted(); ) {
+      const smaller = withoutUnobserved(current, from, from + size);
+      if (smaller.length === current.length || !tryCandidate(smaller)) from += size;
     }
   }
 
   /**
    * Restores the preconditions that do not weaken the proof: without the last step, the others can still be linearized.
    */
-  function restoreDemands(last: Step): void {
-    const left = new Set(keysOf(piece));
-    for (const step of piece.filter(isEffectOnly)) {
+  function restorePreconditions(last: Step): void {
+    const left = new Set(keysOf(current));
+    for (const step of current.filter(isEffectOnly)) {
       const original = [originalOf(step)];
       const [{ ways } = step] = withoutKeys(
         original,
         new Set(keysOf(original).filter((key) => !left.has(key))),
       );
-      const candidate = piece.map((each) => (each === step ? { ...step, ways } : each));
-      if (canDoWithout(last, candidate)) piece = candidate;
+      const candidate = current.map((each) => (each === step ? { ...step, ways } : each));
+      if (isLinearizableWithout(last, candidate)) current = candidate;
     }
   }
 
   const originalOf = (step: Step) => originals.get(step.operation) ?? step;
   const isEffectOnly = (step: Step) => hasPrecondition(originalOf(step)) && !hasPrecondition(step);
-  const canDoWithout = ({ operation }: Step, candidate: readonly Step[]) => {
-    return trials.judge(candidate.filter((step) => step.operation !== operation)).answer === 'yes';
+  const isLinearizableWithout = ({ operation }: Step, candidate: readonly Step[]) => {
+    return trials.check(candidate.filter((step) => step.operation !== operation)).answer === 'yes';
   };
-  const lastToEnd = () => piece.filter(isKnown).reduce((last, step) => (step.end > last.end ? step : last));
+  const lastToEnd = () => current.filter(isKnown).reduce((last, step) => (step.end > last.end ? step : last));
   /** Number of things that can be removed. */
-  const weigh = () => piece.length + piece.filter(hasPrecondition).length + keysOf(piece).length;
+  const removableCount = () =>
+    current.length + current.filter(hasPrecondition).length + keysOf(current).length;
 
-  if (notReached !== undefined || piece.length <= PREFIX_SEARCH_MAX) truncateTail();
-  if (notReached !== undefined) dropEarlyDemands();
+  if (notReached !== undefined || current.length <= PREFIX_SEARCH_MAX) truncateTail();
+  if (notReached !== undefined) dropEarlyPreconditions();
   for (let share = 1; ; share *= 4) {
-    const before = weigh();
+    const before = removableCount();
     // Only trials that are inconclusive in the last pass make minimality uncertain.
     isMinimal = true;
-    const chunk = Math.ceil(piece.length / share);
+    const chunk = Math.ceil(current.length / share);
     dropKeys(Math.ceil(keys / share));
-    dropDemands(chunk);
+    dropPreconditions(chunk);
     dropSteps(chunk);
     truncateTail();
-    if (chunk === 1 && weigh() === before) break;
+    if (chunk === 1 && removableCount() === before) break;
     isMinimal = false;
-    if (trials.isSpent()) break;
+    if (trials.isExhausted()) break;
   }
-  const isLastToBlame = canDoWithout(lastToEnd(), piece);
+  const isLastToBlame = isLinearizableWithout(lastToEnd(), current);
   if (isLastToBlame) {
-    restoreDemands(lastToEnd());
+    restorePreconditions(lastToEnd());
     // Restoring the preconditions of a step may make a read redundant.
     dropSteps(1);
   }
-  const effectOnly = piece.filter(isEffectOnly).map(({ operation }) => operation);
-  return { steps: piece, last: lastToEnd(), minimal: isMinimal, effectOnly, isLastToBlame };
+  const effectOnly = current.filter(isEffectOnly).map(({ operation }) => operation);
+  return { steps: current, last: lastToEnd(), minimal: isMinimal, effectOnly, isLastToBlame };
 }
 
 function* chunks<T>(items: readonly T[], size: number): Generator<Set<T>> {

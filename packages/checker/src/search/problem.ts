@@ -5,9 +5,9 @@
  * file only does bookkeeping; search.ts makes the decisions.
  */
 import type { Value } from '../history/operation.js';
-import { at, groupBy, least, getOrCreate, sortedBy } from '../lists.js';
-import { type Entry, Lookahead } from './lookahead.js';
-import type { State } from './state.js';
+import { at, groupBy, minOf, getOrCreate, sortedBy } from '../lists.js';
+import { type SearchStep, Lookahead } from './lookahead.js';
+import type { ModelState } from './state.js';
 import {
   changes,
   changesAnything,
@@ -21,7 +21,7 @@ import { tighten } from './tighten.js';
 
 /** A step that may come next, in one of its ways. */
 export interface Choice {
-  readonly entry: Entry;
+  readonly entry: SearchStep;
   readonly way: Way;
   /** Lower is tried earlier. */
   readonly urgency?: number;
@@ -29,19 +29,19 @@ export interface Choice {
 
 /** A key access through which the open steps of one kind change a key. */
 interface OpenWriter {
-  readonly kind: Entry['kind'];
-  readonly use: KeyAccess;
+  readonly kind: SearchStep['kind'];
+  readonly access: KeyAccess;
 }
 
-export class Problem {
+export class SearchProblem {
   /** The known steps in order of their starts. */
-  readonly known: readonly Entry[];
-  readonly open: readonly Entry[];
+  readonly known: readonly SearchStep[];
+  readonly open: readonly SearchStep[];
   /** The number of mask bits that the known steps share. */
   readonly slots: number;
   /** One bit for each open step that is taken. */
   readonly openTaken: Int32Array;
-  readonly trail: Entry[] = [];
+  readonly trail: SearchStep[] = [];
   /** Set only for a register: a single key whose steps each consist of one move, with no tally or addition. */
   readonly lookahead: Lookahead | undefined;
   /** The end time by which it is evident without a search that no linearization exists, or Infinity. */
@@ -57,8 +57,8 @@ export class Problem {
   ) {
     const isRegister = keys === 1 && steps.every(isSimple);
     const tightened = isRegister ? tighten(steps, initial) : steps;
-    const kinds = new Map<string, Entry['kind']>();
-    const entries = sortedBy(tightened ?? [], ({ start }) => start).map((step): Entry => {
+    const kinds = new Map<string, SearchStep['kind']>();
+    const entries = sortedBy(tightened ?? [], ({ start }) => start).map((step): SearchStep => {
       const isRead = !changesAnything(step);
       const name = isRead ? '' : JSON.stringify(step.ways);
       const kind = getOrCreate(kinds, name, () => ({ open: [], taken: 0, first: undefined }));
@@ -66,13 +66,13 @@ export class Problem {
         step,
         start: step.start,
         end: step.end,
-        uses: accessesOf(step),
+        accesses: accessesOf(step),
         isRead,
         kind,
         rank: Infinity,
         bit: 0,
-        demanded: undefined,
-        given: undefined,
+        required: undefined,
+        written: undefined,
       };
     });
     this.known = entries.filter(isKnown);
@@ -84,10 +84,10 @@ export class Problem {
     });
     this.openWriters = this.open
       .filter((entry) => entry === entry.kind.open[0])
-      .flatMap(({ kind, uses }) => uses.filter(changes).map((use) => ({ kind, use })));
-    for (const [key, openWriters] of groupBy(this.openWriters, ({ use }) => use.key)) {
+      .flatMap(({ kind, accesses }) => accesses.filter(changes).map((access) => ({ kind, access })));
+    for (const [key, openWriters] of groupBy(this.openWriters, ({ access }) => access.key)) {
       const byValue = getOrCreate(this.writersByValue, key, () => new Map<Value | undefined, OpenWriter[]>());
-      for (const writer of openWriters) getOrCreate(byValue, writer.use.sets, () => []).push(writer);
+      for (const writer of openWriters) getOrCreate(byValue, writer.access.sets, () => []).push(writer);
     }
     const byEnd = sortedBy(this.known, ({ end }) => end);
     byEnd.forEach((entry, rank) => (entry.rank = rank));
@@ -97,17 +97,17 @@ export class Problem {
     else this.impossibleAt = firstUnwritten(entries, initial);
   }
 
-  take(entry: Entry): void {
+  take(entry: SearchStep): void {
     this.trail.push(entry);
     this.count(entry, 1);
   }
 
   /** Backtracks: undoes all but the first `depth` steps. */
-  backTo(depth: number): void {
-    while (this.trail.length > depth) this.count(this.trail.pop() as Entry, -1);
+  backtrackTo(depth: number): void {
+    while (this.trail.length > depth) this.count(this.trail.pop() as SearchStep, -1);
   }
 
-  private count(entry: Entry, taken: 1 | -1): void {
+  private count(entry: SearchStep, taken: 1 | -1): void {
     this.lookahead?.count(entry, -taken);
     if (isKnown(entry)) return;
     entry.kind.taken += taken;
@@ -115,17 +115,17 @@ export class Problem {
   }
 
   /** In a register, returns the open steps that have started by `horizon` and write `value`. */
-  leaving(value: Value, horizon: number): Entry[] {
+  openWritersOf(value: Value, horizon: number): SearchStep[] {
     const openWriters = this.writersByValue.get(0)?.get(value) ?? [];
     return openWriters.map(({ kind }) => nextOf(kind, horizon)).filter((entry) => entry !== undefined);
   }
 
   /** All ways of open steps that have begun by `horizon`. The oldest is last, and so tried first. */
-  everyOpen(horizon: number): Choice[] {
+  allOpenChoices(horizon: number): Choice[] {
     const choices = new Map<Way, Choice>();
-    for (const { kind, use } of this.openWriters) {
+    for (const { kind, access } of this.openWriters) {
       const entry = nextOf(kind, horizon);
-      if (entry !== undefined) choices.set(use.way, { entry, way: use.way });
+      if (entry !== undefined) choices.set(access.way, { entry, way: access.way });
     }
     return [...choices.values()].reverse();
   }
@@ -134,10 +134,10 @@ export class Problem {
    * Returns the ways of open steps that can be taken now and that satisfy the preconditions of the `blocked` steps,
    * directly or through other open steps.
    */
-  helping(blocked: readonly Entry[], horizon: number, state: State): Choice[] {
+  unblockingChoices(blocked: readonly SearchStep[], horizon: number, state: ModelState): Choice[] {
     const choices: Choice[] = [];
-    const looked = new Set<Way>();
-    const wanted = this.open.length === 0 ? [] : blocked.flatMap(({ uses }) => unmet(uses, state));
+    const visited = new Set<Way>();
+    const wanted = this.open.length === 0 ? [] : blocked.flatMap(({ accesses }) => unmet(accesses, state));
     for (const { key, requires } of wanted) {
       const byValue = this.writersByValue.get(key);
       const openWriters =
@@ -147,20 +147,20 @@ export class Problem {
       for (const ofValue of openWriters) {
         for (const {
           kind,
-          use: { way, sets },
+          access: { way, sets },
         } of ofValue ?? []) {
           const entry = nextOf(kind, horizon);
-          if (entry === undefined || looked.has(way)) continue;
-          const left = state.after(way, key);
+          if (entry === undefined || visited.has(way)) continue;
+          const left = state.valueAfter(way, key);
           if (sets === undefined && requires !== undefined && left !== requires) continue;
-          looked.add(way);
+          visited.add(way);
           if (left !== undefined) choices.push({ entry, way });
           else
-            for (const use of unmet(
-              at(kind.open, 0).uses.filter((each) => each.way === way),
+            for (const access of unmet(
+              at(kind.open, 0).accesses.filter((each) => each.way === way),
               state,
             ))
-              wanted.push(use);
+              wanted.push(access);
         }
       }
     }
@@ -174,7 +174,7 @@ function isSimple({ ways }: Step): boolean {
 }
 
 /** Of the open steps of a kind, only the first one that is not taken may come next. */
-function nextOf({ open, taken }: Entry['kind'], horizon: number): Entry | undefined {
+function nextOf({ open, taken }: SearchStep['kind'], horizon: number): SearchStep | undefined {
   const entry = open[taken];
   return entry !== undefined && entry.start <= horizon ? entry : undefined;
 }
@@ -183,18 +183,18 @@ function nextOf({ open, taken }: Entry['kind'], horizon: number): Entry | undefi
  * Returns the key accesses of one way whose required value is not present. If there are none but the way still cannot
  * run, returns those that inspect their key, since they need a different value.
  */
-function unmet(uses: readonly KeyAccess[], state: State): KeyAccess[] {
-  const missing = uses.filter(
+function unmet(accesses: readonly KeyAccess[], state: ModelState): KeyAccess[] {
+  const missing = accesses.filter(
     ({ key, requires }) => requires !== undefined && requires !== state.values[key],
   );
   if (missing.length > 0) return missing;
-  const looking = uses.filter(({ looks }) => looks);
+  const looking = accesses.filter(({ inspectsValue }) => inspectsValue);
   const [first] = looking;
-  return first !== undefined && state.after(first.way, first.key) === undefined ? looking : [];
+  return first !== undefined && state.valueAfter(first.way, first.key) === undefined ? looking : [];
 }
 
 /** Assigns distinct bits to concurrent steps. Returns the number of bits used. */
-function assignBits(byStart: readonly Entry[], byEnd: readonly Entry[]): number {
+function assignBits(byStart: readonly SearchStep[], byEnd: readonly SearchStep[]): number {
   const free: number[] = [];
   let [slots, ended] = [0, 0];
   for (const entry of byStart) {
@@ -205,16 +205,17 @@ function assignBits(byStart: readonly Entry[], byEnd: readonly Entry[]): number 
 }
 
 /** Returns the earliest end of a step that read a value that was never written. */
-function firstUnwritten(entries: readonly Entry[], initial: Value): number {
+function firstUnwritten(entries: readonly SearchStep[], initial: Value): number {
   const written = new Map<number, Set<Value | undefined>>();
-  for (const { uses } of entries) {
-    for (const use of uses) if (changes(use)) getOrCreate(written, use.key, () => new Set()).add(use.sets);
+  for (const { accesses } of entries) {
+    for (const access of accesses)
+      if (changes(access)) getOrCreate(written, access.key, () => new Set()).add(access.sets);
   }
   const isUnwritten = ({ key, requires = initial }: KeyAccess) => {
     const values = written.get(key);
     return requires !== initial && !values?.has(requires) && !values?.has(undefined);
   };
-  return least(entries, ({ uses, end }) => (uses.some(isUnwritten) ? end : Infinity));
+  return minOf(entries, ({ accesses, end }) => (accesses.some(isUnwritten) ? end : Infinity));
 }
 
 export function flip(words: Int32Array, bit: number): void {

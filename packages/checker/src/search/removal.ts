@@ -12,7 +12,7 @@ import {
   keysOfMove,
   makeMove,
   type Step,
-  type Timed,
+  type TimeInterval,
   type KeyAccess,
   accessesOf,
   writes,
@@ -25,7 +25,7 @@ const DEMANDED_MAX = 1_000;
  * Returns the steps that started by `end`. Those that had not ended by then become open, or are dropped if they change
  * nothing. A history is linearizable only if each of its prefixes is.
  */
-export function beginning(steps: readonly Step[], end: number): Step[] {
+export function prefixThrough(steps: readonly Step[], end: number): Step[] {
   return steps
     .filter((step) => step.start <= end && (step.end <= end || changesAnything(step)))
     .map((step) => (step.end <= end ? step : { ...step, end: Infinity }));
@@ -74,85 +74,90 @@ export function withoutKeys(steps: readonly Step[], dropped: ReadonlySet<number>
  * can see where the value came from and that it was overwritten.
  */
 export function withoutUnobserved(steps: readonly Step[], from: number, to: number): Step[] {
-  const left = new Set(steps.filter((step, place) => place < from || place >= to || changesAnything(step)));
-  const byKey = groupBy([...left].flatMap(accessesOf), ({ key }) => key);
+  const remaining = new Set(
+    steps.filter((step, index) => index < from || index >= to || changesAnything(step)),
+  );
+  const byKey = groupBy([...remaining].flatMap(accessesOf), ({ key }) => key);
   const observersByKey = new Map<number, KeyObservers>();
-  const isNoticed = (use: KeyAccess) => {
+  const isObserved = (access: KeyAccess) => {
     return (
-      changes(use) &&
-      getOrCreate(observersByKey, use.key, () => new KeyObservers(byKey.get(use.key) ?? [])).mayNotice(
-        use,
-        left,
+      changes(access) &&
+      getOrCreate(observersByKey, access.key, () => new KeyObservers(byKey.get(access.key) ?? [])).mayObserve(
+        access,
+        remaining,
       )
     );
   };
   // Iterate in start order: the removal of a step relies on steps that start after it ended, and those are still
   // present.
   for (const step of steps.slice(from, to))
-    if (left.has(step) && !accessesOf(step).some(isNoticed)) left.delete(step);
-  return [...left];
+    if (remaining.has(step) && !accessesOf(step).some(isObserved)) remaining.delete(step);
+  return [...remaining];
 }
 
 /** Determines which accesses to one key could observe a write, and which writes may have hidden it from them. */
 class KeyObservers {
   /** The accesses that require each value. */
-  private readonly demanding = new Map<Value, Spans>();
+  private readonly readersByValue = new Map<Value, IntervalSet>();
   /** Accesses that can distinguish values without requiring a specific one. */
-  private readonly observers: Spans;
-  private readonly noticesAnyAppend: boolean;
+  private readonly observers: IntervalSet;
+  private readonly observesAnyAppend: boolean;
   /** The accesses that set each value, ordered by end time. */
   private readonly sources: Map<Value, KeyAccess[]>;
   /** Accesses that definitely set a value. */
-  private readonly setters: Spans;
+  private readonly setters: IntervalSet;
 
-  constructor(uses: readonly KeyAccess[]) {
-    for (const [value, group] of groupBy(uses, (use) => use.requires))
-      this.demanding.set(value, new Spans(group));
-    this.observers = new Spans(uses.filter(({ looks, appends }) => looks || appends !== undefined));
-    this.noticesAnyAppend = uses.some(({ looks }) => looks) || this.demanding.size > DEMANDED_MAX;
+  constructor(accesses: readonly KeyAccess[]) {
+    for (const [value, group] of groupBy(accesses, (access) => access.requires))
+      this.readersByValue.set(value, new IntervalSet(group));
+    this.observers = new IntervalSet(
+      accesses.filter(({ inspectsValue, appends }) => inspectsValue || appends !== undefined),
+    );
+    this.observesAnyAppend =
+      accesses.some(({ inspectsValue }) => inspectsValue) || this.readersByValue.size > DEMANDED_MAX;
     this.sources = groupBy(
-      sortedBy(uses.filter(changes), ({ end }) => end),
+      sortedBy(accesses.filter(changes), ({ end }) => end),
       ({ sets }) => sets,
     );
-    this.setters = new Spans(uses.filter((use) => use.sets !== undefined && isKnown(use)));
+    this.setters = new IntervalSet(accesses.filter((access) => access.sets !== undefined && isKnown(access)));
   }
 
   /** True if any step could observe that a write took effect. Conservative: returns true when in doubt. */
-  mayNotice({ step, start, end, sets, appends = '' }: KeyAccess, left: ReadonlySet<Step>): boolean {
+  mayObserve({ step, start, end, sets, appends = '' }: KeyAccess, remaining: ReadonlySet<Step>): boolean {
     if (sets === undefined) {
       // Every later step sees the appended string unless the value was overwritten, in which case the append can be
       // omitted.
       return (
         appends === '' ||
-        this.noticesAnyAppend ||
-        [...this.demanding.keys()].some((value) => value?.includes(appends))
+        this.observesAnyAppend ||
+        [...this.readersByValue.keys()].some((value) => value?.includes(appends))
       );
     }
     // Steps that start after this time cannot read the written value, because another write has completed since.
     const hiddenAfter = this.setters.firstEndAfter(end);
-    const demanding = this.demanding.get(sets);
+    const demanding = this.readersByValue.get(sets);
     if (this.observers.countBetween(start, hiddenAfter) > 0 || demanding?.countBetween(start, hiddenAfter))
       return true;
     if (!demanding?.countAfter(hiddenAfter)) return false;
     // Keep the write unless another write of the value remains that ends no earlier and starts in time.
     const firstEnd = demanding.firstEndAfter(hiddenAfter);
     const other = this.sources.get(sets)?.findLast((each) => {
-      return each.end < end || (each.step !== step && left.has(each.step) && each.start <= firstEnd);
+      return each.end < end || (each.step !== step && remaining.has(each.step) && each.start <= firstEnd);
     });
     return other === undefined || other.end < end;
   }
 }
 
 /** A set of time intervals, sorted for fast queries. Histories are long and queries are frequent. */
-export class Spans {
-  private readonly byStart: readonly Timed[];
-  private readonly byEnd: readonly Timed[];
+export class IntervalSet {
+  private readonly byStart: readonly TimeInterval[];
+  private readonly byEnd: readonly TimeInterval[];
   /** For each index in start order, the earliest end from that index on. */
   private readonly firstEnds: readonly number[];
   /** For each index in end order, the latest start up to that index. */
   private readonly lastStarts: readonly number[];
 
-  constructor(spans: readonly Timed[]) {
+  constructor(spans: readonly TimeInterval[]) {
     this.byStart = sortedBy(spans, ({ start }) => start);
     this.byEnd = sortedBy(spans, ({ end }) => end);
     this.firstEnds = suffixMinima(this.byStart.map(({ end }) => end));
@@ -161,29 +166,29 @@ export class Spans {
 
   /** How many start after `time`. */
   countAfter(time: number): number {
-    return this.byStart.length - this.begunBy(time);
+    return this.byStart.length - this.countStartedBy(time);
   }
 
   /** How many overlap the interval from `from` to the later time `to`. */
   countBetween(from: number, to: number): number {
-    return this.begunBy(to) - this.overBefore(from);
+    return this.countStartedBy(to) - this.countEndedBefore(from);
   }
 
   /** The earliest end of those that start after `time`, or Infinity. */
   firstEndAfter(time: number): number {
-    return this.firstEnds[this.begunBy(time)] ?? Infinity;
+    return this.firstEnds[this.countStartedBy(time)] ?? Infinity;
   }
 
   /** The latest start among those that ended before `time`. */
   lastStartBefore(time: number): number | undefined {
-    return this.lastStarts[this.overBefore(time) - 1];
+    return this.lastStarts[this.countEndedBefore(time) - 1];
   }
 
-  private begunBy(time: number): number {
+  private countStartedBy(time: number): number {
     return countWhile(this.byStart, ({ start }) => start <= time);
   }
 
-  private overBefore(time: number): number {
+  private countEndedBefore(time: number): number {
     return countWhile(this.byEnd, ({ end }) => end < time);
   }
 }

@@ -18,19 +18,19 @@
  *
  * The search has no clock. The caller's budget determines when it stops.
  */
-import { at, least } from '../lists.js';
-import type { Entry } from './lookahead.js';
-import { type Choice, flip, type Problem } from './problem.js';
+import { at, minOf } from '../lists.js';
+import type { SearchStep } from './lookahead.js';
+import { type Choice, flip, type SearchProblem } from './problem.js';
 import { VisitedSet } from './visited-set.js';
-import { State } from './state.js';
+import { ModelState } from './state.js';
 import { isKnown } from './steps.js';
 
 /** Called once for each configuration. Returns false to stop the search. */
-export interface Budget {
+export interface SearchBudget {
   spend(): boolean;
 }
 
-export interface Verdict {
+export interface SearchVerdict {
   readonly answer: 'yes' | 'no' | 'stopped';
   /**
    * With 'no', the earliest end time that no linearization gets past. Undefined for a register, whose search prunes a
@@ -43,7 +43,7 @@ export interface Verdict {
  * Searches for a linearization. `variant` selects which of several equally sound heuristic orders to try first; the
  * search is deterministic for a given variant. With an even variant, a narrow search precedes the full one.
  */
-export function search(problem: Problem, budget: Budget, variant = 0): Verdict {
+export function search(problem: SearchProblem, budget: SearchBudget, variant = 0): SearchVerdict {
   const { impossibleAt, lookahead } = problem;
   if (impossibleAt < Infinity)
     return { answer: 'no', notReached: Number.isFinite(impossibleAt) ? impossibleAt : undefined };
@@ -54,11 +54,11 @@ export function search(problem: Problem, budget: Budget, variant = 0): Verdict {
 }
 
 /** A configuration on the path of the search. */
-interface Frame {
+interface SearchFrame {
   /** Number of known steps that have begun. */
-  readonly begun: number;
+  readonly started: number;
   /** Those of them that are not taken. */
-  readonly underWay: readonly Entry[];
+  readonly inFlight: readonly SearchStep[];
   /** The first end among these. Steps that start by then can be taken. */
   readonly horizon: number;
   /** Backtracking positions in the problem and in the state. */
@@ -67,11 +67,11 @@ interface Frame {
   /** The choices that are not tried yet, the most promising one last. */
   choices: Choice[];
   /** False until the remaining open steps have been added as choices. They are tried after the current choices. */
-  isOffered: boolean;
+  hasOpenChoices: boolean;
 }
 
 class Search {
-  private readonly state: State;
+  private readonly state: ModelState;
   private readonly seen: VisitedSet;
   /**
    * The encoded configuration for the visited set. Its key is the number of steps started, the state, and a mask of the
@@ -81,95 +81,95 @@ class Search {
   private readonly slotWords: number;
 
   constructor(
-    private readonly problem: Problem,
-    private readonly budget: Budget,
+    private readonly problem: SearchProblem,
+    private readonly budget: SearchBudget,
     private readonly variant: number,
     private readonly isNarrow: boolean,
   ) {
-    this.state = new State(problem.keys, problem.initial);
+    this.state = new ModelState(problem.keys, problem.initial);
     this.slotWords = Math.ceil(problem.slots / 32);
     this.words = new Int32Array(2 + 2 * this.slotWords + problem.openTaken.length);
     this.seen = new VisitedSet(2 + this.slotWords);
   }
 
-  run(): Verdict {
+  run(): SearchVerdict {
     const { problem, state } = this;
-    problem.backTo(0);
+    problem.backtrackTo(0);
     const first = this.settle([], 0);
-    if (first.underWay.length === 0) return { answer: 'yes' };
-    const path = [this.offerKnown(first)];
+    if (first.inFlight.length === 0) return { answer: 'yes' };
+    const path = [this.addKnownChoices(first)];
     let notReached = first.horizon;
     for (let frame = path.at(-1); frame !== undefined; frame = path.at(-1)) {
-      problem.backTo(frame.depth);
-      state.backTo(frame.mark);
+      problem.backtrackTo(frame.depth);
+      state.backtrackTo(frame.mark);
       const choice = frame.choices.pop();
       if (choice === undefined) {
-        if (frame.isOffered) path.pop();
-        else this.offerOpen(frame);
+        if (frame.hasOpenChoices) path.pop();
+        else this.addOpenChoices(frame);
         continue;
       }
       const { entry, way } = choice;
-      if (!isKnown(entry) && frame.underWay.some(({ kind }) => kind === entry.kind)) continue;
+      if (!isKnown(entry) && frame.inFlight.some(({ kind }) => kind === entry.kind)) continue;
       const before = at(state.values, 0);
       if (!state.run(way)) continue;
       const value = at(state.values, 0);
       // An open step that changes nothing, or nothing that a step could observe, can be omitted.
       if (!isKnown(entry) && (state.mark === frame.mark || problem.lookahead?.isDeadEnd(value))) continue;
-      if (!this.budget.spend() || this.seen.full || state.full) return { answer: 'stopped' };
+      if (!this.budget.spend() || this.seen.isFull || state.isFull) return { answer: 'stopped' };
       const next = this.take(entry, frame);
-      if (next.underWay.length === 0) return { answer: 'yes' };
+      if (next.inFlight.length === 0) return { answer: 'yes' };
       notReached = Math.max(notReached, next.horizon);
-      if (problem.lookahead?.isHopeless(before, value, next)) continue;
-      if (this.isNew(next)) path.push(this.offerKnown(next));
+      if (problem.lookahead?.isInfeasible(before, value, next)) continue;
+      if (this.isNew(next)) path.push(this.addKnownChoices(next));
     }
     return { answer: 'no', notReached };
   }
 
   /** Takes a step whose way has just run, and everything that follows from it. */
-  private take(entry: Entry, { underWay, begun }: Frame): Frame {
+  private take(entry: SearchStep, { inFlight, started }: SearchFrame): SearchFrame {
     const { problem } = this;
-    const left: Entry[] = [];
-    for (const other of underWay) {
+    const left: SearchStep[] = [];
+    for (const other of inFlight) {
       if (other === entry) continue;
       if (problem.lookahead?.hides(entry, other)) problem.take(other);
       else left.push(other);
     }
     problem.take(entry);
-    return this.settle(left, begun);
+    return this.settle(left, started);
   }
 
   /** Takes all known steps without effect whose preconditions hold, and admits the steps that can now start. */
-  private settle(left: readonly Entry[], begun: number): Frame {
+  private settle(left: readonly SearchStep[], started: number): SearchFrame {
     const { problem, state } = this;
-    const underWay: Entry[] = [];
+    const inFlight: SearchStep[] = [];
     let horizon = Infinity;
     for (let i = 0; ; i++) {
-      const entry = i < left.length ? left[i] : problem.known[begun];
+      const entry = i < left.length ? left[i] : problem.known[started];
       if (entry === undefined || entry.start > horizon) break;
-      if (i >= left.length) begun++;
+      if (i >= left.length) started++;
       if (entry.isRead && state.run(at(entry.step.ways, 0))) problem.take(entry);
       else {
-        underWay.push(entry);
+        inFlight.push(entry);
         horizon = Math.min(horizon, entry.end);
       }
     }
     return {
-      begun,
-      underWay,
+      started,
+      inFlight,
       horizon,
       depth: problem.trail.length,
       mark: state.mark,
       choices: [],
-      isOffered: false,
+      hasOpenChoices: false,
     };
   }
 
-  private isNew({ begun, underWay }: Frame): boolean {
+  private isNew({ started, inFlight }: SearchFrame): boolean {
     const { words, slotWords } = this;
     words.fill(0).set(this.problem.openTaken, 2 + 2 * slotWords);
-    words[0] = begun;
+    words[0] = started;
     words[1] = this.state.number;
-    for (const { isRead, bit } of underWay) flip(words, 32 * (isRead ? 2 + slotWords : 2) + bit);
+    for (const { isRead, bit } of inFlight) flip(words, 32 * (isRead ? 2 + slotWords : 2) + bit);
     return this.seen.add(words);
   }
 
@@ -177,23 +177,24 @@ class Search {
    * Adds as choices the known steps that may come next: of each kind, the one that ends first. In a register it also
    * adds the open steps that write the value required by the first step to end, after the known steps that do so.
    */
-  private offerKnown(frame: Frame): Frame {
+  private addKnownChoices(frame: SearchFrame): SearchFrame {
     const { problem } = this;
     const { lookahead } = problem;
-    const { underWay, horizon, choices } = frame;
+    const { inFlight, horizon, choices } = frame;
     const lowest =
-      this.isNarrow && !lookahead ? least(underWay, ({ step }) => step.revision ?? Infinity) : Infinity;
-    for (const entry of underWay)
+      this.isNarrow && !lookahead ? minOf(inFlight, ({ step }) => step.revision ?? Infinity) : Infinity;
+    for (const entry of inFlight)
       if (entry.rank < (entry.kind.first?.rank ?? Infinity)) entry.kind.first = entry;
-    for (const entry of underWay) {
-      const { kind, step, rank, end, demanded } = entry;
-      if (end === horizon && demanded !== undefined) {
-        for (const open of problem.leaving(demanded.value, horizon)) this.offer(choices, open, rank + 0.5);
+    for (const entry of inFlight) {
+      const { kind, step, rank, end, required } = entry;
+      if (end === horizon && required !== undefined) {
+        for (const open of problem.openWritersOf(required.value, horizon))
+          this.addChoice(choices, open, rank + 0.5);
       }
       if (kind.first !== entry) continue;
       kind.first = undefined;
       if (!entry.isRead && (step.revision ?? 0) <= lowest)
-        this.offer(choices, entry, lookahead?.urgencyOf(entry, horizon) ?? rank);
+        this.addChoice(choices, entry, lookahead?.urgencyOf(entry, horizon) ?? rank);
     }
     choices.sort((a, b) => (b.urgency ?? 0) - (a.urgency ?? 0));
     return frame;
@@ -203,18 +204,18 @@ class Search {
    * Adds a step that has one way as a choice, with the rank at which it is needed. The rank is a heuristic that only
    * determines what is tried first, so each variant perturbs it by different small amounts.
    */
-  private offer(choices: Choice[], entry: Entry, rank: number): void {
+  private addChoice(choices: Choice[], entry: SearchStep, rank: number): void {
     const { variant } = this;
     const urgency =
       rank + (Math.imul(Math.imul(entry.bit + 32 * rank, 0x9e3779b1) ^ variant, variant) >>> 29);
     choices.push({ entry, way: at(entry.step.ways, 0), urgency });
   }
 
-  private offerOpen(frame: Frame): void {
-    const { underWay, horizon } = frame;
+  private addOpenChoices(frame: SearchFrame): void {
+    const { inFlight, horizon } = frame;
     frame.choices = this.isNarrow
-      ? this.problem.helping(underWay, horizon, this.state)
-      : this.problem.everyOpen(horizon);
-    frame.isOffered = true;
+      ? this.problem.unblockingChoices(inFlight, horizon, this.state)
+      : this.problem.allOpenChoices(horizon);
+    frame.hasOpenChoices = true;
   }
 }

@@ -8,7 +8,7 @@
 import type { Compare, Value } from '../history/operation.js';
 import { compareBytes, integerOf } from '../history/text.js';
 import { at } from '../lists.js';
-import type { Move, Tally, Way } from './steps.js';
+import type { Move, CompareCount, Way } from './steps.js';
 
 /** The largest number of values and nodes, and the largest total length of the values. */
 const NUMBERS_MAX = 8_000_000;
@@ -16,7 +16,7 @@ const CHARACTERS_MAX = 200_000_000;
 /** Numbers are below this, so a pair of them fits exactly into a double. */
 const RADIX = 2 ** 26;
 
-export class State {
+export class ModelState {
   readonly values: Value[];
   /** Changed keys and their values before the change. */
   private readonly undo: { readonly key: number; readonly value: Value }[] = [];
@@ -37,27 +37,27 @@ export class State {
   run(way: Way): boolean {
     const { mark } = this;
     for (const move of way) {
-      if (this.make(move)) continue;
-      this.backTo(mark);
+      if (this.applyMove(move)) continue;
+      this.backtrackTo(mark);
       return false;
     }
     return true;
   }
 
   /** The value that `way` would leave under `key`, or undefined if it cannot run now. */
-  after(way: Way, key: number): Value | undefined {
+  valueAfter(way: Way, key: number): Value | undefined {
     const { mark } = this;
     const value = this.run(way) ? this.values[key] : undefined;
-    this.backTo(mark);
+    this.backtrackTo(mark);
     return value;
   }
 
-  /** The current position in the undo log, for `backTo()`. It grows with every change. */
+  /** The current position in the undo log, for `backtrackTo()`. It grows with every change. */
   get mark(): number {
     return this.undo.length;
   }
 
-  backTo(mark: number): void {
+  backtrackTo(mark: number): void {
     while (this.undo.length > mark) {
       const { key, value } = at(this.undo, this.undo.length - 1);
       this.undo.pop();
@@ -77,11 +77,11 @@ export class State {
   }
 
   /** True when there are too many states, or too much text, to go on. */
-  get full(): boolean {
+  get isFull(): boolean {
     return this.numbers.size > NUMBERS_MAX || this.characters > CHARACTERS_MAX;
   }
 
-  private make({ key, requires, excludes, tally, sets, appends, adds }: Move): boolean {
+  private applyMove({ key, requires, excludes, tally, sets, appends, adds }: Move): boolean {
     const value = this.values[key] as Value;
     if ((requires !== undefined && value !== requires) || value === excludes) return false;
     if (tally !== undefined) return this.mayHold(tally);
@@ -100,14 +100,14 @@ export class State {
   }
 
   /** A compare whose result is undetermined may count as either true or false. */
-  private mayHold({ compares, least, most }: Tally): boolean {
-    let [sure, possible] = [0, 0];
+  private mayHold({ compares, least, most }: CompareCount): boolean {
+    let [definite, possible] = [0, 0];
     for (const { key, compare } of compares) {
       const answer = holds(compare, at(this.values, key));
-      if (answer === true) sure++;
+      if (answer === true) definite++;
       if (answer !== false) possible++;
     }
-    return sure <= most && possible >= least;
+    return definite <= most && possible >= least;
   }
 
   private set(key: number, value: Value): void {

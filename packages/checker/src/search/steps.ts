@@ -7,13 +7,13 @@
 import type { Compare, Value } from '../history/operation.js';
 import { distinct } from '../lists.js';
 
-export interface Timed {
+export interface TimeInterval {
   readonly start: number;
   /** Infinity when it is open: it may take effect at any time after its start, or never. */
   readonly end: number;
 }
 
-export interface Step extends Timed {
+export interface Step extends TimeInterval {
   /** Index of the operation in the history. */
   readonly operation: number;
   /** The revision returned to the client. The search tries the position that it implies first, then others. */
@@ -33,7 +33,7 @@ export interface Move {
   /** The value must not be this one. */
   excludes: Value | undefined;
   /** A precondition that cannot be expressed by a single value. It has its own keys. */
-  tally: Tally | undefined;
+  tally: CompareCount | undefined;
   /** The value becomes this one. With `adds`, the sum must be this one. */
   sets: Value | undefined;
   /** This text is appended to the value. */
@@ -43,7 +43,7 @@ export interface Move {
 }
 
 /** Requires that between `least` and `most` of these compares hold. */
-export interface Tally {
+export interface CompareCount {
   readonly compares: readonly { readonly key: number; readonly compare: Compare }[];
   readonly least: number;
   readonly most: number;
@@ -57,7 +57,7 @@ export function makeMove(
   return { key, requires, excludes, tally, sets, appends, adds };
 }
 
-export function isKnown({ end }: Timed): boolean {
+export function isKnown({ end }: TimeInterval): boolean {
   return end !== Infinity;
 }
 
@@ -87,48 +87,48 @@ export function keysOf(steps: readonly Step[]): number[] {
  * and what it leaves afterward. A value that depends on the previous one is represented as appending ''. `adds` is set
  * if the way writes the key only by additions.
  */
-export interface KeyAccess extends Move, Timed {
+export interface KeyAccess extends Move, TimeInterval {
   readonly step: Step;
   readonly way: Way;
   /** True if it can distinguish values by some means other than `requires`. */
-  looks: boolean;
+  inspectsValue: boolean;
 }
 
 /** Returns one access for each way of the step and each key of that way. */
 export function accessesOf(step: Step): KeyAccess[] {
-  const uses: KeyAccess[] = [];
+  const accesses: KeyAccess[] = [];
   for (const way of step.ways) {
     // Most ways have one move on one key, and need no look-up.
     const byKey = way.length > 1 || way[0]?.tally ? new Map<number, KeyAccess>() : undefined;
     for (const move of way) {
       for (const key of keysOfMove(move)) {
-        let use = byKey?.get(key);
-        if (use === undefined) uses.push((use = emptyAccess(step, way, key)));
-        byKey?.set(key, use);
-        fold(use, move);
+        let access = byKey?.get(key);
+        if (access === undefined) accesses.push((access = emptyAccess(step, way, key)));
+        byKey?.set(key, access);
+        fold(access, move);
       }
     }
   }
-  return uses;
+  return accesses;
 }
 
 function emptyAccess(step: Step, way: Way, key: number): KeyAccess {
   const { start, end } = step;
   const { requires, excludes, tally, sets, appends, adds } = makeMove(key, {});
-  return { key, requires, excludes, tally, sets, appends, adds, step, way, start, end, looks: false };
+  return { key, requires, excludes, tally, sets, appends, adds, step, way, start, end, inspectsValue: false };
 }
 
-function fold(use: KeyAccess, move: Move): void {
+function fold(access: KeyAccess, move: Move): void {
   const { requires, excludes, tally, sets, appends, adds } = move;
-  const isUnwritten = !writes(use);
-  if (isUnwritten && use.requires === undefined) use.requires = requires;
-  if (isUnwritten && excludes !== undefined) use.excludes = excludes;
-  use.looks ||=
+  const isUnwritten = !writes(access);
+  if (isUnwritten && access.requires === undefined) access.requires = requires;
+  if (isUnwritten && excludes !== undefined) access.excludes = excludes;
+  access.inspectsValue ||=
     requires === undefined
       ? excludes !== undefined || (tally ?? adds) !== undefined
-      : !isUnwritten || requires !== use.requires;
+      : !isUnwritten || requires !== access.requires;
   if (!writes(move)) return;
-  use.adds = isUnwritten ? adds : adds && use.adds && String(BigInt(use.adds) + BigInt(adds));
-  use.sets = sets;
-  use.appends = sets === undefined ? (appends ?? '') : undefined;
+  access.adds = isUnwritten ? adds : adds && access.adds && String(BigInt(access.adds) + BigInt(adds));
+  access.sets = sets;
+  access.appends = sets === undefined ? (appends ?? '') : undefined;
 }

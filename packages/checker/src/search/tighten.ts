@@ -13,13 +13,13 @@
  * leaves little to search.
  */
 import type { Value } from '../history/operation.js';
-import { at, countWhile, least, most, getOrCreate, sortedBy } from '../lists.js';
+import { at, countWhile, minOf, maxOf, getOrCreate, sortedBy } from '../lists.js';
 import { changes, isKnown, makeMove, type Move, type Step } from './steps.js';
 
 /** Limits how often a value is revisited, on average. More visits would do no harm. */
 const VISITS_PER_STEP = 20;
 /** Represents all values that no step compares against. A lone surrogate is never a real value (text.ts). */
-const UNSEEN = '\ud800';
+const UNOBSERVED = '\ud800';
 
 /** A step whose times are being narrowed. */
 interface Span {
@@ -33,7 +33,7 @@ interface ValueSpans {
   readonly value: Value;
   readonly sources: Span[];
   /** Steps that definitely took effect and require the value. */
-  readonly demanders: Span[];
+  readonly readers: Span[];
 }
 
 /** Returns the simplified steps, or undefined if they cannot be linearized. */
@@ -55,7 +55,7 @@ export function tighten(steps: readonly Step[], initial: Value): readonly Step[]
     const isUnseen = move.sets !== undefined && !compared.has(move.sets);
     // No step could observe such an open step.
     if (isUnseen && end === Infinity && !hasExclusions) continue;
-    const ways = isUnseen ? [[makeMove(0, { ...move, sets: UNSEEN })]] : step.ways;
+    const ways = isUnseen ? [[makeMove(0, { ...move, sets: UNOBSERVED })]] : step.ways;
     simpler.push({ start, end, operation: step.operation, revision: step.revision, ways });
   }
   return simpler;
@@ -67,11 +67,11 @@ function narrowAll(spans: readonly Span[], initial: Value): boolean {
   const byEnd = sortedBy(spans.filter(isKnown), ({ end }) => end);
   const spansByValue = new Map<Value, ValueSpans>();
   const spansOf = (value: Value) =>
-    getOrCreate(spansByValue, value, (): ValueSpans => ({ value, sources: [], demanders: [] }));
+    getOrCreate(spansByValue, value, (): ValueSpans => ({ value, sources: [], readers: [] }));
   for (const span of spans) {
     const { sets, requires } = span.move;
     if (sets !== undefined && changes(span.move)) spansOf(sets).sources.push(span);
-    if (requires !== undefined && isKnown(span)) spansOf(requires).demanders.push(span);
+    if (requires !== undefined && isKnown(span)) spansOf(requires).readers.push(span);
   }
   const waiting = new Set(spansByValue.values());
   let isPossible = true;
@@ -81,7 +81,7 @@ function narrowAll(spans: readonly Span[], initial: Value): boolean {
     if (start <= span.start && span.end <= end) return;
     const { requires, sets } = span.move;
     const isNowKnown = !isKnown(span) && end < Infinity;
-    if (isNowKnown && requires !== undefined && requires !== sets) spansOf(requires).demanders.push(span);
+    if (isNowKnown && requires !== undefined && requires !== sets) spansOf(requires).readers.push(span);
     span.start = Math.max(span.start, start);
     span.end = Math.min(span.end, end);
     for (const value of [requires, sets]) if (value !== undefined) waiting.add(spansOf(value));
@@ -89,36 +89,36 @@ function narrowAll(spans: readonly Span[], initial: Value): boolean {
   }
 
   /** Narrows the steps around a value that has one source. If `source` is undefined, it is the key's initial value. */
-  function narrow({ value, sources: [source], demanders }: ValueSpans): void {
+  function narrow({ value, sources: [source], readers }: ValueSpans): void {
     if (source !== undefined) {
       limit(
         source,
         -Infinity,
-        least(demanders, ({ end }) => end),
+        minOf(readers, ({ end }) => end),
       );
-      for (const span of demanders) limit(span, source.start, Infinity);
+      for (const span of readers) limit(span, source.start, Infinity);
     }
-    const [swap, second] = demanders.filter(({ move }) => changes(move));
+    const [swap, second] = readers.filter(({ move }) => changes(move));
     if (second !== undefined) isPossible = false;
-    const to = most(demanders, ({ start }) => start);
+    const to = maxOf(readers, ({ start }) => start);
     if (swap !== undefined) {
       limit(swap, to, Infinity);
-      for (const span of demanders) limit(span, -Infinity, swap.end);
+      for (const span of readers) limit(span, -Infinity, swap.end);
     }
     // The value is present from `from` to `to`. Steps that show another one move out of that time.
     const from = source?.end ?? -Infinity;
-    const isInTheWay = ({ move }: Span, time: number) => from < time && time < to && showsOther(move, value);
+    const conflicts = ({ move }: Span, time: number) => from < time && time < to && showsOther(move, value);
     for (const span of between(byStart, 'start', from, to))
-      if (isInTheWay(span, span.start)) limit(span, to, Infinity);
+      if (conflicts(span, span.start)) limit(span, to, Infinity);
     for (const span of between(byEnd, 'end', from, to))
-      if (isInTheWay(span, span.end)) limit(span, -Infinity, from);
+      if (conflicts(span, span.end)) limit(span, -Infinity, from);
   }
 
   let visitsLeft = VISITS_PER_STEP * spans.length;
   for (const valueSpans of waiting) {
     if (visitsLeft-- === 0 || !isPossible) break;
     waiting.delete(valueSpans);
-    if (valueSpans.demanders.length === 0) continue;
+    if (valueSpans.readers.length === 0) continue;
     const origins = valueSpans.sources.length + Number(valueSpans.value === initial);
     if (origins === 0) return false;
     if (origins === 1) narrow(valueSpans);

@@ -18,7 +18,7 @@ export class VisitedSet {
   constructor(private readonly keyWords: number) {}
 
   /** True if the memory limit has been reached. The search must then stop. */
-  get full(): boolean {
+  get isFull(): boolean {
     return this.words.length > WORDS_MAX;
   }
 
@@ -35,7 +35,7 @@ export class VisitedSet {
       hash ^= hash >>> 15;
     }
     const head = this.heads.get(hash) ?? 0;
-    let place = 0;
+    let offset = 0;
     for (let entry = head; entry > 0; entry = words[entry - 1] as number) {
       // The bits that only the old one has, and those that only the new one has. A difference in the key
       // counts for both.
@@ -47,19 +47,19 @@ export class VisitedSet {
         onlyNew |= i < keyWords ? differing : differing & ~old;
       }
       if (onlyOld === 0) return false;
-      if (onlyNew === 0) place = entry;
+      if (onlyNew === 0) offset = entry;
     }
-    if (place === 0) {
-      place = this.used + 1;
-      this.used = place + length;
+    if (offset === 0) {
+      offset = this.used + 1;
+      this.used = offset + length;
       if (this.used > words.length) {
         this.words = new Int32Array(2 ** Math.ceil(Math.log2(this.used)));
         this.words.set(words);
       }
-      this.words[place - 1] = head;
-      this.heads.set(hash, place);
+      this.words[offset - 1] = head;
+      this.heads.set(hash, offset);
     }
-    this.words.set(configuration, place);
+    this.words.set(configuration, offset);
     return true;
   }
 }

@@ -20,16 +20,16 @@ import { EndpointList } from './endpoint-list.js';
 
 export interface ConnectorHost {
   /**
-   * Called when `link` becomes the active link. `overtake`: also resend on it the requests that are outstanding on
+   * Called when `link` becomes the active link. `resendOutstanding`: also resend on it the requests that are outstanding on
    * other links.
    */
-  linkReady(link: Link, overtake: boolean): void;
+  linkReady(link: Link, resendOutstanding: boolean): void;
   /** Called when the link broke. Its outstanding requests will not be answered. */
   linkLost(link: Link): void;
-  answered(link: Link, requestId: number, response: Response): void;
-  watchTold(link: Link, watchId: number, message: WatchMessage): void;
+  onResponse(link: Link, requestId: number, response: Response): void;
+  onWatchMessage(link: Link, watchId: number, message: WatchMessage): void;
   /** Called when another cluster has replaced this client's cluster. */
-  displaced(error: KvdError): void;
+  onClusterReplaced(error: KvdError): void;
 }
 
 export interface ConnectorOptions {
@@ -49,7 +49,7 @@ const DIALS_MAX = 3;
 const NO_PROGRESS_MS = 1_500;
 const NO_PROGRESS_DOUBLINGS_MAX = 3;
 /** A replica that has responded only with "unavailable" for this long may be partitioned from the others. */
-const REFUSING_MS = 500;
+const UNAVAILABLE_FAILOVER_MS = 500;
 /** How long a replica is avoided after the client has failed over from it. */
 const AVOID_MS = 1_000;
 /** A longer gap between ticks means that this process was stalled. */
@@ -59,12 +59,12 @@ export class Connector implements SenderHost<Link> {
   /** The active link. */
   current: Link | null = null;
   clusterId = '';
-  readonly roster: EndpointList;
+  readonly endpointList: EndpointList;
   private readonly links = new Map<string, Link>();
   /** Links that were closed and whose sockets still exist. */
-  private readonly ending = new Set<Promise<void>>();
+  private readonly closingLinks = new Set<Promise<void>>();
   private lastRequestId = 0;
-  private rotations = 0;
+  private failovers = 0;
   private tickedMs = 0;
   private closed = false;
 
@@ -73,7 +73,7 @@ export class Connector implements SenderHost<Link> {
     private readonly host: ConnectorHost,
     private readonly now: () => number,
   ) {
-    this.roster = new EndpointList(options.endpoints, options.random);
+    this.endpointList = new EndpointList(options.endpoints, options.random);
   }
 
   /** Request ids are unique across all links of a client. */
@@ -82,7 +82,7 @@ export class Connector implements SenderHost<Link> {
   }
 
   /** True when no ticks are needed: the active link is the only one, and needs no ping. */
-  get settled(): boolean {
+  get isIdle(): boolean {
     if (this.current === null) return this.links.size === 0;
     return this.links.size === 1 && !this.current.isSilent(this.now());
   }
@@ -92,16 +92,16 @@ export class Connector implements SenderHost<Link> {
     this.tickedMs = this.now();
   }
 
-  /** `wanted`: there is something to send, so connect if necessary. */
-  tick(wanted: boolean): void {
+  /** `needsConnection`: there is something to send, so connect if necessary. */
+  tick(needsConnection: boolean): void {
     const nowMs = this.now();
     const wasStalled = nowMs - this.tickedMs > PROCESS_STALL_MS;
     this.tickedMs = nowMs;
     for (const link of this.links.values()) {
       // This process was not reading its sockets, so the silence is no evidence against the replica.
-      if (wasStalled) link.hear(nowMs);
-      else if (!link.checkLife(nowMs, () => this.nextRequestId())) {
-        this.roster.avoid(link.address, nowMs, AVOID_MS * 2);
+      if (wasStalled) link.recordActivity(nowMs);
+      else if (!link.checkLiveness(nowMs, () => this.nextRequestId())) {
+        this.endpointList.avoid(link.address, nowMs, AVOID_MS * 2);
         this.drop(link, new KvdError('KVD_UNAVAILABLE', `${link.address} does not respond`), true);
       } else if (link !== this.current && link.welcome !== null && link.outstanding.size === 0) {
         this.drop(link, new KvdError('KVD_CLOSED', 'replaced'), false);
@@ -110,15 +110,15 @@ export class Connector implements SenderHost<Link> {
     if (this.current !== null) {
       this.followLeader(nowMs);
       this.failOverIfStuck(this.current, nowMs);
-    } else if (wanted) this.dialMore(nowMs);
+    } else if (needsConnection) this.dialNext(nowMs);
   }
 
   /**
    * Handles the rejection of a request on `link`. Closes the link if the application's token has changed since the link
    * authenticated, and returns whether it did.
    */
-  refused(link: Link, code: ErrorCode): boolean {
-    if (!this.leave(link, code)) this.useful(link, this.now());
+  onRefused(link: Link, code: ErrorCode): boolean {
+    if (!this.failOverIfUnavailable(link, code)) this.onProgress(link, this.now());
     if (code !== 'KVD_UNAUTHENTICATED') return false;
     const token = this.currentToken();
     if (token === link.token || token instanceof KvdError) return false;
@@ -131,23 +131,24 @@ export class Connector implements SenderHost<Link> {
    * replica: immediately if the fault is definitely local to this one, otherwise once it has rejected requests for a
    * while.
    */
-  leave(link: Link, code: ErrorCode): boolean {
+  failOverIfUnavailable(link: Link, code: ErrorCode): boolean {
     const ownFault = code === 'KVD_STORAGE' || code === 'KVD_STATE_DIVERGED';
     if (!ownFault && code !== 'KVD_UNAVAILABLE') return false;
     const nowMs = this.now();
-    if (link === this.current && (ownFault || nowMs - link.usefulMs >= REFUSING_MS)) this.rotate(link, nowMs);
+    if (link === this.current && (ownFault || nowMs - link.lastProgressMs >= UNAVAILABLE_FAILOVER_MS))
+      this.failOver(link, nowMs);
     return true;
   }
 
   /** Records a useful response on `link`. */
-  useful(link: Link, nowMs: number): void {
-    link.usefulMs = nowMs;
-    this.rotations = 0;
+  onProgress(link: Link, nowMs: number): void {
+    link.lastProgressMs = nowMs;
+    this.failovers = 0;
   }
 
   /** True while the first DNS lookup of some replica's host name is in progress. */
   get isLookingUp(): boolean {
-    const errors = this.roster.errors();
+    const errors = this.endpointList.errors();
     return [...this.links.values()].some(
       (link) => link.isLookingUp && errors.get(link.address) === undefined,
     );
@@ -157,10 +158,10 @@ export class Connector implements SenderHost<Link> {
   async close(): Promise<void> {
     this.closed = true;
     for (const link of this.links.values()) this.drop(link, new KvdError('KVD_CLOSED', 'closed'), false);
-    await Promise.all(this.ending);
+    await Promise.all(this.closingLinks);
   }
 
-  private dialMore(nowMs: number): void {
+  private dialNext(nowMs: number): void {
     let newestMs = Number.NEGATIVE_INFINITY;
     let dials = 0;
     for (const link of this.links.values()) {
@@ -169,37 +170,37 @@ export class Connector implements SenderHost<Link> {
       newestMs = Math.max(newestMs, link.openedMs);
     }
     if (dials >= DIALS_MAX || nowMs - newestMs < DIAL_STAGGER_MS) return;
-    const address = this.roster.pick(nowMs, (a) => this.links.has(a));
+    const address = this.endpointList.pick(nowMs, (a) => this.links.has(a));
     if (address !== null) this.open(address, 'any', nowMs);
   }
 
   private followLeader(nowMs: number): void {
-    const address = this.roster.leaderAddress;
-    if (address === null || this.current === null || this.current.leads) return;
-    if (this.current.address === address || !this.roster.mayTry(address, nowMs)) return;
+    const address = this.endpointList.leaderAddress;
+    if (address === null || this.current === null || this.current.isLeader) return;
+    if (this.current.address === address || !this.endpointList.mayTry(address, nowMs)) return;
     const link = this.links.get(address);
     if (link === undefined) this.open(address, 'leader', nowMs);
-    else if (link.leads) this.use(link, false);
+    else if (link.isLeader) this.activate(link, false);
   }
 
   private failOverIfStuck(link: Link, nowMs: number): void {
     if (link.outstanding.size === 0) return;
-    const timeoutMs = NO_PROGRESS_MS * 2 ** Math.min(this.rotations, NO_PROGRESS_DOUBLINGS_MAX);
-    if (nowMs - link.usefulMs < timeoutMs) return;
-    link.usefulMs = nowMs;
-    this.rotate(link, nowMs);
+    const timeoutMs = NO_PROGRESS_MS * 2 ** Math.min(this.failovers, NO_PROGRESS_DOUBLINGS_MAX);
+    if (nowMs - link.lastProgressMs < timeoutMs) return;
+    link.lastProgressMs = nowMs;
+    this.failOver(link, nowMs);
   }
 
   /** Fails over to another replica if there is one, reusing an open link if possible. */
-  private rotate(from: Link, nowMs: number): void {
-    this.roster.avoid(from.address, nowMs, AVOID_MS);
+  private failOver(from: Link, nowMs: number): void {
+    this.endpointList.avoid(from.address, nowMs, AVOID_MS);
     for (const link of this.links.values()) if (link.purpose === 'rotate' && link.welcome === null) return;
-    const address = this.roster.pick(nowMs, (a) => a === from.address);
+    const address = this.endpointList.pick(nowMs, (a) => a === from.address);
     if (address === null) return;
-    this.rotations++;
+    this.failovers++;
     const link = this.links.get(address);
     if (link === undefined) this.open(address, 'rotate', nowMs);
-    else if (link.welcome !== null) this.use(link, true);
+    else if (link.welcome !== null) this.activate(link, true);
   }
 
   private open(address: string, purpose: Link['purpose'], nowMs: number): void {
@@ -213,9 +214,9 @@ export class Connector implements SenderHost<Link> {
     link.attach(
       openSocket(address, socketOptions, {
         onWelcome: (welcome) => this.onWelcome(link, welcome),
-        onResponse: (requestId, response) => this.host.answered(link, requestId, response),
-        onWatchMessage: (watchId, message) => this.host.watchTold(link, watchId, message),
-        onMoving: () => link.onMoving(this.now()),
+        onResponse: (requestId, response) => this.host.onResponse(link, requestId, response),
+        onWatchMessage: (watchId, message) => this.host.onWatchMessage(link, watchId, message),
+        onTransferProgress: () => link.onMoving(this.now()),
         onClosed: (error) => this.drop(link, error, true),
       }),
     );
@@ -246,19 +247,21 @@ export class Connector implements SenderHost<Link> {
     }
     const first = link.welcome === null;
     link.welcome = welcome;
-    if (first) this.roster.succeeded(link.address, welcome.clusterId === this.clusterId);
+    if (first) this.endpointList.recordSuccess(link.address, welcome.clusterId === this.clusterId);
     // A replica other than the active one may report an outdated leader.
-    if (this.current === null || link === this.current || link.leads) this.roster.learn(welcome);
-    if (first && this.current === null) this.use(link, true);
-    else if (first && link.purpose === 'rotate') this.use(link, true);
-    else if (link.leads && link !== this.current && this.current?.leads !== true) this.use(link, false);
+    if (this.current === null || link === this.current || link.isLeader)
+      this.endpointList.updateMembers(welcome);
+    if (first && this.current === null) this.activate(link, true);
+    else if (first && link.purpose === 'rotate') this.activate(link, true);
+    else if (link.isLeader && link !== this.current && this.current?.isLeader !== true)
+      this.activate(link, false);
     else if (link === this.current) this.followLeader(this.now());
   }
 
-  private use(link: Link, overtake: boolean): void {
-    link.usefulMs = this.now();
+  private activate(link: Link, resendOutstanding: boolean): void {
+    link.lastProgressMs = this.now();
     this.current = link;
-    this.host.linkReady(link, overtake);
+    this.host.linkReady(link, resendOutstanding);
     this.followLeader(this.now());
   }
 
@@ -267,25 +270,25 @@ export class Connector implements SenderHost<Link> {
     if (this.links.get(link.address) !== link) return;
     this.links.delete(link.address);
     if (this.current === link) this.current = null;
-    this.end(link);
+    this.closeLink(link);
     this.host.linkLost(link);
     if (failed) this.onFailed(link.address, error);
     if (this.current !== null || this.closed) return;
     for (const other of this.links.values()) {
       if (other.welcome === null) continue;
-      this.use(other, false);
+      this.activate(other, false);
       return;
     }
   }
 
   private onFailed(address: string, error: KvdError): void {
     const nowMs = this.now();
-    this.roster.failed(address, nowMs, error);
-    if (!this.closed && this.roster.isDisplaced(nowMs)) this.host.displaced(error);
+    this.endpointList.recordFailure(address, nowMs, error);
+    if (!this.closed && this.endpointList.isClusterReplaced(nowMs)) this.host.onClusterReplaced(error);
   }
 
-  private end(link: Link): void {
-    const ended = link.close().finally(() => this.ending.delete(ended));
-    this.ending.add(ended);
+  private closeLink(link: Link): void {
+    const ended = link.close().finally(() => this.closingLinks.delete(ended));
+    this.closingLinks.add(ended);
   }
 }

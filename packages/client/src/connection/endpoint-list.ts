@@ -13,7 +13,7 @@ const BACK_OFF_MS_MAX = 5_000;
  */
 const FRESH_MS = 30_000;
 /** If only another cluster responds for this long, this client's cluster is considered gone. */
-const DISPLACED_MS = 10_000;
+const CLUSTER_REPLACED_MS = 10_000;
 
 interface EndpointHealth {
   failures: number;
@@ -36,7 +36,7 @@ export class EndpointList {
    * Since when another cluster has been responding at one of our addresses while ours has responded at none. Null if
    * that is not the case.
    */
-  private displacedSinceMs: number | null = null;
+  private replacedSinceMs: number | null = null;
 
   constructor(
     private readonly endpoints: readonly string[],
@@ -44,7 +44,7 @@ export class EndpointList {
   ) {}
 
   /** Updates the members and the leader from a replica's welcome message. */
-  learn(welcome: Welcome): void {
+  updateMembers(welcome: Welcome): void {
     this.leaderId = welcome.leaderId;
     if (welcome.members.length > 0) this.members = new Map(welcome.members.map((m) => [m.id, m.address]));
     const known = new Set(this.addresses());
@@ -79,49 +79,49 @@ export class EndpointList {
   }
 
   /** Called when the address could not be reached, or the connection broke. */
-  failed(address: string, nowMs: number, error: Error): void {
-    const standing = this.standing(address);
-    const backOffMs = Math.min(BACK_OFF_MS_MAX, BACK_OFF_MS_MIN * 2 ** standing.failures);
-    standing.failures++;
-    standing.error = error;
-    standing.failedMs = nowMs;
-    if (isForeign(error) && this.isOwnAddress(address)) this.displacedSinceMs ??= nowMs;
+  recordFailure(address: string, nowMs: number, error: Error): void {
+    const health = this.healthOf(address);
+    const backOffMs = Math.min(BACK_OFF_MS_MAX, BACK_OFF_MS_MIN * 2 ** health.failures);
+    health.failures++;
+    health.error = error;
+    health.failedMs = nowMs;
+    if (isWrongCluster(error) && this.isOwnAddress(address)) this.replacedSinceMs ??= nowMs;
     this.avoid(address, nowMs, backOffMs * (0.5 + this.random() / 2));
   }
 
   /** Called when the replica at the address responds but cannot serve requests at the moment. */
   avoid(address: string, nowMs: number, forMs: number): void {
-    const standing = this.standing(address);
-    standing.avoidUntilMs = Math.max(standing.avoidUntilMs, nowMs + forMs);
+    const health = this.healthOf(address);
+    health.avoidUntilMs = Math.max(health.avoidUntilMs, nowMs + forMs);
   }
 
   /** `isOurs`: the replica belongs to this client's cluster. A new replica may not belong to any cluster yet. */
-  succeeded(address: string, isOurs: boolean): void {
+  recordSuccess(address: string, isOurs: boolean): void {
     this.healthByAddress.delete(address);
     if (!isOurs) return;
     this.confirmedAddresses.add(address);
-    this.displacedSinceMs = null;
+    this.replacedSinceMs = null;
   }
 
   /**
    * Returns whether another cluster has replaced this client's cluster. That is certain if it responds at the addresses
    * of most members, since the rest cannot form a majority. It is also assumed if our cluster has not responded
-   * anywhere for DISPLACED_MS, because a smaller cluster may have replaced a larger one. A replica of another cluster
+   * anywhere for CLUSTER_REPLACED_MS, because a smaller cluster may have replaced a larger one. A replica of another cluster
    * at an address that was never ours is ignored.
    */
-  isDisplaced(nowMs: number): boolean {
+  isClusterReplaced(nowMs: number): boolean {
     const members = [...this.members.values()];
-    const taken = members.filter((address) => {
-      const standing = this.healthByAddress.get(address);
-      return standing !== undefined && isForeign(standing.error) && nowMs - standing.failedMs < FRESH_MS;
+    const takenOver = members.filter((address) => {
+      const health = this.healthByAddress.get(address);
+      return health !== undefined && isWrongCluster(health.error) && nowMs - health.failedMs < FRESH_MS;
     });
-    if (taken.length * 2 > members.length) return true;
-    return this.displacedSinceMs !== null && nowMs - this.displacedSinceMs >= DISPLACED_MS;
+    if (takenOver.length * 2 > members.length) return true;
+    return this.replacedSinceMs !== null && nowMs - this.replacedSinceMs >= CLUSTER_REPLACED_MS;
   }
 
   /** The wrong-cluster error of an address, if that was the last result for any of them. */
-  get intruder(): Error | null {
-    return [...this.healthByAddress.values()].map(({ error }) => error).find(isForeign) ?? null;
+  get wrongClusterError(): Error | null {
+    return [...this.healthByAddress.values()].map(({ error }) => error).find(isWrongCluster) ?? null;
   }
 
   /** Every address with its last error, if it had one. */
@@ -138,16 +138,16 @@ export class EndpointList {
     return [...new Set([...(leader === null ? [] : [leader]), ...this.endpoints, ...this.members.values()])];
   }
 
-  private standing(address: string): EndpointHealth {
-    let standing = this.healthByAddress.get(address);
-    if (standing === undefined) {
-      standing = { failures: 0, avoidUntilMs: 0, error: null, failedMs: 0 };
-      this.healthByAddress.set(address, standing);
+  private healthOf(address: string): EndpointHealth {
+    let health = this.healthByAddress.get(address);
+    if (health === undefined) {
+      health = { failures: 0, avoidUntilMs: 0, error: null, failedMs: 0 };
+      this.healthByAddress.set(address, health);
     }
-    return standing;
+    return health;
   }
 }
 
-function isForeign(error: Error | null): boolean {
+function isWrongCluster(error: Error | null): boolean {
   return error instanceof KvdError && error.code === 'KVD_WRONG_CLUSTER';
 }

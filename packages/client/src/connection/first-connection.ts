@@ -1,11 +1,11 @@
 /** Waits until a new client is connected or has definitely failed to connect. */
 import { type ErrorCode, KvdError, withCause } from '@kvd/protocol';
 import { type Connector, PROCESS_STALL_MS } from './connector.js';
-import { refuseOtherCluster } from './same-cluster.js';
+import { checkSameCluster } from './same-cluster.js';
 
 const POLL_INTERVAL_MS = 5;
 /** Error codes with which a replica rejects a client permanently. */
-const REFUSALS: readonly (ErrorCode | undefined)[] = [
+const PERMANENT_REJECTIONS: readonly (ErrorCode | undefined)[] = [
   'KVD_WRONG_CLUSTER',
   'KVD_PROTOCOL_VERSION',
   'KVD_UNAUTHENTICATED',
@@ -27,7 +27,7 @@ export interface FirstConnectionOptions {
  * @throws KvdError KVD_UNAVAILABLE: no handshake completed in time. One of REFUSALS: all replicas rejected the client.
  *   KVD_CLOSED: the signal fired.
  */
-export async function firstConnection(
+export async function waitForFirstConnection(
   connector: Connector,
   now: () => number,
   { timeoutMs, countsLookups, failsFast, signal }: FirstConnectionOptions,
@@ -42,11 +42,11 @@ export async function firstConnection(
     if (nowMs - lastMs > PROCESS_STALL_MS || (!countsLookups && connector.isLookingUp))
       deadlineMs += nowMs - lastMs;
     lastMs = nowMs;
-    const failure = failureOf(connector.roster.errors(), nowMs >= deadlineMs, timeoutMs, failsFast);
+    const failure = failureOf(connector.endpointList.errors(), nowMs >= deadlineMs, timeoutMs, failsFast);
     if (failure !== null) throw failure;
     await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
   }
-  await refuseOtherCluster(connector);
+  await checkSameCluster(connector);
 }
 
 /**
@@ -55,25 +55,25 @@ export async function firstConnection(
  */
 function failureOf(
   errors: ReadonlyMap<string, Error | undefined>,
-  isLate: boolean,
+  hasTimedOut: boolean,
   timeoutMs: number,
   failsFast: boolean,
 ): KvdError | null {
   const codes = [...errors.values()].map((e) => (e instanceof KvdError ? e.code : undefined));
-  const refusal = codes.find((code) => REFUSALS.includes(code));
+  const refusal = codes.find((code) => PERMANENT_REJECTIONS.includes(code));
   const isRefused = refusal !== undefined && codes.every((code) => code === refusal);
   const haveAllFailed = [...errors.values()].every((error) => error !== undefined);
-  if (!isRefused && !isLate && !(failsFast && haveAllFailed)) return null;
+  if (!isRefused && !hasTimedOut && !(failsFast && haveAllFailed)) return null;
   const addresses = new Map<string, string[]>();
   for (const [address, error] of errors) {
-    const what = error?.message ?? 'no response';
-    const reason = what.startsWith(address) ? what.slice(address.length) : `: ${what}`;
+    const message = error?.message ?? 'no response';
+    const reason = message.startsWith(address) ? message.slice(address.length) : `: ${message}`;
     addresses.set(reason, [...(addresses.get(reason) ?? []), address]);
   }
-  const details = [...addresses].map(([reason, those]) => `${those.join(', ')}${reason}`);
+  const details = [...addresses].map(([reason, sameReason]) => `${sameReason.join(', ')}${reason}`);
   const text = isRefused
     ? 'refused by every endpoint'
-    : `no endpoint responded${isLate ? ` within ${timeoutMs} ms` : ''}`;
+    : `no endpoint responded${hasTimedOut ? ` within ${timeoutMs} ms` : ''}`;
   const hint =
     !isRefused && !failsFast && haveAllFailed
       ? '; they were retried until the timeout: set failFast to fail immediately'

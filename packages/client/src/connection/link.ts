@@ -12,7 +12,7 @@ export type OpenSocket = (
   address: string,
   options: ClientSocketOptions,
   events: ClientSocketEvents,
-) => Pick<ClientSocket, 'send' | 'watch' | 'unwatch' | 'isMoving' | 'close' | 'gone'> & {
+) => Pick<ClientSocket, 'send' | 'watch' | 'unwatch' | 'isTransferring' | 'close' | 'whenClosed'> & {
   readonly isLookingUp?: boolean;
 };
 
@@ -44,9 +44,9 @@ export class Link implements SenderLink {
   readonly watches = new Map<number, WatchTarget>();
   welcome: Welcome | null = null;
   /** When anything was last received. */
-  private heardMs: number;
+  private lastReceivedMs: number;
   /** When the last useful response arrived, or when waiting for one began. */
-  usefulMs: number;
+  lastProgressMs: number;
   /** When the outstanding ping was sent, or null if there is none. */
   private pingSentMs: number | null = null;
   private socket: ReturnType<OpenSocket> | null = null;
@@ -59,8 +59,8 @@ export class Link implements SenderLink {
     /** The token that the link authenticates with, or empty for none. */
     readonly token = '',
   ) {
-    this.heardMs = openedMs;
-    this.usefulMs = openedMs;
+    this.lastReceivedMs = openedMs;
+    this.lastProgressMs = openedMs;
   }
 
   attach(socket: ReturnType<OpenSocket>): void {
@@ -71,14 +71,14 @@ export class Link implements SenderLink {
     return this.socket?.isLookingUp ?? false;
   }
 
-  get leads(): boolean {
+  get isLeader(): boolean {
     return this.welcome !== null && this.welcome.leaderId === this.welcome.replicaId;
   }
 
   send(operation: Operation, nowMs: number): void {
     if (this.outstanding.size === 1) {
-      this.heardMs = nowMs;
-      this.usefulMs = nowMs;
+      this.lastReceivedMs = nowMs;
+      this.lastProgressMs = nowMs;
     }
     this.socket?.send(operation.requestId, operation.request(nowMs));
   }
@@ -93,8 +93,8 @@ export class Link implements SenderLink {
   }
 
   /** Records a sign of life. */
-  hear(nowMs: number): void {
-    this.heardMs = nowMs;
+  recordActivity(nowMs: number): void {
+    this.lastReceivedMs = nowMs;
     this.pingSentMs = null;
   }
 
@@ -103,31 +103,31 @@ export class Link implements SenderLink {
    * is queued behind it.
    */
   onMoving(nowMs: number): void {
-    this.hear(nowMs);
-    this.usefulMs = nowMs;
+    this.recordActivity(nowMs);
+    this.lastProgressMs = nowMs;
   }
 
   /** Returns the watch that a message is for, or undefined if the application has closed it. */
-  takeWatchMessage(watchId: number, nowMs: number): WatchTarget | undefined {
-    this.hear(nowMs);
+  targetOfWatchMessage(watchId: number, nowMs: number): WatchTarget | undefined {
+    this.recordActivity(nowMs);
     return this.watches.get(watchId);
   }
 
   /** Whether the replica has been silent long enough to be pinged. */
   isSilent(nowMs: number): boolean {
-    return this.pingSentMs !== null || nowMs - this.heardMs >= this.silenceMs;
+    return this.pingSentMs !== null || nowMs - this.lastReceivedMs >= this.silenceMs;
   }
 
   /** Sends a ping when one is due. Returns false when the replica did not answer one in time. */
-  checkLife(nowMs: number, nextRequestId: () => number): boolean {
+  checkLiveness(nowMs: number, nextRequestId: () => number): boolean {
     const { silenceMs } = this;
     if (silenceMs === Number.POSITIVE_INFINITY) {
       this.pingSentMs = null;
       return true;
     }
-    if (this.socket?.isMoving()) this.onMoving(nowMs);
+    if (this.socket?.isTransferring()) this.onMoving(nowMs);
     if (this.pingSentMs !== null) return nowMs - this.pingSentMs < PING_MS;
-    if (nowMs - this.heardMs < silenceMs) return true;
+    if (nowMs - this.lastReceivedMs < silenceMs) return true;
     this.pingSentMs = nowMs;
     const ping = {
       type: 'get',
@@ -143,7 +143,7 @@ export class Link implements SenderLink {
   /** Resolves when no socket and no timer is left. */
   async close(): Promise<void> {
     this.socket?.close();
-    await this.socket?.gone;
+    await this.socket?.whenClosed;
   }
 
   /** How long the replica may be silent. Unlimited while no message is expected from it. */

@@ -4,7 +4,7 @@
  */
 import type { Welcome } from '@kvd/protocol';
 import { ClientSocket } from '@kvd/socket';
-import { bad } from '../checks.js';
+import { badRequest } from '../checks.js';
 import { KvdClient } from '../client.js';
 import type { ConnectOptions } from '../options.js';
 import type { OpenSocket } from './link.js';
@@ -22,7 +22,7 @@ export async function connectByPipe(
 ): Promise<KvdClient> {
   const inapplicable = ['endpoints', 'tls'].find((name) => name in options);
   if (inapplicable !== undefined)
-    throw bad(`'${inapplicable}': not allowed, because this client uses the embedded replica`);
+    throw badRequest(`'${inapplicable}': not allowed, because this client uses the embedded replica`);
   const openSocket: OpenSocket = (address, socketOptions, events) =>
     new ClientSocket(
       address,

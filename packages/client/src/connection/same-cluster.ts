@@ -17,21 +17,21 @@ const OTHER_ENDPOINT_TIMEOUT_MS = 300;
  * @throws KvdError KVD_WRONG_CLUSTER: another cluster lists the active replica's address as a member, or most of the
  *   endpoints belong to another cluster
  */
-export async function refuseOtherCluster({ current, options: given }: Connector): Promise<void> {
+export async function checkSameCluster({ current, options: connectorOptions }: Connector): Promise<void> {
   if (!current?.welcome) return;
   const { address, token } = current;
   const { clusterId, members } = current.welcome;
-  const { endpoints, openSocket, name, handshakeTimeoutMs } = given;
+  const { endpoints, openSocket, name, handshakeTimeoutMs } = connectorOptions;
   const options = { name, handshakeTimeoutMs, token };
   const known = new Set([address, ...members.map((member) => member.address)]);
-  const asked = clusterId === '' ? [] : endpoints.filter((endpoint) => !known.has(endpoint));
-  const answers = await Promise.all(asked.map((endpoint) => welcomeOf(endpoint, openSocket, options)));
-  const others = asked.filter((_, i) => ![undefined, '', clusterId].includes(answers[i]?.clusterId));
+  const nonMembers = clusterId === '' ? [] : endpoints.filter((endpoint) => !known.has(endpoint));
+  const welcomes = await Promise.all(nonMembers.map((endpoint) => welcomeOf(endpoint, openSocket, options)));
+  const others = nonMembers.filter((_, i) => ![undefined, '', clusterId].includes(welcomes[i]?.clusterId));
   if (others.length === 0) return;
   const message = `${others.join(', ')}: belongs to a different cluster than ${address}; specify the endpoints of only one cluster`;
-  const isClaimed = answers.some(
-    (theirs) =>
-      theirs?.clusterId !== clusterId && theirs?.members.some((member) => member.address === address),
+  const isClaimed = welcomes.some(
+    (welcome) =>
+      welcome?.clusterId !== clusterId && welcome?.members.some((member) => member.address === address),
   );
   if (isClaimed || others.length * 2 > endpoints.length) throw new KvdError('KVD_WRONG_CLUSTER', message);
   process.emitWarning(message);
@@ -51,7 +51,13 @@ function welcomeOf(
     };
     const none = (): void => end();
     const timer = setTimeout(none, OTHER_ENDPOINT_TIMEOUT_MS);
-    const events = { onWelcome: end, onClosed: none, onResponse: none, onWatchMessage: none, onMoving: none };
+    const events = {
+      onWelcome: end,
+      onClosed: none,
+      onResponse: none,
+      onWatchMessage: none,
+      onTransferProgress: none,
+    };
     const socket = openSocket(endpoint, options, events);
   });
 }

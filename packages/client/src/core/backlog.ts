@@ -22,7 +22,7 @@ export class Backlog {
   }
 
   /** Whether other operations of the same kind are queued ahead of this one. */
-  isBehind(operation: Operation): boolean {
+  hasQueuedAhead(operation: Operation): boolean {
     return this.queueOf(operation).length > 0;
   }
 
@@ -34,7 +34,7 @@ export class Backlog {
       const text = `${length} operations are waiting: await some of them before starting more`;
       throw new KvdError('KVD_OVERLOADED', text);
     }
-    operation.ownBytes();
+    operation.copyBuffers();
     this.queueOf(operation).push(operation);
     this.bytes += operation.bytes;
   }
@@ -42,10 +42,10 @@ export class Backlog {
   /**
    * Passes operations from the front of each queue to `admit` while there is capacity. Drops those that have settled.
    */
-  drain(hasRoomFor: (operation: Operation) => boolean, admit: (operation: Operation) => void): void {
+  drain(hasCapacityFor: (operation: Operation) => boolean, admit: (operation: Operation) => void): void {
     for (const queue of [this.mutations, this.reads]) {
       for (let next = queue.peek(); next !== undefined; next = queue.peek()) {
-        if (!next.settled && !hasRoomFor(next)) break;
+        if (!next.settled && !hasCapacityFor(next)) break;
         queue.shift();
         this.bytes -= next.bytes;
         if (!next.settled) admit(next);
@@ -54,7 +54,7 @@ export class Backlog {
   }
 
   /** Drops the operations that have settled. */
-  sift(): void {
+  removeSettled(): void {
     for (const queue of [this.mutations, this.reads]) {
       queue.filter((operation) => {
         if (operation.settled) this.bytes -= operation.bytes;

@@ -76,7 +76,7 @@ export class Operation {
   /** The id of its requests, the same on every connection; 0 until the operation is admitted. */
   requestId = 0;
   /** Its sequence number in the session, or null if it has none (yet). */
-  place: SequenceNumber | null = null;
+  sequenceNumber: SequenceNumber | null = null;
   /** Number of attempts that were sent, and neither answered nor lost. */
   outstanding = 0;
   /** An attempt was lost or returned 'unknown', so it may have been applied. */
@@ -93,7 +93,7 @@ export class Operation {
   /** True if the operation gets a sequence number in the session, because it must not be applied twice. */
   readonly isMutation: boolean;
   /** Set once the operation's outcome is being queried from the cluster. */
-  asked = false;
+  isResolvingOutcome = false;
   /** The encoded command that every attempt sends, unless the operation is a read. */
   private command: Uint8Array | null = null;
 
@@ -101,19 +101,19 @@ export class Operation {
     public task: Task,
     readonly timeoutMs: number,
     readonly deadlineMs: number,
-    private readonly onAnswer: (response: Response) => void,
+    private readonly onResponse: (response: Response) => void,
     private readonly onError: (error: KvdError) => void,
   ) {
     this.bytes = OVERHEAD_BYTES + payloadBytes(task);
     this.isMutation = 'note' in task;
   }
 
-  get begunMs(): number {
+  get startedMs(): number {
     return this.deadlineMs - this.timeoutMs;
   }
 
   /** Copies the caller's buffers, which the caller may modify before they are sent. */
-  ownBytes(): void {
+  copyBuffers(): void {
     const task = this.task;
     if (task.type === 'put') this.task = { ...task, key: copyBytes(task.key), value: copyBytes(task.value) };
     else if (task.type === 'delete') this.task = { ...task, key: copyBytes(task.key) };
@@ -133,7 +133,11 @@ export class Operation {
     const timeoutMs = Math.max(1, Math.floor(leftMs - marginMs));
     const { task } = this;
     if ('note' in task)
-      return { type: 'mutate', timeoutMs, command: (this.command ??= numbered(task, this.place)) };
+      return {
+        type: 'mutate',
+        timeoutMs,
+        command: (this.command ??= encodeSequenced(task, this.sequenceNumber)),
+      };
     if (task.type === 'get') {
       const { consistency, key, revision } = task;
       return { type: 'get', timeoutMs, consistency, key, revision };
@@ -145,29 +149,30 @@ export class Operation {
   succeed(response: Response): void {
     if (this.settled) return;
     this.settled = true;
-    if (this.place !== null) this.place.state = 'known';
-    this.onAnswer(response);
+    if (this.sequenceNumber !== null) this.sequenceNumber.state = 'known';
+    this.onResponse(response);
     this.onSettled?.();
   }
 
   fail(error: KvdError): void {
     if (this.settled) return;
     this.settled = true;
-    const { place } = this;
-    if (place !== null) place.state = error.outcome === 'unknown' ? 'unknown' : 'known';
-    if (place?.state === 'unknown') error.operationId = operationId(place.session, place.sequence);
+    const { sequenceNumber } = this;
+    if (sequenceNumber !== null) sequenceNumber.state = error.outcome === 'unknown' ? 'unknown' : 'known';
+    if (sequenceNumber?.state === 'unknown')
+      error.operationId = operationId(sequenceNumber.session, sequenceNumber.sequence);
     this.onError(error);
     this.onSettled?.();
   }
 
   /** True if an attempt may have been applied, or may still be. Valid until a response shows otherwise. */
-  get mayHaveHappened(): boolean {
+  get mayBeApplied(): boolean {
     return (this.isMutation || this.task.type === 'repeatable') && (this.uncertain || this.outstanding > 0);
   }
 
   /** Returns the error to fail with when the last response was `error`, which may apply to only one attempt. */
-  verdict(error: KvdError): KvdError {
-    if (!this.mayHaveHappened || error.outcome === 'unknown') return error;
+  finalError(error: KvdError): KvdError {
+    if (!this.mayBeApplied || error.outcome === 'unknown') return error;
     if (outcomeOf(error.code, true) === 'not-done') return error;
     const code: ErrorCode = ERRORS[error.code].retry ? 'KVD_OUTCOME_UNKNOWN' : error.code;
     return withCause(
@@ -186,12 +191,12 @@ export class Operation {
   }
 
   /** Returns the error to fail with when the deadline has passed. */
-  timeoutError(whyNeverSent: string): KvdError {
+  timeoutError(neverSentReason: string): KvdError {
     const last = this.lastError;
     const after = `after ${this.timeoutMs} ms${last === null ? '' : ` (last: ${last.code} ${last.message})`}`;
     if (this.requestId === 0)
-      return new KvdError('KVD_UNAVAILABLE', `never sent, timed out ${after}: ${whyNeverSent}`);
-    if (this.mayHaveHappened) return new KvdError('KVD_OUTCOME_UNKNOWN', `sent, but no response ${after}`);
+      return new KvdError('KVD_UNAVAILABLE', `never sent, timed out ${after}: ${neverSentReason}`);
+    if (this.mayBeApplied) return new KvdError('KVD_OUTCOME_UNKNOWN', `sent, but no response ${after}`);
     if (last !== null && this.outstanding === 0) return last;
     if (this.isMutation || this.task.type === 'repeatable')
       return new KvdError('KVD_UNAVAILABLE', `nothing was done, timed out ${after}`);
@@ -200,7 +205,7 @@ export class Operation {
 }
 
 /** The error for a response of a type that the request cannot have. */
-export function unexpected(response: Response, outcome: Outcome): KvdError {
+export function unexpectedResponse(response: Response, outcome: Outcome): KvdError {
   const type = response.type === 'result' ? response.result.type : response.type;
   return new KvdError('KVD_INTERNAL', `unexpected response of type '${type}'`, outcome);
 }
@@ -210,7 +215,7 @@ function payloadBytes(task: Task): number {
   return 'command' in task ? task.command.length : 'key' in task ? task.key.length : 0;
 }
 
-const REPEATABLE: ReadonlySet<Task['type']> = new Set([
+const IDEMPOTENT_TASKS: ReadonlySet<Task['type']> = new Set([
   'open-session',
   'keep-alive',
   'close-session',
@@ -218,11 +223,11 @@ const REPEATABLE: ReadonlySet<Task['type']> = new Set([
 ]);
 
 function isRead(task: IdempotentTask | ReadTask): task is ReadTask {
-  return !REPEATABLE.has(task.type);
+  return !IDEMPOTENT_TASKS.has(task.type);
 }
 
 /** Encodes the command of a mutation that has its sequence number. */
-function numbered(task: SequencedTask, origin: Origin | null): Uint8Array {
+function encodeSequenced(task: SequencedTask, origin: Origin | null): Uint8Array {
   if (origin === null) throw new Error('a mutation has no sequence number');
   let command: Uint8Array;
   // Not `...task`: copying the fields by name is faster, and every put comes through here.

@@ -21,7 +21,7 @@ import {
   withCause,
 } from '@kvd/protocol';
 import { Backlog, type BacklogBounds } from './backlog.js';
-import { Operation, type Task, unexpected } from './operation.js';
+import { Operation, type Task, unexpectedResponse } from './operation.js';
 import { type SequenceNumber, Session } from './session.js';
 
 /** A connection to one replica. */
@@ -38,12 +38,12 @@ export interface SenderHost<L extends SenderLink> {
   readonly current: L | null;
   nextRequestId(): number;
   /** Called when the replica on this link has completed a request. */
-  useful(link: L, nowMs: number): void;
+  onProgress(link: L, nowMs: number): void;
   /**
    * Called when the replica has rejected a request. Returns true if only the link was at fault, so that another link
    * may succeed.
    */
-  refused(link: L, code: ErrorCode): boolean;
+  onRefused(link: L, code: ErrorCode): boolean;
 }
 
 export interface SenderOptions extends BacklogBounds {
@@ -77,13 +77,13 @@ export class Sender<L extends SenderLink> {
   session: Session | null = null;
   private isOpening = false;
   /** The last error from an attempt to open a session. */
-  private refusal: KvdError | null = null;
+  private sessionError: KvdError | null = null;
   private readonly backlog: Backlog;
   /** Operations that are in flight or waiting for a retry, in admission order. */
   private readonly admitted = new Map<number, Operation>();
   private admittedBytes = 0;
   /** The links that have become ready and have not been lost. */
-  private readonly lines = new Set<L>();
+  private readonly links = new Set<L>();
   /** The time of the latest input. */
   private nowMs = 0;
 
@@ -106,8 +106,8 @@ export class Sender<L extends SenderLink> {
    * @throws KvdError KVD_OVERLOADED: too many operations are queued
    */
   begin(operation: Operation): void {
-    this.nowMs = operation.begunMs;
-    if (!this.backlog.isBehind(operation) && this.hasRoomFor(operation)) this.admit(operation);
+    this.nowMs = operation.startedMs;
+    if (!this.backlog.hasQueuedAhead(operation) && this.hasCapacityFor(operation)) this.admit(operation);
     else {
       this.backlog.push(operation);
       this.pump();
@@ -116,32 +116,32 @@ export class Sender<L extends SenderLink> {
   }
 
   /** Fails the operation with this error. */
-  end(operation: Operation, error: KvdError): void {
+  fail(operation: Operation, error: KvdError): void {
     this.release(operation);
     operation.fail(error);
   }
 
   /** Fails all operations. Each error's outcome indicates whether the operation may have been applied. */
-  endAll(code: ErrorCode, message: string): void {
+  failAll(code: ErrorCode, message: string): void {
     for (const operation of this.operations())
-      this.end(operation, new KvdError(code, message, operation.mayHaveHappened ? 'unknown' : 'not-done'));
-    this.backlog.sift();
+      this.fail(operation, new KvdError(code, message, operation.mayBeApplied ? 'unknown' : 'not-done'));
+    this.backlog.removeSettled();
   }
 
   /**
    * Fails operations that have timed out, and retries those that are due. The second argument explains why there is no
    * link, for error messages.
    */
-  wake(nowMs: number, whyNoLink: string): void {
+  wake(nowMs: number, noLinkReason: string): void {
     this.nowMs = nowMs;
     for (const operation of this.operations()) {
       if (operation.settled) continue;
       if (operation.deadlineMs <= nowMs)
-        this.end(operation, operation.timeoutError(this.whyWaiting(operation, whyNoLink)));
+        this.fail(operation, operation.timeoutError(this.waitReason(operation, noLinkReason)));
       else if (operation.retryAtMs > 0 && operation.retryAtMs <= nowMs) this.send(operation);
       if (!operation.settled) this.options.wakeAt(operation.nextStepMs);
     }
-    this.backlog.sift();
+    this.backlog.removeSettled();
     this.pump();
   }
 
@@ -149,23 +149,25 @@ export class Sender<L extends SenderLink> {
     return [...this.admitted.values(), ...this.backlog];
   }
 
-  private whyWaiting({ isMutation }: Operation, whyNoLink: string): string {
-    if (this.host.current === null) return whyNoLink;
+  private waitReason({ isMutation }: Operation, noLinkReason: string): string {
+    if (this.host.current === null) return noLinkReason;
     if (!isMutation || this.session !== null) return 'too many operations were in flight';
-    return this.refusal?.message ?? 'no session could be opened: there is no leader, or it has no majority';
+    return (
+      this.sessionError?.message ?? 'no session could be opened: there is no leader, or it has no majority'
+    );
   }
 
   /** Admits queued operations as far as the in-flight limits allow. */
   private pump(): void {
-    this.backlog.drain(this.hasRoomFor, this.admit);
+    this.backlog.drain(this.hasCapacityFor, this.admit);
     if (this.backlog.mutations.length > 0) this.openSession(this.nowMs);
   }
 
-  private readonly hasRoomFor = (operation: Operation): boolean => {
+  private readonly hasCapacityFor = (operation: Operation): boolean => {
     const { size } = this.admitted;
     if (this.host.current === null || size >= this.options.inFlightMax) return false;
     if (size > 0 && this.admittedBytes + operation.bytes > this.options.inFlightBytesMax) return false;
-    return !operation.isMutation || this.mayNumber(this.nowMs);
+    return !operation.isMutation || this.canAssignSequence(this.nowMs);
   };
 
   /**
@@ -173,7 +175,7 @@ export class Sender<L extends SenderLink> {
    */
   private readonly admit = (operation: Operation): void => {
     operation.requestId = this.host.nextRequestId();
-    if (operation.isMutation) operation.place = this.session?.number() ?? null;
+    if (operation.isMutation) operation.sequenceNumber = this.session?.nextSequenceNumber() ?? null;
     this.admitted.set(operation.requestId, operation);
     this.admittedBytes += operation.bytes;
     this.send(operation);
@@ -191,7 +193,7 @@ export class Sender<L extends SenderLink> {
       forget(link, operation);
       const refusal =
         error instanceof KvdError ? error : new KvdError('KVD_INTERNAL', String(error), 'not-done');
-      this.end(operation, operation.verdict(refusal));
+      this.fail(operation, operation.finalError(refusal));
     }
   }
 
@@ -199,20 +201,20 @@ export class Sender<L extends SenderLink> {
   private release(operation: Operation): void {
     if (!this.admitted.delete(operation.requestId)) return;
     this.admittedBytes -= operation.bytes;
-    if (operation.outstanding > 0) for (const link of this.lines) forget(link, operation);
+    if (operation.outstanding > 0) for (const link of this.links) forget(link, operation);
   }
 
   // Responses
 
-  onAnswer(link: L, requestId: number, response: Response, nowMs: number): void {
+  onResponse(link: L, requestId: number, response: Response, nowMs: number): void {
     this.nowMs = nowMs;
     const operation = link.outstanding.get(requestId);
     if (operation === undefined) return;
     forget(link, operation);
     const error = errorIn(response);
     if (error === null) {
-      this.sessionOf(operation)?.used(operation.begunMs);
-      this.host.useful(link, nowMs);
+      this.sessionOf(operation)?.recordUse(operation.startedMs);
+      this.host.onProgress(link, nowMs);
       this.release(operation);
       operation.succeed(response);
     } else {
@@ -225,25 +227,25 @@ export class Sender<L extends SenderLink> {
 
   private onRefusal(operation: Operation, link: L, error: KvdError): void {
     if (error.outcome === 'unknown') operation.uncertain = true;
-    if (operation.asked) return;
+    if (operation.isResolvingOutcome) return;
     operation.lastError = error;
-    if (operation.task.type === 'open-session') this.refusal = error;
+    if (operation.task.type === 'open-session') this.sessionError = error;
     if (error.code === 'KVD_SESSION_EXPIRED' && this.sessionOf(operation) !== null) this.session = null;
-    if (this.host.refused(link, error.code) || ERRORS[error.code].retry) {
+    if (this.host.onRefused(link, error.code) || ERRORS[error.code].retry) {
       if (operation.outstanding === 0) this.retryLater(operation, error);
       return;
     }
-    const verdict = operation.verdict(error);
-    const { place } = operation;
-    if (verdict === error || place === null) this.end(operation, verdict);
-    else this.resolveOutcome(operation, place, error);
+    const finalError = operation.finalError(error);
+    const { sequenceNumber } = operation;
+    if (finalError === error || sequenceNumber === null) this.fail(operation, finalError);
+    else this.resolveOutcome(operation, sequenceNumber, error);
   }
 
   private retryLater(operation: Operation, error: KvdError): void {
     const backOffMs = Math.min(RETRY_MS_MAX, RETRY_MS_MIN * 2 ** operation.refusals++);
     operation.retryAtMs = this.nowMs + backOffMs * (0.5 + this.options.random() / 2);
     if (operation.retryAtMs + ATTEMPT_MS_MIN > operation.deadlineMs)
-      this.end(operation, operation.verdict(error));
+      this.fail(operation, operation.finalError(error));
     else this.options.wakeAt(operation.retryAtMs);
   }
 
@@ -256,24 +258,24 @@ export class Sender<L extends SenderLink> {
     { session, sequence }: SequenceNumber,
     refusal: KvdError,
   ): void {
-    operation.asked = true;
+    operation.isResolvingOutcome = true;
     // The operation is not sent again meanwhile.
     operation.retryAtMs = Number.POSITIVE_INFINITY;
     const command = encodeCommand({ type: 'outcome', session, sequence });
-    this.control({ type: 'repeatable', command }, operation.deadlineMs - this.nowMs, (answer) => {
-      const outcome = answer instanceof KvdError || answer.type !== 'outcome' ? null : answer.outcome;
+    this.sendControl({ type: 'repeatable', command }, operation.deadlineMs - this.nowMs, (result) => {
+      const outcome = result instanceof KvdError || result.type !== 'outcome' ? null : result.outcome;
       if (outcome?.status === 'applied') {
         this.release(operation);
         operation.succeed({ type: 'result', result: outcome.result });
-      } else this.end(operation, outcome?.status === 'never' ? refusal : operation.verdict(refusal));
+      } else this.fail(operation, outcome?.status === 'never' ? refusal : operation.finalError(refusal));
     });
   }
 
   /** Sends one of the sender's own control requests, bypassing the queues. */
-  private control(task: Task, timeoutMs: number, then: (answer: CommandResult | KvdError) => void): void {
-    const onAnswer = (response: Response): void =>
-      then(response.type === 'result' ? response.result : unexpected(response, 'not-done'));
-    const operation = new Operation(task, timeoutMs, this.nowMs + timeoutMs, onAnswer, then);
+  private sendControl(task: Task, timeoutMs: number, then: (result: CommandResult | KvdError) => void): void {
+    const onResponse = (response: Response): void =>
+      then(response.type === 'result' ? response.result : unexpectedResponse(response, 'not-done'));
+    const operation = new Operation(task, timeoutMs, this.nowMs + timeoutMs, onResponse, then);
     this.admit(operation);
     this.options.wakeAt(operation.deadlineMs);
   }
@@ -281,14 +283,14 @@ export class Sender<L extends SenderLink> {
   // Links
 
   /**
-   * Called when a link has become the active one. `overtake`: also resend on it the requests that are outstanding on
+   * Called when a link has become the active one. `resendOutstanding`: also resend on it the requests that are outstanding on
    * other links.
    */
-  onLineReady(link: L, overtake: boolean, nowMs: number): void {
+  onLinkReady(link: L, resendOutstanding: boolean, nowMs: number): void {
     this.nowMs = nowMs;
-    this.lines.add(link);
+    this.links.add(link);
     for (const operation of this.admitted.values()) {
-      const elsewhere = operation.outstanding > 0 && !overtake;
+      const elsewhere = operation.outstanding > 0 && !resendOutstanding;
       if (elsewhere || operation.retryAtMs > 0 || link.outstanding.has(operation.requestId)) continue;
       this.send(operation, link);
     }
@@ -296,13 +298,14 @@ export class Sender<L extends SenderLink> {
   }
 
   /** Called when a link has broken and is no longer in use. Requests sent on it may have been applied. */
-  onLineLost(link: L, nowMs: number): void {
+  onLinkLost(link: L, nowMs: number): void {
     this.nowMs = nowMs;
-    this.lines.delete(link);
+    this.links.delete(link);
     for (const operation of link.outstanding.values()) {
       forget(link, operation);
       operation.uncertain = true;
-      if (!operation.settled && !operation.asked && operation.outstanding === 0) this.send(operation);
+      if (!operation.settled && !operation.isResolvingOutcome && operation.outstanding === 0)
+        this.send(operation);
     }
   }
 
@@ -312,14 +315,14 @@ export class Sender<L extends SenderLink> {
    * Returns whether another mutation can get a sequence number. Abandons a session that should issue no more, so that a
    * new one is opened.
    */
-  mayNumber(nowMs: number): boolean {
+  canAssignSequence(nowMs: number): boolean {
     const { session } = this;
     if (session === null) return false;
     // Only while nothing depends on the session: a new one is better than an error.
     const isStale = session.isStale(nowMs) && !session.has('under-way');
-    const { kept } = session;
-    if (isStale || (kept >= AFTER_UNKNOWN_MAX && session.isPinned)) this.session = null;
-    return this.session !== null && kept < SESSION_IN_FLIGHT_MAX;
+    const { retainedResults } = session;
+    if (isStale || (retainedResults >= AFTER_UNKNOWN_MAX && session.isPinned)) this.session = null;
+    return this.session !== null && retainedResults < SESSION_IN_FLIGHT_MAX;
   }
 
   /** Opens a session, unless one is open or being opened, or there is no link. */
@@ -328,12 +331,12 @@ export class Sender<L extends SenderLink> {
     this.nowMs = nowMs;
     this.isOpening = true;
     const { principal, controlTimeoutMs } = this.options;
-    this.control({ type: 'open-session', principal }, controlTimeoutMs, (answer) => {
+    this.sendControl({ type: 'open-session', principal }, controlTimeoutMs, (result) => {
       this.isOpening = false;
-      if (answer instanceof KvdError) this.onNoSession(answer);
-      else if (answer.type === 'session') {
-        this.session = new Session(answer.session, this.nowMs);
-        this.refusal = null;
+      if (result instanceof KvdError) this.onNoSession(result);
+      else if (result.type === 'session') {
+        this.session = new Session(result.session, this.nowMs);
+        this.sessionError = null;
       } else
         this.onNoSession(
           new KvdError('KVD_INTERNAL', 'the replica did not respond with a session', 'not-done'),
@@ -362,12 +365,16 @@ export class Sender<L extends SenderLink> {
    */
   private acknowledge(always: boolean): void {
     const { session } = this;
-    if (session === null || !(always || session.lowestUnanswered() > session.toldLowest)) return;
+    if (session === null || !(always || session.lowestUnanswered() > session.reportedLowest)) return;
     // An empty transaction leaves no result, so the next mutation can reuse its sequence number.
-    this.control({ type: 'keep-alive', origin: session.tell() }, this.options.controlTimeoutMs, (answer) => {
-      // Without a response the session may expire; the next mutation then opens another.
-      if (answer instanceof KvdError) session.toldLowest = 0;
-    });
+    this.sendControl(
+      { type: 'keep-alive', origin: session.reportOrigin() },
+      this.options.controlTimeoutMs,
+      (result) => {
+        // Without a response the session may expire; the next mutation then opens another.
+        if (result instanceof KvdError) session.reportedLowest = 0;
+      },
+    );
   }
 
   /**
@@ -378,12 +385,12 @@ export class Sender<L extends SenderLink> {
     this.nowMs = nowMs;
     const { session } = this;
     if (session === null || session.has('unknown') || this.host.current === null) done();
-    else this.control({ type: 'close-session', session: session.id }, timeoutMs, done);
+    else this.sendControl({ type: 'close-session', session: session.id }, timeoutMs, done);
   }
 
   /** The open session, if the operation is in it. */
-  private sessionOf({ task, place }: Operation): Session | null {
-    const origin = task.type === 'keep-alive' ? task.origin : place;
+  private sessionOf({ task, sequenceNumber }: Operation): Session | null {
+    const origin = task.type === 'keep-alive' ? task.origin : sequenceNumber;
     return origin?.session === this.session?.id ? this.session : null;
   }
 }

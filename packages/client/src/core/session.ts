@@ -20,10 +20,10 @@ export interface SequenceNumber extends Origin {
 
 export class Session {
   /** The lowest unanswered number last reported to the replicas. They retain all results from there on. */
-  toldLowest = 0;
+  reportedLowest = 0;
   private sequence = 0;
   /** The issued sequence numbers, in order. Those with a known outcome are dropped from the front. */
-  private readonly places = new Fifo<SequenceNumber>();
+  private readonly issued = new Fifo<SequenceNumber>();
 
   /**
    * `usedMs`: the start time of the last request to which the cluster has responded. Only such requests keep the
@@ -35,33 +35,33 @@ export class Session {
   ) {}
 
   /** Issues the next sequence number for a mutation. */
-  number(): SequenceNumber {
-    const { session, sequence, lowestUnanswered } = this.tell();
-    const place: SequenceNumber = { session, sequence, lowestUnanswered, state: 'under-way' };
+  nextSequenceNumber(): SequenceNumber {
+    const { session, sequence, lowestUnanswered } = this.reportOrigin();
+    const sequenceNumber: SequenceNumber = { session, sequence, lowestUnanswered, state: 'under-way' };
     this.sequence = sequence;
-    this.places.push(place);
-    return place;
+    this.issued.push(sequenceNumber);
+    return sequenceNumber;
   }
 
   /** Returns the origin of the next command, which informs the replicas which results they may discard. */
-  tell(): Origin {
-    this.toldLowest = this.lowestUnanswered();
-    return { session: this.id, sequence: this.sequence + 1, lowestUnanswered: this.toldLowest };
+  reportOrigin(): Origin {
+    this.reportedLowest = this.lowestUnanswered();
+    return { session: this.id, sequence: this.sequence + 1, lowestUnanswered: this.reportedLowest };
   }
 
   lowestUnanswered(): number {
-    while (this.places.peek()?.state === 'known') this.places.shift();
-    return this.sequence + 1 - this.places.length;
+    while (this.issued.peek()?.state === 'known') this.issued.shift();
+    return this.sequence + 1 - this.issued.length;
   }
 
   /** How many results the replicas keep for this session. */
-  get kept(): number {
+  get retainedResults(): number {
     return this.sequence + 1 - this.lowestUnanswered();
   }
 
   /** Whether an unknown outcome prevents the replicas from discarding results. */
   get isPinned(): boolean {
-    return this.kept > 0 && this.places.peek()?.state === 'unknown';
+    return this.retainedResults > 0 && this.issued.peek()?.state === 'unknown';
   }
 
   isStale(nowMs: number): boolean {
@@ -69,17 +69,18 @@ export class Session {
   }
 
   has(state: SequenceNumber['state']): boolean {
-    return [...this.places].some((place) => place.state === state);
+    return [...this.issued].some((sequenceNumber) => sequenceNumber.state === state);
   }
 
   /** Called when the cluster has answered a request that began at this time. */
-  used(begunMs: number): void {
-    this.usedMs = Math.max(this.usedMs, begunMs);
+  recordUse(startedMs: number): void {
+    this.usedMs = Math.max(this.usedMs, startedMs);
   }
 
   /** Called when the cluster has reported the outcome of a mutation that had already failed. */
-  resolved(sequence: number): void {
-    for (const place of this.places)
-      if (place.sequence === sequence && place.state === 'unknown') place.state = 'known';
+  markResolved(sequence: number): void {
+    for (const sequenceNumber of this.issued)
+      if (sequenceNumber.sequence === sequence && sequenceNumber.state === 'unknown')
+        sequenceNumber.state = 'known';
   }
 }

@@ -4,7 +4,7 @@
  */
 import { randomBytes } from 'node:crypto';
 import { type Bytes, ownedBytes } from '../bytes.js';
-import { bad, checkObject } from '../checks.js';
+import { badRequest, checkObject } from '../checks.js';
 import { type Entry, toValue, type Value } from '../entry.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';
@@ -31,10 +31,10 @@ export class Group {
 
   /** @internal */
   constructor(
-    private readonly parts: ClientContext,
+    private readonly context: ClientContext,
     readonly name: string,
   ) {
-    if (typeof name !== 'string' || name === '') throw bad('a group needs a name');
+    if (typeof name !== 'string' || name === '') throw badRequest('a group needs a name');
     this.prefix = `kvd/group/${name}/`;
   }
 
@@ -45,8 +45,8 @@ export class Group {
   async join(options: JoinOptions = {}): Promise<Membership> {
     const { value = '', ttlMs = TTL_MS, ...rest } = checkObject('options', options);
     const id = randomBytes(8).toString('hex');
-    return Membership.enter(
-      this.parts,
+    return Membership.join(
+      this.context,
       { id, key: this.prefix + id, value: ownedBytes(value, 'value'), ttlMs },
       rest,
     );
@@ -54,7 +54,7 @@ export class Group {
 
   /** All members, in the order in which they joined. */
   async members(options: OperationOptions = {}): Promise<Member[]> {
-    const { entries } = await this.parts.reads.all(
+    const { entries } = await this.context.reads.all(
       { prefix: this.prefix, consistency: 'linearizable' },
       options,
     );
@@ -66,13 +66,15 @@ export class Group {
    * one. Ends without an error when the signal fires or the client is closed.
    */
   observe(options: OperationOptions = {}): AsyncIterableIterator<Member[]> {
-    return observeRange(this.parts, this.prefix, (entries) => this.toMembers(entries), options);
+    return observeRange(this.context, this.prefix, (entries) => this.toMembers(entries), options);
   }
 
   private toMembers(entries: readonly Entry[]): Member[] {
     // A key without a lease was recreated by a restore, and no client keeps it alive.
-    const own = entries.filter(({ key, lease }) => lease !== 0 && ID.test(key.slice(this.prefix.length)));
-    return own
+    const memberEntries = entries.filter(
+      ({ key, lease }) => lease !== 0 && ID.test(key.slice(this.prefix.length)),
+    );
+    return memberEntries
       .sort((a, b) => a.createRevision - b.createRevision)
       .map(({ key, value }) => ({ id: key.slice(this.prefix.length), ...toValue(value, `'${key}'`) }));
   }

@@ -26,9 +26,9 @@ export interface MembershipSpec {
   readonly value: Bytes;
   readonly ttlMs: number;
   /** Additional operations to run in the same transaction, each time the member joins. */
-  readonly beside?: readonly TxnOperation[];
+  readonly extraOperations?: readonly TxnOperation[];
   /** Called after each join, with its revision. The join is complete when this resolves. */
-  readonly onEntered?: (revision: number, options: OperationOptions) => Promise<void>;
+  readonly onJoined?: (revision: number, options: OperationOptions) => Promise<void>;
 }
 
 /** This client's membership in a group. It lasts until leave() is called or the client is closed. */
@@ -45,15 +45,15 @@ export class Membership {
   private readonly left = new AbortController();
   /** The leases that the key may be attached to, newest last. */
   private leases: readonly Lease[] = [];
-  private readonly keep: () => void;
+  private readonly unregister: () => void;
 
   private constructor(
-    private readonly parts: ClientContext,
-    private readonly place: MembershipSpec,
+    private readonly context: ClientContext,
+    private readonly spec: MembershipSpec,
   ) {
-    this.id = place.id;
+    this.id = spec.id;
     this.signal = this.lost.signal;
-    this.keep = parts.belongings.add(async () => {
+    this.unregister = context.resources.add(async () => {
       this.end(new KvdError('KVD_CLOSED', 'the client was closed'));
       const ended = this.revokeLeases(CLEANUP_OPTIONS);
       // Once the client is closed, leave() has nothing left to do.
@@ -63,7 +63,7 @@ export class Membership {
   }
 
   /** @internal Resolves when the member has joined. */
-  static async enter(
+  static async join(
     parts: ClientContext,
     place: MembershipSpec,
     options: MutationOptions,
@@ -75,7 +75,7 @@ export class Membership {
       return member;
     } catch (error) {
       member.left.abort();
-      member.keep();
+      member.unregister();
       throw error;
     }
   }
@@ -84,24 +84,24 @@ export class Membership {
   async leave(options?: MutationOptions): Promise<void> {
     checkOptions(options);
     this.left.abort();
-    this.keep();
+    this.unregister();
     await this.revokeLeases(options);
   }
 
   /** Grants a lease and writes the key. Resolves with the revision of the write. */
   private async joinOnce(options: MutationOptions): Promise<number> {
-    const { key, value, ttlMs, beside = [] } = this.place;
-    const lease = await this.parts.leases.grant({ ...options, ttlMs, keepAlive: true });
+    const { key, value, ttlMs, extraOperations = [] } = this.spec;
+    const lease = await this.context.leases.grant({ ...options, ttlMs, keepAlive: true });
     // From now on leave() revokes this lease, so an in-flight write of the key is either undone or rejected.
     this.leases = [...this.leases, lease];
     try {
       if (this.left.signal.aborted)
         throw new KvdError('KVD_CLOSED', 'left the group before the join completed');
       const put = op.put(key, value, { lease: lease.id });
-      const parts = { compares: [], success: [put, ...beside], failure: [] };
-      const { revision } = await this.parts.writes.transact(parts, options);
+      const parts = { compares: [], success: [put, ...extraOperations], failure: [] };
+      const { revision } = await this.context.writes.transact(parts, options);
       this.leases = [lease];
-      await this.place.onEntered?.(revision, options);
+      await this.spec.onJoined?.(revision, options);
       return revision;
     } catch (error) {
       void this.revokeLeases(CLEANUP_OPTIONS).catch(() => undefined);
@@ -124,26 +124,26 @@ export class Membership {
   }
 
   /** Rejoins whenever the key disappears. */
-  private async maintain(entered: number): Promise<void> {
+  private async maintain(joinRevision: number): Promise<void> {
     const { signal } = this.left;
-    let revision = entered;
+    let revision = joinRevision;
     while (!signal.aborted) {
-      await this.untilGone(revision);
+      await this.waitUntilRemoved(revision);
       if (signal.aborted) return;
       void this.revokeLeases(CLEANUP_OPTIONS).catch(() => undefined);
-      revision = await this.enterAgain();
+      revision = await this.rejoin();
     }
   }
 
   /** Resolves when the lease is lost, the key was deleted, or the member has left. */
-  private async untilGone(revision: number): Promise<void> {
-    const { parts, place } = this;
+  private async waitUntilRemoved(revision: number): Promise<void> {
+    const { context, spec } = this;
     const lease = this.leases.at(-1);
     if (lease === undefined) return;
     const signal = AbortSignal.any([lease.signal, this.left.signal]);
     if (signal.aborted) return;
     try {
-      for await (const event of parts.watch({ key: place.key, fromRevision: revision + 1, signal }))
+      for await (const event of context.watch({ key: spec.key, fromRevision: revision + 1, signal }))
         if (event.type === 'delete') return;
     } catch {
       // Compacted, or a more serious error. Rejoining is correct in any case, or reveals why it is impossible.
@@ -151,7 +151,7 @@ export class Membership {
     }
   }
 
-  private async enterAgain(): Promise<number> {
+  private async rejoin(): Promise<number> {
     const { signal } = this.left;
     while (!signal.aborted) {
       try {
@@ -170,7 +170,7 @@ export class Membership {
   private end(error: KvdError): void {
     if (this.left.signal.aborted) return;
     this.left.abort();
-    this.keep();
+    this.unregister();
     this.lost.abort(error);
   }
 }

@@ -18,14 +18,14 @@ export function observeRange<T>(
   let mirror: Mirror | null = null;
   let end: { readonly error: Error | null } | null = null;
   /** The keys that were yielded last, with their revisions. */
-  let shown: string | null = null;
+  let lastYielded: string | null = null;
 
-  const take = (): T | undefined => {
+  const applyBatch = (): T | undefined => {
     if (mirror === null || end !== null) return undefined;
     const entries = mirror.entries();
     const state = entries.map(({ key, modRevision }) => `${modRevision} ${key}`).join('\n');
-    if (state === shown) return undefined;
-    shown = state;
+    if (state === lastYielded) return undefined;
+    lastYielded = state;
     return toView(entries);
   };
   const finish = (error: unknown): void => {
@@ -34,9 +34,13 @@ export function observeRange<T>(
     };
     removeAbortListener();
     mirror?.close();
-    reader.serve();
+    reader.deliver();
   };
-  const reader: WatchReader<T> = new WatchReader({ take, over: () => end, left: () => finish(null) });
+  const reader: WatchReader<T> = new WatchReader({
+    applyBatch,
+    endState: () => end,
+    onReaderLeft: () => finish(null),
+  });
   const removeAbortListener =
     signal === undefined || signal.aborted
       ? (): void => undefined
@@ -45,18 +49,18 @@ export function observeRange<T>(
           finish(null);
         });
 
-  const onStep = (): void => {
+  const onUpdate = (): void => {
     if (mirror?.signal.aborted) finish(mirror.signal.reason);
-    else reader.serve();
+    else reader.deliver();
   };
   const open = async (): Promise<Mirror> => {
     checkOptions(options);
-    return Mirror.open(context, { ...options, prefix }, { onStep });
+    return Mirror.open(context, { ...options, prefix }, { onUpdate });
   };
   void open().then((opened) => {
     mirror = opened;
     if (end !== null) opened.close();
-    reader.serve();
+    reader.deliver();
   }, finish);
   return reader;
 }

@@ -1,12 +1,12 @@
 /** The client's cache of the cluster version. The version never decreases, so the cached value is a lower bound. */
-import { KvdError, LEVEL } from '@kvd/protocol';
-import { type Caller, refuseOlder, unexpected } from '../requests/caller.js';
+import { KvdError, CLUSTER_VERSION } from '@kvd/protocol';
+import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from '../requests/caller.js';
 import type { OperationOptions } from '../options.js';
 
 /** While the cluster is being upgraded, refreshIfStale() queries it at most this often. */
 const REFRESH_MS = 1_000;
 
-export class ClusterVersion {
+export class ClusterVersionCache {
   /** 0: the version has not been queried yet, or is below 7, the first that supports the query. */
   known = 0;
   private lastRequestMs = Number.NEGATIVE_INFINITY;
@@ -15,7 +15,7 @@ export class ClusterVersion {
 
   /** Queries the leader, unless the cluster already has the highest version that this client supports. */
   async refresh(options: OperationOptions): Promise<void> {
-    if (this.known >= LEVEL) return;
+    if (this.known >= CLUSTER_VERSION) return;
     this.lastRequestMs = performance.now();
     try {
       const version = await this.caller
@@ -23,11 +23,11 @@ export class ClusterVersion {
           { type: 'cluster-version' },
           (response) => {
             if (response.type === 'cluster-version') return response.version;
-            throw unexpected(response, 'not-done');
+            throw unexpectedResponse(response, 'not-done');
           },
           options,
         )
-        .catch(refuseOlder);
+        .catch(rethrowAsVersionTooLow);
       this.known = Math.max(this.known, version);
     } catch (error) {
       if (!(error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW')) throw error;

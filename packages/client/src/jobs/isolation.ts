@@ -12,9 +12,9 @@ let last: Promise<unknown> = Promise.resolve();
 /** The task also runs as soon as one of the signals fires, so it has to check them itself. */
 export function runIsolated<T>(task: () => Promise<T>, signals: AbortSignal[]): Promise<T> {
   const before = last;
-  const isMyTurn = new AbortController();
-  void before.then(() => isMyTurn.abort());
-  const result = pause(WAIT_MS_MAX, AbortSignal.any([isMyTurn.signal, ...signals])).then(task);
+  const previousDone = new AbortController();
+  void before.then(() => previousDone.abort());
+  const result = pause(WAIT_MS_MAX, AbortSignal.any([previousDone.signal, ...signals])).then(task);
   last = Promise.allSettled([before, result]).then(() => undefined);
   return result;
 }

@@ -13,17 +13,17 @@ import {
   KvdError,
   parseRecordJson,
   type QueueKeys,
-  STRICT_QUEUES_LEVEL,
+  STRICT_QUEUES_VERSION,
   type TxnOperation,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
 import { op } from '../txn.js';
 import { membersIn } from './job-view.js';
-import type { Operations } from './operations.js';
+import type { QueueClient } from './operations.js';
 import { retryTransient, LINEARIZABLE } from './retry.js';
 
 /** The job's stored progress and steps, as a replica delivers them with the job. */
-interface Notes {
+interface StoredJobState {
   readonly progress: string | undefined;
   /** The steps in `notes/ID`, and those with keys of their own unless `stepsOmitted` is set. */
   readonly steps: StepResults;
@@ -33,11 +33,11 @@ interface Notes {
 }
 
 export interface JobStoreContext {
-  readonly kv: Operations;
+  readonly kv: QueueClient;
   readonly keys: QueueKeys;
   readonly clusterVersion: number;
   /** The worker session. Its signal aborts all retries. */
-  readonly shift: { readonly signal: AbortSignal };
+  readonly session: { readonly signal: AbortSignal };
 }
 
 /** Names of steps with their results as JSON. */
@@ -47,7 +47,7 @@ export class JobStore {
   /** The number of writes that have not completed. */
   pendingWrites = 0;
   private lastWrite: Promise<unknown> = Promise.resolve();
-  private readonly notes: Notes;
+  private readonly notes: StoredJobState;
   private stepKeys: number;
   private earlierSteps: Promise<StepResults> | undefined;
   /** The steps in `notes/ID`. Undefined: not read yet. */
@@ -76,7 +76,7 @@ export class JobStore {
   /** The steps that earlier attempts have stored. */
   loadSteps(): Promise<StepResults> {
     this.earlierSteps ??= this.notes.stepsOmitted
-      ? retryTransient(() => this.scanSteps(), this.context.shift.signal)
+      ? retryTransient(() => this.scanSteps(), this.context.session.signal)
       : Promise.resolve(this.notes.steps);
     return this.earlierSteps;
   }
@@ -84,7 +84,7 @@ export class JobStore {
   /** The steps in `notes/ID`. */
   async loadInlineSteps(): Promise<StepResults> {
     const read =
-      this.inlineSteps ?? (await retryTransient(() => this.readInlineSteps(), this.context.shift.signal));
+      this.inlineSteps ?? (await retryTransient(() => this.readInlineSteps(), this.context.session.signal));
     // A write may have completed in the meantime.
     this.inlineSteps ??= read;
     return this.inlineSteps;
@@ -98,7 +98,7 @@ export class JobStore {
     return this.enqueue(async () => {
       const { keys, clusterVersion } = this.context;
       // A job that has step keys proves that the cluster supports them.
-      if (clusterVersion < STRICT_QUEUES_LEVEL && this.stepKeys === 0)
+      if (clusterVersion < STRICT_QUEUES_VERSION && this.stepKeys === 0)
         return this.writeNotes(this.storedProgress, steps);
       if (this.stepKeys + steps.size > JOB_STEPS_MAX) throw tooManySteps();
       const puts = [...steps].map(([name, result], i) => {
@@ -149,7 +149,7 @@ export class JobStore {
     const fields = { progress, steps: steps.size === 0 ? undefined : joinJsonMembers(steps) };
     const json = joinJsonMembers(Object.entries(fields));
     const value = checkSize('the progress and the steps stored with it take', json);
-    await this.commit([op.put(keys.of('notes', this.id), value)]);
+    await this.commit([op.put(keys.keyOf('notes', this.id), value)]);
     this.inlineSteps = steps;
     this.storedProgress = progress;
   }
@@ -158,7 +158,7 @@ export class JobStore {
     // Without step keys, the replica has delivered `notes/ID` as it is.
     if (this.notes.storedSteps === 0) return this.notes.steps;
     const { kv, keys } = this.context;
-    const entry = await kv.get(keys.of('notes', this.id), LINEARIZABLE);
+    const entry = await kv.get(keys.keyOf('notes', this.id), LINEARIZABLE);
     return entry === undefined ? new Map() : parseNotes(entry.value).steps;
   }
 
@@ -179,7 +179,7 @@ export function tooManySteps(): KvdError {
 }
 
 /** Never throws. Values keep their text: serializing them again would round long numbers, and fail on deep ones. */
-function parseNotes(value: Uint8Array): Notes {
+function parseNotes(value: Uint8Array): StoredJobState {
   const members = jsonMembers(Buffer.from(value).toString());
   return {
     progress: members.get('progress'),

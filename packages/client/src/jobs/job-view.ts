@@ -1,7 +1,7 @@
 /** Read-only views of jobs and schedules, and helpers that parse their stored records. */
 import { isUtf8 } from 'node:buffer';
 import {
-  dataIn,
+  jobDataOf,
   ifNonNegativeInteger,
   JOB_ID_BYTES_MAX,
   jsonMembers,
@@ -61,7 +61,7 @@ export function withJson<View>(json: string, others: PropertyDescriptorMap = {})
 }
 
 export function viewOf<Data>(job: StoredJob): JobView<Data> {
-  return withJson(jobJson(job), { text: { value: () => dataIn(job.record).text } });
+  return withJson(jobJson(job), { text: { value: () => jobDataOf(job.record).text } });
 }
 
 /**

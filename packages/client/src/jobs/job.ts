@@ -4,7 +4,7 @@ import {
   countedAttempt,
   checkNoOptions,
   checkOptionNames,
-  dataIn,
+  jobDataOf,
   errorReport,
   failWithinQuota,
   isQuotaError,
@@ -15,19 +15,19 @@ import {
   KvdError,
   type JobTransition,
   type QueueKeys,
-  STRICT_QUEUES_LEVEL,
+  STRICT_QUEUES_VERSION,
   type TxnOperation,
   writeJson,
 } from '@kvd/protocol';
 import { runNamedTask } from '../awaiters.js';
-import { bad } from '../checks.js';
+import { badRequest } from '../checks.js';
 import { TIMER_MS_MAX } from '../timeouts.js';
 import { op, type OperationDone, type TxnResult } from '../txn.js';
-import type { ClusterVersion } from './cluster-version.js';
+import type { ClusterVersionCache } from './cluster-version.js';
 import { JobStore } from './job-store.js';
 import type { Jsonified, StepResult } from './json-types.js';
-import { type AssignedJob, movesOf } from './legacy-claiming.js';
-import { commit, type Operations } from './operations.js';
+import { type AssignedJob, transitionOperations } from './legacy-claiming.js';
+import { commit, type QueueClient } from './operations.js';
 import { retryTransient, commitResolvingOutcome } from './retry.js';
 import type { WorkerSession } from './worker-session.js';
 import { Steps } from './steps.js';
@@ -36,17 +36,17 @@ import { warn } from './warn.js';
 
 /** What a job needs from its worker. */
 export interface WorkerContext {
-  readonly kv: Operations;
+  readonly kv: QueueClient;
   readonly keys: QueueKeys;
-  readonly shift: WorkerSession;
+  readonly session: WorkerSession;
   /** True if the cluster is too old to dispatch jobs, so that clients claim jobs themselves. */
-  readonly isOld: boolean;
+  readonly isLegacyCluster: boolean;
   /** A lower bound of the cluster version, or 0 if it is below 7. It may increase while a job runs. */
   readonly clusterVersion: number;
-  readonly version: ClusterVersion;
+  readonly versionCache: ClusterVersionCache;
   /** How long finished jobs of the queue are retained, unless a job has its own setting. */
   readonly keepMs: number;
-  readonly ends: TransactionBatcher;
+  readonly completions: TransactionBatcher;
 }
 
 export interface ReleaseOptions {
@@ -61,14 +61,14 @@ export class Job<Data = unknown> {
   /** The number of this attempt, starting at 1. */
   readonly attempt: number;
   /** @internal The worker no longer holds the job. */
-  isOver = false;
+  isEnded = false;
   /** @internal The transaction that ends the worker's hold on the job is in flight. */
-  isLeaving = false;
+  isTransitioning = false;
   private readonly stopped = new AbortController();
   /** Ends the wait for the handler. */
-  private interrupt: (why: unknown) => void = () => undefined;
+  private interrupt: (reason: unknown) => void = () => undefined;
   /** Settles when it is known whether the job was ended. */
-  private leaving: Promise<unknown> = Promise.resolve();
+  private pendingTransition: Promise<unknown> = Promise.resolve();
   private readonly store: JobStore;
   private steps: Steps | undefined;
   /** An error that makes any further attempt pointless. */
@@ -78,16 +78,16 @@ export class Job<Data = unknown> {
   /** @internal */
   constructor(
     private readonly context: WorkerContext,
-    private readonly given: AssignedJob,
+    private readonly assigned: AssignedJob,
     private readonly record: JobRecord,
     /** The name under which the worker runs the handler (awaiters.ts). */
     private readonly taskName: string,
   ) {
-    this.id = given.id;
+    this.id = assigned.id;
     this.data = record.data as Jsonified<Data>;
-    this.attempt = given.attempt;
-    this.store = new JobStore(context, given.id, given.notes, (operations) =>
-      retryTransient(() => this.change(operations), context.shift.signal),
+    this.attempt = assigned.attempt;
+    this.store = new JobStore(context, assigned.id, assigned.notes, (operations) =>
+      retryTransient(() => this.commitIfHeld(operations), context.session.signal),
     );
   }
 
@@ -101,7 +101,7 @@ export class Job<Data = unknown> {
 
   /** The data as it was sent: JSON text, whose numbers may exceed the precision of JavaScript. */
   text(): string {
-    return dataIn(this.given.record).text;
+    return jobDataOf(this.assigned.record).text;
   }
 
   /**
@@ -117,11 +117,11 @@ export class Job<Data = unknown> {
    */
   step<T>(name: string, task: () => T): Promise<StepResult<Awaited<T>>> {
     if (typeof name !== 'string' || typeof task !== 'function')
-      throw bad("a step has a name and a function: job.step('charge', () => …)");
+      throw badRequest("a step has a name and a function: job.step('charge', () => …)");
     checkNoOptions('step', arguments[2]);
     this.steps ??= new Steps(this.store, {
       signal: this.signal,
-      failForGood: (error) => {
+      failPermanently: (error) => {
         this.fatal ??= error;
         this.stop(error);
       },
@@ -143,11 +143,11 @@ export class Job<Data = unknown> {
    */
   setProgress(progress: unknown): Promise<void> {
     const stored = this.storeProgress(progress, arguments[1]);
-    stored.catch((error: unknown) => this.warnOfProgress(error));
+    stored.catch((error: unknown) => this.warnProgressNotStored(error));
     return stored;
   }
 
-  private warnOfProgress(error: unknown): void {
+  private warnProgressNotStored(error: unknown): void {
     if (!this.hasWarnedOfProgress)
       warn(`the progress of job '${this.id}' is not stored`, error, 'KVD_BAD_REQUEST');
     this.hasWarnedOfProgress = true;
@@ -156,14 +156,14 @@ export class Job<Data = unknown> {
   private async storeProgress(progress: unknown, options: unknown): Promise<void> {
     checkNoOptions('setProgress', options);
     const json = writeJson(progress, 'progress');
-    if (this.isLeaving) await this.hasLeft();
-    if (this.isOver) return;
+    if (this.isTransitioning) await this.waitForTransition();
+    if (this.isEnded) return;
     try {
       await this.store.saveProgress(json);
     } catch (error) {
       const isClosed = error instanceof KvdError && error.code === 'KVD_CLOSED';
-      if (isQuotaError(error)) this.warnOfProgress(error);
-      else if (!this.isOver && !isClosed) throw error;
+      if (isQuotaError(error)) this.warnProgressNotStored(error);
+      else if (!this.isEnded && !isClosed) throw error;
     }
   }
 
@@ -174,16 +174,16 @@ export class Job<Data = unknown> {
    * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. Nothing was done.
    */
   async finish(...operations: readonly TxnOperation[]): Promise<readonly OperationDone[]> {
-    if (this.isOver && !this.signal.aborted) throw bad(`job '${this.id}' is already finished`);
-    return this.leave({ to: 'done' }, operations);
+    if (this.isEnded && !this.signal.aborted) throw badRequest(`job '${this.id}' is already finished`);
+    return this.transition({ to: 'done' }, operations);
   }
 
   /** @internal Resolves with what the handler returns. Rejects when the job is stopped, whatever the handler does. */
   async run(handler: (job: this) => unknown): Promise<unknown> {
     const { attemptTimeoutMs: ms } = this.record;
-    const late = (): void =>
+    const onTimeout = (): void =>
       this.stop(new KvdError('KVD_TIMEOUT', `the attempt took longer than ${ms} ms`, 'unknown'));
-    const timer = ms === undefined ? undefined : setTimeout(late, Math.min(ms, TIMER_MS_MAX));
+    const timer = ms === undefined ? undefined : setTimeout(onTimeout, Math.min(ms, TIMER_MS_MAX));
     try {
       return await new Promise((resolve, reject) => {
         this.interrupt = reject;
@@ -199,7 +199,7 @@ export class Job<Data = unknown> {
       try {
         return await handler(this);
       } catch (error) {
-        if (this.signal.aborted || this.isOver || !this.steps?.restartAfter(error)) throw error;
+        if (this.signal.aborted || this.isEnded || !this.steps?.restartAfter(error)) throw error;
       }
     }
   }
@@ -208,32 +208,34 @@ export class Job<Data = unknown> {
    * @internal Completes the job after its handler has returned, retrying until that is confirmed. If the result cannot
    *   be stored, the callback receives the reason.
    */
-  async end(returned: unknown, onResultDropped: (why: unknown) => void): Promise<void> {
-    if (await this.hasLeft()) return;
+  async complete(returned: unknown, onResultDropped: (reason: unknown) => void): Promise<void> {
+    if (await this.waitForTransition()) return;
     let value: JsonText | undefined;
     try {
       if (returned !== undefined) value = asResult(returned);
     } catch (error) {
       onResultDropped(error);
     }
-    const { signal } = this.context.shift;
+    const { signal } = this.context.session;
     try {
-      await retryTransient(() => this.leave({ to: 'done', value }), signal);
+      await retryTransient(() => this.transition({ to: 'done', value }), signal);
     } catch (error) {
       if (value === undefined || !isQuotaError(error)) throw error;
       // The handler has done its work, and would repeat it in another attempt.
-      await retryTransient(() => this.leave({ to: 'done' }), signal);
+      await retryTransient(() => this.transition({ to: 'done' }), signal);
       onResultDropped(error);
     }
   }
 
   /** @internal Records a failed attempt. Returns true if it was the last one. */
   async fail(error: unknown): Promise<boolean> {
-    if (await this.hasLeft()) return false;
+    if (await this.waitForTransition()) return false;
     const record = this.fatal === undefined ? this.record : { ...this.record, attempts: 0 };
-    const leaving = afterFailure(record, countedAttempt(this.given), errorReport(this.fatal ?? error));
-    await failWithinQuota(leaving, (how) => retryTransient(() => this.leave(how), this.context.shift.signal));
-    return leaving.to === 'failed';
+    const nextState = afterFailure(record, countedAttempt(this.assigned), errorReport(this.fatal ?? error));
+    await failWithinQuota(nextState, (transitionOptions) =>
+      retryTransient(() => this.transition(transitionOptions), this.context.session.signal),
+    );
+    return nextState.to === 'failed';
   }
 
   /**
@@ -245,87 +247,91 @@ export class Job<Data = unknown> {
   async release(options: ReleaseOptions = {}): Promise<void> {
     const { delayMs = 0 } = checkOptionNames('release', options, ['delayMs']);
     if (typeof delayMs !== 'number' || !(delayMs >= 0 && delayMs <= JOB_DELAY_MS_MAX))
-      throw bad(`delayMs: ${String(delayMs)} is not a number of ms from 0 to ${JOB_DELAY_MS_MAX}`);
-    if (this.isLeaving) await this.hasLeft();
-    if (!this.isOver) await this.leave({ to: 'waiting', delayMs: Math.ceil(delayMs) });
+      throw badRequest(`delayMs: ${String(delayMs)} is not a number of ms from 0 to ${JOB_DELAY_MS_MAX}`);
+    if (this.isTransitioning) await this.waitForTransition();
+    if (!this.isEnded) await this.transition({ to: 'waiting', delayMs: Math.ceil(delayMs) });
   }
 
   /** Waits for any in-flight transaction that ends the hold on the job, then returns whether the hold has ended. */
-  private async hasLeft(): Promise<boolean> {
-    while (this.isLeaving) await this.leaving.catch(() => undefined);
-    return this.isOver;
+  private async waitForTransition(): Promise<boolean> {
+    while (this.isTransitioning) await this.pendingTransition.catch(() => undefined);
+    return this.isEnded;
   }
 
   /** @internal Signals the handler to stop. */
-  stop(why: KvdError): void {
-    this.stopped.abort(why);
-    this.interrupt(why);
+  stop(reason: KvdError): void {
+    this.stopped.abort(reason);
+    this.interrupt(reason);
   }
 
   /** @internal Marks the job as lost: another worker may hold it. */
-  lose(
-    why = new KvdError('KVD_LOCK_LOST', `job '${this.id}' is no longer held by this worker`, 'not-done'),
+  markLost(
+    reason = new KvdError('KVD_LOCK_LOST', `job '${this.id}' is no longer held by this worker`, 'not-done'),
   ): KvdError {
-    this.isOver = true;
-    this.stop(why);
-    return why;
+    this.isEnded = true;
+    this.stop(reason);
+    return reason;
   }
 
   /** Ends this worker's hold on the job, and applies `operations` in the same transaction. */
-  private leave(
-    leaving: JobTransition,
+  private transition(
+    nextState: JobTransition,
     operations: readonly TxnOperation[] = [],
   ): Promise<readonly OperationDone[]> {
-    this.isLeaving = true;
-    const left = this.commit(leaving, operations).finally(() => {
-      this.isLeaving = false;
+    this.isTransitioning = true;
+    const left = this.commit(nextState, operations).finally(() => {
+      this.isTransitioning = false;
     });
-    this.leaving = left;
+    this.pendingTransition = left;
     return left;
   }
 
   private async commit(
-    leaving: JobTransition,
+    nextState: JobTransition,
     operations: readonly TxnOperation[],
   ): Promise<readonly OperationDone[]> {
-    const { keys, isOld, ends } = this.context;
-    if (leaving.to === 'waiting' && leaving.delayMs) await this.requireDelayedRelease();
+    const { keys, isLegacyCluster, completions } = this.context;
+    if (nextState.to === 'waiting' && nextState.delayMs) await this.requireDelayedRelease();
     // Progress and steps that the handler did not await are stored first.
     if (this.store.pendingWrites > 0) await this.store.flush();
     const { keepMs = this.context.keepMs } = this.record;
-    const { to, ...how } = leaving;
-    const move = op.moveJob(keys.queue, this.id, to, { ...how, claim: this.given.claim, keepMs });
-    if (!isOld && operations.length === 0) {
-      const done = await ends.add(move);
-      if (done.type !== 'job-moved' || !done.moved) throw this.lose();
-      this.isOver = true;
+    const { to, ...transitionOptions } = nextState;
+    const move = op.moveJob(keys.queue, this.id, to, {
+      ...transitionOptions,
+      claim: this.assigned.claim,
+      keepMs,
+    });
+    if (!isLegacyCluster && operations.length === 0) {
+      const done = await completions.add(move);
+      if (done.type !== 'job-moved' || !done.moved) throw this.markLost();
+      this.isEnded = true;
       return [];
     }
-    const moves = isOld ? movesOf(keys, this.given, leaving) : [move];
-    const { results } = await this.change([...moves, ...operations]);
-    this.isOver = true;
+    const moves = isLegacyCluster ? transitionOperations(keys, this.assigned, nextState) : [move];
+    const { results } = await this.commitIfHeld([...moves, ...operations]);
+    this.isEnded = true;
     return results.slice(moves.length);
   }
 
   private async requireDelayedRelease(): Promise<void> {
-    const { version, shift } = this.context;
-    await retryTransient(() => version.refresh({ signal: shift.signal }), shift.signal);
-    if (version.known >= STRICT_QUEUES_LEVEL) return;
-    const message = `release({ delayMs }) needs cluster version ${STRICT_QUEUES_LEVEL}: upgrade all replicas. Nothing was done`;
+    const { versionCache, session } = this.context;
+    await retryTransient(() => versionCache.refresh({ signal: session.signal }), session.signal);
+    if (versionCache.known >= STRICT_QUEUES_VERSION) return;
+    const message = `release({ delayMs }) needs cluster version ${STRICT_QUEUES_VERSION}: upgrade all replicas. Nothing was done`;
     throw new KvdError('KVD_LEVEL_TOO_LOW', message, 'not-done');
   }
 
   /** Applies the operations if this worker still holds the job. */
-  private async change(operations: readonly TxnOperation[]): Promise<TxnResult> {
-    const { kv, keys, shift } = this.context;
-    const change = keys.whileHeld(this.id, this.given.claim, ...operations);
+  private async commitIfHeld(operations: readonly TxnOperation[]): Promise<TxnResult> {
+    const { kv, keys, session } = this.context;
+    const change = keys.ifClaimed(this.id, this.assigned.claim, ...operations);
     const done = await commitResolvingOutcome(
       kv,
       () => commit(kv, change),
-      () => shift.signal,
+      () => session.signal,
     );
     if (done.succeeded) return done;
-    throw this.lose();
+    throw this.markLost();
   }
 }
 

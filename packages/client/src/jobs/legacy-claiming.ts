@@ -6,7 +6,7 @@
  * Why: the job is never lost, and the client that moves it knows that no other client does.
  */
 import {
-  dataIn,
+  jobDataOf,
   type JobRecord,
   journalDigits,
   type JobTransition,
@@ -17,7 +17,7 @@ import {
 import type { Entry } from '../entry.js';
 import { compare, op } from '../txn.js';
 import { recordIn } from './job-view.js';
-import { commit, type Operations } from './operations.js';
+import { commit, type QueueClient } from './operations.js';
 import { LINEARIZABLE, commitResolvingOutcome } from './retry.js';
 import type { WorkerSession } from './worker-session.js';
 
@@ -26,35 +26,35 @@ export type AssignedJob = Pick<StoredJob, 'id' | 'attempt' | 'claim' | 'record' 
 
 /** Claims up to the given number of jobs that are ready to start, in order. */
 export async function claimJobs(
-  kv: Operations,
+  kv: QueueClient,
   keys: QueueKeys,
   session: WorkerSession,
   limit: number,
 ): Promise<readonly AssignedJob[]> {
-  const due = { from: keys.of('later'), to: keys.of('later', journalDigits(Date.now())) };
-  const taken: AssignedJob[] = [];
-  for (const range of [due, { prefix: keys.of('ready') }])
-    for await (const place of kv.scan({ ...LINEARIZABLE, ...range, limit: 4 * limit })) {
-      if (taken.length === limit) return taken;
-      const job = await claimJob(kv, keys, session, place);
-      if (job !== null) taken.push(job);
+  const due = { from: keys.keyOf('later'), to: keys.keyOf('later', journalDigits(Date.now())) };
+  const claimed: AssignedJob[] = [];
+  for (const range of [due, { prefix: keys.keyOf('ready') }])
+    for await (const queueEntry of kv.scan({ ...LINEARIZABLE, ...range, limit: 4 * limit })) {
+      if (claimed.length === limit) return claimed;
+      const job = await claimJob(kv, keys, session, queueEntry);
+      if (job !== null) claimed.push(job);
     }
-  return taken;
+  return claimed;
 }
 
 /** Returns null if another worker has claimed the job, or if it was deleted by hand. */
 async function claimJob(
-  kv: Operations,
+  kv: QueueClient,
   keys: QueueKeys,
   session: WorkerSession,
-  place: Entry,
+  queueEntry: Entry,
 ): Promise<AssignedJob | null> {
-  const id = place.text();
-  const running = JSON.stringify({ worker: session.name, place: Number(place.key.slice(-16)) });
+  const id = queueEntry.text();
+  const running = JSON.stringify({ worker: session.name, place: Number(queueEntry.key.slice(-16)) });
   const change = kv
     .txn()
-    .if(compare.exists(session.key), compare.modRevision(place.key, '=', place.modRevision))
-    .then(op.delete(place.key), op.put(keys.of('running', id), running));
+    .if(compare.exists(session.key), compare.modRevision(queueEntry.key, '=', queueEntry.modRevision))
+    .then(op.delete(queueEntry.key), op.put(keys.keyOf('running', id), running));
   const { succeeded, revision: claim } = await commitResolvingOutcome(
     kv,
     () => change.commit(),
@@ -64,16 +64,16 @@ async function claimJob(
 }
 
 async function loadJob(
-  kv: Operations,
+  kv: QueueClient,
   keys: QueueKeys,
   id: string,
   claim: number,
 ): Promise<AssignedJob | null> {
   const [job, tries, notes] = await Promise.all(
-    (['job', 'tries', 'notes'] as const).map((kind) => kv.get(keys.of(kind, id), LINEARIZABLE)),
+    (['job', 'tries', 'notes'] as const).map((kind) => kv.get(keys.keyOf(kind, id), LINEARIZABLE)),
   );
   if (job === undefined) {
-    await kv.delete(keys.of('running', id));
+    await kv.delete(keys.keyOf('running', id));
     return null;
   }
   const attempt = Number(tries?.text() ?? 0) + 1;
@@ -81,54 +81,58 @@ async function loadJob(
 }
 
 /** Requeues stalled jobs: those whose worker has gone away without finishing them. */
-export async function requeueStalledJobs(kv: Operations, keys: QueueKeys): Promise<void> {
+export async function requeueStalledJobs(kv: QueueClient, keys: QueueKeys): Promise<void> {
   const liveWorkers = new Set<string>();
   // A key without a lease was restored by hand. Its worker is gone.
-  for await (const { key, lease } of kv.scan({ ...LINEARIZABLE, prefix: keys.of('worker'), keysOnly: true }))
+  for await (const { key, lease } of kv.scan({
+    ...LINEARIZABLE,
+    prefix: keys.keyOf('worker'),
+    keysOnly: true,
+  }))
     if (lease !== 0) liveWorkers.add(key);
-  for await (const entry of kv.scan({ ...LINEARIZABLE, prefix: keys.of('running') })) {
+  for await (const entry of kv.scan({ ...LINEARIZABLE, prefix: keys.keyOf('running') })) {
     // A value that was written by hand must not crash the workers.
     const name = /"worker":"([^"]*)"/.exec(entry.text())?.[1];
-    const worker = keys.of('worker', name);
+    const worker = keys.keyOf('worker', name);
     if (name === undefined || liveWorkers.has(worker)) continue;
-    const job = await loadJob(kv, keys, entry.key.slice(keys.of('running').length), entry.modRevision);
+    const job = await loadJob(kv, keys, entry.key.slice(keys.keyOf('running').length), entry.modRevision);
     if (job === null) continue;
-    const back = keys.whileHeld(job.id, job.claim, ...movesOf(keys, job, { to: 'delayed' }));
-    await commit(kv, { ...back, compares: [...back.compares, compare.lease(worker, '=', 0)] });
+    const requeue = keys.ifClaimed(job.id, job.claim, ...transitionOperations(keys, job, { to: 'delayed' }));
+    await commit(kv, { ...requeue, compares: [...requeue.compares, compare.lease(worker, '=', 0)] });
   }
 }
 
 /**
  * Returns the key operations that emulate `moveJob` of cluster version 6. A requeued job goes to the back of the queue.
  */
-export function movesOf(
+export function transitionOperations(
   keys: QueueKeys,
   job: AssignedJob,
   { to, value, delayMs }: JobTransition,
 ): readonly TxnOperation[] {
   const { id } = job;
-  const left = op.delete(keys.of('running', id));
+  const removeRunning = op.delete(keys.keyOf('running', id));
   switch (to) {
     case 'done':
-      return [left, ...keys.deletes(id, 'job', 'tries', 'notes')];
+      return [removeRunning, ...keys.deletes(id, 'job', 'tries', 'notes')];
     case 'waiting':
-      return [left, ...addAgain(keys, job)];
+      return [removeRunning, ...requeueOperations(keys, job)];
     case 'delayed':
-      return [left, op.add(keys.of('tries', id), 1), ...addAgain(keys, job, delayMs)];
+      return [removeRunning, op.add(keys.keyOf('tries', id), 1), ...requeueOperations(keys, job, delayMs)];
     case 'failed':
       return [
-        left,
-        op.put(keys.of('failed', id), JSON.stringify({ error: value, failedMs: Date.now(), place: 0 })),
+        removeRunning,
+        op.put(keys.keyOf('failed', id), JSON.stringify({ error: value, failedMs: Date.now(), place: 0 })),
       ];
   }
 }
 
-export function addAgain(
+export function requeueOperations(
   keys: QueueKeys,
   { id, record }: Pick<AssignedJob, 'id' | 'record'>,
   delayMs = 0,
 ): readonly TxnOperation[] {
-  const key = keys.of('job', id);
+  const key = keys.keyOf('job', id);
   const { attempts, backoffMs } = recordIn<JobRecord>({ key, value: record });
-  return [op.delete(key), op.enqueue(keys.queue, dataIn(record), { id, delayMs, attempts, backoffMs })];
+  return [op.delete(key), op.enqueue(keys.queue, jobDataOf(record), { id, delayMs, attempts, backoffMs })];
 }

@@ -1,7 +1,7 @@
 /** The client operations that queues and workers use, and the query for the jobs of a queue. */
 import type { JobsPage, JobsRequest, TxnParts } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
-import { type Caller, refuseOlder, unexpected } from '../requests/caller.js';
+import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from '../requests/caller.js';
 import type { Entry } from '../entry.js';
 import type { Leases } from '../lease.js';
 import type { GetOptions, MutationOptions, ReadOptions } from '../options.js';
@@ -11,7 +11,7 @@ import type { TxnResult } from '../txn.js';
 import type { Writes } from '../writes.js';
 
 /** The subset of the client that queues use. It is an interface to avoid an import cycle: the client imports queues. */
-export interface Operations extends Pick<Reads, 'count' | 'history' | 'scan'>, Pick<Writes, 'put' | 'txn'> {
+export interface QueueClient extends Pick<Reads, 'count' | 'history' | 'scan'>, Pick<Writes, 'put' | 'txn'> {
   readonly lease: Leases;
   get(key: Bytes, options?: GetOptions): Promise<Entry | undefined>;
   delete(key: Bytes, options?: MutationOptions): Promise<unknown>;
@@ -20,7 +20,7 @@ export interface Operations extends Pick<Reads, 'count' | 'history' | 'scan'>, P
 }
 
 export function commit(
-  kv: Operations,
+  kv: QueueClient,
   { compares, success, failure }: TxnParts,
   options?: MutationOptions,
 ): Promise<TxnResult> {
@@ -47,9 +47,9 @@ export function jobQueryFor(caller: Caller, queue: string): QueryJobs {
         { type: 'jobs', queue, of, name, after, limit, consistency: caller.consistency(options) },
         (response) => {
           if (response.type === 'jobs') return response;
-          throw unexpected(response, 'not-done');
+          throw unexpectedResponse(response, 'not-done');
         },
         options,
       )
-      .catch(refuseOlder);
+      .catch(rethrowAsVersionTooLow);
 }

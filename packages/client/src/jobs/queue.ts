@@ -2,7 +2,7 @@
 import {
   checkOptions,
   checkUnambiguousZone,
-  dataIn,
+  jobDataOf,
   type EnqueueDone,
   type EnqueueOptions,
   WORKER_CONCURRENCY_MAX,
@@ -19,14 +19,14 @@ import {
   type ScheduleOptions,
   type Timetable,
   type TxnParts,
-  whyCancelled,
+  cancellationReason,
 } from '@kvd/protocol';
 import type { HeldResources } from '../held-resources.js';
-import { bad, checkObject, checkSignal } from '../checks.js';
+import { badRequest, checkObject, checkSignal } from '../checks.js';
 import { onAbort } from '../abort.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
 import { op } from '../txn.js';
-import type { ClusterVersion } from './cluster-version.js';
+import type { ClusterVersionCache } from './cluster-version.js';
 import {
   idIn,
   type JobView,
@@ -38,10 +38,10 @@ import {
   withJson,
 } from './job-view.js';
 import type { Jsonified } from './json-types.js';
-import { addAgain } from './legacy-claiming.js';
-import { type QueryJobs, commit, type Operations } from './operations.js';
+import { requeueOperations } from './legacy-claiming.js';
+import { type QueryJobs, commit, type QueueClient } from './operations.js';
 import { pause, LINEARIZABLE } from './retry.js';
-import { resultOf, type ResultOptions } from './result.js';
+import { waitForResult, type ResultOptions } from './result.js';
 import { TransactionBatcher } from './transaction-batcher.js';
 import { type Handler, Worker, type WorkOptions } from './worker.js';
 
@@ -95,23 +95,24 @@ const MUTATION_OPTIONS: readonly string[] = ['timeoutMs', 'signal', 'principal',
 export class Queue<Data = unknown> {
   private readonly keys: QueueKeys;
   private readonly keepMs: number;
-  private readonly adds: TransactionBatcher;
+  private readonly addBatcher: TransactionBatcher;
 
   /** @internal */
   constructor(
-    private readonly kv: Operations,
-    private readonly ask: QueryJobs,
-    private readonly belongings: HeldResources,
-    private readonly version: ClusterVersion,
+    private readonly kv: QueueClient,
+    private readonly queryJobs: QueryJobs,
+    private readonly resources: HeldResources,
+    private readonly versionCache: ClusterVersionCache,
     readonly name: string,
     options: QueueOptions,
   ) {
     const { keepMs = 0, ...others } = checkObject('options', options);
     const [unknown] = Object.keys(others);
-    if (unknown !== undefined) throw bad(`a queue has no option '${unknown}'; the only option is keepMs`);
+    if (unknown !== undefined)
+      throw badRequest(`a queue has no option '${unknown}'; the only option is keepMs`);
     this.keys = new QueueKeys(name);
     this.keepMs = keepMs;
-    this.adds = new TransactionBatcher(kv, () => AbortSignal.timeout(OUTCOME_TIMEOUT_MS));
+    this.addBatcher = new TransactionBatcher(kv, () => AbortSignal.timeout(OUTCOME_TIMEOUT_MS));
   }
 
   /**
@@ -125,30 +126,30 @@ export class Queue<Data = unknown> {
     options: EnqueueOptions & MutationOptions = {},
     ...more: readonly never[]
   ): Promise<{ readonly id: string; readonly added: boolean }> {
-    this.refuseNamed(data, options, more.length);
-    const given = { ...checkObject('options', options) };
-    const job: EnqueueOptions = Object.fromEntries(ADD_OPTIONS.map((name) => [name, given[name]]));
-    for (const name of ADD_OPTIONS) delete given[name];
+    this.rejectNamedJob(data, options, more.length);
+    const mutationOptions = { ...checkObject('options', options) };
+    const job: EnqueueOptions = Object.fromEntries(ADD_OPTIONS.map((name) => [name, mutationOptions[name]]));
+    for (const name of ADD_OPTIONS) delete mutationOptions[name];
     const enqueue = op.enqueue(this.name, data, { ...job, keepMs: job.keepMs ?? this.keepMs });
-    const isPlain = Object.values(given).every((value) => value === undefined);
+    const isPlain = Object.values(mutationOptions).every((value) => value === undefined);
     const done = isPlain
-      ? await this.adds.add(enqueue)
-      : (await this.kv.txn().then(enqueue).commit(given)).results[0];
+      ? await this.addBatcher.add(enqueue)
+      : (await this.kv.txn().then(enqueue).commit(mutationOptions)).results[0];
     const { id, added } = done as EnqueueDone;
     return { id, added };
   }
 
   /** Rejects BullMQ-style calls, add(name, data, options), whose second argument would be lost here. */
-  private refuseNamed(data: unknown, options: object, more: number): void {
+  private rejectNamedJob(data: unknown, options: object, more: number): void {
     const known = [...ADD_OPTIONS, ...MUTATION_OPTIONS];
     const unknown = Object.keys(options ?? {}).find((name) => !known.includes(name));
     if (typeof data === 'string' && (more > 0 || unknown !== undefined))
-      throw bad(
+      throw badRequest(
         `add('${data}', { … }): a job has no name here, so the data comes first. Write ` +
           `kv.queue('${data}').add({ … }), or queue.add({ name: '${data}', … })`,
       );
     if (unknown !== undefined)
-      throw bad(`add has no option '${unknown}'; expected one of ${ADD_OPTIONS.join(', ')}`);
+      throw badRequest(`add has no option '${unknown}'; expected one of ${ADD_OPTIONS.join(', ')}`);
   }
 
   /**
@@ -159,15 +160,16 @@ export class Queue<Data = unknown> {
   work(handler: Handler<Data>, options: WorkOptions<Data> = {}): Worker<Data> {
     const { concurrency = 1, ttlMs = TTL_MS, onFailed, signal, ...others } = checkObject('options', options);
     checkSignal(signal);
-    for (const name of Object.keys(others)) throw bad(`work has no option '${name}'`);
-    if (typeof handler !== 'function') throw bad('work: expected a function');
-    if (onFailed !== undefined && typeof onFailed !== 'function') throw bad('onFailed: expected a function');
+    for (const name of Object.keys(others)) throw badRequest(`work has no option '${name}'`);
+    if (typeof handler !== 'function') throw badRequest('work: expected a function');
+    if (onFailed !== undefined && typeof onFailed !== 'function')
+      throw badRequest('onFailed: expected a function');
     if (!Number.isInteger(concurrency) || concurrency < 1 || concurrency > WORKER_CONCURRENCY_MAX)
-      throw bad(`concurrency: ${concurrency} is not an integer from 1 to ${WORKER_CONCURRENCY_MAX}`);
+      throw badRequest(`concurrency: ${concurrency} is not an integer from 1 to ${WORKER_CONCURRENCY_MAX}`);
     if (!Number.isInteger(ttlMs) || ttlMs < LEASE_TTL_MS_MIN || ttlMs > LEASE_TTL_MS_MAX)
-      throw bad(`ttlMs: ${ttlMs} is not an integer from ${LEASE_TTL_MS_MIN} to ${LEASE_TTL_MS_MAX}`);
-    const { kv, ask, keys, belongings, keepMs, version } = this;
-    const context = { kv, ask, keys, belongings, keepMs, version };
+      throw badRequest(`ttlMs: ${ttlMs} is not an integer from ${LEASE_TTL_MS_MIN} to ${LEASE_TTL_MS_MAX}`);
+    const { kv, queryJobs, keys, resources, keepMs, versionCache } = this;
+    const context = { kv, queryJobs, keys, resources, keepMs, versionCache };
     const worker = new Worker<Data>(context, handler, { concurrency, ttlMs, ...(onFailed && { onFailed }) });
     if (signal?.aborted) void worker.close();
     else if (signal !== undefined) onAbort(signal, () => void worker.close());
@@ -176,7 +178,7 @@ export class Queue<Data = unknown> {
 
   /** Returns the job with this id, in any state, or undefined if there is none. */
   async get(id: string, options?: ReadOptions): Promise<JobView<Data> | undefined> {
-    const { jobs } = await this.ask({ of: 'one', name: id }, options);
+    const { jobs } = await this.queryJobs({ of: 'one', name: id }, options);
     return jobs[0] && viewOf<Data>(jobs[0]);
   }
 
@@ -186,10 +188,10 @@ export class Queue<Data = unknown> {
     ...options
   }: { readonly state?: JobState } & ReadOptions = {}): AsyncGenerator<JobView<Data>, void, void> {
     if (state !== undefined && !LISTED_STATES.includes(state))
-      throw bad(`state: '${state}' is not one of ${LISTED_STATES.join(', ')}`);
+      throw badRequest(`state: '${state}' is not one of ${LISTED_STATES.join(', ')}`);
     for (const of of state === undefined ? LISTED_STATES : [state])
       for (let name: string | null = ''; name !== null; ) {
-        const page: JobsPage = await this.ask({ of, name }, options);
+        const page: JobsPage = await this.queryJobs({ of, name }, options);
         for (const job of page.jobs) yield viewOf<Data>(job);
         name = page.next;
       }
@@ -204,7 +206,7 @@ export class Queue<Data = unknown> {
    */
   async result(id: string, options: ResultOptions = {}): Promise<unknown> {
     checkOptions(options);
-    return resultOf(this.kv, this.ask, this.keys, id, options);
+    return waitForResult(this.kv, this.queryJobs, this.keys, id, options);
   }
 
   /**
@@ -212,21 +214,24 @@ export class Queue<Data = unknown> {
    * the job is running, its `signal` fires and it can no longer complete.
    */
   async cancel(id: string, options: MutationOptions = {}): Promise<boolean> {
-    return this.change(this.keys.cancel(id), { ...options, reason: whyCancelled(options.reason) });
+    return this.commitSetting(this.keys.cancel(id), {
+      ...options,
+      reason: cancellationReason(options.reason),
+    });
   }
 
   /** Stops dispatching jobs to workers until resume() is called. Running jobs continue. */
   async pause(options?: MutationOptions): Promise<void> {
-    await this.change(this.keys.pause(true), options);
+    await this.commitSetting(this.keys.pause(true), options);
   }
 
   async resume(options?: MutationOptions): Promise<void> {
-    await this.change(this.keys.pause(false), options);
+    await this.commitSetting(this.keys.pause(false), options);
   }
 
   /** Sets a rate limit on job starts, across all workers. Null removes the limit. */
   async setLimit(limit: QueueLimit | null, options?: MutationOptions): Promise<void> {
-    await this.change(this.keys.limit(limit), options);
+    await this.commitSetting(this.keys.limit(limit), options);
   }
 
   /** Returns whether the queue is paused, and its rate limit. */
@@ -260,20 +265,20 @@ export class Queue<Data = unknown> {
   ): Promise<void> {
     const { kv, keys, keepMs } = this;
     const declare = keys.schedule(id, timetable, data, { keepMs, ...options }, Date.now());
-    const stored = (await kv.get(keys.of('schedule', id), LINEARIZABLE))?.text();
+    const stored = (await kv.get(keys.keyOf('schedule', id), LINEARIZABLE))?.text();
     checkUnambiguousZone(timetable, stored);
     const reopen = keys.reopenSchedule(id, stored);
-    if (reopen !== null) await this.change(reopen);
-    await this.change(declare);
+    if (reopen !== null) await this.commitSetting(reopen);
+    await this.commitSetting(declare);
     for (
-      const late = AbortSignal.timeout(NEXT_RUN_TIMEOUT_MS);
-      !late.aborted;
-      await pause(NEXT_RUN_POLL_MS, late)
+      const timeout = AbortSignal.timeout(NEXT_RUN_TIMEOUT_MS);
+      !timeout.aborted;
+      await pause(NEXT_RUN_POLL_MS, timeout)
     ) {
-      const entry = await kv.get(keys.of('schedule', id), LINEARIZABLE);
+      const entry = await kv.get(keys.keyOf('schedule', id), LINEARIZABLE);
       const nextMs = entry ? recordIn<Partial<Schedule>>(entry).nextMs : 0;
       if (nextMs === null)
-        throw bad(
+        throw badRequest(
           `schedule '${id}' is stored, but the leader finds no next run for it. If the leader runs an older release, which may not know the expression or the time zone, upgrade it and call schedule() again`,
         );
       if (nextMs !== undefined) return;
@@ -289,10 +294,10 @@ export class Queue<Data = unknown> {
     checkOptions(options, ['revision']);
     const { kv, keys } = this;
     const found: Schedule<Data>[] = [];
-    for await (const entry of kv.scan({ ...options, prefix: keys.of('schedule') })) {
-      const id = idIn(entry, keys.of('schedule'));
+    for await (const entry of kv.scan({ ...options, prefix: keys.keyOf('schedule') })) {
+      const id = idIn(entry, keys.keyOf('schedule'));
       if (id === null) continue;
-      const data = await kv.get(keys.of('scheduled', id), options);
+      const data = await kv.get(keys.keyOf('scheduled', id), options);
       found.push(withJson(scheduleJson(id, entry.text(), data?.text())));
     }
     return found;
@@ -300,7 +305,7 @@ export class Queue<Data = unknown> {
 
   /** Removes a schedule. Returns false if there is no such schedule. Jobs that it has already added remain. */
   async unschedule(id: string, options?: MutationOptions): Promise<boolean> {
-    return this.change(this.keys.unschedule(id), options);
+    return this.commitSetting(this.keys.unschedule(id), options);
   }
 
   /** Counts the jobs in each state, all at one revision. */
@@ -309,13 +314,13 @@ export class Queue<Data = unknown> {
     const revision = await kv.revision(options);
     const count = (range: { prefix?: string; from?: string; to?: string }): Promise<number> =>
       kv.count({ ...options, ...range, revision });
-    const now = keys.of('later', journalDigits(Date.now()));
+    const now = keys.keyOf('later', journalDigits(Date.now()));
     const [ready, due, delayed, running, failed] = await Promise.all([
-      count({ prefix: keys.of('ready') }),
-      count({ from: keys.of('later'), to: now }),
-      count({ prefix: keys.of('later'), from: now }),
-      count({ prefix: keys.of('running') }),
-      count({ prefix: keys.of('failed') }),
+      count({ prefix: keys.keyOf('ready') }),
+      count({ from: keys.keyOf('later'), to: now }),
+      count({ prefix: keys.keyOf('later'), from: now }),
+      count({ prefix: keys.keyOf('running') }),
+      count({ prefix: keys.keyOf('failed') }),
     ]);
     return { waiting: ready + due, delayed, running, failed };
   }
@@ -323,14 +328,14 @@ export class Queue<Data = unknown> {
   /** Lists the jobs that have exhausted their attempts. */
   async *failed(options: ReadOptions = {}): AsyncGenerator<FailedJob<Data>, void, void> {
     checkOptions(options, ['revision']);
-    const prefix = this.keys.of('failed');
+    const prefix = this.keys.keyOf('failed');
     for await (const entry of this.kv.scan({ ...options, prefix })) {
       const id = idIn(entry, prefix);
       if (id === null) continue;
-      const stored = await this.kv.get(this.keys.of('job', id), options);
+      const stored = await this.kv.get(this.keys.keyOf('job', id), options);
       if (stored === undefined) continue;
       const failure = membersIn(entry);
-      const data = dataIn(stored.value);
+      const data = jobDataOf(stored.value);
       yield {
         id,
         data: data.parse() as Jsonified<Data>,
@@ -347,13 +352,13 @@ export class Queue<Data = unknown> {
    * @throws KvdError KVD_NOT_FOUND: no failed job has this id
    */
   async retry(id: string, options: MutationOptions = {}): Promise<void> {
-    if (!(await this.retryFailed(id, options))) throw this.noFailed(id);
+    if (!(await this.retryFailed(id, options))) throw this.noFailedJobError(id);
   }
 
   /** Like retry(), for all jobs that have failed so far. Resolves with their number. */
   async retryAll(options: MutationOptions = {}): Promise<number> {
     checkOptions(options);
-    const prefix = this.keys.of('failed');
+    const prefix = this.keys.keyOf('failed');
     const ids: string[] = [];
     for await (const entry of this.kv.scan({ ...LINEARIZABLE, prefix, keysOnly: true })) {
       const id = idIn(entry, prefix);
@@ -361,8 +366,8 @@ export class Queue<Data = unknown> {
     }
     let count = 0;
     while (ids.length > 0) {
-      const some = ids.splice(0, RETRY_BATCH_SIZE).map((id) => this.retryFailed(id, options));
-      count += (await Promise.all(some)).filter(Boolean).length;
+      const batch = ids.splice(0, RETRY_BATCH_SIZE).map((id) => this.retryFailed(id, options));
+      count += (await Promise.all(batch)).filter(Boolean).length;
     }
     return count;
   }
@@ -376,9 +381,12 @@ export class Queue<Data = unknown> {
     } catch (error) {
       if (!(error instanceof KvdError) || error.code !== 'KVD_LEVEL_TOO_LOW') throw error;
     }
-    const job = await kv.get(keys.of('job', id));
+    const job = await kv.get(keys.keyOf('job', id));
     if (job === undefined) return false;
-    const success = [...keys.deletes(id, 'failed', 'tries'), ...addAgain(keys, { id, record: job.value })];
+    const success = [
+      ...keys.deletes(id, 'failed', 'tries'),
+      ...requeueOperations(keys, { id, record: job.value }),
+    ];
     return (await commit(kv, { ...retry, success }, options)).succeeded;
   }
 
@@ -388,13 +396,13 @@ export class Queue<Data = unknown> {
    * @throws KvdError KVD_NOT_FOUND: no such job has this id
    */
   async drop(id: string, options: MutationOptions = {}): Promise<void> {
-    for (const drop of [this.keys.drop(id), this.keys.dropDone(id)])
+    for (const drop of [this.keys.removeFailed(id), this.keys.removeDone(id)])
       if ((await commit(this.kv, drop, options)).succeeded) return;
     const message = `queue '${this.name}' has no failed or finished job '${id}'`;
     throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
   }
 
-  private noFailed(id: string): KvdError {
+  private noFailedJobError(id: string): KvdError {
     return new KvdError('KVD_NOT_FOUND', `queue '${this.name}' has no failed job '${id}'`, 'not-done');
   }
 
@@ -402,8 +410,8 @@ export class Queue<Data = unknown> {
    * Commits a transaction and returns whether its conditions held.
    * @throws KvdError KVD_LEVEL_TOO_LOW: older replicas would ignore the change
    */
-  private async change(parts: TxnParts, options: MutationOptions = {}): Promise<boolean> {
-    await this.ask({ of: 'waiting', limit: 1 }, { ...options, ...LINEARIZABLE });
+  private async commitSetting(parts: TxnParts, options: MutationOptions = {}): Promise<boolean> {
+    await this.queryJobs({ of: 'waiting', limit: 1 }, { ...options, ...LINEARIZABLE });
     return (await commit(this.kv, parts, options)).succeeded;
   }
 }

@@ -2,7 +2,7 @@
 import { CANCELLED, type JobsPage, jsonMembers, KvdError, type QueueKeys } from '@kvd/protocol';
 import { checkTimeout } from '../checks.js';
 import { viewOf } from './job-view.js';
-import type { QueryJobs, Operations } from './operations.js';
+import type { QueryJobs, QueueClient } from './operations.js';
 import { LINEARIZABLE } from './retry.js';
 
 export interface ResultOptions {
@@ -12,26 +12,32 @@ export interface ResultOptions {
 }
 
 const LONG_POLL_MS = 30_000;
-const NOT_YET: Pick<JobsPage, 'jobs' | 'next'> = { jobs: [], next: '' };
+const NOT_FINISHED: Pick<JobsPage, 'jobs' | 'next'> = { jobs: [], next: '' };
 
-export async function resultOf(
-  kv: Operations,
-  ask: QueryJobs,
+export async function waitForResult(
+  kv: QueueClient,
+  queryJobs: QueryJobs,
   keys: QueueKeys,
   id: string,
   { timeoutMs, signal }: ResultOptions,
 ): Promise<unknown> {
   const untilMs =
     performance.now() + (timeoutMs === undefined ? Infinity : checkTimeout('timeoutMs', timeoutMs));
-  const late = new KvdError('KVD_TIMEOUT', `job '${id}' has not finished after ${timeoutMs} ms`, 'not-done');
+  const timeoutError = new KvdError(
+    'KVD_TIMEOUT',
+    `job '${id}' has not finished after ${timeoutMs} ms`,
+    'not-done',
+  );
   for (;;) {
     const leftMs = Math.min(LONG_POLL_MS, untilMs - performance.now());
-    if (leftMs <= 0) throw late;
-    const how = { ...LINEARIZABLE, timeoutMs: leftMs, ...(signal && { signal }) };
-    const { jobs, next } = await ask({ of: 'one', name: id, after: 1 }, how).catch((error: unknown) => {
-      if (error instanceof KvdError && error.code === 'KVD_TIMEOUT') return NOT_YET;
-      throw error;
-    });
+    if (leftMs <= 0) throw timeoutError;
+    const options = { ...LINEARIZABLE, timeoutMs: leftMs, ...(signal && { signal }) };
+    const { jobs, next } = await queryJobs({ of: 'one', name: id, after: 1 }, options).catch(
+      (error: unknown) => {
+        if (error instanceof KvdError && error.code === 'KVD_TIMEOUT') return NOT_FINISHED;
+        throw error;
+      },
+    );
     const job = jobs[0] && viewOf(jobs[0]);
     if (job?.state === 'failed')
       throw failed(
@@ -49,21 +55,21 @@ export async function resultOf(
  * Handles a job that was deleted with no result to retain. The history shows why: if it was deleted while it was
  * running, it completed.
  */
-async function outcomeFromHistory(kv: Operations, keys: QueueKeys, id: string): Promise<undefined> {
-  const [gone, left] = await Promise.all(
+async function outcomeFromHistory(kv: QueueClient, keys: QueueKeys, id: string): Promise<undefined> {
+  const [jobDeletion, runningDeletion] = await Promise.all(
     (['job', 'running'] as const).map(async (kind) => {
       let last: { readonly revision: number; readonly reason: string } | undefined;
-      for await (const change of kv.history({ ...LINEARIZABLE, key: keys.of(kind, id) }))
+      for await (const change of kv.history({ ...LINEARIZABLE, key: keys.keyOf(kind, id) }))
         if (change.events.some(({ type }) => type === 'delete')) last = change;
       return last;
     }),
   );
-  if (gone?.reason.startsWith(CANCELLED)) throw failed(id, gone.reason);
-  if (gone !== undefined && gone.revision === left?.revision) return undefined;
+  if (jobDeletion?.reason.startsWith(CANCELLED)) throw failed(id, jobDeletion.reason);
+  if (jobDeletion !== undefined && jobDeletion.revision === runningDeletion?.revision) return undefined;
   const message = `queue '${keys.queue}' has no job '${id}': it never existed, or its outcome is no longer retained`;
   throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
 }
 
-function failed(id: string, why: string): KvdError {
-  return new KvdError('KVD_JOB_FAILED', `job '${id}' has failed: ${why}`, 'not-done');
+function failed(id: string, reason: string): KvdError {
+  return new KvdError('KVD_JOB_FAILED', `job '${id}' has failed: ${reason}`, 'not-done');
 }

@@ -1,6 +1,6 @@
 /** Retry helpers for operations that must eventually succeed, however long the cluster is unavailable. */
 import { ERRORS, KvdError } from '@kvd/protocol';
-import type { Operations } from './operations.js';
+import type { QueueClient } from './operations.js';
 import { onAbort } from '../abort.js';
 import type { TxnResult } from '../txn.js';
 
@@ -44,7 +44,7 @@ export async function retryTransient<T>(task: () => Promise<T>, signal: AbortSig
  * only if it was definitely not applied.
  */
 export async function commitResolvingOutcome(
-  kv: Operations,
+  kv: QueueClient,
   change: () => Promise<TxnResult>,
   signal: () => AbortSignal,
 ): Promise<TxnResult> {

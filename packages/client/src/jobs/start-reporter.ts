@@ -7,7 +7,7 @@
  */
 import { journalDigits, KvdError, type QueueKeys, type TxnOperation } from '@kvd/protocol';
 import { compare, op } from '../txn.js';
-import type { Operations } from './operations.js';
+import type { QueueClient } from './operations.js';
 import { retryTransient } from './retry.js';
 
 interface Report {
@@ -21,7 +21,7 @@ export class StartReporter {
   private hasKey = false;
 
   constructor(
-    private readonly kv: Operations,
+    private readonly kv: QueueClient,
     private readonly keys: QueueKeys,
     private readonly worker: string,
     /** Aborts all retries. */
@@ -56,9 +56,9 @@ export class StartReporter {
   private async send(report: Report): Promise<void> {
     report.isSent = true;
     const { kv, keys, signal } = this;
-    const workerKey = keys.of('worker', this.worker);
+    const workerKey = keys.keyOf('worker', this.worker);
     // A report that is retried must not overwrite a later one.
-    const isHigher = compare.value(keys.of('started', this.worker), '<', journalDigits(report.claim));
+    const isHigher = compare.value(keys.keyOf('started', this.worker), '<', journalDigits(report.claim));
     const txn = kv
       .txn()
       .if(compare.exists(workerKey), ...(this.hasKey ? [isHigher] : []))
@@ -73,6 +73,6 @@ export class StartReporter {
 
   /** The value has a fixed length, so a token that has used up its quota can still write it. */
   private put(claim: number): TxnOperation {
-    return op.put(this.keys.of('started', this.worker), journalDigits(claim));
+    return op.put(this.keys.keyOf('started', this.worker), journalDigits(claim));
   }
 }

@@ -36,20 +36,20 @@ export class StepScope {
     return scope?.root === this.root && scope.isRunning ? scope : this.root;
   }
 
-  /** Allocates an id. If the call throws, `giveBack` must be called with the error. */
-  take(name: string): { readonly id: string; giveBack(error: unknown): void } {
+  /** Allocates an id. If the call throws, `release` must be called with the error. */
+  allocate(name: string): { readonly id: string; release(error: unknown): void } {
     let number = this.nextNumber.get(name) ?? 1;
     const idOf = (): string => this.prefix + (number === 1 ? name : `${name}#${number}`);
     while (this.taken.has(idOf())) number += 1;
     const id = idOf();
     this.taken.add(id);
     this.nextNumber.set(name, number + 1);
-    const giveBack = (error: unknown): void => {
+    const release = (error: unknown): void => {
       this.taken.delete(id);
       this.nextNumber.set(name, Math.min(number, this.nextNumber.get(name) ?? number));
       this.errors.set(id, [...this.errorsOf(id), error]);
     };
-    return { id, giveBack };
+    return { id, release };
   }
 
   isTaken(id: string): boolean {

@@ -28,7 +28,7 @@ export interface StepHost {
   /** Fires when no further step may start. */
   readonly signal: AbortSignal;
   /** Fails the job without further attempts. */
-  failForGood(error: KvdError): void;
+  failPermanently(error: KvdError): void;
 }
 
 export class Steps {
@@ -50,11 +50,11 @@ export class Steps {
   /** Resolves with a new copy of the stored result. */
   async run(name: string, task: () => unknown): Promise<unknown> {
     const scope = this.root.current();
-    const call = scope.take(name);
+    const call = scope.allocate(name);
     try {
       return JSON.parse(await this.resultOf(scope, call.id, name, task));
     } catch (error) {
-      call.giveBack(error);
+      call.release(error);
       throw error;
     }
   }
@@ -134,7 +134,7 @@ export class Steps {
     const step = `step '${id.slice(0, NAME_SHOWN_MAX)}'`;
     const message = `the result of ${step} cannot be stored, so the job is not retried: ${errorMessage(cause)}`;
     const error = withCause(new KvdError(code, message), cause);
-    this.host.failForGood(error);
+    this.host.failPermanently(error);
     return error;
   }
 }

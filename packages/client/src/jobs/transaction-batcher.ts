@@ -4,7 +4,7 @@
  */
 import { isQuotaError, KvdError, type TxnOperation } from '@kvd/protocol';
 import type { OperationDone } from '../txn.js';
-import type { Operations } from './operations.js';
+import type { QueueClient } from './operations.js';
 import { commitResolvingOutcome } from './retry.js';
 
 const OPERATIONS_MAX = 256;
@@ -21,7 +21,7 @@ export class TransactionBatcher {
   private waiting: Item[] = [];
 
   constructor(
-    private readonly kv: Operations,
+    private readonly kv: QueueClient,
     /**
      * Called when a response is lost. When the returned signal fires, an outcome that is still unknown stays unknown.
      */

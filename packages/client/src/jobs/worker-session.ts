@@ -5,13 +5,13 @@
 import { KvdError, type QueueKeys, type TxnOperation, withCause } from '@kvd/protocol';
 import type { Lease } from '../lease.js';
 import { op } from '../txn.js';
-import type { Operations } from './operations.js';
+import type { QueueClient } from './operations.js';
 import { StartReporter } from './start-reporter.js';
 
 export interface WorkerSessionOptions {
   readonly ttlMs: number;
   /** The concurrency: how many jobs the cluster may assign at a time. Null if the worker claims jobs itself. */
-  readonly room: number | null;
+  readonly concurrency: number | null;
   /** Whether the cluster counts only the attempts that the worker reports as started. */
   readonly reportsStarts: boolean;
 }
@@ -21,12 +21,12 @@ export class WorkerSession {
   readonly signal: AbortSignal;
   readonly name: string;
   /** The revision that created the worker's key. */
-  since = 0;
+  createRevision = 0;
   readonly starts: StartReporter;
   private readonly ended = new AbortController();
 
   private constructor(
-    private readonly kv: Operations,
+    private readonly kv: QueueClient,
     private readonly keys: QueueKeys,
     private readonly lease: Lease,
     abandoned: AbortSignal,
@@ -38,15 +38,18 @@ export class WorkerSession {
 
   /** `abandoned` fires when the worker stops waiting for the cluster. */
   static async begin(
-    kv: Operations,
+    kv: QueueClient,
     keys: QueueKeys,
-    { ttlMs, room, reportsStarts }: WorkerSessionOptions,
+    { ttlMs, concurrency, reportsStarts }: WorkerSessionOptions,
     abandoned: AbortSignal,
   ): Promise<WorkerSession> {
     const lease = await kv.lease.grant({ ttlMs, keepAlive: true, signal: abandoned });
     const session = new WorkerSession(kv, keys, lease, abandoned);
     try {
-      session.since = await session.make(room, reportsStarts ? [session.starts.register()] : []);
+      session.createRevision = await session.writeKey(
+        concurrency,
+        reportsStarts ? [session.starts.register()] : [],
+      );
       return session;
     } catch (error) {
       await session.end();
@@ -56,11 +59,11 @@ export class WorkerSession {
 
   /** The worker's key. */
   get key(): string {
-    return this.keys.of('worker', this.name);
+    return this.keys.keyOf('worker', this.name);
   }
 
   /** Writes the worker's key and returns the revision. */
-  async make(concurrency: number | null, others: readonly TxnOperation[] = []): Promise<number> {
+  async writeKey(concurrency: number | null, others: readonly TxnOperation[] = []): Promise<number> {
     // `room` is the stored name of the concurrency.
     const value = concurrency === null ? '' : JSON.stringify({ room: concurrency });
     const put = op.put(this.key, value, { lease: this.lease.id });
@@ -75,7 +78,7 @@ export class WorkerSession {
   async end(cause?: unknown): Promise<void> {
     if (this.ended.signal.aborted) return;
     // If the lease has expired, its abort reason explains why and takes precedence.
-    this.lease.checkTime();
+    this.lease.checkExpiry();
     const reason = new KvdError('KVD_LOCK_LOST', "the worker's session has ended", 'unknown');
     this.ended.abort(cause === undefined ? reason : withCause(reason, cause));
     this.lease.stopKeepAlive();

@@ -16,21 +16,21 @@ import {
   KvdError,
   LAST_WORKER_GONE,
   type QueueKeys,
-  STRICT_QUEUES_LEVEL,
+  STRICT_QUEUES_VERSION,
   WORKER_GONE,
 } from '@kvd/protocol';
 import { awaitingTaskName, newTaskName, runNamedTask } from '../awaiters.js';
 import type { HeldResources } from '../held-resources.js';
-import { bad } from '../checks.js';
+import { badRequest } from '../checks.js';
 import { onAbort } from '../abort.js';
 import type { CloseOptions } from '../options.js';
 import { settlesWithin } from '../timeouts.js';
-import type { ClusterVersion } from './cluster-version.js';
+import type { ClusterVersionCache } from './cluster-version.js';
 import { runIsolated } from './isolation.js';
 import { recordIn } from './job-view.js';
 import { type WorkerContext, Job } from './job.js';
 import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy-claiming.js';
-import type { QueryJobs, Operations } from './operations.js';
+import type { QueryJobs, QueueClient } from './operations.js';
 import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
 import { WorkerSession } from './worker-session.js';
 import { TransactionBatcher } from './transaction-batcher.js';
@@ -53,7 +53,7 @@ export interface WorkOptions<Data = unknown> {
 }
 
 /** The work on one job, from its delivery to the end of `onFailed`. */
-interface Task<Data> {
+interface JobTask<Data> {
   /** The application's callbacks run under this name, by which close() recognizes its caller. */
   readonly name: string;
   done: Promise<void>;
@@ -63,12 +63,12 @@ interface Task<Data> {
 }
 
 export interface QueueContext {
-  readonly kv: Operations;
-  readonly ask: QueryJobs;
+  readonly kv: QueueClient;
+  readonly queryJobs: QueryJobs;
   readonly keys: QueueKeys;
-  readonly belongings: HeldResources;
+  readonly resources: HeldResources;
   readonly keepMs: number;
-  readonly version: ClusterVersion;
+  readonly versionCache: ClusterVersionCache;
 }
 
 const RETRY_MS = 250;
@@ -80,8 +80,8 @@ const POLLS_PER_VERSION_CHECK = 50;
 /** The timeout of one long poll for jobs. */
 const LONG_POLL_MS = 30_000;
 /** Once no job runs, close() waits for the cluster for the rest of its timeout, within these bounds. */
-const LEAVE_MS_MIN = 1_000;
-const LEAVE_MS_MAX = 5_000;
+const DEREGISTER_MS_MIN = 1_000;
+const DEREGISTER_MS_MAX = 5_000;
 /** After these errors, the worker starts a new session with a new lease and continues. */
 const SESSION_RESTART_CODES: ReadonlySet<string> = new Set([
   'KVD_LOCK_LOST',
@@ -104,14 +104,14 @@ export class Worker<Data = unknown> {
   /** The jobs that this worker holds, with their claims. */
   private readonly jobs = new Map<Job<Data>, number>();
   /** One task for each job assigned to this worker that has not yet ended, by task name. */
-  private readonly tasks = new Map<string, Task<Data>>();
+  private readonly tasks = new Map<string, JobTask<Data>>();
   /**
    * The number of running handlers. A handler may continue after job.finish(), while the cluster dispatches the next
    * job.
    */
-  private handlers = 0;
+  private runningHandlers = 0;
   /** Jobs that wait for a handler to return. */
-  private readonly turns: (() => void)[] = [];
+  private readonly waitingForHandler: (() => void)[] = [];
   private readonly closedError = new KvdError('KVD_CLOSED', 'the worker is closed', 'unknown');
   /** The jobs that were running when the last lease expired, and why it did. */
   private expired: { readonly ids: ReadonlySet<string>; readonly reason: KvdError } | undefined;
@@ -121,13 +121,13 @@ export class Worker<Data = unknown> {
 
   /** @internal */
   constructor(
-    private readonly place: QueueContext,
+    private readonly queue: QueueContext,
     private readonly handler: Handler<Data>,
     private readonly options: Required<Pick<WorkOptions, 'concurrency' | 'ttlMs'>> &
       Pick<WorkOptions<Data>, 'onFailed'>,
   ) {
     this.signal = this.failure.signal;
-    const unregister = place.belongings.add(() => this.shutDown(performance.now(), undefined));
+    const unregister = queue.resources.add(() => this.shutDown(performance.now(), undefined));
     this.ended = this.run().finally(unregister);
   }
 
@@ -143,7 +143,7 @@ export class Worker<Data = unknown> {
     // Other queue libraries accept close(true) or close(5000). Ignoring such an argument would mean waiting without a
     // limit.
     if (typeof options === 'boolean' || typeof options === 'number')
-      throw bad('close takes its timeout as an option: close({ timeoutMs: 5_000 })');
+      throw badRequest('close takes its timeout as an option: close({ timeoutMs: 5_000 })');
     const untilMs = performance.now() + closeTimeoutOf('close', options);
     this.closing.abort();
     const caller = this.tasks.size === 0 ? undefined : this.tasks.get((await awaitingTaskName()) ?? '');
@@ -151,19 +151,22 @@ export class Worker<Data = unknown> {
   }
 
   /** Waits for all tasks but `caller`, and stops those that still run at `untilMs`. */
-  private async shutDown(untilMs: number, caller: Task<Data> | undefined): Promise<void> {
+  private async shutDown(untilMs: number, caller: JobTask<Data> | undefined): Promise<void> {
     this.closing.abort();
     if (caller !== undefined) caller.isClosing = true;
     const others = [...this.tasks.values()].filter((task) => caller === undefined || !task.isClosing);
     const othersDone = Promise.all(others.map(({ done }) => done));
     if (!(await settlesWithin(othersDone, untilMs - performance.now())))
       for (const task of this.tasks.values()) if (task !== caller) task.job?.stop(this.closedError);
-    const leaveMs = Math.min(Math.max(untilMs - performance.now(), LEAVE_MS_MIN), LEAVE_MS_MAX);
+    const deregisterMs = Math.min(
+      Math.max(untilMs - performance.now(), DEREGISTER_MS_MIN),
+      DEREGISTER_MS_MAX,
+    );
     if (caller === undefined) {
-      if (!(await settlesWithin(this.ended, leaveMs))) this.abandoned.abort(this.closedError);
+      if (!(await settlesWithin(this.ended, deregisterMs))) this.abandoned.abort(this.closedError);
       return;
     }
-    await settlesWithin(othersDone, leaveMs);
+    await settlesWithin(othersDone, deregisterMs);
     caller.isClosing = false;
     // The rest of the shutdown happens after the caller's job.
     void caller.done.then(() => this.close());
@@ -175,25 +178,30 @@ export class Worker<Data = unknown> {
     const onAbandoned = new Promise<void>((resolve) => onAbort(abandoned, resolve));
     while (!closed.aborted) {
       try {
-        const isOld = await this.isOld();
+        const isLegacyCluster = await this.isLegacyCluster();
         if (closed.aborted) return;
-        const { kv, keys, version } = this.place;
+        const { kv, keys, versionCache } = this.queue;
         const { concurrency, ttlMs } = this.options;
-        const room = isOld ? null : concurrency;
-        const reportsStarts = !isOld && version.known >= STRICT_QUEUES_LEVEL;
-        const session = await WorkerSession.begin(kv, keys, { ttlMs, room, reportsStarts }, abandoned);
+        const dispatchConcurrency = isLegacyCluster ? null : concurrency;
+        const reportsStarts = !isLegacyCluster && versionCache.known >= STRICT_QUEUES_VERSION;
+        const session = await WorkerSession.begin(
+          kv,
+          keys,
+          { ttlMs, concurrency: dispatchConcurrency, reportsStarts },
+          abandoned,
+        );
         const context: WorkerContext = {
-          ...this.place,
-          shift: session,
-          isOld,
-          ends: new TransactionBatcher(kv, () => session.signal),
+          ...this.queue,
+          session,
+          isLegacyCluster,
+          completions: new TransactionBatcher(kv, () => session.signal),
           get clusterVersion(): number {
-            return version.known;
+            return versionCache.known;
           },
         };
-        onAbort(session.signal, () => this.loseAll(session.signal.reason as KvdError));
+        onAbort(session.signal, () => this.markAllLost(session.signal.reason as KvdError));
         try {
-          await (isOld ? this.takeAll(context) : this.receiveJobs(context));
+          await (isLegacyCluster ? this.pollAndClaim(context) : this.receiveJobs(context));
           await Promise.race([Promise.all([...this.tasks.values()].map(({ done }) => done)), onAbandoned]);
         } catch (error) {
           await session.end(error);
@@ -207,10 +215,10 @@ export class Worker<Data = unknown> {
           await this.waitForQuota(error);
           continue;
         }
-        const isOver =
+        const isFatal =
           !isTransientError(error) && !(error instanceof KvdError && SESSION_RESTART_CODES.has(error.code));
-        if (isOver) {
-          this.stopForGood(error);
+        if (isFatal) {
+          this.stopPermanently(error);
           return;
         }
         await pause(RETRY_MS, closed);
@@ -221,36 +229,36 @@ export class Worker<Data = unknown> {
   /** Waits before retrying. Quota usage falls when results expire or jobs are dropped. */
   private async waitForQuota(error: unknown): Promise<void> {
     if (!this.hasWarnedOfQuota)
-      warn(`the worker of queue '${this.place.keys.queue}' is waiting for quota`, error, 'KVD_FORBIDDEN');
+      warn(`the worker of queue '${this.queue.keys.queue}' is waiting for quota`, error, 'KVD_FORBIDDEN');
     this.hasWarnedOfQuota = true;
     await pause(QUOTA_RETRY_MS, this.closing.signal);
   }
 
-  private stopForGood(error: unknown): void {
+  private stopPermanently(error: unknown): void {
     if (!this.closing.signal.aborted && getEventListeners(this.signal, 'abort').length === 0) {
       const code = error instanceof KvdError ? error.code : undefined;
-      warn(`the worker of queue '${this.place.keys.queue}' has stopped`, error, code);
+      warn(`the worker of queue '${this.queue.keys.queue}' has stopped`, error, code);
     }
     this.failure.abort(error);
   }
 
-  private loseAll(reason: KvdError): void {
-    const lost = [...this.jobs.keys()].filter((job) => !job.isOver);
-    for (const job of lost) job.lose(reason);
+  private markAllLost(reason: KvdError): void {
+    const lost = [...this.jobs.keys()].filter((job) => !job.isEnded);
+    for (const job of lost) job.markLost(reason);
     if (lost.length === 0 || reason.code !== 'KVD_LEASE_NOT_FOUND') return;
     this.expired = { ids: new Set(lost.map(({ id }) => id)), reason };
     const which = `job '${lost[0]?.id}'${lost.length > 1 ? ` and ${lost.length - 1} more` : ''}`;
-    warn(`${which} of queue '${this.place.keys.queue}' may run again`, reason, 'KVD_LOCK_LOST');
+    warn(`${which} of queue '${this.queue.keys.queue}' may run again`, reason, 'KVD_LOCK_LOST');
   }
 
   /** Returns whether the cluster is too old to dispatch jobs. Also refreshes the cluster version. */
-  private async isOld(): Promise<boolean> {
-    const { version, ask } = this.place;
+  private async isLegacyCluster(): Promise<boolean> {
+    const { versionCache, queryJobs } = this.queue;
     const { signal } = this.closing;
-    await version.refresh({ signal });
+    await versionCache.refresh({ signal });
     try {
       // This also shows whether the token may use the queue.
-      await ask({ of: 'waiting', limit: 1 }, { ...LINEARIZABLE, signal });
+      await queryJobs({ of: 'waiting', limit: 1 }, { ...LINEARIZABLE, signal });
       return false;
     } catch (error) {
       if (error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW') return true;
@@ -260,88 +268,95 @@ export class Worker<Data = unknown> {
 
   /** Long-polls for the jobs that the cluster dispatches and starts them, until the worker is closed. */
   private async receiveJobs(context: WorkerContext): Promise<void> {
-    const { shift: session } = context;
-    const { ask, version } = this.place;
-    const over = AbortSignal.any([this.closing.signal, session.signal]);
-    let after = session.since - 1;
+    const { session } = context;
+    const { queryJobs, versionCache } = this.queue;
+    const stopSignal = AbortSignal.any([this.closing.signal, session.signal]);
+    let after = session.createRevision - 1;
     const longPoll = async (consistency: 'stale' | 'linearizable', signal: AbortSignal): Promise<void> => {
-      const asked = { of: 'worker', name: session.name, after } as const;
+      const query = { of: 'worker', name: session.name, after } as const;
       const { jobs, next, revision } = await retryTransient(
-        () => ask(asked, { consistency, timeoutMs: LONG_POLL_MS, signal }),
+        () => queryJobs(query, { consistency, timeoutMs: LONG_POLL_MS, signal }),
         signal,
       );
       if (next === WORKER_GONE) throw new KvdError('KVD_LOCK_LOST', "the worker's key was deleted");
-      if (jobs.length > 0) await version.refreshIfStale({ signal });
+      if (jobs.length > 0) await versionCache.refreshIfStale({ signal });
       // The worker was touched, so the response lists all jobs that it still holds.
-      if (next === null) this.loseOthers(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
-      for (const job of jobs) if (job.claim > after) this.begin(context, job);
+      if (next === null) this.markOthersLost(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
+      for (const job of jobs) if (job.claim > after) this.startTask(context, job);
       after = Math.max(after, revision);
     };
-    while (!over.aborted)
-      await longPoll('stale', over).catch((error: unknown) => {
-        if (!over.aborted) throw error;
+    while (!stopSignal.aborted)
+      await longPoll('stale', stopSignal).catch((error: unknown) => {
+        if (!stopSignal.aborted) throw error;
       });
     if (session.signal.aborted) return;
-    await retryTransient(() => session.make(0), session.signal);
+    await retryTransient(() => session.writeKey(0), session.signal);
     await longPoll('linearizable', session.signal);
   }
 
-  private loseOthers(held: ReadonlySet<string>): void {
+  private markOthersLost(held: ReadonlySet<string>): void {
     for (const [job, claim] of this.jobs)
-      if (!held.has(`${claim} ${job.id}`) && !job.isLeaving && !job.isOver) job.lose();
+      if (!held.has(`${claim} ${job.id}`) && !job.isTransitioning && !job.isEnded) job.markLost();
   }
 
   /** Polls for jobs and claims them, until the cluster is upgraded to a version that dispatches jobs. */
-  private async takeAll(context: WorkerContext): Promise<void> {
-    const { kv, keys, shift: session } = context;
-    const over = AbortSignal.any([this.closing.signal, session.signal]);
-    for (let look = 1; !over.aborted; look += 1) {
+  private async pollAndClaim(context: WorkerContext): Promise<void> {
+    const { kv, keys, session } = context;
+    const stopSignal = AbortSignal.any([this.closing.signal, session.signal]);
+    for (let poll = 1; !stopSignal.aborted; poll += 1) {
       const free = this.options.concurrency - this.tasks.size;
       const jobs = free > 0 ? await claimJobs(kv, keys, session, free) : [];
-      for (const job of jobs) this.begin(context, job);
+      for (const job of jobs) this.startTask(context, job);
       if (jobs.length > 0) continue;
-      if (look % POLLS_PER_VERSION_CHECK === 0 && !(await this.isOld())) return;
+      if (poll % POLLS_PER_VERSION_CHECK === 0 && !(await this.isLegacyCluster())) return;
       await requeueStalledJobs(kv, keys);
-      await pause(POLL_INTERVAL_MS, over);
+      await pause(POLL_INTERVAL_MS, stopSignal);
     }
   }
 
-  private begin(context: WorkerContext, given: AssignedJob): void {
+  private startTask(context: WorkerContext, assigned: AssignedJob): void {
     const name = newTaskName();
-    const task: Task<Data> = { name, done: Promise.resolve() };
+    const task: JobTask<Data> = { name, done: Promise.resolve() };
     this.tasks.set(name, task);
-    task.done = this.doJob(context, given, task)
+    task.done = this.processJob(context, assigned, task)
       .catch(async (error: unknown) => {
         // Otherwise the job would stay assigned to this worker forever.
-        if (!(error instanceof KvdError && error.code === 'KVD_LOCK_LOST')) await context.shift.end(error);
+        if (!(error instanceof KvdError && error.code === 'KVD_LOCK_LOST')) await context.session.end(error);
       })
       .finally(() => this.tasks.delete(name));
   }
 
   /** Fetches a job that was too large to be delivered in a batch. Returns undefined if it was cancelled. */
-  private async whole(
+  private async fetchJob(
     { id, claim }: AssignedJob,
     { signal }: WorkerSession,
   ): Promise<AssignedJob | undefined> {
     const { jobs } = await retryTransient(
-      () => this.place.ask({ of: 'one', name: id }, { ...LINEARIZABLE, signal }),
+      () => this.queue.queryJobs({ of: 'one', name: id }, { ...LINEARIZABLE, signal }),
       signal,
     );
     return jobs.find((job) => job.claim === claim);
   }
 
-  private async doJob(context: WorkerContext, delivered: AssignedJob, task: Task<Data>): Promise<void> {
-    const given = delivered.record.length > 0 ? delivered : await this.whole(delivered, context.shift);
-    if (given === undefined || context.shift.signal.aborted) return;
+  private async processJob(
+    context: WorkerContext,
+    delivered: AssignedJob,
+    task: JobTask<Data>,
+  ): Promise<void> {
+    const assigned =
+      delivered.record.length > 0 ? delivered : await this.fetchJob(delivered, context.session);
+    if (assigned === undefined || context.session.signal.aborted) return;
     const { record, problem } = readJob(
-      given,
-      this.expired?.ids.has(given.id) ? this.expired.reason : undefined,
+      assigned,
+      this.expired?.ids.has(assigned.id) ? this.expired.reason : undefined,
     );
-    const job = new Job<Data>(context, given, record, task.name);
-    this.jobs.set(job, given.claim);
+    const job = new Job<Data>(context, assigned, record, task.name);
+    this.jobs.set(job, assigned.claim);
     task.job = job;
     try {
-      await (problem === undefined ? this.attempt(job, context, given, task) : this.fail(job, problem, task));
+      await (problem === undefined
+        ? this.attempt(job, context, assigned, task)
+        : this.fail(job, problem, task));
     } finally {
       this.jobs.delete(job);
     }
@@ -350,19 +365,19 @@ export class Worker<Data = unknown> {
   private async attempt(
     job: Job<Data>,
     context: WorkerContext,
-    given: AssignedJob,
-    task: Task<Data>,
+    assigned: AssignedJob,
+    task: JobTask<Data>,
   ): Promise<void> {
     let returned: unknown;
     try {
-      const run = (): Promise<unknown> => this.runWithinConcurrency(job, context, given.claim, task);
-      returned = await (isIsolated(given) ? runIsolated(run, [this.closing.signal, job.signal]) : run());
+      const run = (): Promise<unknown> => this.runWithinConcurrency(job, context, assigned.claim, task);
+      returned = await (isIsolated(assigned) ? runIsolated(run, [this.closing.signal, job.signal]) : run());
     } catch (error) {
       return error === this.closedError ? job.release() : this.fail(job, error, task);
     }
-    await job.end(returned, (why) => {
+    await job.complete(returned, (reason) => {
       if (!this.hasWarnedOfResult)
-        warn(`job '${job.id}' is done, but its result is not kept`, why, 'KVD_BAD_REQUEST');
+        warn(`job '${job.id}' is done, but its result is not kept`, reason, 'KVD_BAD_REQUEST');
       this.hasWarnedOfResult = true;
     });
   }
@@ -372,32 +387,32 @@ export class Worker<Data = unknown> {
     job: Job<Data>,
     context: WorkerContext,
     claim: number,
-    task: Task<Data>,
+    task: JobTask<Data>,
   ): Promise<unknown> {
-    if (this.handlers < this.options.concurrency) this.handlers += 1;
-    else await new Promise<void>((resolve) => this.turns.push(resolve));
+    if (this.runningHandlers < this.options.concurrency) this.runningHandlers += 1;
+    else await new Promise<void>((resolve) => this.waitingForHandler.push(resolve));
     try {
-      if (this.closing.signal.aborted || job.isOver) throw this.closedError;
-      if (!context.isOld && context.clusterVersion >= STRICT_QUEUES_LEVEL) {
-        const { shift: session } = context;
+      if (this.closing.signal.aborted || job.isEnded) throw this.closedError;
+      if (!context.isLegacyCluster && context.clusterVersion >= STRICT_QUEUES_VERSION) {
+        const { session } = context;
         await session.starts.report(claim).catch((error: unknown) => session.end(error));
         if (job.signal.aborted) throw this.closedError;
       }
       const { handler } = this;
       return await job.run(() => runNamedTask(task.name, () => handler(job)));
     } finally {
-      const next = this.turns.shift();
-      if (next === undefined) this.handlers -= 1;
+      const next = this.waitingForHandler.shift();
+      if (next === undefined) this.runningHandlers -= 1;
       else next();
     }
   }
 
-  private async fail(job: Job<Data>, error: unknown, task: Task<Data>): Promise<void> {
+  private async fail(job: Job<Data>, error: unknown, task: JobTask<Data>): Promise<void> {
     if (!(await job.fail(error))) return;
     const { onFailed } = this.options;
     try {
       if (onFailed === undefined)
-        warn(`job '${job.id}' of queue '${this.place.keys.queue}' has failed`, error);
+        warn(`job '${job.id}' of queue '${this.queue.keys.queue}' has failed`, error);
       else await runNamedTask(task.name, () => onFailed(job, error));
     } catch (thrown) {
       warn(`onFailed has failed for job '${job.id}'`, thrown);
@@ -410,22 +425,22 @@ export class Worker<Data = unknown> {
  * job earlier, if it did.
  */
 function readJob(
-  given: AssignedJob,
+  assigned: AssignedJob,
   cause: KvdError | undefined,
 ): {
   readonly record: JobRecord;
   readonly problem?: unknown;
 } {
   try {
-    const key = `job '${given.id}'`;
-    const record = recordIn<JobRecord>({ key, value: given.record });
+    const key = `job '${assigned.id}'`;
+    const record = recordIn<JobRecord>({ key, value: assigned.record });
     // Without its notes, a job would repeat the steps that it has completed.
-    if (given.notes.length > 0) recordIn({ key, value: given.notes });
+    if (assigned.notes.length > 0) recordIn({ key, value: assigned.notes });
     if (!hasValidOptions(record))
       throw new Error(`${key} has options that are not valid: was it edited by hand?`);
     return {
       record,
-      ...(countedAttempt(given) > record.attempts && {
+      ...(countedAttempt(assigned) > record.attempts && {
         problem: new Error(LAST_WORKER_GONE, cause && { cause }),
       }),
     };

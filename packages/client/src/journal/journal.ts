@@ -12,8 +12,8 @@ import {
   TXN_OPERATIONS_MAX,
 } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
-import { bad, checkFields, checkObject, checkWhole } from '../checks.js';
-import { type Caller, refuseOlder, unexpected } from '../requests/caller.js';
+import { badRequest, checkFields, checkObject, checkNonNegativeInteger } from '../checks.js';
+import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from '../requests/caller.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';
 import { asDone, type DeleteResult } from '../results.js';
@@ -33,7 +33,7 @@ export class Journal {
   constructor(
     readonly name: string,
     private readonly caller: Caller,
-    private readonly parts: ClientContext,
+    private readonly context: ClientContext,
   ) {
     checkJournalName(name);
   }
@@ -56,7 +56,7 @@ export class Journal {
     values: readonly Bytes[],
     options?: MutationOptions,
   ): Promise<{ readonly first: number; readonly last: number }> {
-    if (!Array.isArray(values) || values.length === 0) throw bad('appendAll needs a list of entries');
+    if (!Array.isArray(values) || values.length === 0) throw badRequest('appendAll needs a list of entries');
     if (values.length > TXN_OPERATIONS_MAX)
       throw new KvdError(
         'KVD_TOO_LARGE',
@@ -75,8 +75,9 @@ export class Journal {
    * @throws KvdError KVD_COMPACTED: the next entry to read existed but has been trimmed
    */
   read(options: JournalReadOptions = {}): AsyncGenerator<JournalEntry, void, void> {
-    const page = (from: number, limit: number, how: ReadOptions) => this.page(from, limit, how);
-    return readJournal(this.name, this.parts, page, checkObject('options', options));
+    const page = (from: number, limit: number, readOptions: ReadOptions) =>
+      this.page(from, limit, readOptions);
+    return readJournal(this.name, this.context, page, checkObject('options', options));
   }
 
   /** Returns the indexes of the oldest retained entry and of the last entry ever appended. */
@@ -89,10 +90,10 @@ export class Journal {
   async trim(range: { readonly before: number }, options: MutationOptions = {}): Promise<DeleteResult> {
     const { before } = checkObject('trim', range);
     checkFields('trim has no option', range, ['before']);
-    checkWhole('before', before);
+    checkNonNegativeInteger('before', before);
     const prefix = journalPrefix(this.name);
     const keys = { from: prefix + journalDigits(0), to: prefix + journalDigits(before) };
-    return this.parts.writes.deleteRange(keys, { ...options, inParts: true });
+    return this.context.writes.deleteRange(keys, { ...options, inParts: true });
   }
 
   /**
@@ -104,9 +105,9 @@ export class Journal {
     const { keepEntries = 0, keepMs = 0, ...others } = checkObject('retention', retention);
     const [unknown] = Object.keys(others);
     if (unknown !== undefined)
-      throw bad(`setRetention has no option '${unknown}'; expected keepEntries or keepMs`);
-    checkWhole('keepEntries', keepEntries);
-    checkWhole('keepMs', keepMs);
+      throw badRequest(`setRetention has no option '${unknown}'; expected keepEntries or keepMs`);
+    checkNonNegativeInteger('keepEntries', keepEntries);
+    checkNonNegativeInteger('keepMs', keepMs);
     await this.caller.mutate(
       { type: 'keep-journal', journal: this.name, keepEntries, keepMs },
       asDone,
@@ -126,14 +127,14 @@ export class Journal {
   private page(from: number, limit: number, options: ReadOptions): Promise<JournalPage> {
     const consistency = this.caller.consistency(options);
     const task = { type: 'journal', consistency, journal: this.name, from, limit } as const;
-    return this.caller.submit(task, asPage, options).catch(refuseOlder);
+    return this.caller.submit(task, asPage, options).catch(rethrowAsVersionTooLow);
   }
 }
 
 function asBounds(response: Response): { readonly first: number; readonly last: number } {
   const results = response.type === 'result' && response.result.type === 'txn' ? response.result.results : [];
   const [first, last] = [results[0], results.at(-1)];
-  if (first?.type !== 'appended' || last?.type !== 'appended') throw unexpected(response, 'unknown');
+  if (first?.type !== 'appended' || last?.type !== 'appended') throw unexpectedResponse(response, 'unknown');
   return { first: first.index, last: last.index };
 }
 
@@ -142,6 +143,6 @@ function asIndex(response: Response): { readonly index: number } {
 }
 
 function asPage(response: Response): JournalPage {
-  if (response.type !== 'journal') throw unexpected(response, 'not-done');
+  if (response.type !== 'journal') throw unexpectedResponse(response, 'not-done');
   return response;
 }

@@ -1,6 +1,6 @@
 /** Lists journals. */
 import type { JournalsPage, JournalState, Response } from '@kvd/protocol';
-import { type Caller, refuseOlder, unexpected } from '../requests/caller.js';
+import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from '../requests/caller.js';
 import type { ReadOptions } from '../options.js';
 
 export type { JournalState };
@@ -12,7 +12,7 @@ export async function* listJournals(
   const consistency = caller.consistency(options);
   for (let after = ''; ; ) {
     const task = { type: 'journals', consistency, after } as const;
-    const { journals, more } = await caller.submit(task, asPage, options).catch(refuseOlder);
+    const { journals, more } = await caller.submit(task, asPage, options).catch(rethrowAsVersionTooLow);
     yield* journals;
     after = journals.at(-1)?.name ?? '';
     if (!more || after === '') return;
@@ -20,6 +20,6 @@ export async function* listJournals(
 }
 
 function asPage(response: Response): JournalsPage {
-  if (response.type !== 'journals') throw unexpected(response, 'not-done');
+  if (response.type !== 'journals') throw unexpectedResponse(response, 'not-done');
   return response;
 }

@@ -14,9 +14,9 @@ import {
   type JournalPage,
   journalPrefix,
   KvdError,
-  readJournalOn,
+  readJournalAcrossGap,
 } from '@kvd/protocol';
-import { bad, checkFlag, checkSignal } from '../checks.js';
+import { badRequest, checkFlag, checkSignal } from '../checks.js';
 import type { ReadOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';
 import { JournalEntry } from './journal-entry.js';
@@ -31,34 +31,34 @@ export interface JournalReadOptions extends ReadOptions {
   readonly follow?: boolean;
 }
 
-type ReadPage = (from: number, limit: number, how: ReadOptions) => Promise<JournalPage>;
+type ReadPage = (from: number, limit: number, readOptions: ReadOptions) => Promise<JournalPage>;
 
 const PAGE_ENTRIES = 512;
 const RETRY_DELAY_MS = 250;
 
 export async function* readJournal(
   name: string,
-  { over, watch }: Pick<ClientContext, 'over' | 'watch'>,
+  { closedSignal, watch }: Pick<ClientContext, 'closedSignal' | 'watch'>,
   read: ReadPage,
   options: JournalReadOptions,
 ): AsyncGenerator<JournalEntry, void, void> {
-  const { from, follow = false, ...how } = options;
+  const { from, follow = false, ...readOptions } = options;
   if (from !== undefined && (!Number.isSafeInteger(from) || from < 1))
-    throw bad(`from: ${from} is not a valid entry index: indexes start at 1`);
+    throw badRequest(`from: ${from} is not a valid entry index: indexes start at 1`);
   checkFlag('follow', follow);
-  const signal = checkSignal(how.signal);
+  const signal = checkSignal(readOptions.signal);
   /** Whether the application has stopped the read. */
   const isStopped = (): boolean =>
-    over.aborted || (signal?.aborted === true && signal.reason?.name !== 'TimeoutError');
+    closedSignal.aborted || (signal?.aborted === true && signal.reason?.name !== 'TimeoutError');
   const prefix = journalPrefix(name);
   let next = from ?? 0;
   /** Without `follow`, entries appended during the read are excluded. Otherwise the loop might never end. */
   let end = Number.POSITIVE_INFINITY;
   /** At the end, a stale read is enough: the replica that reported a new entry also has it. */
-  const atEnd: ReadOptions = { consistency: 'stale', ...how };
+  const atEnd: ReadOptions = { consistency: 'stale', ...readOptions };
   /** The index of the first entry appended since the reader reached the end. */
   let firstNewIndex: number | null = null;
-  let page = await read(next, PAGE_ENTRIES, how);
+  let page = await read(next, PAGE_ENTRIES, readOptions);
   if (!follow) end = page.last;
   for (;;) {
     for (const entry of page.entries) {
@@ -74,13 +74,13 @@ export async function* readJournal(
         firstNewIndex = await waitForChange(watch, prefix, next, page.revision, signal);
       }
       if (follow && isStopped()) return;
-      const options = page.more ? how : atEnd;
-      page = await readJournalOn((from) => read(from, PAGE_ENTRIES, options), next, firstNewIndex);
+      const options = page.more ? readOptions : atEnd;
+      page = await readJournalAcrossGap((from) => read(from, PAGE_ENTRIES, options), next, firstNewIndex);
     } catch (error) {
       if (follow && isStopped()) return;
       if (!follow || !(error instanceof KvdError && ERRORS[error.code].retry)) throw error;
       // For instance, the cluster has no quorum. A reader in follow mode waits for it, as a watch does.
-      await sleep(RETRY_DELAY_MS, undefined, { signal: over }).catch(() => undefined);
+      await sleep(RETRY_DELAY_MS, undefined, { signal: closedSignal }).catch(() => undefined);
       page = { ...page, entries: [], more: true };
     }
   }

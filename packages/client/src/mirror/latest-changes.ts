@@ -16,7 +16,10 @@ export interface MirrorChange {
 }
 
 export class LatestChanges {
-  private readonly waiting = new Map<string, { readonly change: MirrorChange; readonly wasThere: boolean }>();
+  private readonly waiting = new Map<
+    string,
+    { readonly change: MirrorChange; readonly existedBefore: boolean }
+  >();
   /** Resumes after the changes already taken. A new iterator would first have to skip all deleted map entries. */
   private next = this.waiting.entries();
 
@@ -24,12 +27,12 @@ export class LatestChanges {
    * Records that a key changed from `before` to `entry`, at least one of which is defined. `name` is unique for each
    * key.
    */
-  note(name: string, before: Entry | undefined, entry: Entry | undefined): void {
+  record(name: string, before: Entry | undefined, entry: Entry | undefined): void {
     const { key = '', keyBytes = new Uint8Array(0) } = entry ?? before ?? {};
-    const wasThere = this.waiting.get(name)?.wasThere ?? before !== undefined;
+    const existedBefore = this.waiting.get(name)?.existedBefore ?? before !== undefined;
     // A changed key keeps its position in the order, so a key that changes constantly is still read.
-    if (entry !== undefined || wasThere)
-      this.waiting.set(name, { change: { key, keyBytes, entry }, wasThere });
+    if (entry !== undefined || existedBefore)
+      this.waiting.set(name, { change: { key, keyBytes, entry }, existedBefore });
     else this.waiting.delete(name);
   }
 

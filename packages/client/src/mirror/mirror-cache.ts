@@ -6,12 +6,12 @@ import type { WatchEvent } from '../watch/watch-event.js';
 /** Called for each key that changes. At least one of `before` and `entry` is defined. */
 export type OnChange = (name: string, before: Entry | undefined, entry: Entry | undefined) => void;
 
-export class MirrorCopy {
+export class MirrorCache {
   revision = 0;
   /** The entries by key string (the key's bytes as a latin1 string). */
   private entries = new Map<string, Entry>();
   /** The sorted key strings, or null if keys were added or deleted since the last sort. */
-  private names: readonly string[] | null = [];
+  private sortedKeys: readonly string[] | null = [];
 
   constructor(private readonly onChange: OnChange) {}
 
@@ -24,15 +24,15 @@ export class MirrorCopy {
   }
 
   /** True if these are exactly the keys in the copy, each with the same modRevision. */
-  has(keys: readonly Entry[]): boolean {
+  matches(keys: readonly Entry[]): boolean {
     if (keys.length !== this.size) return false;
     return keys.every((key) => this.get(key.keyBytes)?.modRevision === key.modRevision);
   }
 
   all(): Entry[] {
     // New keys are at the end, so the array is nearly sorted and this takes little more than linear time.
-    this.names ??= [...this.entries.keys()].sort((a, b) => (a < b ? -1 : 1));
-    return this.names.map((name) => this.entries.get(name) as Entry);
+    this.sortedKeys ??= [...this.entries.keys()].sort((a, b) => (a < b ? -1 : 1));
+    return this.sortedKeys.map((name) => this.entries.get(name) as Entry);
   }
 
   /**
@@ -43,7 +43,7 @@ export class MirrorCopy {
     if (revision <= this.revision) return;
     const before = this.entries;
     this.entries = new Map(found.map((entry) => [nameOf(entry.keyBytes), entry]));
-    this.names = [...this.entries.keys()];
+    this.sortedKeys = [...this.entries.keys()];
     this.revision = revision;
     for (const [name, entry] of before) if (!this.entries.has(name)) this.onChange(name, entry, undefined);
     for (const [name, entry] of this.entries) {
@@ -56,22 +56,22 @@ export class MirrorCopy {
   advance(events: readonly WatchEvent[], revision: number): void {
     const reached = this.revision;
     this.revision = Math.max(reached, revision);
-    for (const event of events) if (event.modRevision > reached) this.take(event);
+    for (const event of events) if (event.modRevision > reached) this.applyEvent(event);
   }
 
-  private take(event: WatchEvent): void {
+  private applyEvent(event: WatchEvent): void {
     const name = nameOf(event.key);
     const before = this.entries.get(name);
     if (event.value === undefined) {
       if (before === undefined) return;
       this.entries.delete(name);
-      this.names = null;
+      this.sortedKeys = null;
       this.onChange(name, before, undefined);
       return;
     }
     const { key, value, createRevision, modRevision, version, lease } = event;
     const entry = new Entry({ key, value, createRevision, modRevision, version, lease });
-    if (before === undefined) this.names = null;
+    if (before === undefined) this.sortedKeys = null;
     this.entries.set(name, entry);
     this.onChange(name, before, entry);
   }

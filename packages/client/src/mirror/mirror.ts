@@ -11,24 +11,24 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { checkNoOptions, checkOptions, ERRORS, KvdError, RANGE_OPTIONS, TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { type Bytes, toKeys } from '../bytes.js';
-import { checkObject, sharedOf } from '../checks.js';
+import { checkObject, commonOptionsOf } from '../checks.js';
 import type { Entry } from '../entry.js';
 import type { OperationOptions, RangeOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';
 import type { WatchBatch } from '../watch/watch.js';
 import type { WatchEvent } from '../watch/watch-event.js';
 import { WatchReader } from '../watch/watch-reader.js';
-import { MirrorCopy, type OnChange } from './mirror-cache.js';
+import { MirrorCache, type OnChange } from './mirror-cache.js';
 import { LatestChanges, type MirrorChange } from './latest-changes.js';
 
 /** Callbacks for client features that are built on a mirror. */
-export interface MirrorFeed {
+export interface MirrorCallbacks {
   /** Called when a key has changed. Changes that come from the watch are all reported, in order. */
   readonly onChange?: OnChange;
   /** Called when a new scan has replaced the copy, so changes may have been missed. */
   readonly onReplaced?: () => void;
   /** Called after each update, and when the mirror has ended. */
-  readonly onStep?: () => void;
+  readonly onUpdate?: () => void;
 }
 
 /** The keys that match all of prefix, from and to; `{ prefix: '' }` is every key. */
@@ -61,38 +61,42 @@ export class Mirror {
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
   /** Fires when the mirror has ended, to stop its background work. */
-  private readonly over = new AbortController();
-  private readonly copy = new MirrorCopy((name, before, entry) => {
-    for (const { changes } of this.readers) changes.note(name, before, entry);
-    this.feed.onChange?.(name, before, entry);
+  private readonly stopped = new AbortController();
+  private readonly cache = new MirrorCache((name, before, entry) => {
+    for (const { changes } of this.readers) changes.record(name, before, entry);
+    this.callbacks.onChange?.(name, before, entry);
   });
   private readonly readers = new Set<{
     readonly changes: LatestChanges;
     readonly reader: WatchReader<MirrorChange>;
   }>();
   /** The events of a revision that has only partly arrived. */
-  private begun: readonly WatchEvent[] = [];
+  private partialRevision: readonly WatchEvent[] = [];
   /** Callbacks to run at the next update. */
   private readonly waiting: (() => void)[] = [];
   /** The error that reads throw once the mirror has ended. */
-  private refusal: KvdError | null = null;
+  private endError: KvdError | null = null;
 
   private constructor(
-    private readonly parts: ClientContext,
+    private readonly context: ClientContext,
     private readonly range: RangeOptions,
-    private readonly feed: MirrorFeed,
+    private readonly callbacks: MirrorCallbacks,
   ) {
     this.signal = this.lost.signal;
   }
 
   /** @internal Resolves when the initial load is complete. */
-  static async open(parts: ClientContext, options: MirrorOptions, feed: MirrorFeed = {}): Promise<Mirror> {
+  static async open(
+    parts: ClientContext,
+    options: MirrorOptions,
+    feed: MirrorCallbacks = {},
+  ): Promise<Mirror> {
     checkOptions(checkObject('mirror', options), RANGE_OPTIONS);
     const { prefix, from, to } = options;
     const range = { prefix, from, to } as RangeOptions;
     toKeys('mirror', range);
     const mirror = new Mirror(parts, range, feed);
-    await mirror.load(sharedOf(options), COMPACTIONS_MAX);
+    await mirror.load(commonOptionsOf(options), COMPACTIONS_MAX);
     void mirror.follow();
     return mirror;
   }
@@ -100,27 +104,27 @@ export class Mirror {
   /** The entry of a key; undefined if there is none. */
   get(key: Bytes): Entry | undefined {
     checkNoOptions('get', arguments[1]);
-    this.check();
-    return this.copy.get(key);
+    this.throwIfEnded();
+    return this.cache.get(key);
   }
 
   /** All entries, in bytewise key order. */
   entries(): Entry[] {
     checkNoOptions('entries', arguments[0]);
-    this.check();
-    return this.copy.all();
+    this.throwIfEnded();
+    return this.cache.all();
   }
 
   /** How many keys there are. */
   get size(): number {
-    this.check();
-    return this.copy.size;
+    this.throwIfEnded();
+    return this.cache.size;
   }
 
   /** The revision whose state the mirror reflects. */
   get revision(): number {
-    this.check();
-    return this.copy.revision;
+    this.throwIfEnded();
+    return this.cache.revision;
   }
 
   /**
@@ -129,15 +133,15 @@ export class Mirror {
    */
   changes(): AsyncIterableIterator<MirrorChange> {
     checkNoOptions('changes', arguments[0]);
-    this.check();
+    this.throwIfEnded();
     const changes = new LatestChanges();
     const reader: WatchReader<MirrorChange> = new WatchReader({
-      take: () => changes.take(),
-      over: () => {
-        if (this.refusal === null) return null;
-        return { error: this.refusal.code === 'KVD_CLOSED' ? null : this.refusal };
+      applyBatch: () => changes.take(),
+      endState: () => {
+        if (this.endError === null) return null;
+        return { error: this.endError.code === 'KVD_CLOSED' ? null : this.endError };
       },
-      left: () => void this.readers.delete(each),
+      onReaderLeft: () => void this.readers.delete(each),
     });
     const each = { changes, reader };
     this.readers.add(each);
@@ -146,24 +150,24 @@ export class Mirror {
 
   /** Resolves when the mirror includes every write that was acknowledged before this call. */
   async sync(options: OperationOptions = {}): Promise<void> {
-    this.check();
+    this.throwIfEnded();
     const reads = { ...options, consistency: 'linearizable' } as const;
     try {
-      const present = await this.readCurrentState(reads);
-      if (!(await this.waitForRevision(present))) await this.catchUp(present.revision, reads);
+      const current = await this.readCurrentState(reads);
+      if (!(await this.waitForRevision(current))) await this.catchUp(current.revision, reads);
     } catch (error) {
-      this.check();
+      this.throwIfEnded();
       if (!hasCode(error, 'KVD_COMPACTED')) throw error;
       await this.load(options, COMPACTIONS_MAX);
     }
-    this.check();
+    this.throwIfEnded();
   }
 
   /** Closes the mirror and ends all loops over its changes. */
   close(): void {
     checkNoOptions('close', arguments[0]);
-    if (this.refusal !== null) return;
-    this.refusal = new KvdError('KVD_CLOSED', 'the mirror was closed');
+    if (this.endError !== null) return;
+    this.endError = new KvdError('KVD_CLOSED', 'the mirror was closed');
     this.end();
   }
 
@@ -172,17 +176,17 @@ export class Mirror {
    * replica.
    */
   private async catchUp(revision: number, reads: OperationOptions): Promise<void> {
-    const { range, copy } = this;
-    const history = this.parts.reads.history({ ...range, ...reads, fromRevision: copy.revision + 1 });
+    const { range, cache } = this;
+    const history = this.context.reads.history({ ...range, ...reads, fromRevision: cache.revision + 1 });
     let last = revision;
     const events: WatchEvent[] = [];
     for await (const each of history) {
-      if (copy.revision >= revision) return;
+      if (cache.revision >= revision) return;
       for (const event of each.events) events.push(event);
       last = Math.max(last, each.revision);
     }
-    copy.advance(events, last);
-    this.serve();
+    cache.advance(events, last);
+    this.notifyUpdate();
   }
 
   /**
@@ -190,8 +194,11 @@ export class Mirror {
    * have no permission for other keys.
    */
   private async readCurrentState(reads: OperationOptions): Promise<CurrentState> {
-    const limit = this.copy.size <= FEW_KEYS ? FEW_KEYS + 1 : 1;
-    const { entries, revision } = await this.parts.reads.all({ ...this.range, limit, keysOnly: true }, reads);
+    const limit = this.cache.size <= FEW_KEYS ? FEW_KEYS + 1 : 1;
+    const { entries, revision } = await this.context.reads.all(
+      { ...this.range, limit, keysOnly: true },
+      reads,
+    );
     return { revision, keys: entries.length < limit ? entries : null };
   }
 
@@ -201,17 +208,17 @@ export class Mirror {
    * not do so in time.
    */
   private async waitForRevision({ revision, keys }: CurrentState): Promise<boolean> {
-    const { copy } = this;
+    const { cache } = this;
     const endMs = performance.now() + WATCH_MS;
-    while (copy.revision < revision) {
-      if (keys !== null && copy.has(keys)) copy.advance([], revision);
-      else if (keys === null || performance.now() >= endMs || this.refusal !== null) return false;
-      else await this.nextStep(endMs - performance.now());
+    while (cache.revision < revision) {
+      if (keys !== null && cache.matches(keys)) cache.advance([], revision);
+      else if (keys === null || performance.now() >= endMs || this.endError !== null) return false;
+      else await this.nextUpdate(endMs - performance.now());
     }
     return true;
   }
 
-  private nextStep(timeoutMs: number): Promise<void> {
+  private nextUpdate(timeoutMs: number): Promise<void> {
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, timeoutMs);
       this.waiting.push(() => {
@@ -222,13 +229,13 @@ export class Mirror {
   }
 
   private async follow(): Promise<void> {
-    const { signal } = this.over;
+    const { signal } = this.stopped;
     while (!signal.aborted) {
       try {
-        const fromRevision = this.copy.revision + 1;
-        const watch = this.parts.watch({ ...this.range, fromRevision, progress: true, signal });
-        this.begun = [];
-        for await (const batch of watch.batches()) this.take(batch);
+        const fromRevision = this.cache.revision + 1;
+        const watch = this.context.watch({ ...this.range, fromRevision, progress: true, signal });
+        this.partialRevision = [];
+        for await (const batch of watch.batches()) this.applyBatch(batch);
         // Only the application can end a watch without an error.
         this.fail(new KvdError('KVD_CLOSED', 'the client was closed'));
       } catch (error) {
@@ -238,17 +245,17 @@ export class Mirror {
     }
   }
 
-  private take({ events, revision, more }: WatchBatch): void {
-    const all = [...this.begun, ...events];
-    this.begun = more ? all.filter((event) => event.modRevision === revision) : [];
-    const whole = more ? all.filter((event) => event.modRevision < revision) : all;
-    this.copy.advance(whole, more ? revision - 1 : revision);
-    this.serve();
+  private applyBatch({ events, revision, more }: WatchBatch): void {
+    const all = [...this.partialRevision, ...events];
+    this.partialRevision = more ? all.filter((event) => event.modRevision === revision) : [];
+    const complete = more ? all.filter((event) => event.modRevision < revision) : all;
+    this.cache.advance(complete, more ? revision - 1 : revision);
+    this.notifyUpdate();
   }
 
   /** Reloads the range after the history that the watch needed was compacted. */
   private async reload(): Promise<void> {
-    const { signal } = this.over;
+    const { signal } = this.stopped;
     while (!signal.aborted) {
       try {
         return await this.load({ timeoutMs: TIMEOUT_MS_MAX, signal }, Number.POSITIVE_INFINITY);
@@ -263,38 +270,38 @@ export class Mirror {
   private async load(options: OperationOptions, compactionsMax: number): Promise<void> {
     for (let attempt = 1; ; attempt += 1) {
       try {
-        const asked = { ...this.range, consistency: 'linearizable', keysOnly: false } as const;
-        const { entries, revision } = await this.parts.reads.all(asked, options);
-        this.copy.replace(entries, revision);
-        this.feed.onReplaced?.();
-        return this.serve();
+        const request = { ...this.range, consistency: 'linearizable', keysOnly: false } as const;
+        const { entries, revision } = await this.context.reads.all(request, options);
+        this.cache.replace(entries, revision);
+        this.callbacks.onReplaced?.();
+        return this.notifyUpdate();
       } catch (error) {
         if (!hasCode(error, 'KVD_COMPACTED') || attempt >= compactionsMax) throw error;
       }
     }
   }
 
-  private serve(): void {
-    for (const { reader } of this.readers) reader.serve();
-    for (const stepped of this.waiting.splice(0)) stepped();
-    this.feed.onStep?.();
+  private notifyUpdate(): void {
+    for (const { reader } of this.readers) reader.deliver();
+    for (const callback of this.waiting.splice(0)) callback();
+    this.callbacks.onUpdate?.();
   }
 
   private fail(error: KvdError): void {
-    if (this.refusal !== null) return;
-    this.refusal = error;
+    if (this.endError !== null) return;
+    this.endError = error;
     this.lost.abort(error);
     this.end();
   }
 
   private end(): void {
-    this.over.abort();
-    this.serve();
+    this.stopped.abort();
+    this.notifyUpdate();
   }
 
   /** @throws KvdError The mirror is no longer kept up to date */
-  private check(): void {
-    if (this.refusal !== null) throw this.refusal;
+  private throwIfEnded(): void {
+    if (this.endError !== null) throw this.endError;
   }
 }
 

@@ -17,29 +17,29 @@ export class AcquireDeadline {
   /** Whether the contender has ever been in the queue. */
   hasLease = false;
   private readonly controller = new AbortController();
-  private readonly sources: readonly (() => void)[];
+  private readonly listenerRemovers: readonly (() => void)[];
   private readonly timer: NodeJS.Timeout | undefined;
 
-  /** Neither `clientOver` nor `caller` has fired yet. */
+  /** Neither `clientClosed` nor `caller` has fired yet. */
   constructor(
-    what: string,
+    description: string,
     timeoutMs: number | undefined,
-    clientOver: AbortSignal,
+    clientClosed: AbortSignal,
     caller: AbortSignal | undefined,
   ) {
     this.signal = this.controller.signal;
     const giveUp = (error: unknown): void => this.controller.abort(error);
     const onCaller = (): void =>
-      giveUp(withCause(new KvdError('KVD_CLOSED', `${what}: aborted`), caller?.reason));
-    const onLate = (): void => {
-      const why = this.hasLease ? 'was not acquired' : 'could not be requested: no lease was granted';
-      giveUp(new KvdError('KVD_TIMEOUT', `${what} ${why} within ${timeoutMs} ms`));
+      giveUp(withCause(new KvdError('KVD_CLOSED', `${description}: aborted`), caller?.reason));
+    const onTimeout = (): void => {
+      const reason = this.hasLease ? 'was not acquired' : 'could not be requested: no lease was granted';
+      giveUp(new KvdError('KVD_TIMEOUT', `${description} ${reason} within ${timeoutMs} ms`));
     };
-    this.sources = [
-      onAbort(clientOver, () => giveUp(clientOver.reason)),
+    this.listenerRemovers = [
+      onAbort(clientClosed, () => giveUp(clientClosed.reason)),
       ...(caller === undefined ? [] : [onAbort(caller, onCaller)]),
     ];
-    this.timer = timeoutMs === undefined ? undefined : setTimeout(onLate, timeoutMs);
+    this.timer = timeoutMs === undefined ? undefined : setTimeout(onTimeout, timeoutMs);
   }
 
   /**
@@ -61,7 +61,7 @@ export class AcquireDeadline {
   }
 
   end(): void {
-    for (const leave of this.sources) leave();
+    for (const removeListener of this.listenerRemovers) removeListener();
     clearTimeout(this.timer);
   }
 }

@@ -4,7 +4,7 @@
  */
 import { checkOptions, errorMessage, ERRORS, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
 import { type Bytes, toBytes } from '../bytes.js';
-import { bad } from '../checks.js';
+import { badRequest } from '../checks.js';
 import { onAbort } from '../abort.js';
 import type { Entry } from '../entry.js';
 import type { Lease, Leases } from '../lease.js';
@@ -13,7 +13,7 @@ import { compare, op } from '../txn.js';
 import { isFinal, abandonLease, Ownership } from './ownership.js';
 import type { ClientContext } from '../client-context.js';
 import { AcquireDeadline } from './acquire-deadline.js';
-import { hasOwner, keyOf, markOf, blockerOf, queueOf } from './wait-queue.js';
+import { hasOwner, keyOf, sharedMarkerOf, blockerOf, queueOf } from './wait-queue.js';
 import type { SemaphoreWaiters } from './semaphore-waiters.js';
 
 /** The lock, election or semaphore to acquire. */
@@ -21,16 +21,16 @@ export interface AcquireTarget {
   /** The prefix of the contenders' keys. */
   readonly prefix: string;
   /** Its description in error messages. */
-  readonly what: string;
+  readonly description: string;
   /** The capacity: how many concurrent holders this contender allows. */
-  readonly room: number;
+  readonly capacity: number;
   /**
    * For a semaphore, the shared waiter lists in which to wait for any holder to leave. Absent for a lock or an
    * election.
    */
-  readonly rooms?: SemaphoreWaiters;
+  readonly semaphoreWaiters?: SemaphoreWaiters;
   /** True if it is released when the client is closed. */
-  readonly isGivenBack?: boolean;
+  readonly isReleasedOnClose?: boolean;
 }
 
 export interface ContendOptions extends OperationOptions {
@@ -46,7 +46,7 @@ export interface ContendOptions extends OperationOptions {
 
 const DEFAULT_TTL_MS = 10_000;
 /** Errors that mean that the position in the queue was lost. The contender can queue again. */
-const LOST_PLACE: ReadonlySet<string> = new Set([
+const POSITION_LOST_CODES: ReadonlySet<string> = new Set([
   'KVD_LOCK_LOST',
   'KVD_LEASE_NOT_FOUND',
   'KVD_SESSION_EXPIRED',
@@ -60,26 +60,26 @@ const OWNER_BYTES_MAX = 32 * 1024;
  * unavailable for longer than ttlMs, queues again.
  */
 export async function contend(
-  parts: ClientContext,
-  place: AcquireTarget,
+  context: ClientContext,
+  target: AcquireTarget,
   value: Bytes,
   options: ContendOptions,
 ): Promise<Ownership> {
-  const { what } = place;
+  const { description } = target;
   const { ttlMs = DEFAULT_TTL_MS, timeoutMs, signal, tryOnce = false, ...rest } = options;
   checkOptions(rest);
   // A rejected fenced write returns this value, and the cluster keeps that result for retries.
   const { length } = toBytes(value, 'value');
-  if (length > OWNER_BYTES_MAX) throw tooLarge(what, length);
-  if (signal?.aborted) throw withCause(new KvdError('KVD_CLOSED', `${what}: aborted`), signal.reason);
+  if (length > OWNER_BYTES_MAX) throw tooLarge(description, length);
+  if (signal?.aborted) throw withCause(new KvdError('KVD_CLOSED', `${description}: aborted`), signal.reason);
   if (timeoutMs !== undefined && !(timeoutMs > 0 && timeoutMs <= TIMEOUT_MS_MAX))
-    throw bad(`timeoutMs: ${timeoutMs} is not a number of ms from 1 to ${TIMEOUT_MS_MAX}`);
-  parts.over.throwIfAborted();
-  const deadline = new AcquireDeadline(what, timeoutMs, parts.over, signal);
+    throw badRequest(`timeoutMs: ${timeoutMs} is not a number of ms from 1 to ${TIMEOUT_MS_MAX}`);
+  context.closedSignal.throwIfAborted();
+  const deadline = new AcquireDeadline(description, timeoutMs, context.closedSignal, signal);
   try {
     for (;;) {
       try {
-        return await queueUp(parts, place, value, { ...rest, ttlMs, tryOnce }, deadline);
+        return await enqueueAndWait(context, target, value, { ...rest, ttlMs, tryOnce }, deadline);
       } catch (error) {
         if (deadline.signal.aborted) throw deadline.signal.reason;
         if (!isRetryable(error)) throw error;
@@ -95,23 +95,23 @@ export async function contend(
 }
 
 /** Joins the queue once and waits until it is admitted. */
-async function queueUp(
-  parts: ClientContext,
-  place: AcquireTarget,
+async function enqueueAndWait(
+  context: ClientContext,
+  target: AcquireTarget,
   value: Bytes,
   { ttlMs, ...options }: MutationOptions & { readonly ttlMs: number; readonly tryOnce: boolean },
   deadline: AcquireDeadline,
 ): Promise<Ownership> {
-  const { what } = place;
-  const lease = await grantUnless(parts.leases, ttlMs, deadline.signal);
+  const { description } = target;
+  const lease = await grantUnlessCanceled(context.leases, ttlMs, deadline.signal);
   deadline.hasLease = true;
-  const givenUp = AbortSignal.any([deadline.signal, lease.signal]);
+  const cancelSignal = AbortSignal.any([deadline.signal, lease.signal]);
   let ownership: Ownership | null = null;
   let unregister = (): void => undefined;
   try {
-    if (place.isGivenBack)
-      unregister = parts.belongings.add(async () => ownership?.giveBack() ?? abandonLease(lease));
-    ownership = await new Contender(parts, place, lease, givenUp).waitForTurn(value, options);
+    if (target.isReleasedOnClose)
+      unregister = context.resources.add(async () => ownership?.releaseOnClose() ?? abandonLease(lease));
+    ownership = await new Contender(context, target, lease, cancelSignal).waitUntilAdmitted(value, options);
     ownership.onEnd(unregister);
     return ownership;
   } catch (error) {
@@ -122,7 +122,7 @@ async function queueUp(
       void abandonLease(lease, ttlMs);
       throw isFinal(reason)
         ? reason
-        : withCause(new KvdError('KVD_LOCK_LOST', `${what}: ${errorMessage(reason)}`), reason);
+        : withCause(new KvdError('KVD_LOCK_LOST', `${description}: ${errorMessage(reason)}`), reason);
     }
     await abandonLease(lease);
     throw error;
@@ -131,23 +131,23 @@ async function queueUp(
 
 /** True if another attempt can succeed after this error. */
 function isRetryable(error: unknown): boolean {
-  return error instanceof KvdError && (ERRORS[error.code].retry || LOST_PLACE.has(error.code));
+  return error instanceof KvdError && (ERRORS[error.code].retry || POSITION_LOST_CODES.has(error.code));
 }
 
 /**
  * Grants a lease. If the contender gives up in the meantime, the grant is still awaited and then revoked, so that no
  * lease is leaked.
  */
-async function grantUnless(leases: Leases, ttlMs: number, givenUp: AbortSignal): Promise<Lease> {
+async function grantUnlessCanceled(leases: Leases, ttlMs: number, cancelSignal: AbortSignal): Promise<Lease> {
   const grant = leases.grant({ ttlMs, keepAlive: true });
   let removeAbortListener = (): void => undefined;
   const onGivenUp = new Promise<never>((_, reject) => {
-    removeAbortListener = onAbort(givenUp, () => reject(givenUp.reason as Error));
+    removeAbortListener = onAbort(cancelSignal, () => reject(cancelSignal.reason as Error));
   });
   try {
     return await Promise.race([grant, onGivenUp]);
   } catch (error) {
-    if (givenUp.aborted) void grant.then((lease) => abandonLease(lease)).catch(() => undefined);
+    if (cancelSignal.aborted) void grant.then((lease) => abandonLease(lease)).catch(() => undefined);
     throw error;
   } finally {
     removeAbortListener();
@@ -163,70 +163,70 @@ class Contender {
   private readonly key: string;
 
   constructor(
-    private readonly parts: ClientContext,
-    private readonly place: AcquireTarget,
+    private readonly context: ClientContext,
+    private readonly target: AcquireTarget,
     private readonly lease: Lease,
     /** Fires when there is no point in waiting any longer. */
-    private readonly givenUp: AbortSignal,
+    private readonly cancelSignal: AbortSignal,
   ) {
-    this.key = keyOf(place.prefix, lease.id, place.room);
+    this.key = keyOf(target.prefix, lease.id, target.capacity);
   }
 
-  async waitForTurn(
+  async waitUntilAdmitted(
     value: Bytes,
     { tryOnce = false, ...options }: MutationOptions & { tryOnce?: boolean },
   ): Promise<Ownership> {
-    const { givenUp, parts, key } = this;
-    const { prefix, what, rooms } = this.place;
+    const { cancelSignal, context, key } = this;
+    const { prefix, description, semaphoreWaiters } = this.target;
     await this.enterQueue(value, options);
     for (;;) {
       const { entries, revision } = await this.readQueue().catch(unlessCompacted);
       if (revision === 0) continue;
-      const queue = queueOf(rooms === undefined ? entries : entries.filter(hasOwner), prefix);
+      const queue = queueOf(semaphoreWaiters === undefined ? entries : entries.filter(hasOwner), prefix);
       const at = queue.findIndex((each) => each.key === key);
-      const own = queue[at];
-      if (own === undefined)
-        throw new KvdError('KVD_LOCK_LOST', `${what}: the position in the wait queue was lost`);
-      const obstacle = blockerOf(queue, at);
-      if (obstacle.type === 'none') {
+      const ownEntry = queue[at];
+      if (ownEntry === undefined)
+        throw new KvdError('KVD_LOCK_LOST', `${description}: the position in the wait queue was lost`);
+      const blocker = blockerOf(queue, at);
+      if (blocker.type === 'none') {
         // The lease may have expired while this process was suspended.
-        this.lease.checkTime();
-        givenUp.throwIfAborted();
-        const ownership = new Ownership(parts, what, key, own.createRevision, this.lease);
-        ownership.guard(revision);
+        this.lease.checkExpiry();
+        cancelSignal.throwIfAborted();
+        const ownership = new Ownership(context, description, key, ownEntry.createRevision, this.lease);
+        ownership.watchKey(revision);
         return ownership;
       }
-      if (tryOnce) throw new KvdError('KVD_CONDITION_FALSE', `${what} is held by another client`);
-      if (obstacle.type === 'any-holder') await rooms?.wait(prefix, key, revision, givenUp);
-      else await this.waitForEndOf(obstacle.key, revision);
+      if (tryOnce) throw new KvdError('KVD_CONDITION_FALSE', `${description} is held by another client`);
+      if (blocker.type === 'any-holder') await semaphoreWaiters?.wait(prefix, key, revision, cancelSignal);
+      else await this.waitForDeletion(blocker.key, revision);
     }
   }
 
   private async enterQueue(value: Bytes, options: MutationOptions): Promise<void> {
     const { key } = this;
     const lease = { lease: this.lease.id };
-    const mark = markOf(key, this.place.room);
+    const mark = sharedMarkerOf(key, this.target.capacity);
     const enter = {
       compares: [compare.absent(key)],
       success: [op.put(key, value, lease), ...(mark === undefined ? [] : [op.put(mark, '', lease)])],
       failure: [],
     };
-    await this.parts.writes.transact(enter, { ...options, signal: this.givenUp });
+    await this.context.writes.transact(enter, { ...options, signal: this.cancelSignal });
   }
 
   private readQueue(): Promise<{ entries: Entry[]; revision: number }> {
-    return this.parts.reads.all({
-      prefix: this.place.prefix,
+    return this.context.reads.all({
+      prefix: this.target.prefix,
       keysOnly: true,
       consistency: 'linearizable',
-      // There is no other limit: `givenUp` ends the read.
+      // There is no other limit: `cancelSignal` ends the read.
       timeoutMs: TIMEOUT_MS_MAX,
-      signal: this.givenUp,
+      signal: this.cancelSignal,
     });
   }
 
-  private async waitForEndOf(key: string, revision: number): Promise<void> {
-    const watch = this.parts.watch({ key, fromRevision: revision + 1, signal: this.givenUp });
+  private async waitForDeletion(key: string, revision: number): Promise<void> {
+    const watch = this.context.watch({ key, fromRevision: revision + 1, signal: this.cancelSignal });
     try {
       for await (const event of watch) if (event.type === 'delete') return;
     } catch (error) {

@@ -8,7 +8,7 @@ import type { Bytes } from '../bytes.js';
 import { type Entry, toValue, type Value } from '../entry.js';
 import { Fenced } from './fenced.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
-import { bad } from '../checks.js';
+import { badRequest } from '../checks.js';
 import { contend, type ContendOptions } from './contender.js';
 import type { Ownership } from './ownership.js';
 import type { ClientContext } from '../client-context.js';
@@ -59,18 +59,18 @@ export class Election {
 
   /** @internal */
   constructor(
-    private readonly parts: ClientContext,
+    private readonly context: ClientContext,
     readonly name: string,
   ) {
-    if (typeof name !== 'string' || name === '') throw bad('an election needs a name');
+    if (typeof name !== 'string' || name === '') throw badRequest('an election needs a name');
     this.prefix = `kvd/election/${name}/`;
   }
 
   /** Waits until this client is the leader. Others then see `value`. Rejects as kv.lock.acquire() does. */
   async campaign(value: Bytes, options: CampaignOptions = {}): Promise<Leadership> {
-    const place = { prefix: this.prefix, what: `election '${this.name}'`, room: 1 };
-    const ownership = await contend(this.parts, place, value, options);
-    return new Leadership(this.name, this.parts.writes, ownership);
+    const target = { prefix: this.prefix, description: `election '${this.name}'`, capacity: 1 };
+    const ownership = await contend(this.context, target, value, options);
+    return new Leadership(this.name, this.context.writes, ownership);
   }
 
   /** Reads the current leader. Resolves with undefined if there is none. */
@@ -107,17 +107,17 @@ export class Election {
     options: OperationOptions & { readonly signal: AbortSignal },
   ): AsyncGenerator<Leader | undefined, void, void> {
     const { signal } = options;
-    this.parts.over.throwIfAborted();
-    let shown: Candidate | undefined | null = null;
+    this.context.closedSignal.throwIfAborted();
+    let lastYielded: Candidate | undefined | null = null;
     for (;;) {
-      const present = await this.present(options, shown === null);
-      if (present === null) return;
-      const { entries, revision } = present;
+      const current = await this.readCandidates(options, lastYielded === null);
+      if (current === null) return;
+      const { entries, revision } = current;
       const known = new Map(entries.map((entry) => [entry.key, candidateOf(entry.key, entry)]));
       const first = firstOf(known, this.prefix);
-      if (shown === null || !isSame(shown, first)) yield toLeader((shown = first));
+      if (lastYielded === null || !isSame(lastYielded, first)) yield toLeader((lastYielded = first));
       if (this.isEnded(signal)) return;
-      const watch = this.parts.watch({ prefix: this.prefix, fromRevision: revision + 1, signal });
+      const watch = this.context.watch({ prefix: this.prefix, fromRevision: revision + 1, signal });
       try {
         for await (const { events, more } of watch.batches()) {
           for (const [at, event] of events.entries()) {
@@ -128,7 +128,7 @@ export class Election {
             const next = events[at + 1];
             if (next === undefined ? more : next.modRevision === event.modRevision) continue;
             const leader = firstOf(known, this.prefix);
-            if (!isSame(shown, leader)) yield toLeader((shown = leader));
+            if (!isSame(lastYielded, leader)) yield toLeader((lastYielded = leader));
           }
         }
         return;
@@ -143,7 +143,7 @@ export class Election {
    * Reads all candidates. Returns null if the application has ended the iteration. The first read fails like any other
    * read; later reads are retried until they succeed.
    */
-  private async present(
+  private async readCandidates(
     options: OperationOptions & { readonly signal: AbortSignal },
     isFirst: boolean,
   ): Promise<{ entries: Entry[]; revision: number } | null> {
@@ -152,22 +152,23 @@ export class Election {
         return await this.candidates(isFirst ? options : { ...options, timeoutMs: TIMEOUT_MS_MAX });
       } catch (error) {
         if (this.isEnded(options.signal)) return null;
-        const isLate = error instanceof KvdError && /^KVD_(TIMEOUT|UNAVAILABLE)$/.test(error.code);
-        if (isFirst || !isLate) throw error;
+        const isTimeoutError = error instanceof KvdError && /^KVD_(TIMEOUT|UNAVAILABLE)$/.test(error.code);
+        if (isFirst || !isTimeoutError) throw error;
       }
     }
   }
 
   /** Whether the application has ended the iteration, through the signal or by closing the client. */
   private isEnded(signal: AbortSignal): boolean {
-    const { over } = this.parts;
+    const { closedSignal } = this.context;
     return (
-      (over.reason as KvdError | undefined)?.code === 'KVD_CLOSED' || (signal.aborted && !isTimeout(signal))
+      (closedSignal.reason as KvdError | undefined)?.code === 'KVD_CLOSED' ||
+      (signal.aborted && !isTimeout(signal))
     );
   }
 
   private candidates(options: ReadOptions | undefined): Promise<{ entries: Entry[]; revision: number }> {
-    return this.parts.reads.all({ prefix: this.prefix }, options);
+    return this.context.reads.all({ prefix: this.prefix }, options);
   }
 }
 

@@ -2,10 +2,10 @@
 import { checkNoOptions, KvdError } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
 import type { DeleteOptions, PutOptions } from '../options.js';
-import { bad } from '../checks.js';
+import { badRequest } from '../checks.js';
 import type { Ownership } from './ownership.js';
 import { op, type Transact, TxnBuilder } from '../txn.js';
-import { deleteBy, type KeyOrPrefix, putBy, type Writes } from '../writes.js';
+import { deleteInTransaction, type KeyOrPrefix, putInTransaction, type Writes } from '../writes.js';
 import type { DeleteResult, PutResult } from '../results.js';
 
 /**
@@ -39,12 +39,12 @@ export abstract class Fenced {
 
   /** Like kv.put(), but only while this client is the owner. */
   put(key: Bytes, value: Bytes, options?: PutOptions): Promise<PutResult> {
-    return putBy(this.transact, key, value, options);
+    return putInTransaction(this.transact, key, value, options);
   }
 
   /** Like kv.delete(), but only while this client is the owner. */
   delete(key: KeyOrPrefix, options?: DeleteOptions): Promise<DeleteResult> {
-    return deleteBy(this.transact, key, options);
+    return deleteInTransaction(this.transact, key, options);
   }
 
   /**
@@ -58,16 +58,16 @@ export abstract class Fenced {
 
   private readonly transact: Transact = async (parts, options) => {
     if (parts.failure.some(({ type }) => type !== 'get'))
-      throw bad('the else branch of a fenced transaction may only contain gets');
+      throw badRequest('the else branch of a fenced transaction may only contain gets');
     this.ownership.check();
     const compares = [this.ownership.condition, ...parts.compares];
     const failure = [op.get(this.key), ...parts.failure];
     const result = await this.writes.transact({ ...parts, compares, failure }, options);
     if (result.succeeded) return result;
-    const [own, ...results] = result.results;
-    if (own?.type !== 'entry')
+    const [ownerResult, ...results] = result.results;
+    if (ownerResult?.type !== 'entry')
       throw new KvdError('KVD_INTERNAL', 'the response does not include the current owner', 'not-done');
-    if (own.entry?.createRevision !== this.token) throw this.ownership.refused();
+    if (ownerResult.entry?.createRevision !== this.token) throw this.ownership.onWriteRejected();
     return { ...result, results };
   };
 }

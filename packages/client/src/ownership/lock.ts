@@ -2,7 +2,7 @@
 import type { Bytes } from '../bytes.js';
 import { Fenced } from './fenced.js';
 import type { MutationOptions } from '../options.js';
-import { bad, checkFlag, checkObject } from '../checks.js';
+import { badRequest, checkFlag, checkObject } from '../checks.js';
 import { contend, type ContendOptions } from './contender.js';
 import type { Ownership } from './ownership.js';
 import type { ClientContext } from '../client-context.js';
@@ -45,7 +45,7 @@ export class Lock extends Fenced {
 /** `kv.lock`: acquires locks. */
 export class Locks {
   /** @internal */
-  constructor(private readonly parts: ClientContext) {}
+  constructor(private readonly context: ClientContext) {}
 
   /**
    * Waits for a lock. Locks are granted in the order in which they were requested. If the position in the queue is
@@ -57,14 +57,14 @@ export class Locks {
    *   be reached.
    */
   async acquire(name: string, options: LockOptions = {}): Promise<Lock> {
-    if (typeof name !== 'string' || name === '') throw bad('a lock needs a name');
+    if (typeof name !== 'string' || name === '') throw badRequest('a lock needs a name');
     const { value = '', shared, ...rest } = checkObject('options', options);
     const resource = {
       prefix: `kvd/lock/${name}/`,
-      what: `lock '${name}'`,
-      room: checkFlag('shared', shared) ? SHARED : 1,
+      description: `lock '${name}'`,
+      capacity: checkFlag('shared', shared) ? SHARED : 1,
     };
-    const ownership = await contend(this.parts, resource, value, rest);
-    return new Lock(name, this.parts.writes, ownership);
+    const ownership = await contend(this.context, resource, value, rest);
+    return new Lock(name, this.context.writes, ownership);
   }
 }

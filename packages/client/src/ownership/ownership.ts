@@ -30,16 +30,16 @@ export class Ownership {
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
   private watch: Watch | null = null;
-  private isOver = false;
+  private isEnded = false;
   /** Set while the cluster has not yet confirmed the release. */
-  private isLeaving = false;
-  private ended = (): void => undefined;
+  private isReleasing = false;
+  private onEnded = (): void => undefined;
   private readonly onLeaseLost = (): void =>
-    this.lose(errorMessage(this.lease.signal.reason), this.lease.signal.reason);
+    this.markLost(errorMessage(this.lease.signal.reason), this.lease.signal.reason);
 
   constructor(
-    private readonly parts: ClientContext,
-    readonly what: string,
+    private readonly context: ClientContext,
+    readonly description: string,
     /** The owner's key. */
     readonly key: string,
     readonly token: number,
@@ -52,21 +52,21 @@ export class Ownership {
   }
 
   /** Watches for the deletion of the owner's key. The key existed at `revision`. */
-  guard(revision: number): void {
-    if (this.isOver) return;
-    this.watch = this.parts.watch({ key: this.key, fromRevision: revision + 1 });
+  watchKey(revision: number): void {
+    if (this.isEnded) return;
+    this.watch = this.context.watch({ key: this.key, fromRevision: revision + 1 });
     void this.follow(this.watch);
   }
 
   /** Calls `ended` once, when ownership is released or lost. */
   onEnd(ended: () => void): void {
-    if (this.isOver) ended();
-    else this.ended = ended;
+    if (this.isEnded) ended();
+    else this.onEnded = ended;
   }
 
   /** Releases ownership because the client is about to close. */
-  async giveBack(): Promise<void> {
-    this.lose('the client was closed', new KvdError('KVD_CLOSED', 'the client was closed'));
+  async releaseOnClose(): Promise<void> {
+    this.markLost('the client was closed', new KvdError('KVD_CLOSED', 'the client was closed'));
     await abandonLease(this.lease);
   }
 
@@ -78,14 +78,14 @@ export class Ownership {
   /** @throws KvdError KVD_LOCK_LOST: ownership has ended */
   check(): void {
     // The timer that detects lease expiry may be late, as after this process was suspended.
-    if (!this.isOver) this.lease.checkTime();
-    if (this.isOver) throw this.refusal();
+    if (!this.isEnded) this.lease.checkExpiry();
+    if (this.isEnded) throw this.lostError();
   }
 
   /** Must be called when the cluster has rejected a fenced write. Returns the error to throw. */
-  refused(): KvdError {
-    this.lose('the cluster has another owner, or none', undefined);
-    return this.refusal();
+  onWriteRejected(): KvdError {
+    this.markLost('the cluster has another owner, or none', undefined);
+    return this.lostError();
   }
 
   /**
@@ -94,8 +94,8 @@ export class Ownership {
    */
   async release(options: MutationOptions | undefined): Promise<void> {
     checkOptions(options);
-    if (this.isOver && !this.isLeaving) return;
-    this.isLeaving = true;
+    if (this.isEnded && !this.isReleasing) return;
+    this.isReleasing = true;
     this.end();
     this.lease.stopKeepAlive();
     try {
@@ -104,28 +104,31 @@ export class Ownership {
       // The lease had already ended.
       if (!(error instanceof KvdError && error.code === 'KVD_LEASE_NOT_FOUND')) throw error;
     }
-    this.isLeaving = false;
+    this.isReleasing = false;
   }
 
-  private refusal(): KvdError {
+  private lostError(): KvdError {
     const { aborted, reason } = this.signal;
     if (isWrongCluster(reason)) return reason;
-    const error = new KvdError('KVD_LOCK_LOST', `${this.what} is no longer held with token ${this.token}`);
+    const error = new KvdError(
+      'KVD_LOCK_LOST',
+      `${this.description} is no longer held with token ${this.token}`,
+    );
     return aborted ? withCause(error, reason) : error;
   }
 
-  private lose(why: string, cause: unknown): void {
-    if (this.isOver) return;
+  private markLost(reason: string, cause: unknown): void {
+    if (this.isEnded) return;
     this.end();
     // The owner's key may still exist and block the next contender.
     if (!isFinal(cause)) void abandonLease(this.lease);
     const code = isWrongCluster(cause) ? cause.code : 'KVD_LOCK_LOST';
-    this.lost.abort(withCause(new KvdError(code, `${this.what} is lost: ${why}`), cause));
+    this.lost.abort(withCause(new KvdError(code, `${this.description} is lost: ${reason}`), cause));
   }
 
   private end(): void {
-    this.isOver = true;
-    this.ended();
+    this.isEnded = true;
+    this.onEnded();
     this.watch?.close();
     this.lease.signal.removeEventListener('abort', this.onLeaseLost);
   }
@@ -133,7 +136,7 @@ export class Ownership {
   private async follow(watch: Watch): Promise<void> {
     try {
       for await (const event of watch)
-        if (event.type === 'delete') this.lose('its key was deleted', undefined);
+        if (event.type === 'delete') this.markLost('its key was deleted', undefined);
     } catch (error) {
       if (!(error instanceof KvdError && error.code === 'KVD_COMPACTED')) return;
       await this.recheckKey();
@@ -148,9 +151,9 @@ export class Ownership {
         timeoutMs: TIMEOUT_MS_MAX,
         signal: this.lease.signal,
       } as const;
-      const { entry, revision } = await this.parts.reads.getWithRevision(toBytes(this.key), options);
-      if (entry?.createRevision === this.token) this.guard(revision);
-      else this.lose('its key was deleted', undefined);
+      const { entry, revision } = await this.context.reads.getWithRevision(toBytes(this.key), options);
+      if (entry?.createRevision === this.token) this.watchKey(revision);
+      else this.markLost('its key was deleted', undefined);
     } catch {
       // The lease is lost or the client is closed, which the signal already reports.
     }

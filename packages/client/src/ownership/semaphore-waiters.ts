@@ -22,7 +22,7 @@ class WaiterList {
   private isCheckScheduled = false;
 
   constructor(
-    private readonly parts: ClientContext,
+    private readonly context: ClientContext,
     private readonly prefix: string,
     private readonly onEmpty: () => void,
   ) {}
@@ -49,7 +49,7 @@ class WaiterList {
       const removeAbortListener = onAbort(signal, () => waiter.reject(signal.reason));
       this.waiters.add(waiter);
       if (this.waiters.size === 1) void this.open();
-      else this.look();
+      else this.scheduleCheck();
     });
   }
 
@@ -57,20 +57,20 @@ class WaiterList {
     // A contender whose own timeout elapses removes itself.
     const options = { prefix: this.prefix, timeoutMs: TIMEOUT_MS_MAX };
     try {
-      const mirror = await Mirror.open(this.parts, options, { onStep: () => this.look() });
+      const mirror = await Mirror.open(this.context, options, { onUpdate: () => this.scheduleCheck() });
       // All waiters may have left in the meantime, and others may have arrived.
       if (this.waiters.size === 0 || this.mirror !== null) mirror.close();
       else this.mirror = mirror;
       if (mirror.signal.aborted) throw mirror.signal.reason;
       mirror.signal.addEventListener('abort', () => this.fail(mirror.signal.reason), { once: true });
-      this.look();
+      this.scheduleCheck();
     } catch (error) {
       this.fail(error);
     }
   }
 
   /** Checks the queue in the next turn of the event loop, once for all changes in this turn. */
-  private look(): void {
+  private scheduleCheck(): void {
     if (this.isCheckScheduled) return;
     this.isCheckScheduled = true;
     setImmediate(() => {
@@ -81,8 +81,8 @@ class WaiterList {
       const queued = new Set(queue.map(({ key }) => key));
       const admitted = new Set(queue.slice(0, countAdmitted(queue)).map(({ key }) => key));
       for (const waiter of this.waiters) {
-        const isGone = !queued.has(waiter.key) && mirror.revision >= waiter.since;
-        if (isGone || admitted.has(waiter.key)) waiter.resolve();
+        const isKeyDeleted = !queued.has(waiter.key) && mirror.revision >= waiter.since;
+        if (isKeyDeleted || admitted.has(waiter.key)) waiter.resolve();
       }
     });
   }
@@ -99,18 +99,18 @@ class WaiterList {
 }
 
 export class SemaphoreWaiters {
-  private readonly rooms = new Map<string, WaiterList>();
+  private readonly lists = new Map<string, WaiterList>();
 
-  constructor(private readonly parts: ClientContext) {}
+  constructor(private readonly context: ClientContext) {}
 
   /**
    * Resolves when the contender with this key is admitted, or its key is gone. The key existed at revision `since`.
    * @throws unknown The signal's reason, or the error from reading the queue
    */
   wait(prefix: string, key: string, since: number, signal: AbortSignal): Promise<void> {
-    const room =
-      this.rooms.get(prefix) ?? new WaiterList(this.parts, prefix, () => this.rooms.delete(prefix));
-    this.rooms.set(prefix, room);
-    return room.wait(key, since, signal);
+    const list =
+      this.lists.get(prefix) ?? new WaiterList(this.context, prefix, () => this.lists.delete(prefix));
+    this.lists.set(prefix, list);
+    return list.wait(key, since, signal);
   }
 }

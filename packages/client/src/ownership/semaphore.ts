@@ -1,6 +1,6 @@
 /** Distributed semaphores: at most n holders at a time, admitted in FIFO order. See wait-queue.ts. */
 import type { Bytes } from '../bytes.js';
-import { bad, checkObject } from '../checks.js';
+import { badRequest, checkObject } from '../checks.js';
 import type { MutationOptions } from '../options.js';
 import type { Writes } from '../writes.js';
 import { contend, type ContendOptions } from './contender.js';
@@ -41,27 +41,27 @@ export class Permit extends Fenced {
 export class Semaphore {
   /** @internal */
   constructor(
-    private readonly parts: ClientContext,
-    private readonly rooms: SemaphoreWaiters,
+    private readonly context: ClientContext,
+    private readonly waiters: SemaphoreWaiters,
     readonly name: string,
     readonly n: number,
   ) {
-    if (typeof name !== 'string' || name === '') throw bad('a semaphore needs a name');
+    if (typeof name !== 'string' || name === '') throw badRequest('a semaphore needs a name');
     if (!Number.isSafeInteger(n) || n < 1)
-      throw bad(`invalid semaphore size ${n}: expected a positive integer`);
+      throw badRequest(`invalid semaphore size ${n}: expected a positive integer`);
   }
 
   /** Waits for a permit. Takes the options of a lock, and rejects as kv.lock.acquire() does. */
   async acquire(options: PermitOptions = {}): Promise<Permit> {
     const { value = '', ...rest } = checkObject('options', options);
-    const { parts, name, n: room, rooms } = this;
+    const { context, name, n: capacity, waiters: semaphoreWaiters } = this;
     const resource = {
       prefix: `kvd/semaphore/${name}/`,
-      what: `semaphore '${name}'`,
-      room,
-      rooms,
-      isGivenBack: true,
+      description: `semaphore '${name}'`,
+      capacity,
+      semaphoreWaiters,
+      isReleasedOnClose: true,
     };
-    return new Permit(name, parts.writes, await contend(parts, resource, value, rest));
+    return new Permit(name, context.writes, await contend(context, resource, value, rest));
   }
 }

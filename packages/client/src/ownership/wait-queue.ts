@@ -2,7 +2,7 @@
  * Decides which contenders in the wait queue of a lock, election or semaphore are admitted. Pure.
  *
  * Each contender has a lease, and a key that ends in the lease's id and is attached to the lease. The keys are ordered
- * by create revision. Each contender declares its **capacity** (`room`), the number of concurrent holders that it
+ * by create revision. Each contender declares its **capacity** (`capacity`), the number of concurrent holders that it
  * allows: 1 for an exclusive lock or an election, unlimited for a shared lock, n for a semaphore.
  *
  * Rule: a contender is admitted when the number of contenders ahead of it is less than its own capacity and less than
@@ -24,24 +24,24 @@ import type { Entry } from '../entry.js';
 /** Unlimited capacity. */
 export const SHARED = Number.POSITIVE_INFINITY;
 const LEASE_DIGITS = 16;
-const OWN_KEY = /^([0-9a-f]{16})(?:-(\d+))?$/;
-const MARK = '-shared';
+const CONTENDER_KEY = /^([0-9a-f]{16})(?:-(\d+))?$/;
+const SHARED_SUFFIX = '-shared';
 
 export interface QueuedContender {
   readonly key: string;
   readonly createRevision: number;
-  readonly room: number;
+  readonly capacity: number;
 }
 
 /** The key of a contender. */
-export function keyOf(prefix: string, lease: number, room: number): string {
+export function keyOf(prefix: string, lease: number, capacity: number): string {
   const key = prefix + lease.toString(16).padStart(LEASE_DIGITS, '0');
-  return room === 1 || room === SHARED ? key : `${key}-${room}`;
+  return capacity === 1 || capacity === SHARED ? key : `${key}-${capacity}`;
 }
 
 /** The key that marks a shared contender, or none. */
-export function markOf(key: string, room: number): string | undefined {
-  return room === SHARED ? key + MARK : undefined;
+export function sharedMarkerOf(key: string, capacity: number): string | undefined {
+  return capacity === SHARED ? key + SHARED_SUFFIX : undefined;
 }
 
 /** The entries that are contenders of a queue, oldest first. Other keys under its prefix are left out. */
@@ -49,8 +49,8 @@ export function contenders<E extends { readonly key: string; readonly createRevi
   entries: readonly E[],
   prefix: string,
 ): E[] {
-  const own = entries.filter(({ key }) => OWN_KEY.test(key.slice(prefix.length)));
-  return own.sort((a, b) => a.createRevision - b.createRevision);
+  const matching = entries.filter(({ key }) => CONTENDER_KEY.test(key.slice(prefix.length)));
+  return matching.sort((a, b) => a.createRevision - b.createRevision);
 }
 
 /**
@@ -73,18 +73,18 @@ export function queueOf(
 ): QueuedContender[] {
   const keys = new Set(entries.map(({ key }) => key));
   return contenders(entries, prefix).map(({ key, createRevision }) => {
-    const [, , room] = OWN_KEY.exec(key.slice(prefix.length)) ?? [];
-    if (room !== undefined) return { key, createRevision, room: Number(room) };
-    return { key, createRevision, room: keys.has(key + MARK) ? SHARED : 1 };
+    const [, , capacity] = CONTENDER_KEY.exec(key.slice(prefix.length)) ?? [];
+    if (capacity !== undefined) return { key, createRevision, capacity: Number(capacity) };
+    return { key, createRevision, capacity: keys.has(key + SHARED_SUFFIX) ? SHARED : 1 };
   });
 }
 
 /** The number of admitted contenders. They are a prefix of the queue. */
 export function countAdmitted(queue: readonly QueuedContender[]): number {
-  let room = SHARED;
+  let capacity = SHARED;
   const at = queue.findIndex((each, i) => {
-    room = Math.min(room, each.room);
-    return i >= room;
+    capacity = Math.min(capacity, each.capacity);
+    return i >= capacity;
   });
   return at < 0 ? queue.length : at;
 }
@@ -102,8 +102,8 @@ export type Blocker =
 export function blockerOf(queue: readonly QueuedContender[], at: number): Blocker {
   if (at < countAdmitted(queue)) return { type: 'none' };
   const before = queue.slice(0, at);
-  const isExclusive = queue[at]?.room === 1;
-  const blocking = isExclusive ? before.at(-1) : before.findLast(({ room }) => room === 1);
+  const isExclusive = queue[at]?.capacity === 1;
+  const blocking = isExclusive ? before.at(-1) : before.findLast(({ capacity }) => capacity === 1);
   if (blocking !== undefined) return { type: 'contender', key: blocking.key };
   return { type: isExclusive ? 'none' : 'any-holder' };
 }

@@ -8,30 +8,30 @@ import type { ClientContext } from '../client-context.js';
 
 export class ClusterClock {
   /** The cluster's clock minus this process's monotonic clock. */
-  private aheadMs = 0;
+  private offsetMs = 0;
 
   constructor(
-    private readonly parts: ClientContext,
+    private readonly context: ClientContext,
     /** A key that is written only to learn the time, so a write of it may be repeated. */
     private readonly key: string,
   ) {}
 
   /** The cluster's time in ms since 1970. It may be slightly behind. */
   get nowMs(): number {
-    return Math.floor(this.aheadMs + performance.now());
+    return Math.floor(this.offsetMs + performance.now());
   }
 
   /** Sets the clock. The key was written just now, at this revision. */
   async set(revision: number, options: OperationOptions): Promise<void> {
-    const { key, parts } = this;
+    const { key, context } = this;
     const writtenMs = performance.now();
     const change = { key, fromRevision: revision, limit: 1, consistency: 'linearizable' } as const;
     try {
-      for await (const { wallMs } of parts.reads.history({ ...options, ...change }))
-        this.aheadMs = wallMs - writtenMs;
+      for await (const { wallMs } of context.reads.history({ ...options, ...change }))
+        this.offsetMs = wallMs - writtenMs;
     } catch (error) {
       if (!(error instanceof KvdError && error.code === 'KVD_COMPACTED')) throw error;
-      await this.set((await parts.writes.put(key, '', options)).revision, options);
+      await this.set((await context.writes.put(key, '', options)).revision, options);
     }
   }
 }

@@ -50,48 +50,48 @@ const immer = new Immer({ autoFreeze: false });
 export class ObjectStateMachine {
   private constructor(
     private readonly apply: Apply<object, unknown, unknown>,
-    private now: ObjectCheckpoint,
-    private readonly answers: ApplyResultCache,
+    private current: ObjectCheckpoint,
+    private readonly results: ApplyResultCache,
   ) {}
 
   /** @throws KvdError KVD_REJECTED: the state is not JSON */
-  static begin(apply: Apply<object, unknown, unknown>, state: object, version: number): ObjectStateMachine {
+  static create(apply: Apply<object, unknown, unknown>, state: object, version: number): ObjectStateMachine {
     freezeState(state);
     return new ObjectStateMachine(apply, { state, version, index: 0, trail: 0 }, new ApplyResultCache());
   }
 
   static parse(apply: Apply<object, unknown, unknown>, text: string): ObjectStateMachine {
-    const { answers, ...moment } = JSON.parse(text) as MachineJson;
-    freezeState(moment.state);
-    return new ObjectStateMachine(apply, moment, new ApplyResultCache(answers));
+    const { answers, ...checkpoint } = JSON.parse(text) as MachineJson;
+    freezeState(checkpoint.state);
+    return new ObjectStateMachine(apply, checkpoint, new ApplyResultCache(answers));
   }
 
-  get moment(): ObjectCheckpoint {
-    return this.now;
+  get checkpoint(): ObjectCheckpoint {
+    return this.current;
   }
 
   /** Returns the result of a command, or undefined if it was not applied or is no longer cached. */
-  answerTo(call: string, id: string | undefined): ApplyResult | undefined {
-    return this.answers.of(call, id);
+  cachedResult(call: string, id: string | undefined): ApplyResult | undefined {
+    return this.results.get(call, id);
   }
 
   /** Applies the command, unless its id has been seen before. */
   do({ call, command, wallMs, id }: CommandJson): ApplyResult {
-    return this.answers.once(call, id, wallMs, () => this.run(command, wallMs));
+    return this.results.applyOnce(call, id, wallMs, () => this.run(command, wallMs));
   }
 
   setVersion(version: number): void {
-    this.now = { ...this.now, version };
+    this.current = { ...this.current, version };
   }
 
   toText(): string {
-    return JSON.stringify({ ...this.now, answers: this.answers.toJson() } satisfies MachineJson);
+    return JSON.stringify({ ...this.current, answers: this.results.toJson() } satisfies MachineJson);
   }
 
   private run(command: unknown, wallMs: number): ApplyResult {
-    const { state, version, trail } = this.now;
-    const index = this.now.index + 1;
-    this.now = { ...this.now, index };
+    const { state, version, trail } = this.current;
+    const index = this.current.index + 1;
+    this.current = { ...this.current, index };
     try {
       const draft = immer.createDraft(state);
       const result = this.apply(draft, command, { index, wallMs, version });
@@ -104,10 +104,10 @@ export class ObjectStateMachine {
       const problem = problemOf(result);
       const next = immer.finishDraft(draft);
       freezeState(next, state);
-      this.now = { state: next, version, index, trail: crc32(text ?? '', trail) };
+      this.current = { state: next, version, index, trail: crc32(text ?? '', trail) };
       return { code: 'done', text, ...(problem !== undefined && { problem }) };
     } catch (error) {
-      this.now = { ...this.now, trail: crc32('refused', trail) };
+      this.current = { ...this.current, trail: crc32('refused', trail) };
       return { code: 'KVD_REJECTED', text: error instanceof Error ? error.message : String(error) };
     }
   }
@@ -117,9 +117,9 @@ export class ObjectStateMachine {
  * Returns why the result is not JSON, if it is not. The command is applied regardless: copies running earlier releases,
  * which do not check this, must reach the same state.
  */
-function problemOf(answer: unknown): string | undefined {
+function problemOf(result: unknown): string | undefined {
   try {
-    if (answer !== undefined) writeJson(answer, 'answer');
+    if (result !== undefined) writeJson(result, 'answer');
     return undefined;
   } catch (error) {
     return (error as Error).message;
@@ -127,8 +127,8 @@ function problemOf(answer: unknown): string | undefined {
 }
 
 /** A hash that is equal for copies that agree. */
-export function hashOf(moment: ObjectCheckpoint): string {
-  const { state, version, index, trail } = moment;
+export function hashOf(checkpoint: ObjectCheckpoint): string {
+  const { state, version, index, trail } = checkpoint;
   return createHash('sha256')
     .update(JSON.stringify([version, index, trail, state]))
     .digest('hex');

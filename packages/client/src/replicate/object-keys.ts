@@ -64,7 +64,7 @@ export class ObjectKeys {
   /** The prefix of the running copies, each with the highest version that it supports. */
   readonly copies: string;
   /** Written whenever a copy joins. */
-  readonly entered: string;
+  readonly joinMarker: string;
   readonly snapshots: string;
 
   /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the name is not a valid object name */
@@ -74,7 +74,7 @@ export class ObjectKeys {
     this.log = journalPrefix(this.journal);
     this.head = `${this.log}head`;
     this.copies = `${prefix}copy/`;
-    this.entered = `${prefix}copy/entered`;
+    this.joinMarker = `${prefix}copy/entered`;
     this.snapshots = `${prefix}snapshot/`;
   }
 

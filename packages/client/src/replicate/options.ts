@@ -1,6 +1,6 @@
 /** The options of kv.replicate() and of do(). */
 import { checkOptions } from '@kvd/protocol';
-import { bad, checkObject, checkSignal } from '../checks.js';
+import { badRequest, checkObject, checkSignal } from '../checks.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
 import type { ApplyContext } from './machine.js';
 
@@ -34,9 +34,9 @@ export function checkReplicateOptions<State extends object, Command, Result>(
 ): void {
   const { version, signal } = checkObject('options', options);
   if (!Number.isSafeInteger(version) || version < 1)
-    throw bad(`version: ${version} is not a positive integer`);
+    throw badRequest(`version: ${version} is not a positive integer`);
   if (typeof options.initial !== 'function' || typeof options.apply !== 'function')
-    throw bad('initial and apply: expected functions');
+    throw badRequest('initial and apply: expected functions');
   checkSignal(signal);
   // Other functions may be helpers that apply() calls through `this`.
   const shared = Object.entries(options).filter(
@@ -48,5 +48,5 @@ export function checkReplicateOptions<State extends object, Command, Result>(
 /** @throws KvdError KVD_BAD_REQUEST */
 export function checkId(id: string | undefined): void {
   if (id !== undefined && (typeof id !== 'string' || id === '' || Buffer.byteLength(id) > ID_BYTES_MAX))
-    throw bad(`id: expected a string of 1 to ${ID_BYTES_MAX} bytes`);
+    throw badRequest(`id: expected a string of 1 to ${ID_BYTES_MAX} bytes`);
 }

@@ -11,7 +11,7 @@
  * and compares their states at equal log positions.
  */
 import { closeTimeoutOf, journalIndex, KvdError } from '@kvd/protocol';
-import { bad, checkObject } from '../checks.js';
+import { badRequest, checkObject } from '../checks.js';
 import { randomBytes } from 'node:crypto';
 import type { Entry } from '../entry.js';
 import { Membership } from '../groups/membership.js';
@@ -33,9 +33,9 @@ import { deleteSnapshots, readSnapshot, writeSnapshot } from './snapshots.js';
 interface PendingCall {
   readonly id: string | undefined;
   /** The command's index in the log, once it is known. */
-  at: number | null;
+  logIndex: number | null;
   /** Called with null if the result is no longer available. */
-  readonly resolve: (answer: ApplyResult | null) => void;
+  readonly resolve: (applyResult: ApplyResult | null) => void;
 }
 
 const TTL_MS = 10_000;
@@ -48,39 +48,39 @@ export class Replicated<State extends object, Command, Result> {
    */
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
-  private readonly places: ObjectKeys;
+  private readonly keys: ObjectKeys;
   private readonly clock: ClusterClock;
-  private refusal: KvdError | null = null;
+  private endError: KvdError | null = null;
   private machine: ObjectStateMachine | null = null;
   /** The last entry of the log that was applied. */
-  private through = -1;
+  private appliedThrough = -1;
   private head: SnapshotHead | null = null;
   /** The head was not compared with this copy's state yet. */
   private isHeadNew = false;
   /** Entries that have not been applied yet, by index. */
   private waiting = new Map<number, Entry>();
   /** The highest index that was deleted. */
-  private deleted = 0;
+  private deletedThrough = 0;
   /** Whether entries may be missing before the waiting ones. */
   private hasGap = true;
   private isLoading = false;
   /** The pending calls of do(), by call id. */
-  private readonly callers = new Map<string, PendingCall>();
-  private me: Membership | null = null;
+  private readonly pendingCalls = new Map<string, PendingCall>();
+  private membership: Membership | null = null;
   private copies: Mirror | null = null;
   private log: Mirror | null = null;
-  private caretaker: ObjectSnapshotter | null = null;
-  private begin = (): void => undefined;
-  private readonly begun = new Promise<void>((resolve) => (this.begin = resolve));
+  private snapshotter: ObjectSnapshotter | null = null;
+  private markStarted = (): void => undefined;
+  private readonly started = new Promise<void>((resolve) => (this.markStarted = resolve));
 
   private constructor(
-    private readonly parts: ClientContext,
+    private readonly context: ClientContext,
     readonly name: string,
     private readonly options: ReplicateOptions<State, Command, Result>,
   ) {
     this.signal = this.lost.signal;
-    this.places = new ObjectKeys(name);
-    this.clock = new ClusterClock(parts, this.places.entered);
+    this.keys = new ObjectKeys(name);
+    this.clock = new ClusterClock(context, this.keys.joinMarker);
   }
 
   /** @internal Resolves when this copy has applied all earlier commands. */
@@ -89,34 +89,35 @@ export class Replicated<State extends object, Command, Result> {
     name: string,
     options: ReplicateOptions<State, Command, Result>,
   ): Promise<Replicated<State, Command, Result>> {
-    if (typeof name !== 'string' || name === '') throw bad('a replicated object needs a name');
+    if (typeof name !== 'string' || name === '') throw badRequest('a replicated object needs a name');
     checkReplicateOptions(options);
     const { timeoutMs, signal } = options;
     const copy = new Replicated(parts, name, options);
     const limits = { timeoutMs: timeoutMs ?? parts.timeoutMs, ...(signal !== undefined && { signal }) };
     try {
-      const late = (why: string): KvdError => new KvdError('KVD_TIMEOUT', `${copy.what} ${why}`);
-      await withDeadline(copy.start(limits), limits, late);
+      const timeoutError = (reason: string): KvdError =>
+        new KvdError('KVD_TIMEOUT', `${copy.description} ${reason}`);
+      await withDeadline(copy.start(limits), limits, timeoutError);
       return copy;
     } catch (error) {
-      void copy.giveUp(error as KvdError);
+      void copy.shutDown(error as KvdError);
       throw error;
     }
   }
 
   /** The current state. It is frozen: later commands produce a new state object. */
   get state(): Readonly<State> {
-    return this.present().moment.state as State;
+    return this.requireMachine().checkpoint.state as State;
   }
 
   /** The number of commands passed to apply(). Copies with the same index have the same state. */
   get index(): number {
-    return this.present().moment.index;
+    return this.requireMachine().checkpoint.index;
   }
 
   /** The version currently in effect. */
   get version(): number {
-    return this.present().moment.version;
+    return this.requireMachine().checkpoint.version;
   }
 
   /**
@@ -128,9 +129,9 @@ export class Replicated<State extends object, Command, Result> {
    *   same id.
    */
   async do(command: Command, options: DoOptions = {}): Promise<Result> {
-    const { id, ...how } = checkObject('options', options);
+    const { id, ...mutationOptions } = checkObject('options', options);
     checkId(id);
-    this.present();
+    this.requireMachine();
     const call = randomBytes(16).toString('hex');
     const logEntry = {
       type: 'command',
@@ -139,46 +140,53 @@ export class Replicated<State extends object, Command, Result> {
       wallMs: this.clock.nowMs,
       ...(id !== undefined && { id }),
     } as const;
-    const { timeoutMs = this.parts.timeoutMs, signal } = how;
+    const { timeoutMs = this.context.timeoutMs, signal } = mutationOptions;
     const limits = { timeoutMs, ...(signal !== undefined && { signal }) };
     const sinceMs = performance.now();
-    const unknown = (why: string): KvdError =>
-      new KvdError('KVD_OUTCOME_UNKNOWN', `the result of ${this.what} ${why}`);
-    const answered = new Promise<ApplyResult | null>((resolve) => {
-      this.callers.set(call, { id, at: null, resolve });
+    const unknown = (reason: string): KvdError =>
+      new KvdError('KVD_OUTCOME_UNKNOWN', `the result of ${this.description} ${reason}`);
+    const resultPromise = new Promise<ApplyResult | null>((resolve) => {
+      this.pendingCalls.set(call, { id, logIndex: null, resolve });
     });
-    const untilAnswered = (): Promise<ApplyResult | null> => withDeadline(answered, limits, unknown, sinceMs);
+    const waitForResult = (): Promise<ApplyResult | null> =>
+      withDeadline(resultPromise, limits, unknown, sinceMs);
     try {
       // A failed write ends the wait, because it has the same limits and reports whether anything was sent. The result
       // can still arrive only if the write's outcome is unknown.
-      const written = this.write(logEntry, how).then(untilAnswered, (error: KvdError) =>
-        error.outcome === 'unknown' ? untilAnswered() : Promise.reject(error),
+      const written = this.write(logEntry, mutationOptions).then(waitForResult, (error: KvdError) =>
+        error.outcome === 'unknown' ? waitForResult() : Promise.reject(error),
       );
-      const answer = await Promise.race([answered, written]);
-      if (answer === null) throw unknown('is no longer available');
-      if (answer.code !== 'done') throw new KvdError(answer.code, answer.text ?? '', 'not-done');
-      if (answer.problem !== undefined)
+      const applyResult = await Promise.race([resultPromise, written]);
+      if (applyResult === null) throw unknown('is no longer available');
+      if (applyResult.code !== 'done')
+        throw new KvdError(applyResult.code, applyResult.text ?? '', 'not-done');
+      if (applyResult.problem !== undefined)
         throw new KvdError(
           'KVD_BAD_REQUEST',
-          `the command was applied, but its ${answer.problem}`,
+          `the command was applied, but its ${applyResult.problem}`,
           'unknown',
         );
-      return (answer.text === null ? undefined : JSON.parse(answer.text)) as Result;
+      return (applyResult.text === null ? undefined : JSON.parse(applyResult.text)) as Result;
     } finally {
-      this.callers.delete(call);
+      this.pendingCalls.delete(call);
     }
   }
 
   /** Resolves when this copy has applied every command that completed before this call. */
   async sync(options: OperationOptions = {}): Promise<void> {
-    this.present();
+    this.requireMachine();
     // The log mirror closes when this copy ends, but only the copy has the real cause.
     await this.log?.sync(options).catch((error: unknown) => {
-      throw this.refusal ?? error;
+      throw this.endError ?? error;
     });
-    const late = (why: string): KvdError => new KvdError('KVD_TIMEOUT', `${this.what} ${why}`);
-    await withDeadline(this.whole(), { timeoutMs: this.parts.timeoutMs, ...options }, late);
-    this.present();
+    const timeoutError = (reason: string): KvdError =>
+      new KvdError('KVD_TIMEOUT', `${this.description} ${reason}`);
+    await withDeadline(
+      this.waitForSnapshotLoad(),
+      { timeoutMs: this.context.timeoutMs, ...options },
+      timeoutError,
+    );
+    this.requireMachine();
   }
 
   /**
@@ -187,17 +195,21 @@ export class Replicated<State extends object, Command, Result> {
    */
   async close(options: CloseOptions = {}): Promise<void> {
     const timeoutMs = closeTimeoutOf('close', options);
-    await settlesWithin(this.giveUp(new KvdError('KVD_CLOSED', `${this.what} was closed`)), timeoutMs);
+    await settlesWithin(
+      this.shutDown(new KvdError('KVD_CLOSED', `${this.description} was closed`)),
+      timeoutMs,
+    );
   }
 
-  private get what(): string {
+  private get description(): string {
     return `object '${this.name}'`;
   }
 
   /** @throws KvdError This copy cannot continue */
-  private present(): ObjectStateMachine {
-    if (this.refusal !== null) throw this.refusal;
-    if (this.machine === null) throw new KvdError('KVD_INTERNAL', `${this.what} has no state`, 'not-done');
+  private requireMachine(): ObjectStateMachine {
+    if (this.endError !== null) throw this.endError;
+    if (this.machine === null)
+      throw new KvdError('KVD_INTERNAL', `${this.description} has no state`, 'not-done');
     return this.machine;
   }
 
@@ -205,73 +217,75 @@ export class Replicated<State extends object, Command, Result> {
 
   private async start(limits: OperationOptions): Promise<void> {
     try {
-      await this.enter(limits);
+      await this.join(limits);
     } finally {
       // The object may have failed while this call waited.
-      if (this.refusal !== null) void this.giveUp(this.refusal);
+      if (this.endError !== null) void this.shutDown(this.endError);
     }
   }
 
-  private async enter(limits: OperationOptions): Promise<void> {
-    const { parts, places } = this;
+  private async join(limits: OperationOptions): Promise<void> {
+    const { context, keys } = this;
     const { version, ttlMs = TTL_MS } = this.options;
     const id = randomBytes(8).toString('hex');
-    const beside = [op.put(places.entered, '')];
+    const extraOperations = [op.put(keys.joinMarker, '')];
     // A copy that was paused rejoins, and resets its clock when it does.
-    const onEntered = (revision: number, options: OperationOptions) => this.clock.set(revision, options);
-    const place = { id, key: places.copies + id, value: String(version), ttlMs, beside, onEntered };
-    this.me = await Membership.enter(parts, place, limits);
-    const onStep = (): void => this.raiseVersion();
-    this.copies = await Mirror.open(parts, { prefix: places.copies, ...limits }, { onStep });
+    const onJoined = (revision: number, options: OperationOptions) => this.clock.set(revision, options);
+    const spec = { id, key: keys.copies + id, value: String(version), ttlMs, extraOperations, onJoined };
+    this.membership = await Membership.join(context, spec, limits);
+    const onUpdate = (): void => this.raiseVersion();
+    this.copies = await Mirror.open(context, { prefix: keys.copies, ...limits }, { onUpdate });
     this.log = await Mirror.open(
-      parts,
-      { prefix: places.log, ...limits },
+      context,
+      { prefix: keys.log, ...limits },
       {
         onChange: (_, before, entry) => this.onChange(before, entry),
         onReplaced: () => (this.hasGap = true),
-        onStep: () => this.onStep(),
+        onUpdate: () => this.onLogUpdate(),
       },
     );
-    this.caretaker = new ObjectSnapshotter(parts, places, this.me, this.copies, this.log);
-    this.me.signal.addEventListener('abort', () => this.fail(this.me?.signal.reason as KvdError));
-    while (this.head === null && this.refusal === null) await this.found(this.caretaker, limits);
-    this.onStep();
-    await this.whole();
-    await this.caretaker.raiseVersion(this.present().moment.version);
+    this.snapshotter = new ObjectSnapshotter(context, keys, this.membership, this.copies, this.log);
+    this.membership.signal.addEventListener('abort', () =>
+      this.fail(this.membership?.signal.reason as KvdError),
+    );
+    while (this.head === null && this.endError === null) await this.createObject(this.snapshotter, limits);
+    this.onLogUpdate();
+    await this.waitForSnapshotLoad();
+    await this.snapshotter.raiseVersion(this.requireMachine().checkpoint.version);
     await this.log.sync(limits);
-    this.present();
+    this.requireMachine();
   }
 
   /** Creates the object, unless another process does so first. */
-  private async found(caretaker: ObjectSnapshotter, limits: OperationOptions): Promise<void> {
-    const { parts, places } = this;
+  private async createObject(snapshotter: ObjectSnapshotter, limits: OperationOptions): Promise<void> {
+    const { context, keys } = this;
     const state = checkObject('initial()', this.options.initial());
-    const machine = ObjectStateMachine.begin(this.applied, state, caretaker.knownByAll);
-    const id = places.newSnapshot(0);
-    const size = await writeSnapshot(parts, places, id, machine.toText(), limits);
-    const head: SnapshotHead = { id, through: 0, ...size, hash: hashOf(machine.moment) };
-    const made = await parts.writes.transact(
+    const machine = ObjectStateMachine.create(this.applyFunction, state, snapshotter.commonVersion);
+    const id = keys.newSnapshot(0);
+    const size = await writeSnapshot(context, keys, id, machine.toText(), limits);
+    const head: SnapshotHead = { id, through: 0, ...size, hash: hashOf(machine.checkpoint) };
+    const created = await context.writes.transact(
       {
-        compares: [compare.absent(places.head), caretaker.nobodyEntered],
-        success: [op.put(places.head, JSON.stringify(head))],
+        compares: [compare.absent(keys.head), snapshotter.noCopyJoined],
+        success: [op.put(keys.head, JSON.stringify(head))],
         failure: [],
       },
       limits,
     );
-    if (!made.succeeded) await deleteSnapshots(parts, places, { only: id });
+    if (!created.succeeded) await deleteSnapshots(context, keys, { only: id });
     await this.copies?.sync(limits);
     await this.log?.sync(limits);
   }
 
-  private get applied(): Apply<object, unknown, unknown> {
+  private get applyFunction(): Apply<object, unknown, unknown> {
     const { options } = this;
     return (state, command, context) => options.apply(state as State, command as Command, context);
   }
 
   /** Resolves when no snapshot load is pending, or when this copy has ended. */
-  private async whole(): Promise<void> {
-    await this.begun;
-    while (this.hasGap && this.refusal === null)
+  private async waitForSnapshotLoad(): Promise<void> {
+    await this.started;
+    while (this.hasGap && this.endError === null)
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
   }
 
@@ -279,67 +293,72 @@ export class Replicated<State extends object, Command, Result> {
 
   private onChange(before: Entry | undefined, entry: Entry | undefined): void {
     const { key = '' } = entry ?? before ?? {};
-    if (key === this.places.head) {
+    if (key === this.keys.head) {
       const head = entry === undefined ? null : parseHead(entry.text());
       if (entry !== undefined && head === null) return this.failAsEdited(`the key ${key} is not valid`);
-      if (head === null || head.through < (this.head?.through ?? 0)) this.deleted = Number.POSITIVE_INFINITY;
+      if (head === null || head.through < (this.head?.through ?? 0))
+        this.deletedThrough = Number.POSITIVE_INFINITY;
       this.head = head ?? this.head;
       this.isHeadNew = true;
       return;
     }
-    const number = journalIndex(this.places.log, key);
+    const number = journalIndex(this.keys.log, key);
     if (number === null) return;
-    if (entry === undefined) this.deleted = Math.max(this.deleted, number);
+    if (entry === undefined) this.deletedThrough = Math.max(this.deletedThrough, number);
     else if (before === undefined) this.waiting.set(number, entry);
   }
 
-  private onStep(): void {
-    const { log, head, caretaker } = this;
-    if (this.refusal !== null || log === null || caretaker === null || head === null) return;
+  private onLogUpdate(): void {
+    const { log, head, snapshotter } = this;
+    if (this.endError !== null || log === null || snapshotter === null || head === null) return;
     if (log.signal.aborted) return this.fail(log.signal.reason as KvdError);
     if (this.hasGap) {
       if (this.isLoading) return;
-      if (head.through > this.through) return void this.load(head);
+      if (head.through > this.appliedThrough) return void this.load(head);
       this.hasGap = false;
     }
     const entries = [...this.waiting].sort(([a], [b]) => a - b);
     this.waiting.clear();
-    for (const [number, entry] of entries) if (number > this.through) this.take(number, entry);
-    if (this.refusal !== null) return;
+    for (const [number, entry] of entries) if (number > this.appliedThrough) this.applyEntry(number, entry);
+    if (this.endError !== null) return;
     // Entries are trimmed only once a snapshot includes them, so something else deleted these.
-    if (this.deleted > head.through)
-      return this.fail(
-        new KvdError('KVD_STATE_DIVERGED', `${this.what} was deleted or restored. Join it again`, 'not-done'),
-      );
-    if (this.isHeadNew && !caretaker.agreesWith(head))
+    if (this.deletedThrough > head.through)
       return this.fail(
         new KvdError(
           'KVD_STATE_DIVERGED',
-          `${this.what} has diverged from the other copies: apply() is not deterministic`,
+          `${this.description} was deleted or restored. Join it again`,
+          'not-done',
+        ),
+      );
+    if (this.isHeadNew && !snapshotter.verifyHead(head))
+      return this.fail(
+        new KvdError(
+          'KVD_STATE_DIVERGED',
+          `${this.description} has diverged from the other copies: apply() is not deterministic`,
         ),
       );
     this.isHeadNew = false;
-    this.begin();
-    void caretaker.saveIfDue(head);
+    this.markStarted();
+    void snapshotter.saveIfDue(head);
   }
 
   /** Applies an entry of the log. */
-  private take(number: number, entry: Entry): void {
-    const { machine, caretaker } = this;
-    if (machine === null || caretaker === null || this.refusal !== null) return;
-    this.through = number;
+  private applyEntry(number: number, entry: Entry): void {
+    const { machine, snapshotter } = this;
+    if (machine === null || snapshotter === null || this.endError !== null) return;
+    this.appliedThrough = number;
     let logEntry: LogEntry;
     try {
       logEntry = parseEntry(entry.text());
     } catch (error) {
       return this.fail(error as KvdError);
     }
-    caretaker.count(entry.value.length);
+    snapshotter.count(entry.value.length);
     if (logEntry.type === 'command') {
-      const answer = machine.do(logEntry);
-      this.callers.get(logEntry.call)?.resolve(answer);
-    } else if (logEntry.type === 'mark') caretaker.mark(number, logEntry.writer, machine);
-    else if (logEntry.version > machine.moment.version) {
+      const applyResult = machine.do(logEntry);
+      this.pendingCalls.get(logEntry.call)?.resolve(applyResult);
+    } else if (logEntry.type === 'mark') snapshotter.mark(number, logEntry.writer, machine);
+    else if (logEntry.version > machine.checkpoint.version) {
       machine.setVersion(logEntry.version);
       this.checkVersion(machine);
     }
@@ -349,43 +368,43 @@ export class Replicated<State extends object, Command, Result> {
   private async load(head: SnapshotHead): Promise<void> {
     this.isLoading = true;
     try {
-      const text = await readSnapshot(this.parts, this.places, head, {});
+      const text = await readSnapshot(this.context, this.keys, head, {});
       if (text === null) {
         // A snapshot is deleted only after the head points to a newer one.
         await this.log?.sync();
         if (this.head?.id === head.id) this.failAsEdited('parts of its snapshot are missing');
-      } else this.adopt(head, text);
+      } else this.installSnapshot(head, text);
     } catch {
       // The cluster may be unavailable. If that is permanent, the mirror ends.
     }
     this.isLoading = false;
-    if (this.through < head.through) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
-    this.onStep();
+    if (this.appliedThrough < head.through) await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    this.onLogUpdate();
   }
 
-  private adopt(head: SnapshotHead, snapshot: string): void {
+  private installSnapshot(head: SnapshotHead, snapshot: string): void {
     try {
-      this.machine = ObjectStateMachine.parse(this.applied, snapshot);
+      this.machine = ObjectStateMachine.parse(this.applyFunction, snapshot);
     } catch {
       return this.failAsEdited('its snapshot is not valid');
     }
-    this.through = head.through;
-    this.caretaker?.loaded();
+    this.appliedThrough = head.through;
+    this.snapshotter?.onSnapshotLoaded();
     this.checkVersion(this.machine);
-    for (const caller of this.callers.keys()) this.answerFromState(caller);
+    for (const caller of this.pendingCalls.keys()) this.resolveFromCache(caller);
   }
 
-  private checkVersion({ moment }: ObjectStateMachine): void {
+  private checkVersion({ checkpoint }: ObjectStateMachine): void {
     const { version } = this.options;
-    if (moment.version <= version) return;
-    const message = `${this.what} has version ${moment.version} from command ${moment.index + 1} on, but this program supports only version ${version}`;
+    if (checkpoint.version <= version) return;
+    const message = `${this.description} has version ${checkpoint.version} from command ${checkpoint.index + 1} on, but this program supports only version ${version}`;
     this.fail(new KvdError('KVD_LEVEL_TOO_LOW', message, 'not-done'));
   }
 
   private raiseVersion(): void {
-    const { machine, caretaker, copies } = this;
-    if (machine === null || this.refusal !== null || copies?.signal.aborted !== false) return;
-    void caretaker?.raiseVersion(machine.moment.version);
+    const { machine, snapshotter, copies } = this;
+    if (machine === null || this.endError !== null || copies?.signal.aborted !== false) return;
+    void snapshotter?.raiseVersion(machine.checkpoint.version);
   }
 
   // Pending calls
@@ -394,42 +413,43 @@ export class Replicated<State extends object, Command, Result> {
     logEntry: LogEntry & { readonly call: string },
     options: MutationOptions,
   ): Promise<void> {
-    const parts = { compares: [], success: [this.places.append(logEntry)], failure: [] };
-    const [result] = (await this.parts.writes.transact(parts, options)).results;
-    const caller = this.callers.get(logEntry.call);
+    const parts = { compares: [], success: [this.keys.append(logEntry)], failure: [] };
+    const [result] = (await this.context.writes.transact(parts, options)).results;
+    const caller = this.pendingCalls.get(logEntry.call);
     if (caller === undefined || result?.type !== 'appended') return;
-    caller.at = result.index;
-    if (caller.at <= this.through) this.answerFromState(logEntry.call);
+    caller.logIndex = result.index;
+    if (caller.logIndex <= this.appliedThrough) this.resolveFromCache(logEntry.call);
   }
 
   /** Resolves a call from the result cache: its command may be in the snapshot that this copy loaded. */
-  private answerFromState(call: string): void {
-    const caller = this.callers.get(call);
-    const answer = this.machine?.answerTo(call, caller?.id);
-    if (answer !== undefined) caller?.resolve(answer);
-    else if (caller?.at !== null && (caller?.at ?? 0) <= this.through) caller?.resolve(null);
+  private resolveFromCache(call: string): void {
+    const caller = this.pendingCalls.get(call);
+    const applyResult = this.machine?.cachedResult(call, caller?.id);
+    if (applyResult !== undefined) caller?.resolve(applyResult);
+    else if (caller?.logIndex !== null && (caller?.logIndex ?? 0) <= this.appliedThrough)
+      caller?.resolve(null);
   }
 
   // Shutdown
 
-  private failAsEdited(why: string): void {
-    const message = `${this.what} cannot be read: ${why}. Were its keys edited by hand? Restore or delete them`;
+  private failAsEdited(reason: string): void {
+    const message = `${this.description} cannot be read: ${reason}. Were its keys edited by hand? Restore or delete them`;
     this.fail(new KvdError('KVD_STATE_DIVERGED', message, 'not-done'));
   }
 
   private fail(error: KvdError): void {
-    if (this.refusal !== null) return;
-    void this.giveUp(error);
+    if (this.endError !== null) return;
+    void this.shutDown(error);
     this.lost.abort(error);
   }
 
   /** Ends everything. Never rejects. */
-  private async giveUp(error: KvdError): Promise<void> {
-    this.refusal ??= error;
-    this.begin();
+  private async shutDown(error: KvdError): Promise<void> {
+    this.endError ??= error;
+    this.markStarted();
     this.log?.close();
     this.copies?.close();
-    for (const caller of this.callers.values()) caller.resolve(null);
-    await this.me?.leave().catch(() => undefined);
+    for (const caller of this.pendingCalls.values()) caller.resolve(null);
+    await this.membership?.leave().catch(() => undefined);
   }
 }

@@ -41,21 +41,21 @@ export class ApplyResultCache {
   }
 
   /** Returns the result of a command, or undefined if it is no longer cached. */
-  of(call: string, id: string | undefined): ApplyResult | undefined {
+  get(call: string, id: string | undefined): ApplyResult | undefined {
     return this.latest.get(call) ?? (id === undefined ? undefined : this.ids.get(id)?.answer);
   }
 
   /**
    * Returns the cached result for the id, or else the result of `run`. `wallMs`: when the caller submitted the command.
    */
-  once(call: string, id: string | undefined, wallMs: number, run: () => ApplyResult): ApplyResult {
+  applyOnce(call: string, id: string | undefined, wallMs: number, run: () => ApplyResult): ApplyResult {
     this.clockMs =
       this.clockMs === 0 ? wallMs : this.clockMs + clamp(wallMs - this.clockMs, 0, CLOCK_STEP_MS_MAX);
     for (const [old, { atMs }] of this.ids) {
       if (atMs + KEEP_MS > this.clockMs) break;
       this.ids.delete(old);
     }
-    const answer = id === undefined ? run() : this.onceFor(id, run);
+    const answer = id === undefined ? run() : this.applyOnceForId(id, run);
     this.latest.set(call, answer);
     const [oldest] = this.latest.keys();
     if (this.latest.size > RECENT_RESULTS_MAX && oldest !== undefined) this.latest.delete(oldest);
@@ -67,7 +67,7 @@ export class ApplyResultCache {
     return { clockMs: this.clockMs, ids, latest: [...this.latest] };
   }
 
-  private onceFor(id: string, run: () => ApplyResult): ApplyResult {
+  private applyOnceForId(id: string, run: () => ApplyResult): ApplyResult {
     const known = this.ids.get(id)?.answer;
     if (known !== undefined) return known;
     // The text goes into snapshots that copies of other releases load, so it must not change.
@@ -79,6 +79,6 @@ export class ApplyResultCache {
   }
 }
 
-function clamp(value: number, least: number, most: number): number {
-  return Math.min(Math.max(value, least), most);
+function clamp(value: number, min: number, max: number): number {
+  return Math.min(Math.max(value, min), max);
 }

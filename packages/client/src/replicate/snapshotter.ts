@@ -41,7 +41,7 @@ const lowest = (numbers: readonly number[]): number =>
 export class ObjectSnapshotter {
   private readonly marks = new Map<
     number,
-    { readonly moment: ObjectCheckpoint; readonly counted: LogUsage }
+    { readonly checkpoint: ObjectCheckpoint; readonly counted: LogUsage }
   >();
   /** Entries that this copy has applied. */
   private total: LogUsage = { entries: 0, bytes: 0 };
@@ -51,9 +51,9 @@ export class ObjectSnapshotter {
   private isRaising = false;
 
   constructor(
-    private readonly parts: ClientContext,
-    private readonly places: ObjectKeys,
-    private readonly me: Membership,
+    private readonly context: ClientContext,
+    private readonly keys: ObjectKeys,
+    private readonly membership: Membership,
     private readonly copies: Mirror,
     private readonly log: Mirror,
   ) {}
@@ -67,28 +67,28 @@ export class ObjectSnapshotter {
   private get isFirst(): boolean {
     if (this.copies.signal.aborted) return false;
     const first = lowest(this.running.map(({ createRevision }) => createRevision));
-    return this.copies.get(this.places.copies + this.me.id)?.createRevision === first;
+    return this.copies.get(this.keys.copies + this.membership.id)?.createRevision === first;
   }
 
   /** The highest version that all copies support. */
-  get knownByAll(): number {
+  get commonVersion(): number {
     return lowest(this.running.map((entry) => Number(entry.text())));
   }
 
   /** A condition that holds if no copy has joined since `copies` was read. */
-  get nobodyEntered() {
-    const { entered } = this.places;
-    return compare.modRevision(entered, '=', this.copies.get(entered)?.modRevision ?? 0);
+  get noCopyJoined() {
+    const { joinMarker } = this.keys;
+    return compare.modRevision(joinMarker, '=', this.copies.get(joinMarker)?.modRevision ?? 0);
   }
 
   /** Activates a higher version if all copies support one. Never rejects. */
-  async raiseVersion(present: number): Promise<void> {
+  async raiseVersion(currentVersion: number): Promise<void> {
     if (this.isRaising || !this.isFirst) return;
-    const version = this.knownByAll;
-    if (!(version > present) || !Number.isFinite(version)) return;
+    const version = this.commonVersion;
+    if (!(version > currentVersion) || !Number.isFinite(version)) return;
     this.isRaising = true;
-    const success = [this.places.append({ type: 'version', version })];
-    await this.transact({ compares: [this.nobodyEntered], success });
+    const success = [this.keys.append({ type: 'version', version })];
+    await this.transact({ compares: [this.noCopyJoined], success });
     this.isRaising = false;
   }
 
@@ -105,53 +105,53 @@ export class ObjectSnapshotter {
     if (entries < ENTRIES && bytes < Math.max(BYTES_MIN, head.bytes)) return;
     if (!this.isFirst) return;
     this.isSaving = true;
-    const success = [this.places.append({ type: 'mark', writer: this.me.id })];
+    const success = [this.keys.append({ type: 'mark', writer: this.membership.id })];
     if (!(await this.transact({ compares: [], success }))) this.isSaving = false;
   }
 
   /** Handles log entry `number`, which is a snapshot mark. */
   mark(number: number, writer: string, machine: ObjectStateMachine): void {
-    const { moment } = machine;
-    this.marks.set(number, { moment, counted: this.total });
+    const { checkpoint } = machine;
+    this.marks.set(number, { checkpoint, counted: this.total });
     const [oldest] = this.marks.keys();
     if (this.marks.size > MARKS && oldest !== undefined) this.marks.delete(oldest);
-    if (writer === this.me.id) void this.save(number, moment, machine.toText());
+    if (writer === this.membership.id) void this.save(number, checkpoint, machine.toText());
   }
 
   /**
    * This copy has loaded the current snapshot. A mark that it wrote earlier may be among the entries that it
    * skipped.
    */
-  loaded(): void {
+  onSnapshotLoaded(): void {
     this.saved = this.total;
     this.isSaving = false;
   }
 
   /** Records a new current snapshot. Returns false if this copy had a different state at that log position. */
-  agreesWith(head: SnapshotHead): boolean {
+  verifyHead(head: SnapshotHead): boolean {
     const mark = this.marks.get(head.through);
     for (const number of this.marks.keys()) if (number <= head.through) this.marks.delete(number);
     if (mark === undefined) return true;
     this.saved = mark.counted;
-    return hashOf(mark.moment) === head.hash;
+    return hashOf(mark.checkpoint) === head.hash;
   }
 
-  private async save(through: number, moment: ObjectCheckpoint, text: string): Promise<void> {
-    const { parts, places, log } = this;
-    const id = places.newSnapshot(through);
+  private async save(through: number, checkpoint: ObjectCheckpoint, text: string): Promise<void> {
+    const { context, keys, log } = this;
+    const id = keys.newSnapshot(through);
     try {
-      const before = log.get(places.head);
+      const before = log.get(keys.head);
       // While this copy was partitioned, another copy may have taken a newer snapshot and trimmed the log up to it.
       if (before === undefined || (JSON.parse(before.text()) as SnapshotHead).through >= through) return;
-      const size = await writeSnapshot(parts, places, id, text, { timeoutMs: TIMEOUT_MS });
-      const head: SnapshotHead = { id, through, ...size, hash: hashOf(moment) };
-      const isNamed = await this.transact({
-        compares: [compare.modRevision(places.head, '=', before.modRevision)],
-        success: [op.put(places.head, JSON.stringify(head))],
+      const size = await writeSnapshot(context, keys, id, text, { timeoutMs: TIMEOUT_MS });
+      const head: SnapshotHead = { id, through, ...size, hash: hashOf(checkpoint) };
+      const isHeadUpdated = await this.transact({
+        compares: [compare.modRevision(keys.head, '=', before.modRevision)],
+        success: [op.put(keys.head, JSON.stringify(head))],
       });
-      if (isNamed) await this.trim(id, through);
+      if (isHeadUpdated) await this.trim(id, through);
       // If the outcome is unknown, the head may point to this snapshot.
-      else if (isNamed === false) await deleteSnapshots(parts, places, { only: id });
+      else if (isHeadUpdated === false) await deleteSnapshots(context, keys, { only: id });
     } catch {
       // The next snapshot deletes what is left of this one.
     } finally {
@@ -160,17 +160,17 @@ export class ObjectSnapshotter {
   }
 
   private async trim(id: string, through: number): Promise<void> {
-    const { parts, places } = this;
-    await deleteSnapshots(parts, places, { before: id });
-    const old = { from: places.log + journalDigits(0), to: places.log + journalDigits(through + 1) };
-    await parts.writes.deleteRange(old, { inParts: true, timeoutMs: TIMEOUT_MS });
+    const { context, keys } = this;
+    await deleteSnapshots(context, keys, { before: id });
+    const old = { from: keys.log + journalDigits(0), to: keys.log + journalDigits(through + 1) };
+    await context.writes.deleteRange(old, { inParts: true, timeoutMs: TIMEOUT_MS });
   }
 
   /** Returns whether the conditions held, or null if the request failed. It is retried the next time it is due. */
   private async transact(parts: Pick<TxnParts, 'compares' | 'success'>): Promise<boolean | null> {
     try {
       const options = { timeoutMs: TIMEOUT_MS };
-      return (await this.parts.writes.transact({ ...parts, failure: [] }, options)).succeeded;
+      return (await this.context.writes.transact({ ...parts, failure: [] }, options)).succeeded;
     } catch {
       return null;
     }

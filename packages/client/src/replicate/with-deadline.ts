@@ -6,23 +6,23 @@ import type { OperationOptions } from '../options.js';
 /**
  * Settles like `work`, unless the timeout elapses or the signal fires first. The timeout is measured from `sinceMs`, a
  * performance.now() value.
- * @throws KvdError The error that `late` builds from the reason
+ * @throws KvdError The error that `makeError` builds from the reason
  */
 export async function withDeadline<T>(
   work: Promise<T>,
   { timeoutMs, signal }: OperationOptions,
-  late: (why: string) => KvdError,
+  makeError: (reason: string) => KvdError,
   sinceMs = performance.now(),
 ): Promise<T> {
   let timer: NodeJS.Timeout | undefined;
   let removeAbortListener = (): void => undefined;
-  const over = new Promise<never>((_, reject) => {
+  const deadline = new Promise<never>((_, reject) => {
     if (timeoutMs !== undefined) {
       const leftMs = Math.max(0, sinceMs + timeoutMs - performance.now());
-      timer = setTimeout(() => reject(late(`was not available within ${timeoutMs} ms`)), leftMs);
+      timer = setTimeout(() => reject(makeError(`was not available within ${timeoutMs} ms`)), leftMs);
     }
     const onAborted = (): void => {
-      const error = late('was not available before the signal aborted');
+      const error = makeError('was not available before the signal aborted');
       error.cause = signal?.reason;
       reject(error);
     };
@@ -32,7 +32,7 @@ export async function withDeadline<T>(
   // If the work fails after the wait has ended, its error is ignored.
   work.catch(() => undefined);
   try {
-    return await Promise.race([work, over]);
+    return await Promise.race([work, deadline]);
   } finally {
     clearTimeout(timer);
     removeAbortListener();

@@ -10,7 +10,7 @@ import {
   type Consistency,
   encodeCommand,
   KvdError,
-  levelOfCommand,
+  clusterVersionOfCommand,
   NO_ORIGIN,
   type Origin,
   type Response,
@@ -18,19 +18,26 @@ import {
 } from '@kvd/protocol';
 import { Operation, type Task } from '../core/operation.js';
 import { utf8 } from '../bytes.js';
-import type { Dispatcher } from './sender-driver.js';
+import type { SenderDriver } from './sender-driver.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
-import { bad, checkConsistency, checkSignal, checkTimeout, noteOf, type Settings } from '../checks.js';
+import {
+  badRequest,
+  checkConsistency,
+  checkSignal,
+  checkTimeout,
+  noteOf,
+  type ClientSettings,
+} from '../checks.js';
 
 type WithoutOrigin<C> = C extends { readonly origin: Origin } ? Omit<C, 'origin'> : never;
 
 /** Mutations that are encoded here. Each takes effect at most once. */
-export type NumberedCommand = WithoutOrigin<
+export type SequencedCommand = WithoutOrigin<
   Extract<Command, { type: 'txn' | 'lease-grant' | 'lease-revoke' | 'set-retention' | 'keep-journal' }>
 >;
 
 /** Idempotent commands, which may safely be applied twice. */
-export type RepeatableCommand = Extract<
+export type IdempotentCommand = Extract<
   Command,
   { type: 'lease-keep-alive' | 'compact' | 'outcome' | 'keyed-outcome' }
 >;
@@ -51,13 +58,13 @@ export class Caller {
   /** True while a traced call is starting, so that its nested operations are not traced again. */
   private isTracing = false;
   /** The number of in-flight mutations that began before finishWrites(). */
-  private writing = 0;
+  private pendingWrites = 0;
   /** Set by finishWrites(). */
   private onWritten: (() => void) | null = null;
 
   constructor(
-    readonly dispatcher: Dispatcher,
-    readonly settings: Settings,
+    readonly driver: SenderDriver,
+    readonly settings: ClientSettings,
   ) {}
 
   /**
@@ -65,18 +72,18 @@ export class Caller {
    * arrays afterward.
    */
   mutate<T>(
-    command: NumberedCommand,
+    command: SequencedCommand,
     interpret: (response: Response) => T,
     options: MutationOptions | undefined,
   ): Promise<T> {
     const bytes = encoded({ ...command, origin: NO_ORIGIN });
     const task = { type: 'numbered', command: bytes, note: noteOf(options) } as const;
-    const answer = this.submit(task, interpret, options, [], command.type);
-    return levelOfCommand(bytes) === 0 ? answer : answer.catch(refuseOlder);
+    const result = this.submit(task, interpret, options, [], command.type);
+    return clusterVersionOfCommand(bytes) === 0 ? result : result.catch(rethrowAsVersionTooLow);
   }
 
-  repeat<T>(
-    command: RepeatableCommand,
+  submitIdempotent<T>(
+    command: IdempotentCommand,
     interpret: (response: Response) => T,
     options: OperationOptions | undefined,
   ): Promise<T> {
@@ -102,7 +109,7 @@ export class Caller {
     name: string = task.type,
   ): Promise<T> {
     checkOptions(options, supported);
-    const { dispatcher, settings } = this;
+    const { driver, settings } = this;
     const timeoutMs =
       options?.timeoutMs === undefined ? settings.timeoutMs : checkTimeout('timeoutMs', options.timeoutMs);
     const signal = checkSignal(options?.signal);
@@ -112,25 +119,22 @@ export class Caller {
     const begin = (resolve: (result: T | Promise<T>) => void): void => {
       const end = (result: T | Promise<T>): void => {
         resolve(result);
-        if (isAwaited && --this.writing === 0) this.onWritten?.();
+        if (isAwaited && --this.pendingWrites === 0) this.onWritten?.();
       };
       const onError = (error: KvdError): void => {
-        if (error.code === 'KVD_CLOSED' && dispatcher.over.aborted)
+        if (error.code === 'KVD_CLOSED' && driver.closedSignal.aborted)
           error.message = `the client was closed before ${name}${key ? ` '${utf8(key)}'` : ''} completed`;
         end(withCallerStack(error));
       };
-      const onAnswer = (response: Response): void => {
+      const onResponse = (response: Response): void => {
         try {
           end(interpret(response));
         } catch (error) {
           onError(error as KvdError);
         }
       };
-      dispatcher.begin(
-        new Operation(task, timeoutMs, dispatcher.now() + timeoutMs, onAnswer, onError),
-        signal,
-      );
-      if (isAwaited) this.writing += 1;
+      driver.begin(new Operation(task, timeoutMs, driver.now() + timeoutMs, onResponse, onError), signal);
+      if (isAwaited) this.pendingWrites += 1;
     };
     return this.trace(name, key, () => new Promise<T>(begin));
   }
@@ -138,15 +142,15 @@ export class Caller {
   /** Runs a call, and publishes it on the tracing channel if there are subscribers. */
   trace<T>(operation: string, key: Bytes | undefined, call: () => Promise<T>): Promise<T> {
     if (this.isTracing || !requests.hasSubscribers) return call();
-    const { connector } = this.dispatcher;
+    const { connector } = this.driver;
     const text = typeof key === 'object' ? utf8(key) : key;
     const request: TracedRequest = { operation, key: text, endpoint: connector.current?.address };
     return requests.tracePromise(async () => {
       try {
         this.isTracing = true;
-        const answer = new Promise<T>((resolve) => resolve(call()));
+        const result = new Promise<T>((resolve) => resolve(call()));
         this.isTracing = false;
-        return await answer;
+        return await result;
       } finally {
         request.endpoint = connector.current?.address ?? request.endpoint;
       }
@@ -157,7 +161,7 @@ export class Caller {
   finishWrites(): Promise<void> {
     return new Promise((resolve) => {
       this.onWritten = resolve;
-      if (this.writing === 0) resolve();
+      if (this.pendingWrites === 0) resolve();
     });
   }
 
@@ -185,7 +189,7 @@ function encoded(command: Command): Uint8Array {
     return encodeCommand(command);
   } catch (error) {
     if (error instanceof KvdError) throw error;
-    throw withCause(bad(`invalid ${command.type}: ${(error as Error).message}`), error);
+    throw withCause(badRequest(`invalid ${command.type}: ${(error as Error).message}`), error);
   }
 }
 
@@ -193,10 +197,10 @@ function encoded(command: Command): Uint8Array {
  * The command passed encodeCommand(), so it is valid. A replica that rejects it as a bad request is too old to support
  * it.
  */
-export function refuseOlder(error: unknown): never {
+export function rethrowAsVersionTooLow(error: unknown): never {
   if (!(error instanceof KvdError) || error.code !== 'KVD_BAD_REQUEST') throw error;
   const message = 'the replica runs an older version that does not support this request; nothing was done';
   throw withCause(new KvdError('KVD_LEVEL_TOO_LOW', message), error);
 }
 
-export { unexpected } from '../core/operation.js';
+export { unexpectedResponse } from '../core/operation.js';

@@ -8,11 +8,11 @@ import type { Operation } from '../core/operation.js';
 import { exactSteadyMs } from '@kvd/socket';
 import { onAbort } from '../abort.js';
 import { Connector, type ConnectorOptions } from '../connection/connector.js';
-import { firstConnection, type FirstConnectionOptions } from '../connection/first-connection.js';
+import { waitForFirstConnection, type FirstConnectionOptions } from '../connection/first-connection.js';
 import type { Link } from '../connection/link.js';
 import { WatchManager } from '../watch/watch-manager.js';
 
-export type DispatcherOptions = ConnectorOptions & Omit<SenderOptions, 'controlTimeoutMs' | 'wakeAt'>;
+export type SenderDriverOptions = ConnectorOptions & Omit<SenderOptions, 'controlTimeoutMs' | 'wakeAt'>;
 
 const SWEEP_MS = 25;
 /**
@@ -23,40 +23,40 @@ const CONTROL_TIMEOUT_MS = 1_500;
 /** How long close() waits for the session to close. Closing it only saves the cluster some space. */
 const SESSION_CLOSE_TIMEOUT_MS = 250;
 
-export class Dispatcher {
+export class SenderDriver {
   readonly connector: Connector;
   readonly watches: WatchManager;
   private readonly sender: Sender<Link>;
   /** No deadline and no attempt is due before this time. */
   private nextWakeMs = Number.POSITIVE_INFINITY;
   private sweepTimer: NodeJS.Timeout | null = null;
-  private readonly keeper: NodeJS.Timeout;
-  private readonly end = new AbortController();
+  private readonly keepAliveTimer: NodeJS.Timeout;
+  private readonly closedController = new AbortController();
   private closing: Promise<void> | null = null;
   private connecting = false;
 
   constructor(
-    options: DispatcherOptions,
+    options: SenderDriverOptions,
     readonly now: () => number = exactSteadyMs,
   ) {
     this.connector = new Connector(
       options,
       {
-        linkReady: (link, overtake) => {
-          this.sender.onLineReady(link, overtake, now());
+        linkReady: (link, resendOutstanding) => {
+          this.sender.onLinkReady(link, resendOutstanding, now());
           this.watches.linkReady(link);
         },
         linkLost: (link) => {
           this.watches.linkLost(link);
-          this.sender.onLineLost(link, now());
+          this.sender.onLinkLost(link, now());
         },
-        answered: (link, requestId, response) => {
+        onResponse: (link, requestId, response) => {
           const nowMs = now();
-          link.hear(nowMs);
-          this.sender.onAnswer(link, requestId, response, nowMs);
+          link.recordActivity(nowMs);
+          this.sender.onResponse(link, requestId, response, nowMs);
         },
-        watchTold: (link, watchId, message) => this.watches.onMessage(link, watchId, message),
-        displaced: (error) => this.onDisplaced(error),
+        onWatchMessage: (link, watchId, message) => this.watches.onMessage(link, watchId, message),
+        onClusterReplaced: (error) => this.onClusterReplaced(error),
       },
       now,
     );
@@ -64,7 +64,7 @@ export class Dispatcher {
       {
         currentLink: () => this.connector.current,
         wake: () => this.startSweeper(false),
-        refused: (link, error) => this.connector.leave(link, error.code),
+        onRefused: (link, error) => this.connector.failOverIfUnavailable(link, error.code),
       },
       now,
       options.random,
@@ -77,7 +77,7 @@ export class Dispatcher {
         this.startSweeper();
       },
     });
-    this.keeper = setInterval(() => this.sender.keepAlive(now()), KEEP_ALIVE_MS / 4).unref();
+    this.keepAliveTimer = setInterval(() => this.sender.keepAlive(now()), KEEP_ALIVE_MS / 4).unref();
   }
 
   /**
@@ -86,27 +86,27 @@ export class Dispatcher {
    *   queued.
    */
   begin(operation: Operation, signal: AbortSignal | undefined): void {
-    if (this.over.aborted) throw this.refusal();
+    if (this.closedSignal.aborted) throw this.closedError();
     if (signal?.aborted)
       throw withCause(new KvdError('KVD_CLOSED', 'aborted before it was sent'), signal.reason);
     this.sender.begin(operation);
     if (signal !== undefined && !operation.settled) this.abortOn(operation, signal);
   }
 
-  /** Connects for the first time. Resolves and rejects as firstConnection(). */
+  /** Connects for the first time. Resolves and rejects as waitForFirstConnection(). */
   async connect(options: FirstConnectionOptions): Promise<void> {
     this.connecting = true;
     this.startSweeper();
     try {
-      await firstConnection(this.connector, this.now, options);
+      await waitForFirstConnection(this.connector, this.now, options);
     } finally {
       this.connecting = false;
     }
   }
 
   /** Called when the cluster has reported the outcome of a mutation. */
-  resolved(session: SessionId, sequence: number): void {
-    if (this.sender.session?.id === session) this.sender.session.resolved(sequence);
+  markResolved(session: SessionId, sequence: number): void {
+    if (this.sender.session?.id === session) this.sender.session.markResolved(sequence);
   }
 
   /**
@@ -120,12 +120,12 @@ export class Dispatcher {
   }
 
   /** Fires when the client is no longer usable. Its reason is the error with which all operations fail. */
-  get over(): AbortSignal {
-    return this.end.signal;
+  get closedSignal(): AbortSignal {
+    return this.closedController.signal;
   }
 
   private async shutDown(): Promise<void> {
-    this.endAll('KVD_CLOSED', 'the client was closed');
+    this.failAll('KVD_CLOSED', 'the client was closed');
     await new Promise<void>((resolve) =>
       this.sender.closeSession(this.now(), SESSION_CLOSE_TIMEOUT_MS, resolve),
     );
@@ -136,31 +136,31 @@ export class Dispatcher {
   }
 
   /** Fails all pending operations with this error, and rejects all later ones. Further calls do nothing. */
-  private endAll(code: ErrorCode, message: string): void {
-    if (this.over.aborted) return;
-    clearInterval(this.keeper);
-    this.end.abort(new KvdError(code, message, 'not-done'));
-    this.watches.close(this.refusal());
-    this.sender.endAll(code, message);
+  private failAll(code: ErrorCode, message: string): void {
+    if (this.closedSignal.aborted) return;
+    clearInterval(this.keepAliveTimer);
+    this.closedController.abort(new KvdError(code, message, 'not-done'));
+    this.watches.close(this.closedError());
+    this.sender.failAll(code, message);
   }
 
   /** A new error for each call, so that it has the call's stack. */
-  private refusal(): KvdError {
-    const { code, message } = this.over.reason as KvdError;
+  private closedError(): KvdError {
+    const { code, message } = this.closedSignal.reason as KvdError;
     return new KvdError(code, message, 'not-done');
   }
 
   private abortOn(operation: Operation, signal: AbortSignal): void {
     operation.onSettled = onAbort(signal, () => {
-      const error = operation.mayHaveHappened
+      const error = operation.mayBeApplied
         ? new KvdError('KVD_OUTCOME_UNKNOWN', 'aborted after it was sent')
         : new KvdError('KVD_CLOSED', 'aborted');
-      this.sender.end(operation, withCause(error, signal.reason));
+      this.sender.fail(operation, withCause(error, signal.reason));
     });
   }
 
-  private onDisplaced({ message }: KvdError): void {
-    this.endAll(
+  private onClusterReplaced({ message }: KvdError): void {
+    this.failAll(
       'KVD_WRONG_CLUSTER',
       `another cluster has replaced this client's cluster; call connect() again: ${message}`,
     );
@@ -188,21 +188,21 @@ export class Dispatcher {
     // waiting there.
     if (nowMs >= this.nextWakeMs) setImmediate(() => this.wake(nowMs));
     this.watches.tick();
-    const wanted = !this.sender.isIdle || this.connecting || this.watches.isWaiting;
-    if (wanted || !this.connector.settled) this.connector.tick(wanted);
+    const needsConnection = !this.sender.isIdle || this.connecting || this.watches.isWaiting;
+    if (needsConnection || !this.connector.isIdle) this.connector.tick(needsConnection);
     else this.stopSweeper();
   }
 
   private wake(nowMs: number): void {
     this.nextWakeMs = Number.POSITIVE_INFINITY;
-    this.sender.wake(nowMs, this.whyNotConnected());
+    this.sender.wake(nowMs, this.notConnectedReason());
   }
 
   /** Builds the error message for an operation that times out without a connection. */
-  private whyNotConnected(): string {
-    const { roster, current } = this.connector;
-    const failures = current === null ? [...roster.errors().values()] : [];
-    const errors = roster.intruder === null ? failures : [roster.intruder];
+  private notConnectedReason(): string {
+    const { endpointList, current } = this.connector;
+    const failures = current === null ? [...endpointList.errors().values()] : [];
+    const errors = endpointList.wrongClusterError === null ? failures : [endpointList.wrongClusterError];
     const messages = errors.flatMap((error) => error?.message ?? []);
     return messages.length === 0 ? 'not connected' : `not connected (${messages.join('; ')})`;
   }

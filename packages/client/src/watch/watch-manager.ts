@@ -11,7 +11,7 @@ export interface WatchManagerHost {
   currentLink(): Link | null;
   /** Called when a watch is waiting to subscribe. tick() must then be called until none is waiting. */
   wake(): void;
-  refused(link: Link, error: KvdError): void;
+  onRefused(link: Link, error: KvdError): void;
 }
 
 /** How often the link is checked while only watches use it. */
@@ -20,7 +20,7 @@ const LIVENESS_CHECK_MS = 1_000;
 export class WatchManager {
   private readonly subscriptions = new Set<Subscription>();
   private lastWatchId = 0;
-  private life: NodeJS.Timeout | null = null;
+  private livenessTimer: NodeJS.Timeout | null = null;
   /** Whether any watch was waiting at the last tick. */
   private waiting = false;
   private closedBy: KvdError | null = null;
@@ -36,9 +36,9 @@ export class WatchManager {
       random,
       currentLink: () => host.currentLink(),
       nextWatchId: () => ++this.lastWatchId,
-      waits: () => this.onWaits(),
-      refused: (link: Link, error: KvdError) => host.refused(link, error),
-      closed: (subscription: Subscription) => this.onClosed(subscription),
+      onWaiting: () => this.onWaiting(),
+      onRefused: (link: Link, error: KvdError) => host.onRefused(link, error),
+      onClosed: (subscription: Subscription) => this.onClosed(subscription),
     };
   }
 
@@ -62,11 +62,11 @@ export class WatchManager {
     if (signal !== undefined) {
       subscription.onClosed = onAbort(signal, () => {
         if (isTimeout(signal)) watch.end(aborted(signal));
-        else watch.endByWish(aborted(signal));
+        else watch.endByApplication(aborted(signal));
       });
     }
-    this.life ??= setInterval(() => this.checkLife(), LIVENESS_CHECK_MS).unref();
-    subscription.proceed();
+    this.livenessTimer ??= setInterval(() => this.checkLiveness(), LIVENESS_CHECK_MS).unref();
+    subscription.subscribeIfDue();
     return watch;
   }
 
@@ -79,26 +79,26 @@ export class WatchManager {
   }
 
   onMessage(link: Link, watchId: number, message: WatchMessage): void {
-    link.takeWatchMessage(watchId, this.now())?.onMessage(message);
+    link.targetOfWatchMessage(watchId, this.now())?.onMessage(message);
   }
 
   /** Subscribes the watches whose backoff has elapsed. */
   tick(): void {
     if (!this.waiting) return;
     this.waiting = false;
-    for (const subscription of this.subscriptions) subscription.proceed();
+    for (const subscription of this.subscriptions) subscription.subscribeIfDue();
   }
 
   /** Ends all watches, without an error if the application closed the client. No more can be opened. */
   close(error: KvdError): void {
     this.closedBy = error;
     for (const { watch } of this.subscriptions) {
-      if (error.code === 'KVD_CLOSED') watch.endByWish(error);
+      if (error.code === 'KVD_CLOSED') watch.endByApplication(error);
       else watch.end(error);
     }
   }
 
-  private onWaits(): void {
+  private onWaiting(): void {
     if (this.waiting) return;
     this.waiting = true;
     this.host.wake();
@@ -107,12 +107,12 @@ export class WatchManager {
   private onClosed(subscription: Subscription): void {
     this.subscriptions.delete(subscription);
     subscription.onClosed?.();
-    if (this.subscriptions.size > 0 || this.life === null) return;
-    clearInterval(this.life);
-    this.life = null;
+    if (this.subscriptions.size > 0 || this.livenessTimer === null) return;
+    clearInterval(this.livenessTimer);
+    this.livenessTimer = null;
   }
 
-  private checkLife(): void {
+  private checkLiveness(): void {
     if (this.host.currentLink()?.isSilent(this.now()) !== false) this.host.wake();
   }
 }

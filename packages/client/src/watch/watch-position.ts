@@ -31,7 +31,7 @@ export class WatchPosition {
    * The previous revision that the next message of this subscription must carry; null before the subscription has
    * started.
    */
-  private told: Revision | null = null;
+  private expectedPrevious: Revision | null = null;
   private toSkip = 0;
 
   /**
@@ -53,7 +53,7 @@ export class WatchPosition {
 
   /** Starts a new subscription. Returns the revision to request. */
   subscribe(): Revision {
-    this.told = null;
+    this.expectedPrevious = null;
     this.toSkip = this.deliveredOfNext;
     return this.next;
   }
@@ -62,9 +62,9 @@ export class WatchPosition {
    * Returns the new part of a message, null if nothing is new, or 'broken' if there is a gap and the watch must
    * resubscribe.
    */
-  take(message: Exclude<WatchMessage, { type: 'ended' }>): WatchDelivery | null | 'broken' {
+  accept(message: Exclude<WatchMessage, { type: 'ended' }>): WatchDelivery | null | 'broken' {
     if (message.type === 'created') return this.created(message.revision);
-    if (this.told === null) return 'broken';
+    if (this.expectedPrevious === null) return 'broken';
     if (message.type === 'events') return this.events(message);
     // Everything up to this revision has arrived. The position must advance even without events, or compaction would
     // overtake it.
@@ -77,19 +77,19 @@ export class WatchPosition {
   }
 
   private created(revision: Revision): null | 'broken' {
-    if (this.told !== null) return 'broken';
+    if (this.expectedPrevious !== null) return 'broken';
     if (this.next === 0) {
       this.next = revision + 1;
       this.last = revision;
     }
     if (revision !== this.next - 1) return 'broken';
-    this.told = revision;
+    this.expectedPrevious = revision;
     return null;
   }
 
   private events(message: Extract<WatchMessage, { type: 'events' }>): WatchDelivery | null | 'broken' {
     const { events, previous, revision, more } = message;
-    if (previous !== this.told || revision < this.next || !isOrdered(events, this.next, revision))
+    if (previous !== this.expectedPrevious || revision < this.next || !isOrdered(events, this.next, revision))
       return 'broken';
     let skipped = 0;
     while (this.toSkip > 0 && skipped < events.length && isOf(events[skipped], this.next)) {
@@ -98,7 +98,7 @@ export class WatchPosition {
     }
     const isPast = revision > this.next || !more;
     if (this.toSkip > 0 && isPast) return 'broken';
-    this.told = revision;
+    this.expectedPrevious = revision;
     const fresh = skipped === 0 ? events : events.slice(skipped);
     this.advance(fresh, revision, more);
     if (fresh.length === 0) return null;

@@ -5,14 +5,14 @@
 
 export interface WatchSource<T> {
   /** The next item; undefined when there is none yet. */
-  take(): T | undefined;
+  applyBatch(): T | undefined;
   /** Why no more items will come; null while they may. */
-  over(): { readonly error: Error | null } | null;
+  endState(): { readonly error: Error | null } | null;
   /** The reader has left the loop. */
-  left(): void;
+  onReaderLeft(): void;
 }
 
-interface Waiting<T> {
+interface PendingNext<T> {
   resolve(result: IteratorResult<T, undefined>): void;
   reject(error: Error): void;
 }
@@ -21,7 +21,7 @@ const DONE = { done: true, value: undefined } as const;
 
 export class WatchReader<T> implements AsyncIterableIterator<T, undefined> {
   /** Pending calls of next(), in call order. */
-  private waiting: Waiting<T>[] = [];
+  private waiting: PendingNext<T>[] = [];
   private isDone = false;
 
   constructor(private readonly source: WatchSource<T>) {}
@@ -33,7 +33,7 @@ export class WatchReader<T> implements AsyncIterableIterator<T, undefined> {
   next(): Promise<IteratorResult<T, undefined>> {
     return new Promise((resolve, reject) => {
       this.waiting.push({ resolve, reject });
-      this.serve();
+      this.deliver();
     });
   }
 
@@ -44,17 +44,17 @@ export class WatchReader<T> implements AsyncIterableIterator<T, undefined> {
   }
 
   /** Must be called when an item may be available, or when no more will come. */
-  serve(): void {
+  deliver(): void {
     while (this.waiting.length > 0) {
       if (this.isDone) return this.end();
-      const value = this.source.take();
+      const value = this.source.applyBatch();
       if (value !== undefined) {
         this.waiting.shift()?.resolve({ done: false, value });
         continue;
       }
-      const over = this.source.over();
-      if (over === null) return;
-      if (over.error !== null) this.waiting.shift()?.reject(over.error);
+      const endState = this.source.endState();
+      if (endState === null) return;
+      if (endState.error !== null) this.waiting.shift()?.reject(endState.error);
       this.end();
     }
   }
@@ -64,6 +64,6 @@ export class WatchReader<T> implements AsyncIterableIterator<T, undefined> {
     this.waiting = [];
     this.isDone = true;
     for (const each of waiting) each.resolve(DONE);
-    if (!isDone) this.source.left();
+    if (!isDone) this.source.onReaderLeft();
   }
 }

@@ -2,7 +2,7 @@
 import { checkOptions, RANGE_OPTIONS, type WatchRequest } from '@kvd/protocol';
 import { toKeys } from '../bytes.js';
 import type { WatchOptions } from '../options.js';
-import { bad, checkRevision } from '../checks.js';
+import { badRequest, checkRevision } from '../checks.js';
 import type { WatchBounds } from './watch.js';
 
 const BUFFER_EVENTS = 4096;
@@ -13,7 +13,8 @@ const BUFFER_BYTES = 8 * 1024 * 1024;
 export function toWatchRequest(options: WatchOptions): { request: WatchRequest; bounds: WatchBounds } {
   checkOptions(options, [...RANGE_OPTIONS, 'key', 'fromRevision', 'lease']);
   const { fromRevision, previous = false, buffer = BUFFER_EVENTS, progress = false } = options;
-  if (!Number.isSafeInteger(buffer) || buffer < 1) throw bad(`buffer: ${buffer} is not a positive integer`);
+  if (!Number.isSafeInteger(buffer) || buffer < 1)
+    throw badRequest(`buffer: ${buffer} is not a positive integer`);
   const request = {
     ...toKeys('watch', options),
     fromRevision: checkRevision('fromRevision', fromRevision),

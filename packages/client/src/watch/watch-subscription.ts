@@ -14,10 +14,10 @@ export interface SubscriptionHost {
   currentLink(): Link | null;
   nextWatchId(): number;
   /** Called when the subscription is waiting for a link or for its next retry. */
-  waits(): void;
+  onWaiting(): void;
   /** The replica at the end of `link` cannot serve the watch. */
-  refused(link: Link, error: KvdError): void;
-  closed(subscription: Subscription): void;
+  onRefused(link: Link, error: KvdError): void;
+  onClosed(subscription: Subscription): void;
 }
 
 type State =
@@ -45,15 +45,15 @@ export class Subscription {
     bounds: WatchBounds,
   ) {
     this.position = new WatchPosition(request.fromRevision, bounds.progress);
-    this.watch = new Watch(bounds, { roomAgain: () => this.onDrain(), closed: () => this.close() });
+    this.watch = new Watch(bounds, { onDrain: () => this.onDrain(), onClosed: () => this.close() });
   }
 
   /** Subscribes if it is waiting and its backoff has elapsed. */
-  proceed(): void {
+  subscribeIfDue(): void {
     if (this.state.phase !== 'waiting') return;
     const link = this.host.currentLink();
     if (link === null || this.host.now() < this.state.untilMs) {
-      this.host.waits();
+      this.host.onWaiting();
       return;
     }
     const watchId = this.host.nextWatchId();
@@ -65,14 +65,14 @@ export class Subscription {
   /** Moves the subscription to this link, unless it is already on it. */
   moveTo(link: Link): void {
     if (this.state.phase === 'subscribed' && this.state.link !== link) this.unsubscribe();
-    this.proceed();
+    this.subscribeIfDue();
   }
 
   /** No more messages will come over `link`. */
   linkLost(link: Link): void {
     if (this.state.phase !== 'subscribed' || this.state.link !== link) return;
     this.state = { phase: 'waiting', untilMs: 0 };
-    this.proceed();
+    this.subscribeIfDue();
   }
 
   onMessage(message: WatchMessage): void {
@@ -81,8 +81,8 @@ export class Subscription {
       this.onEnded(message);
       return;
     }
-    const portion = this.position.take(message);
-    if (portion === 'broken') {
+    const delivery = this.position.accept(message);
+    if (delivery === 'broken') {
       this.unsubscribe();
       this.retry();
       return;
@@ -92,8 +92,8 @@ export class Subscription {
       return;
     }
     this.failures = 0;
-    if (portion === null) return;
-    this.watch.push(portion);
+    if (delivery === null) return;
+    this.watch.push(delivery);
     if (!this.watch.isFull) return;
     this.unsubscribe();
     this.state = { phase: 'paused' };
@@ -105,7 +105,7 @@ export class Subscription {
     link.watches.delete(watchId);
     const error = new KvdError(code, message, 'not-done');
     if (MAY_RESUME.has(code)) {
-      this.host.refused(link, error);
+      this.host.onRefused(link, error);
       this.retry();
       return;
     }
@@ -119,13 +119,13 @@ export class Subscription {
   private onDrain(): void {
     if (this.state.phase !== 'paused') return;
     this.state = { phase: 'waiting', untilMs: 0 };
-    this.proceed();
+    this.subscribeIfDue();
   }
 
   private close(): void {
     this.unsubscribe();
     this.state = { phase: 'closed' };
-    this.host.closed(this);
+    this.host.onClosed(this);
   }
 
   private unsubscribe(): void {
@@ -137,7 +137,7 @@ export class Subscription {
   private retry(): void {
     const backOffMs = Math.min(BACK_OFF_MS_MAX, BACK_OFF_MS_MIN * 2 ** this.failures++);
     this.state = { phase: 'waiting', untilMs: this.host.now() + backOffMs * (0.5 + this.host.random() / 2) };
-    this.host.waits();
+    this.host.onWaiting();
   }
 }
 

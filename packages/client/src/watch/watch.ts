@@ -26,10 +26,10 @@ export interface WatchBatch {
 }
 
 /** The callbacks by which a watch notifies its subscription. */
-export interface WatchFeed {
+export interface WatchCallbacks {
   /** Called when the buffer has drained to half of its limits. */
-  roomAgain(): void;
-  closed(): void;
+  onDrain(): void;
+  onClosed(): void;
 }
 
 /** What is delivered, and how much may be buffered. The batch that exceeds a limit is still accepted. */
@@ -61,13 +61,13 @@ const EVENT_BYTES = 200;
  * - KVD_BAD_REQUEST: the cluster rejected the watch.
  */
 export class Watch implements AsyncIterable<WatchEvent> {
-  private readonly beginning: Promise<number>;
+  private readonly startedPromise: Promise<number>;
   /** Whether the application has accessed `started`. */
   private isStartedAccessed = false;
-  private readonly waiting = new Fifo<{ readonly batch: WatchBatch; readonly bytes: number }>();
+  private readonly buffered = new Fifo<{ readonly batch: WatchBatch; readonly bytes: number }>();
   private events = 0;
   private bytes = 0;
-  private isOver = false;
+  private isEnded = false;
   private error: KvdError | null = null;
   private readonly readers = new Set<WatchReader<unknown>>();
   private settleStarted: { resolve(revision: number): void; reject(error: KvdError): void } | null = null;
@@ -75,13 +75,13 @@ export class Watch implements AsyncIterable<WatchEvent> {
   /** @internal */
   constructor(
     private readonly bounds: WatchBounds,
-    private readonly feed: WatchFeed,
+    private readonly callbacks: WatchCallbacks,
   ) {
-    this.beginning = new Promise((resolve, reject) => {
+    this.startedPromise = new Promise((resolve, reject) => {
       this.settleStarted = { resolve, reject };
     });
     // An application that does not access `started` gets the error from the loop.
-    this.beginning.catch(() => undefined);
+    this.startedPromise.catch(() => undefined);
   }
 
   /**
@@ -91,7 +91,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
    */
   get started(): Promise<number> {
     this.isStartedAccessed = true;
-    return this.beginning;
+    return this.startedPromise;
   }
 
   /** Iterates over single events. */
@@ -134,45 +134,46 @@ export class Watch implements AsyncIterable<WatchEvent> {
 
   /** @internal */
   push({ previousRevision, revision, more, events }: WatchDelivery): void {
-    if (this.isOver) return;
+    if (this.isEnded) return;
     const batch = { previousRevision, revision, more, events: events.map((event) => new WatchEvent(event)) };
     const bytes = batch.events.reduce((sum, event) => sum + bytesOf(event), EVENT_BYTES);
-    this.waiting.push({ batch, bytes });
+    this.buffered.push({ batch, bytes });
     this.events += batch.events.length;
     this.bytes += bytes;
-    this.serve();
+    this.deliver();
   }
 
   /** @internal Ends the watch at the application's request: through its signal, or by closing the client. */
-  endByWish(error: KvdError): void {
+  endByApplication(error: KvdError): void {
     this.end(this.isStartedAccessed ? error : null);
   }
 
   /** @internal `error` null: the loop ends without an error. */
   end(error: KvdError | null): void {
-    if (this.isOver) return;
-    this.isOver = true;
+    if (this.isEnded) return;
+    this.isEnded = true;
     this.error = error;
     this.settleStarted?.reject(error ?? new KvdError('KVD_CLOSED', 'the watch was closed before it began'));
     this.settleStarted = null;
-    this.serve();
-    this.feed.closed();
+    this.deliver();
+    this.callbacks.onClosed();
   }
 
   private takeBatch(): WatchBatch | undefined {
-    const next = this.waiting.shift();
+    const next = this.buffered.shift();
     if (next === undefined) return undefined;
     this.events -= next.batch.events.length;
     this.bytes -= next.bytes;
-    if (this.events * 2 <= this.bounds.events && this.bytes * 2 <= this.bounds.bytes) this.feed.roomAgain();
+    if (this.events * 2 <= this.bounds.events && this.bytes * 2 <= this.bounds.bytes)
+      this.callbacks.onDrain();
     return next.batch;
   }
 
-  private reader<T>(take: () => T | undefined): WatchReader<T> {
+  private reader<T>(applyBatch: () => T | undefined): WatchReader<T> {
     const reader: WatchReader<T> = new WatchReader({
-      take,
-      over: () => (this.isOver ? { error: this.error } : null),
-      left: () => {
+      applyBatch,
+      endState: () => (this.isEnded ? { error: this.error } : null),
+      onReaderLeft: () => {
         this.readers.delete(reader);
         this.close();
       },
@@ -181,8 +182,8 @@ export class Watch implements AsyncIterable<WatchEvent> {
     return reader;
   }
 
-  private serve(): void {
-    for (const reader of this.readers) reader.serve();
+  private deliver(): void {
+    for (const reader of this.readers) reader.deliver();
   }
 }
 

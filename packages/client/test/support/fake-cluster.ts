@@ -329,7 +329,7 @@ export class FakeReplica {
           const copy = { ...request, from: request.from.slice(), to: request.to.slice() };
           const tell = (message: WatchMessage) => {
             if (message.type === 'ended') this.forget(watchId);
-            sink.tell(watchId, message);
+            sink.notify(watchId, message);
           };
           this.watches.push({ watchId, request: copy, tell });
         },

@@ -4,7 +4,7 @@
  */
 export type Bytes = string;
 
-const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+const strictDecoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const encoder = new TextEncoder();
 
 export function bytesOf(text: string): Bytes {
@@ -19,11 +19,11 @@ export function fromArray(array: Uint8Array): Bytes {
 }
 
 export function toArray(bytes: Bytes): Uint8Array<ArrayBuffer> {
-  return Uint8Array.from(bytes, (one) => one.charCodeAt(0));
+  return Uint8Array.from(bytes, (char) => char.charCodeAt(0));
 }
 
 /** Reads a field of a response: either text, or base64 under `nameBase64`. */
-export function bytesIn(fields: object, name: string): Bytes {
+export function readBytesField(fields: object, name: string): Bytes {
   const text: unknown = Reflect.get(fields, name);
   if (typeof text === 'string') return bytesOf(text);
   const base64: unknown = Reflect.get(fields, `${name}Base64`);
@@ -39,7 +39,7 @@ export function bytesField(name: string, bytes: Bytes): object {
 /** Decodes UTF-8. Returns null if the bytes are not valid UTF-8. */
 export function textOf(bytes: Bytes): string | null {
   try {
-    return strict.decode(toArray(bytes));
+    return strictDecoder.decode(toArray(bytes));
   } catch {
     return null;
   }
@@ -50,24 +50,24 @@ export function isText(bytes: Bytes): boolean {
   return !bytes.includes('\0') && textOf(bytes) !== null;
 }
 
-export function hexOf(bytes: Bytes, between = ''): string {
-  return Array.from(toArray(bytes), (one) => one.toString(16).padStart(2, '0')).join(between);
+export function hexOf(bytes: Bytes, separator = ''): string {
+  return Array.from(toArray(bytes), (char) => char.toString(16).padStart(2, '0')).join(separator);
 }
 
 /** Percent-encodes the bytes for a URL. */
-export function encoded(bytes: Bytes): string {
-  return bytes.replace(/[^\w.~/-]/g, (one) => `%${hexOf(one).toUpperCase()}`);
+export function percentEncode(bytes: Bytes): string {
+  return bytes.replace(/[^\w.~/-]/g, (char) => `%${hexOf(char).toUpperCase()}`);
 }
 
 /**
  * Formats bytes for display. Invisible characters are escaped, as in `\x00`, because control characters and
  * bidirectional marks could make one key look like another.
  */
-export function shown(bytes: Bytes): string {
+export function escapeForDisplay(bytes: Bytes): string {
   const text = textOf(bytes);
-  const hex = (one: string): string => `\\x${hexOf(one)}`;
+  const hex = (char: string): string => `\\x${hexOf(char)}`;
   if (text === null) return bytes.replace(/[^\x20-\x7e]/g, hex);
-  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Co}]/gu, (one) =>
-    one.length === 1 && one < '\x80' ? hex(one) : `\\u{${one.codePointAt(0)?.toString(16)}}`,
+  return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Co}]/gu, (char) =>
+    char.length === 1 && char < '\x80' ? hex(char) : `\\u{${char.codePointAt(0)?.toString(16)}}`,
   );
 }

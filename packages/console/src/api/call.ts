@@ -1,20 +1,20 @@
 /** The console's HTTP client. It sends requests to the current endpoint (one replica), with this tab's token. */
 import { signal as state } from '@preact/signals';
-import { kept } from '../ui/persisted-signal.js';
+import { persistedSignal } from '../ui/persisted-signal.js';
 import { bytesOf } from './bytes.js';
 
 /** The token of this tab. It is gone when the tab is closed. */
-export const token = kept('kvd-token', true);
+export const token = persistedSignal('kvd-token', true);
 /**
  * The author name that the change history records for changes made in the console. If authentication is enabled, the
  * history records the token's name instead.
  */
-export const author = kept('kvd-author');
+export const author = persistedSignal('kvd-author');
 
 /** The URL of the replica that receives this page's requests. Empty means the replica that served the page. */
-export const asked = state('');
+export const endpointUrl = state('');
 /** True while that replica has no quorum. It can then only report its local state. */
-export const isCutOff = state(false);
+export const hasNoQuorum = state(false);
 
 /**
  * `silent`: the endpoint does not respond, and whatever responds next may be a different cluster. `foreign`: a
@@ -27,19 +27,19 @@ let endpointAbort = new AbortController();
 
 /** @param url the URL of the replica that receives all further requests */
 export function switchEndpoint(url: string): void {
-  const before = endpointAbort;
+  const previous = endpointAbort;
   endpointAbort = new AbortController();
-  asked.value = url;
+  endpointUrl.value = url;
   reachability.value = 'open';
-  before.abort();
+  previous.abort();
 }
 
-export const STATUS = '/v1/status';
-const READS = /^\/v1\/(kv|folders|history|search|leases|journals|auth|queues|schedules)\b/;
+export const STATUS_PATH = '/v1/status';
+const READ_PATHS = /^\/v1\/(kv|folders|history|search|leases|journals|auth|queues|schedules)\b/;
 
 /** While there is no quorum, reads are sent as stale reads, which need none. */
 function pathOf(path: string, method: string): string {
-  if (!isCutOff.peek() || method !== 'GET' || !READS.test(path)) return path;
+  if (!hasNoQuorum.peek() || method !== 'GET' || !READ_PATHS.test(path)) return path;
   return `${path}${path.includes('?') ? '&' : '?'}consistency=stale`;
 }
 
@@ -61,7 +61,7 @@ export interface CallOptions {
   readonly headers?: Readonly<Record<string, string>>;
   readonly signal?: AbortSignal;
   /** Sends the request without the token. */
-  readonly asStranger?: boolean;
+  readonly withoutToken?: boolean;
 }
 
 const UNREACHABLE_MESSAGES = {
@@ -72,15 +72,15 @@ const UNREACHABLE_MESSAGES = {
 
 /** @throws ApiError if the response is an error, or if there is no response */
 export async function call(path: string, options: CallOptions = {}): Promise<Response> {
-  const { method = 'GET', body, headers = {}, signal, asStranger = false } = options;
-  if (reachability.peek() !== 'open' && path !== STATUS)
+  const { method = 'GET', body, headers = {}, signal, withoutToken = false } = options;
+  if (reachability.peek() !== 'open' && path !== STATUS_PATH)
     throw new ApiError('KVD_UNREACHABLE', UNREACHABLE_MESSAGES[reachability.peek()], 0);
   const init: RequestInit = {
     method,
     headers: {
       // Header values are byte strings, with one character per byte.
       ...(method !== 'GET' && author.value !== '' && { 'Kvd-Principal': bytesOf(author.value) }),
-      ...(token.value !== '' && !asStranger && { Authorization: `Bearer ${token.value}` }),
+      ...(token.value !== '' && !withoutToken && { Authorization: `Bearer ${token.value}` }),
       ...headers,
     },
     cache: 'no-store',
@@ -89,7 +89,7 @@ export async function call(path: string, options: CallOptions = {}): Promise<Res
   if (body !== undefined) init.body = body instanceof Uint8Array ? body : JSON.stringify(body);
   let response: Response;
   try {
-    response = await fetch(`${asked.peek()}${pathOf(path, method)}`, init);
+    response = await fetch(`${endpointUrl.peek()}${pathOf(path, method)}`, init);
   } catch (error) {
     if (signal?.aborted === true) throw error;
     throw new ApiError('KVD_UNREACHABLE', UNREACHABLE_MESSAGES.silent, 0);
@@ -122,8 +122,8 @@ export function errorMessageOf(error: unknown): string {
 }
 
 /** True if the replica responded with this HTTP status (0 for no response) or this error code. */
-export function isRefusal(error: unknown, what: number | string): boolean {
-  return error instanceof ApiError && (error.status === what || error.code === what);
+export function isApiError(error: unknown, statusOrCode: number | string): boolean {
+  return error instanceof ApiError && (error.status === statusOrCode || error.code === statusOrCode);
 }
 
 export function isAborted(error: unknown): boolean {

@@ -9,7 +9,7 @@ import { type CallOptions, call } from './call.js';
 export async function* jsonLines<T>(path: string, options: CallOptions = {}): AsyncGenerator<T> {
   const { body } = await call(path, options);
   let rest = '';
-  for await (const text of textOf(body)) {
+  for await (const text of decodeChunks(body)) {
     const lines = `${rest}${text}`.split('\n');
     rest = lines.pop() ?? '';
     for (const line of lines) if (line !== '') yield JSON.parse(line);
@@ -17,7 +17,7 @@ export async function* jsonLines<T>(path: string, options: CallOptions = {}): As
   if (rest !== '') yield JSON.parse(rest);
 }
 
-export async function allLines<T>(path: string, options: CallOptions = {}): Promise<T[]> {
+export async function readAllLines<T>(path: string, options: CallOptions = {}): Promise<T[]> {
   const lines: T[] = [];
   for await (const line of jsonLines<T>(path, options)) lines.push(line);
   return lines;
@@ -27,7 +27,7 @@ export async function allLines<T>(path: string, options: CallOptions = {}): Prom
  * Calls `onEvent` for each event until the stream ends. EventSource is not used, because it cannot send a token.
  * @throws ApiError
  */
-export async function serverEvents(
+export async function readServerEvents(
   path: string,
   signal: AbortSignal,
   onEvent: (type: string, data: unknown) => void,
@@ -38,10 +38,10 @@ export async function serverEvents(
   const parser = createParser({
     onEvent: ({ event = 'message', data }) => onEvent(event, JSON.parse(data)),
   });
-  for await (const text of textOf(body)) parser.feed(text);
+  for await (const text of decodeChunks(body)) parser.feed(text);
 }
 
-async function* textOf(body: ReadableStream<Uint8Array<ArrayBuffer>> | null): AsyncGenerator<string> {
+async function* decodeChunks(body: ReadableStream<Uint8Array<ArrayBuffer>> | null): AsyncGenerator<string> {
   if (body === null) return;
   const reader = body.pipeThrough(new TextDecoderStream()).getReader();
   try {

@@ -8,7 +8,7 @@ export interface Member {
 }
 
 /** `GET /v1/status`. Without a token, only the first four fields are present. */
-export interface Status {
+export interface ReplicaStatus {
   readonly id: number;
   readonly role: string;
   readonly ready: boolean;
@@ -32,7 +32,7 @@ export interface Status {
   readonly tls?: { readonly certExpires: string; readonly caExpires: string; readonly problem: string };
 }
 
-export interface Load {
+export interface ReplicaLoad {
   readonly cpu: number;
   readonly residentBytes: number;
   readonly diskFreeBytes: number;
@@ -51,13 +51,13 @@ export interface Leadership {
 export interface ReplicaEvent {
   readonly id: number;
   readonly silent: boolean;
-  readonly status: Status | null;
-  readonly load: Load | null;
+  readonly status: ReplicaStatus | null;
+  readonly load: ReplicaLoad | null;
   readonly leadership?: Leadership | null;
 }
 
 /** `GET /v1/auth` */
-export interface Auth {
+export interface AuthInfo {
   readonly enabled: boolean;
   readonly name?: string;
   readonly admin?: boolean;

@@ -1,37 +1,37 @@
 /** The Cluster view: current problems, which replica leads and why, and the health of each replica. */
 import type { Member } from '../api/types.js';
 import { FaultButtons } from '../faults/fault-buttons.js';
-import { LastHour } from '../metrics/metrics-view.js';
+import { MetricsView } from '../metrics/metrics-view.js';
 import {
-  askedId,
+  endpointId,
   connection,
-  isKnown,
+  isClusterKnown,
   leadership,
   nowMs,
   otherMembers,
   problems,
-  type Replica,
+  type ObservedReplica,
   replicas,
   switchToMember,
   voters,
 } from '../state/cluster.js';
-import { processOf } from '../state/local.js';
+import { processStateOf } from '../state/local.js';
 import { isAdmin } from '../state/session.js';
 import { Command } from '../ui/command.js';
 import { Button } from '../ui/controls.js';
-import { bytes, clock, count, duration, shortTime } from '../ui/format.js';
+import { formatBytes, formatTime, count, formatDuration, formatLatency } from '../ui/format.js';
 import { useAsyncTask } from '../ui/hooks.js';
 import { Sparkline } from '../ui/sparkline.js';
-import { Empty, Help, type Parent, Problem, Term } from '../ui/text.js';
-import { Drills } from './drills-panel.js';
+import { EmptyState, HelpText, type ChildrenProps, ErrorMessage, Term } from '../ui/text.js';
+import { DrillsPanel } from './drills-panel.js';
 
 export function ClusterView() {
   const all = [...replicas.value.values()];
-  if (!isKnown.value)
+  if (!isClusterKnown.value)
     return (
-      <Empty>
+      <EmptyState>
         {connection.value === 'lost' ? 'No replica has responded yet.' : 'Connecting to the replicas…'}
-      </Empty>
+      </EmptyState>
     );
   return (
     <>
@@ -42,13 +42,13 @@ export function ClusterView() {
           <ReplicaCard key={replica.id} {...replica} />
         ))}
       </section>
-      <LastHour />
-      <Drills />
+      <MetricsView />
+      <DrillsPanel />
       {!isAdmin.value && (
-        <Help>
+        <HelpText>
           Your token shows details only for the replica that this page is connected to. An admin token shows
           all replicas.
-        </Help>
+        </HelpText>
       )}
     </>
   );
@@ -57,29 +57,30 @@ export function ClusterView() {
 /** The state of the cluster at a glance. */
 function Summary() {
   const worst = problems.value.find(({ severity }) => severity !== 'note')?.severity;
-  const isOld = connection.value === 'lost';
+  const isStale = connection.value === 'lost';
   const title = { alarm: 'Needs immediate attention', warning: 'Available, with warnings' };
-  const votes = voters.value.length;
-  const spare = Math.ceil(votes / 2) - 1;
+  const voterCount = voters.value.length;
+  const toleratedFailures = Math.ceil(voterCount / 2) - 1;
   return (
-    <section class={`summary ${isOld ? 'stale' : (worst ?? 'healthy')}`}>
+    <section class={`summary ${isStale ? 'stale' : (worst ?? 'healthy')}`}>
       <h1>
-        {isOld
-          ? `Last known state, at ${clock(nowMs.value)}`
+        {isStale
+          ? `Last known state, at ${formatTime(nowMs.value)}`
           : worst === undefined || worst === 'note'
             ? 'Healthy'
             : title[worst]}
       </h1>
       <p>
         <Leader />
-        {worst === undefined && votes > 0 && (
+        {worst === undefined && voterCount > 0 && (
           <>
             {' '}
-            {votes} replicas{' '}
+            {voterCount} replicas{' '}
             <Term help="Every write must be accepted by a quorum, normally a majority of the voters.">
               vote
             </Term>
-            : the cluster tolerates the failure of {spare === 0 ? 'none' : spare} of them.
+            : the cluster tolerates the failure of {toleratedFailures === 0 ? 'none' : toleratedFailures} of
+            them.
           </>
         )}
       </p>
@@ -94,32 +95,32 @@ function Summary() {
  */
 function PartitionHint() {
   const others = otherMembers.value;
-  const areSilent = others.every(({ id }) => replicas.value.get(id)?.silent);
-  const areDown = others.every(({ id }) => processOf(id) === 'stopped');
-  if (!areSilent || areDown) return null;
+  const areAllUnreachable = others.every(({ id }) => replicas.value.get(id)?.silent);
+  const areAllStopped = others.every(({ id }) => processStateOf(id) === 'stopped');
+  if (!areAllUnreachable || areAllStopped) return null;
   return (
     <div class="partition-hint">
-      This is the view of replica {askedId.value}. If it is partitioned, another replica may have more
+      This is the view of replica {endpointId.value}. If it is partitioned, another replica may have more
       information: <OtherReplicas />
     </div>
   );
 }
 
 function Leader() {
-  const now = leadership.value;
-  if (now === null) {
+  const current = leadership.value;
+  if (current === null) {
     // The time of the election is available only with an admin token.
-    const leader = replicas.value.get(askedId.value)?.last.status?.leader ?? 0;
+    const leader = replicas.value.get(endpointId.value)?.lastEvent.status?.leader ?? 0;
     return <>{leader === 0 ? 'There is currently no leader.' : `Replica ${leader} is the leader.`}</>;
   }
   return (
     <>
-      Replica {now.leader} has been the{' '}
+      Replica {current.leader} has been the{' '}
       <Term help="The replica that orders all writes. The others follow it, and elect a new leader if it stops responding.">
         leader
       </Term>{' '}
-      for {duration(Math.max(0, nowMs.value - now.since))}, since {clock(now.since)}.
-      {now.why === '' ? '' : ` It campaigned because ${now.why}.`}
+      for {formatDuration(Math.max(0, nowMs.value - current.since))}, since {formatTime(current.since)}.
+      {current.why === '' ? '' : ` It campaigned because ${current.why}.`}
     </>
   );
 }
@@ -140,8 +141,8 @@ function Findings() {
 
 /** Lets the user switch to another replica, which may have more information. */
 function OtherReplicas() {
-  const { isBusy, problem, rerun } = useAsyncTask();
-  const turn = async (member: Member): Promise<void> => {
+  const { isBusy, errorMessage, rerun } = useAsyncTask();
+  const switchTo = async (member: Member): Promise<void> => {
     if (!(await switchToMember(member)))
       throw new Error(`Replica ${member.id} is not reachable from this page at ${member.address}.`);
   };
@@ -149,17 +150,17 @@ function OtherReplicas() {
     <>
       <span class="actions">
         {otherMembers.value.map((member) => (
-          <Button key={member.id} disabled={isBusy.value} onClick={() => rerun(() => turn(member))}>
+          <Button key={member.id} disabled={isBusy.value} onClick={() => rerun(() => switchTo(member))}>
             Switch to replica {member.id}
           </Button>
         ))}
       </span>
-      <Problem text={problem.value} />
+      <ErrorMessage text={errorMessage.value} />
     </>
   );
 }
 
-const ROLES: Readonly<Record<string, string>> = {
+const ROLE_DESCRIPTIONS: Readonly<Record<string, string>> = {
   leader: 'Orders all writes and replicates them to the other replicas.',
   follower:
     'Persists and acknowledges the proposals of the leader. Campaigns if the leader stops responding.',
@@ -171,7 +172,7 @@ const ROLES: Readonly<Record<string, string>> = {
 };
 
 /** Labels for an unresponsive replica. On a local test cluster, the console knows the cause. */
-const SILENT = {
+const UNREACHABLE_LABELS = {
   running: 'unreachable',
   stopped: 'not running',
   paused: 'paused',
@@ -179,30 +180,34 @@ const SILENT = {
 } as const;
 
 /** One replica: its role, replication lag, disk, load and certificate. */
-function ReplicaCard({ id, address, silent, heardMs, last, cpu }: Replica) {
-  const { status, load } = last;
+function ReplicaCard({ id, address, silent, lastSeenMs, lastEvent, cpu }: ObservedReplica) {
+  const { status, load } = lastEvent;
   const role = silent ? 'unreachable' : (status?.role ?? 'unreachable');
   return (
     <article class={`replica ${role}`} aria-label={`Replica ${id}`}>
       <header>
         <h2>Replica {id}</h2>
         <span class="role">
-          {silent ? SILENT[processOf(id) ?? 'running'] : <Term help={ROLES[role] ?? ''}>{role}</Term>}
+          {silent ? (
+            UNREACHABLE_LABELS[processStateOf(id) ?? 'running']
+          ) : (
+            <Term help={ROLE_DESCRIPTIONS[role] ?? ''}>{role}</Term>
+          )}
         </span>
         <span class="address">
           {address}
-          {id === askedId.value ? ' · this page' : ''}
+          {id === endpointId.value ? ' · this page' : ''}
         </span>
       </header>
       <dl>
         {silent && (
           <Stat name="last seen" help="When this replica last reported to the others.">
-            {heardMs === 0 ? 'not since this page was opened' : `at ${clock(heardMs)}`}
+            {lastSeenMs === 0 ? 'not since this page was opened' : `at ${formatTime(lastSeenMs)}`}
           </Stat>
         )}
         {silent || status?.appliedThrough === undefined ? null : (
           <Stat name="lag" help="The number of chosen slots that this replica has not applied yet.">
-            {behind(status.appliedThrough)}
+            {formatLag(status.appliedThrough)}
           </Stat>
         )}
         {load === null || silent ? null : (
@@ -211,15 +216,15 @@ function ReplicaCard({ id, address, silent, heardMs, last, cpu }: Replica) {
               name="disk"
               help="Latency of a durable write (fsync), size of the data directory, and free disk space."
             >
-              {load.syncMs === 0 ? 'no writes' : `${shortTime(load.syncMs)} per write`} ·{' '}
-              {bytes(load.dataBytes)} · {bytes(load.diskFreeBytes)} free
+              {load.syncMs === 0 ? 'no writes' : `${formatLatency(load.syncMs)} per write`} ·{' '}
+              {formatBytes(load.dataBytes)} · {formatBytes(load.diskFreeBytes)} free
             </Stat>
             <Stat
               name="load"
               help="CPU usage as a percentage of one core, memory usage, and requests per second."
             >
-              <Sparkline values={cpu} top={0.2} /> {Math.round(load.cpu * 100)} % ·{' '}
-              {bytes(load.residentBytes)} · {count(Math.round(load.requestsPerSecond))}/s
+              <Sparkline values={cpu} minScale={0.2} /> {Math.round(load.cpu * 100)} % ·{' '}
+              {formatBytes(load.residentBytes)} · {count(Math.round(load.requestsPerSecond))}/s
             </Stat>
           </>
         )}
@@ -228,12 +233,12 @@ function ReplicaCard({ id, address, silent, heardMs, last, cpu }: Replica) {
             name="certificate"
             help="The TLS certificate that authenticates this replica to clients and peers."
           >
-            {duration(Math.max(0, Date.parse(status.tls.certExpires) - nowMs.value))} left
+            {formatDuration(Math.max(0, Date.parse(status.tls.certExpires) - nowMs.value))} left
           </Stat>
         )}
         {status?.version === undefined || silent ? null : (
           <Stat name="uptime" help="Time since the replica started, and its version.">
-            {duration(status.uptimeMs ?? 0)} · {status.version}
+            {formatDuration(status.uptimeMs ?? 0)} · {status.version}
           </Stat>
         )}
       </dl>
@@ -242,7 +247,7 @@ function ReplicaCard({ id, address, silent, heardMs, last, cpu }: Replica) {
   );
 }
 
-function Stat({ name, help, children }: { readonly name: string; readonly help: string } & Parent) {
+function Stat({ name, help, children }: { readonly name: string; readonly help: string } & ChildrenProps) {
   return (
     <div>
       <dt>
@@ -253,8 +258,8 @@ function Stat({ name, help, children }: { readonly name: string; readonly help: 
   );
 }
 
-function behind(appliedThrough: number): string {
-  const all = [...replicas.value.values()].map(({ last }) => last.status?.chosenThrough ?? 0);
+function formatLag(appliedThrough: number): string {
+  const all = [...replicas.value.values()].map(({ lastEvent }) => lastEvent.status?.chosenThrough ?? 0);
   const lag = Math.max(0, Math.max(...all) - appliedThrough);
   return lag === 0 ? 'none' : count(lag);
 }

@@ -1,10 +1,10 @@
 /** The panel that runs drills (fault-injection tests). It is available only on local test clusters. */
 import { useSignal } from '@preact/signals';
 import { jsonLines } from '../api/streams.js';
-import { local } from '../state/local.js';
+import { localCluster } from '../state/local.js';
 import { Button, Form, Select } from '../ui/controls.js';
 import { useAsyncTask } from '../ui/hooks.js';
-import { Help, Problem, Verbatim } from '../ui/text.js';
+import { HelpText, ErrorMessage, Preformatted } from '../ui/text.js';
 
 interface DrillLine {
   readonly progress?: string;
@@ -18,17 +18,17 @@ const VERDICTS: Readonly<Record<string, string>> = {
   skipped: 'Skipped: this drill cannot run on this machine.',
 };
 
-const sentenceLike = (text: string): string => `${text.slice(0, 1).toUpperCase()}${text.slice(1)}.`;
+const asSentence = (text: string): string => `${text.slice(0, 1).toUpperCase()}${text.slice(1)}.`;
 
 /** Runs a drill on a separate cluster and shows its verdict. */
-export function Drills() {
+export function DrillsPanel() {
   const lines = useSignal<readonly DrillLine[]>([]);
-  const { isBusy, problem, run, stop } = useAsyncTask();
-  const chosen = useSignal(0);
-  const drills = local.value?.drills ?? [];
-  const drill = drills[chosen.value];
+  const { isBusy, errorMessage, run, stop } = useAsyncTask();
+  const selectedIndex = useSignal(0);
+  const drills = localCluster.value?.drills ?? [];
+  const drill = drills[selectedIndex.value];
   if (drill === undefined) return null;
-  const play = async (signal: AbortSignal): Promise<void> => {
+  const runDrill = async (signal: AbortSignal): Promise<void> => {
     lines.value = [];
     for await (const line of jsonLines<DrillLine>('/v1/local', {
       method: 'POST',
@@ -37,19 +37,19 @@ export function Drills() {
     }))
       lines.value = [...lines.value, line];
   };
-  const end = lines.value.find(({ verdict }) => verdict !== undefined);
+  const finalLine = lines.value.find(({ verdict }) => verdict !== undefined);
   return (
     <section class="drills" aria-label="Drills">
       <h2>Drills</h2>
-      <Help>
+      <HelpText>
         A drill injects faults into a separate cluster under load, and then checks every response that its
         clients received. This cluster is not affected.
-      </Help>
-      <Form class="actions" onSend={() => run(play)}>
+      </HelpText>
+      <Form class="actions" onSend={() => run(runDrill)}>
         <Select
           label="Drill"
           options={drills.map(({ name }) => name)}
-          onChoice={(place) => (chosen.value = place)}
+          onSelect={(index) => (selectedIndex.value = index)}
         />
         {isBusy.value ? (
           // Two buttons with keys. If one button changed its meaning, a double click would start and stop the
@@ -63,25 +63,25 @@ export function Drills() {
           </button>
         )}
       </Form>
-      <p>{sentenceLike(drill.title)}</p>
-      <Problem text={problem.value} />
-      {end !== undefined && (
-        <p class={`verdict ${end.verdict}`}>
-          <b>{VERDICTS[end.verdict ?? ''] ?? end.verdict}</b>
+      <p>{asSentence(drill.title)}</p>
+      <ErrorMessage text={errorMessage.value} />
+      {finalLine !== undefined && (
+        <p class={`verdict ${finalLine.verdict}`}>
+          <b>{VERDICTS[finalLine.verdict ?? ''] ?? finalLine.verdict}</b>
         </p>
       )}
       {lines.value.length > 0 && (
-        <Verbatim>
+        <Preformatted>
           {lines.value
             .flatMap(({ progress }) => progress ?? [])
             .slice(-12)
             .join('\n')}
-        </Verbatim>
+        </Preformatted>
       )}
-      {end?.report !== undefined && (
+      {finalLine?.report !== undefined && (
         <details>
           <summary>Report</summary>
-          <Verbatim>{JSON.stringify(end.report, null, 2)}</Verbatim>
+          <Preformatted>{JSON.stringify(finalLine.report, null, 2)}</Preformatted>
         </details>
       )}
     </section>

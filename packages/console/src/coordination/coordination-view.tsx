@@ -2,21 +2,21 @@
  * The Coordination view: locks, elections, leases, watchers, members and tokens, each with the kvctl command that
  * changes it.
  */
-import { bytesIn, shown } from '../api/bytes.js';
+import { readBytesField, escapeForDisplay } from '../api/bytes.js';
 import { Command } from '../ui/command.js';
-import { Problem } from '../ui/text.js';
-import { bytes, count, duration, moment, plural } from '../ui/format.js';
+import { ErrorMessage } from '../ui/text.js';
+import { formatBytes, count, formatDuration, formatDateTime, plural } from '../ui/format.js';
 import { members, replicas } from '../state/cluster.js';
-import { rangeText } from '../state/key-range.js';
+import { describeRange } from '../state/key-range.js';
 import { route } from '../state/route.js';
 import { rangesIn } from '../state/session.js';
 import {
   type ContendedResource,
-  type Coordination,
-  type Lease,
+  type CoordinationState,
+  type LeaseInfo,
   type MemberSummary,
   readCoordination,
-  type Token,
+  type TokenInfo,
 } from './coordination.js';
 import { Panel, usePolling } from './panel.js';
 import { Queues, QueueView } from './queue-view.js';
@@ -31,11 +31,11 @@ export function CoordinationView() {
 }
 
 function Overview() {
-  const { now: all, problem } = usePolling(readCoordination);
+  const { result: all, problem } = usePolling(readCoordination);
   return (
     <>
       <h1>Coordination</h1>
-      <Problem text={problem} />
+      <ErrorMessage text={problem} />
       {all === null ? (
         <p class="help">Loading…</p>
       ) : (
@@ -69,7 +69,7 @@ function Overview() {
           <Leases all={all.leases} />
           <Watchers />
           <Members all={all.members} waiting={all.waiting} />
-          <Tokens isOn={all.auth.enabled} all={all.auth.tokens} />
+          <Tokens isAuthEnabled={all.auth.enabled} all={all.auth.tokens} />
         </div>
       )}
     </>
@@ -102,18 +102,20 @@ function ContendedResources({
     <Panel title={title} help={help} command={command}>
       {all.map(({ name, queue, holderCount, capacity }) => (
         <li key={name}>
-          <b>{shown(name)}</b>
+          <b>{escapeForDisplay(name)}</b>
           <span>
             {capacity > 1 && Number.isFinite(capacity) ? `${holderCount} of ${capacity}: ` : ''}
             {queue
               .slice(0, Math.min(holderCount, HOLDERS_SHOWN))
-              .map(({ value }) => shown(value) || 'an unnamed client')
+              .map(({ value }) => escapeForDisplay(value) || 'an unnamed client')
               .join(', ')}
             {holderCount > HOLDERS_SHOWN ? ` and ${plural(holderCount - HOLDERS_SHOWN, 'other')}` : ''}{' '}
             {holderCount > 1 ? holders : holder}
             {queue.length === holderCount ? '' : `, ${waiting(queue.length - holderCount)}`}
           </span>
-          <small class="help">To revoke it from {shown(queue[0]?.value ?? '') || 'the holder'}:</small>
+          <small class="help">
+            To revoke it from {escapeForDisplay(queue[0]?.value ?? '') || 'the holder'}:
+          </small>
           <Command text={`kvctl lease revoke ${queue[0]?.lease}`} />
         </li>
       ))}
@@ -121,7 +123,7 @@ function ContendedResources({
   );
 }
 
-function Leases({ all }: { readonly all: readonly Lease[] }) {
+function Leases({ all }: { readonly all: readonly LeaseInfo[] }) {
   return (
     <Panel
       title="Leases"
@@ -132,8 +134,8 @@ function Leases({ all }: { readonly all: readonly Lease[] }) {
         <li key={lease}>
           <b>{lease}</b>
           <span>
-            <meter min={0} max={ttlMs} value={remainingMs} title="Time left" /> {duration(remainingMs)} of{' '}
-            {duration(ttlMs)} left
+            <meter min={0} max={ttlMs} value={remainingMs} title="Time left" /> {formatDuration(remainingMs)}{' '}
+            of {formatDuration(ttlMs)} left
           </span>
           <Command text={`kvctl lease show ${lease}`} />
         </li>
@@ -153,10 +155,10 @@ function Watchers() {
       help="Clients that are notified of changes as they happen."
       command="kvctl watch --prefix PREFIX"
     >
-      {all.map(({ id, last }) => (
+      {all.map(({ id, lastEvent }) => (
         <li key={id}>
           <b>Replica {id}</b>
-          <span>serves {plural(last.status?.watches ?? 0, 'watcher')}</span>
+          <span>serves {plural(lastEvent.status?.watches ?? 0, 'watcher')}</span>
         </li>
       ))}
     </Panel>
@@ -168,16 +170,16 @@ function Members({
   waiting,
 }: {
   readonly all: readonly MemberSummary[];
-  readonly waiting: Coordination['waiting'];
+  readonly waiting: CoordinationState['waiting'];
 }) {
-  const known = members.value.map((member) => ({ ...member, leader: false, note: '' }));
+  const knownMembers = members.value.map((member) => ({ ...member, leader: false, note: '' }));
   return (
     <Panel
       title="Members"
       help="The replicas of this cluster. A voter counts toward the quorum; a learner only replicates the data."
       command="kvctl member plan remove ID"
     >
-      {(all.length === 0 ? known : all).map(({ id, role, leader, note }, _, members) => (
+      {(all.length === 0 ? knownMembers : all).map(({ id, role, leader, note }, _, members) => (
         <li key={id}>
           <b>Replica {id}</b>
           <span>
@@ -199,23 +201,29 @@ function Members({
   );
 }
 
-function Tokens({ isOn, all }: { readonly isOn: boolean; readonly all: readonly Token[] }) {
+function Tokens({
+  isAuthEnabled,
+  all,
+}: {
+  readonly isAuthEnabled: boolean;
+  readonly all: readonly TokenInfo[];
+}) {
   return (
     <Panel
       title="Tokens"
       help={
-        isOn
+        isAuthEnabled
           ? 'Authentication is enabled: every client needs a token, and is limited to its permissions.'
           : 'Authentication is disabled: anyone who can reach a replica can read and write all keys.'
       }
-      command={isOn ? 'kvctl token create NAME --read PREFIX' : 'kvctl auth enable'}
+      command={isAuthEnabled ? 'kvctl token create NAME --read PREFIX' : 'kvctl auth enable'}
     >
       {all.map((token) => (
         <li key={token.name}>
           <b>{token.name}</b>
           <span>
-            {rightsOf(token)}
-            {token.ends === undefined ? '' : `, expires ${moment(Date.parse(token.ends))}`}
+            {describePermissions(token)}
+            {token.ends === undefined ? '' : `, expires ${formatDateTime(Date.parse(token.ends))}`}
           </span>
           <QuotaUsage {...token} />
           <Command text={`kvctl token revoke ${token.name}`} />
@@ -226,18 +234,18 @@ function Tokens({ isOn, all }: { readonly isOn: boolean; readonly all: readonly 
 }
 
 /** A token's storage usage, next to its quotas and rate limits. */
-function QuotaUsage({ used, maxKeys, maxBytes, rate, rateBytes }: Token) {
+function QuotaUsage({ used, maxKeys, maxBytes, rate, rateBytes }: TokenInfo) {
   if (used === undefined) return null;
-  const fill = Math.max(maxKeys ? used.keys / maxKeys : 0, maxBytes ? used.bytes / maxBytes : 0);
+  const quotaUsage = Math.max(maxKeys ? used.keys / maxKeys : 0, maxBytes ? used.bytes / maxBytes : 0);
   const parts = [
     maxKeys ? `${count(used.keys)} of ${plural(maxKeys, 'key')}` : plural(used.keys, 'key'),
-    `${bytes(used.bytes)}${maxBytes ? ` of ${bytes(maxBytes)}` : ''}`,
+    `${formatBytes(used.bytes)}${maxBytes ? ` of ${formatBytes(maxBytes)}` : ''}`,
     rate && `at most ${plural(rate, 'request')} per second`,
-    rateBytes && `at most ${bytes(rateBytes)} per second`,
+    rateBytes && `at most ${formatBytes(rateBytes)} per second`,
   ];
   return (
     <small>
-      {(maxKeys ?? maxBytes) && <meter value={fill} high={0.9} title="Quota usage" />}{' '}
+      {(maxKeys ?? maxBytes) && <meter value={quotaUsage} high={0.9} title="Quota usage" />}{' '}
       {parts.filter(Boolean).join(', ')}
     </small>
   );
@@ -245,13 +253,14 @@ function QuotaUsage({ used, maxKeys, maxBytes, rate, rateBytes }: Token) {
 
 const ACCESS_VERBS = { read: 'read', write: 'read and write', 'write-only': 'write (but not read)' } as const;
 
-function rightsOf({ admin, grants, ranges }: Token): string {
+function describePermissions({ admin, grants, ranges }: TokenInfo): string {
   if (admin) return 'admin (all permissions)';
   const all = [
     ...grants.map(
-      (grant) => `${ACCESS_VERBS[grant.access]} ${shown(bytesIn(grant, 'prefix')) || 'all keys'}`,
+      (grant) =>
+        `${ACCESS_VERBS[grant.access]} ${escapeForDisplay(readBytesField(grant, 'prefix')) || 'all keys'}`,
     ),
-    ...rangesIn(ranges).map((range) => `${ACCESS_VERBS[range.access]} ${rangeText(range)}`),
+    ...rangesIn(ranges).map((range) => `${ACCESS_VERBS[range.access]} ${describeRange(range)}`),
   ];
   return all.length === 0 ? 'no permissions' : all.join(', ');
 }

@@ -2,12 +2,12 @@
  * Fetches the data of the Coordination view: the coordination primitives that applications use (locks, elections,
  * semaphores, leases), the members, and the tokens with their permissions.
  */
-import { type Bytes, bytesIn } from '../api/bytes.js';
-import { callJson, isCutOff } from '../api/call.js';
-import { allLines } from '../api/streams.js';
-import type { Auth, Grant, RangeFields } from '../api/types.js';
+import { type Bytes, readBytesField } from '../api/bytes.js';
+import { callJson, hasNoQuorum } from '../api/call.js';
+import { readAllLines } from '../api/streams.js';
+import type { AuthInfo, Grant, RangeFields } from '../api/types.js';
 import { type Occupancy, occupancyOf, capacityOf } from './holders.js';
-import { readSharedResources, type SharedResources } from './system-keyspace.js';
+import { readSystemResources, type SystemResources } from './system-keyspace.js';
 
 /** A client that holds a lock or leads an election, or is waiting to. */
 export interface Contender {
@@ -21,7 +21,7 @@ export interface ContendedResource extends Occupancy {
   readonly queue: readonly Contender[];
 }
 
-export interface Lease {
+export interface LeaseInfo {
   readonly lease: string;
   readonly ttlMs: number;
   readonly remainingMs: number;
@@ -35,7 +35,7 @@ export interface MemberSummary {
   readonly note: string;
 }
 
-export interface Token {
+export interface TokenInfo {
   readonly name: string;
   readonly admin: boolean;
   readonly grants: readonly Grant[];
@@ -49,41 +49,41 @@ export interface Token {
   readonly used?: { readonly keys: number; readonly bytes: number };
 }
 
-export interface Coordination extends SharedResources {
+export interface CoordinationState extends SystemResources {
   readonly locks: readonly ContendedResource[];
   readonly elections: readonly ContendedResource[];
   readonly semaphores: readonly ContendedResource[];
-  readonly leases: readonly Lease[];
+  readonly leases: readonly LeaseInfo[];
   readonly members: readonly MemberSummary[];
   readonly waiting: readonly { readonly id: number; readonly address: string }[];
-  readonly auth: Auth & { readonly tokens: readonly Token[] };
+  readonly auth: AuthInfo & { readonly tokens: readonly TokenInfo[] };
 }
 
 const SHOWN_MAX = 1_000;
 
-export async function readCoordination(signal: AbortSignal): Promise<Coordination> {
+export async function readCoordination(signal: AbortSignal): Promise<CoordinationState> {
   const options = { signal };
   const [locks, elections, semaphores, shared, leases, { members, waiting }, auth] = await Promise.all([
     readContendedResources('kvd/lock/', signal),
     readContendedResources('kvd/election/', signal),
     readContendedResources('kvd/semaphore/', signal),
-    readSharedResources(signal),
-    allLines<Lease>('/v1/leases', options),
+    readSystemResources(signal),
+    readAllLines<LeaseInfo>('/v1/leases', options),
     readMembers(signal),
-    callJson<Coordination['auth']>('/v1/auth?tokens=true', options),
+    callJson<CoordinationState['auth']>('/v1/auth?tokens=true', options),
   ]);
   return { ...shared, locks, elections, semaphores, leases, members, waiting, auth };
 }
 
 /** Only a leader can report the state of the members. Without one, the list is empty. */
-function readMembers(signal: AbortSignal): Promise<Pick<Coordination, 'members' | 'waiting'>> {
-  if (!isCutOff.peek()) return callJson('/v1/members', { signal });
+function readMembers(signal: AbortSignal): Promise<Pick<CoordinationState, 'members' | 'waiting'>> {
+  if (!hasNoQuorum.peek()) return callJson('/v1/members', { signal });
   return Promise.resolve({ members: [], waiting: [] });
 }
 
 interface ContenderEntry extends Contender {
   readonly key: Bytes;
-  readonly since: number;
+  readonly createRevision: number;
 }
 
 /**
@@ -94,29 +94,29 @@ const SHARED_SUFFIX = '-shared';
 
 /** Reads the contenders. Each has a key `PREFIX NAME / LEASE`, and the oldest keys belong to the holders. */
 async function readContendedResources(prefix: Bytes, signal: AbortSignal): Promise<ContendedResource[]> {
-  const entries = await allLines<{ readonly createRevision: number; readonly lease?: string }>(
+  const entries = await readAllLines<{ readonly createRevision: number; readonly lease?: string }>(
     `/v1/kv?prefix=${prefix}&limit=${SHOWN_MAX}`,
     { signal },
   );
   const byName = new Map<Bytes, ContenderEntry[]>();
-  const sharing = new Set<Bytes>();
+  const sharedModeKeys = new Set<Bytes>();
   for (const entry of entries) {
-    const key = bytesIn(entry, 'key');
+    const key = readBytesField(entry, 'key');
     if (key.endsWith(SHARED_SUFFIX)) {
-      sharing.add(key.slice(0, -SHARED_SUFFIX.length));
+      sharedModeKeys.add(key.slice(0, -SHARED_SUFFIX.length));
       continue;
     }
     const name = key.slice(prefix.length, key.lastIndexOf('/'));
     const contender = {
       key,
-      value: bytesIn(entry, 'value'),
+      value: readBytesField(entry, 'value'),
       lease: entry.lease ?? '',
-      since: entry.createRevision,
+      createRevision: entry.createRevision,
     };
     byName.set(name, [...(byName.get(name) ?? []), contender]);
   }
   return [...byName].map(([name, contenders]) => {
-    const queue = contenders.sort((a, b) => a.since - b.since);
-    return { name, queue, ...occupancyOf(queue.map(({ key }) => capacityOf(key, sharing.has(key)))) };
+    const queue = contenders.sort((a, b) => a.createRevision - b.createRevision);
+    return { name, queue, ...occupancyOf(queue.map(({ key }) => capacityOf(key, sharedModeKeys.has(key)))) };
   });
 }

@@ -22,10 +22,10 @@ export function capacityOf(key: string, isShared: boolean): number {
  */
 export function occupancyOf(capacities: readonly number[]): Occupancy {
   let capacity = Number.POSITIVE_INFINITY;
-  const first = capacities.findIndex((own, i) => {
-    const isFull = i >= Math.min(capacity, own);
-    if (!isFull) capacity = Math.min(capacity, own);
+  const firstWaiter = capacities.findIndex((ownCapacity, i) => {
+    const isFull = i >= Math.min(capacity, ownCapacity);
+    if (!isFull) capacity = Math.min(capacity, ownCapacity);
     return isFull;
   });
-  return { holderCount: first < 0 ? capacities.length : first, capacity };
+  return { holderCount: firstWaiter < 0 ? capacities.length : firstWaiter, capacity };
 }

@@ -1,5 +1,5 @@
 /** The panels that list journals and membership groups. */
-import { shown } from '../api/bytes.js';
+import { escapeForDisplay } from '../api/bytes.js';
 import { count, plural } from '../ui/format.js';
 import { Panel } from './panel.js';
 import type { GroupSummary, JournalSummary } from './system-keyspace.js';
@@ -30,9 +30,10 @@ export function Groups({ all }: { readonly all: readonly GroupSummary[] }) {
     >
       {all.map(({ name, members }) => (
         <li key={name}>
-          <b>{shown(name)}</b>
+          <b>{escapeForDisplay(name)}</b>
           <span>
-            {plural(members.length, 'member')}: {members.map((value) => shown(value) || 'no name').join(', ')}
+            {plural(members.length, 'member')}:{' '}
+            {members.map((value) => escapeForDisplay(value) || 'no name').join(', ')}
           </span>
         </li>
       ))}

@@ -19,15 +19,15 @@ const REFRESH_MS = 2_000;
 export function usePolling<T>(
   read: (signal: AbortSignal) => Promise<T>,
   inputs: readonly unknown[] = [],
-): { readonly now: T | null; readonly problem: string } {
-  const now = useSignal<T | null>(null);
+): { readonly result: T | null; readonly problem: string } {
+  const result = useSignal<T | null>(null);
   const problem = useSignal('');
   useEffect(() => {
     const stop = new AbortController();
     void whileVisible(stop.signal, async (signal) => {
       while (!signal.aborted) {
         try {
-          now.value = await read(signal);
+          result.value = await read(signal);
           problem.value = '';
         } catch (error) {
           if (!isAborted(error)) problem.value = errorMessageOf(error);
@@ -37,7 +37,7 @@ export function usePolling<T>(
     });
     return () => stop.abort();
   }, inputs);
-  return { now: now.value, problem: problem.value };
+  return { result: result.value, problem: problem.value };
 }
 
 interface PanelProps {

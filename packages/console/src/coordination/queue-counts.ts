@@ -1,5 +1,5 @@
 /** Counts the jobs of a queue by state. */
-import { type Bytes, encoded } from '../api/bytes.js';
+import { type Bytes, percentEncode } from '../api/bytes.js';
 import { callJson } from '../api/call.js';
 
 /** Maps each job state to the key prefix that holds one key for each job in that state. */
@@ -11,7 +11,7 @@ const STATE_PREFIXES = {
   done: 'done',
 } as const;
 export type JobState = keyof typeof STATE_PREFIXES;
-export const STATES = Object.keys(STATE_PREFIXES) as readonly JobState[];
+export const JOB_STATES = Object.keys(STATE_PREFIXES) as readonly JobState[];
 
 export interface QueueSummary {
   readonly name: Bytes;
@@ -20,14 +20,16 @@ export interface QueueSummary {
 }
 
 export async function readQueue(name: Bytes, signal: AbortSignal): Promise<QueueSummary> {
-  const keysBelow = async (folder: string): Promise<number> => {
-    const path = `/v1/kv?prefix=kvd/queue/${encoded(name)}/${folder}&count_only`;
+  const countKeys = async (folder: string): Promise<number> => {
+    const path = `/v1/kv?prefix=kvd/queue/${percentEncode(name)}/${folder}&count_only`;
     return (await callJson<{ readonly count: number }>(path, { signal })).count;
   };
-  const counts = STATES.map(async (state) => [state, await keysBelow(`${STATE_PREFIXES[state]}/`)] as const);
+  const counts = JOB_STATES.map(
+    async (state) => [state, await countKeys(`${STATE_PREFIXES[state]}/`)] as const,
+  );
   return {
     name,
     counts: Object.fromEntries(await Promise.all(counts)),
-    isPaused: (await keysBelow('paused')) > 0,
+    isPaused: (await countKeys('paused')) > 0,
   };
 }

@@ -3,21 +3,21 @@
  * schedules.
  */
 import { useSignal } from '@preact/signals';
-import { type Bytes, bytesOf, encoded, shown } from '../api/bytes.js';
+import { type Bytes, bytesOf, percentEncode, escapeForDisplay } from '../api/bytes.js';
 import { call, errorMessageOf } from '../api/call.js';
 import { Command } from '../ui/command.js';
-import { Empty, Problem } from '../ui/text.js';
-import { shellWord } from '../ui/command-text.js';
-import { count, duration, moment } from '../ui/format.js';
+import { EmptyState, ErrorMessage } from '../ui/text.js';
+import { shellQuote } from '../ui/command-text.js';
+import { count, formatDuration, formatDateTime } from '../ui/format.js';
 import { hrefOf } from '../state/route.js';
 import { Panel, usePolling } from './panel.js';
-import { type QueueSummary, readQueue, type JobState, STATES } from './queue-counts.js';
+import { type QueueSummary, readQueue, type JobState, JOB_STATES } from './queue-counts.js';
 
 const JOBS_SHOWN = 50;
 /** How many characters of job data and errors are shown while collapsed. */
-const FOLDED_LENGTH = 80;
+const COLLAPSED_LENGTH = 80;
 
-interface Job {
+interface JobInfo {
   readonly id: string;
   readonly data?: unknown;
   readonly attempt: number;
@@ -40,12 +40,12 @@ interface Schedule {
 }
 
 /** Reads JSON lines. Numbers that JavaScript would round are preserved exactly, if the browser supports that. */
-async function exactLines<T>(path: string, signal: AbortSignal): Promise<T[]> {
+async function readLinesLosslessly<T>(path: string, signal: AbortSignal): Promise<T[]> {
   const { rawJSON } = JSON as { readonly rawJSON?: (text: string) => unknown };
-  const keep = (_: string, value: unknown, { source = '' } = {}): unknown =>
+  const preserveNumbers = (_: string, value: unknown, { source = '' } = {}): unknown =>
     rawJSON && typeof value === 'number' && String(value) !== source ? rawJSON(source) : value;
   const lines = await (await call(path, { signal })).text();
-  return JSON.parse(`[${lines.replace(/\n(?=.)/g, ',')}]`, keep);
+  return JSON.parse(`[${lines.replace(/\n(?=.)/g, ',')}]`, preserveNumbers);
 }
 
 const hrefOfQueue = (queue: Bytes, state?: JobState): string => hrefOf('coordination', { queue, state });
@@ -60,11 +60,11 @@ export function Queues({ all }: { readonly all: readonly QueueSummary[] }) {
       {all.map(({ name, counts, isPaused }) => (
         <li key={name}>
           <a href={hrefOfQueue(name, counts['failed'] ? 'failed' : 'waiting')}>
-            <b>{shown(name)}</b>
+            <b>{escapeForDisplay(name)}</b>
           </a>
           <span>
             {isPaused ? 'paused: ' : ''}
-            {STATES.map((state) => `${count(counts[state] ?? 0)} ${state}`).join(', ')}
+            {JOB_STATES.map((state) => `${count(counts[state] ?? 0)} ${state}`).join(', ')}
           </span>
         </li>
       ))}
@@ -74,33 +74,33 @@ export function Queues({ all }: { readonly all: readonly QueueSummary[] }) {
 
 export function QueueView({
   name,
-  state: asked,
+  state: requestedState,
 }: {
   readonly name: Bytes;
   readonly state: Bytes | undefined;
 }) {
-  const state = STATES.find((each) => each === asked) ?? 'waiting';
-  const path = `/v1/queues/${encoded(name)}`;
-  const most = useSignal(JOBS_SHOWN);
+  const state = JOB_STATES.find((each) => each === requestedState) ?? 'waiting';
+  const path = `/v1/queues/${percentEncode(name)}`;
+  const limit = useSignal(JOBS_SHOWN);
   const changes = useSignal(0);
-  const refusal = useSignal('');
-  const { now, problem } = usePolling(
+  const actionError = useSignal('');
+  const { result, problem } = usePolling(
     async (signal) => {
       const [queue, jobs, [schedules = []]] = await Promise.all([
         readQueue(name, signal),
-        exactLines<Job>(`${path}?state=${state}&limit=${most.value}`, signal),
-        exactLines<Schedule[]>(`/v1/schedules/${encoded(name)}`, signal),
+        readLinesLosslessly<JobInfo>(`${path}?state=${state}&limit=${limit.value}`, signal),
+        readLinesLosslessly<Schedule[]>(`/v1/schedules/${percentEncode(name)}`, signal),
       ]);
       return { ...queue, jobs, schedules };
     },
-    [most.value, changes.value],
+    [limit.value, changes.value],
   );
 
   /** A button that sends a request. Deletions cannot be undone, so they ask for confirmation first. */
-  const button = (text: string, label: string, method: 'POST' | 'DELETE', to: string) => {
+  const button = (text: string, label: string, method: 'POST' | 'DELETE', url: string) => {
     const send = async (): Promise<void> => {
       if (method === 'DELETE' && !confirm(`${label}?`)) return;
-      refusal.value = await call(to, { method }).then(() => '', errorMessageOf);
+      actionError.value = await call(url, { method }).then(() => '', errorMessageOf);
       changes.value += 1;
     };
     return (
@@ -109,86 +109,86 @@ export function QueueView({
       </button>
     );
   };
-  const remove = state === 'failed' || state === 'done' ? 'Drop' : 'Cancel';
-  const total = now?.counts[state] ?? 0;
+  const removeLabel = state === 'failed' || state === 'done' ? 'Drop' : 'Cancel';
+  const total = result?.counts[state] ?? 0;
   return (
     <div class="queue">
       <h1>
-        Queue {shown(name)}
-        {now?.isPaused ? ', paused' : ''}
+        Queue {escapeForDisplay(name)}
+        {result?.isPaused ? ', paused' : ''}
       </h1>
-      <ul aria-label="Schedules" hidden={!now?.schedules.length}>
-        {now?.schedules.map(({ id, cron, timeZone = 'UTC', everyMs = 0, nextMs, data }) => (
+      <ul aria-label="Schedules" hidden={!result?.schedules.length}>
+        {result?.schedules.map(({ id, cron, timeZone = 'UTC', everyMs = 0, nextMs, data }) => (
           <li key={id}>
-            <b>Schedule {shown(bytesOf(id))}</b>
+            <b>Schedule {escapeForDisplay(bytesOf(id))}</b>
             <small class="help">
-              {cron ? `${cron} in ${timeZone}` : `every ${duration(everyMs)}`}, next run{' '}
-              {nextMs ? moment(nextMs) : 'not scheduled'}
+              {cron ? `${cron} in ${timeZone}` : `every ${formatDuration(everyMs)}`}, next run{' '}
+              {nextMs ? formatDateTime(nextMs) : 'not scheduled'}
             </small>
             {button(
               'Delete',
               `Delete schedule ${id}`,
               'DELETE',
-              `/v1/schedules/${encoded(name)}/${encodeURIComponent(id)}`,
+              `/v1/schedules/${percentEncode(name)}/${encodeURIComponent(id)}`,
             )}
-            <Field name="data" value={data} />
+            <JobField name="data" value={data} />
           </li>
         ))}
       </ul>
       <nav aria-label="Jobs by state">
-        {STATES.map((each) => (
+        {JOB_STATES.map((each) => (
           <a key={each} href={hrefOfQueue(name, each)} aria-current={each === state ? 'page' : undefined}>
-            {each} <b>{now ? count(now.counts[each] ?? 0) : '…'}</b>
+            {each} <b>{result ? count(result.counts[each] ?? 0) : '…'}</b>
           </a>
         ))}
         {state === 'failed' && total > 0 ? button('Retry all', 'Retry all', 'POST', `${path}/retry`) : null}
-        {now?.isPaused
+        {result?.isPaused
           ? button('Resume', 'Resume', 'POST', `${path}/resume`)
           : button('Pause', 'Pause', 'POST', `${path}/pause`)}
       </nav>
-      <Problem text={refusal.value || problem} />
-      {now?.jobs.length === 0 ? <Empty>No {state} jobs.</Empty> : null}
+      <ErrorMessage text={actionError.value || problem} />
+      {result?.jobs.length === 0 ? <EmptyState>No {state} jobs.</EmptyState> : null}
       <ul aria-label="Jobs">
-        {now?.jobs.map((job) => {
-          const to = `${path}/${encodeURIComponent(job.id)}`;
-          const id = shown(bytesOf(job.id));
+        {result?.jobs.map((job) => {
+          const url = `${path}/${encodeURIComponent(job.id)}`;
+          const id = escapeForDisplay(bytesOf(job.id));
           return (
             <li key={job.id}>
               <b>{id}</b>
               <small class="help">{jobSummaryOf(job, state)}</small>
-              {state === 'failed' ? button('Retry', `Retry ${id}`, 'POST', `${to}/retry`) : null}
-              {button(remove, `${remove} ${id}`, 'DELETE', to)}
-              <Field name="data" value={job.data} />
-              <Field name="progress" value={job.progress} />
-              <Field name="result" value={job.result} />
-              <Field name="error" value={job.error} />
+              {state === 'failed' ? button('Retry', `Retry ${id}`, 'POST', `${url}/retry`) : null}
+              {button(removeLabel, `${removeLabel} ${id}`, 'DELETE', url)}
+              <JobField name="data" value={job.data} />
+              <JobField name="progress" value={job.progress} />
+              <JobField name="result" value={job.result} />
+              <JobField name="error" value={job.error} />
             </li>
           );
         })}
       </ul>
-      {total > most.value ? (
-        <button type="button" onClick={() => (most.value += JOBS_SHOWN)}>
+      {total > limit.value ? (
+        <button type="button" onClick={() => (limit.value += JOBS_SHOWN)}>
           Show more of {count(total)}
         </button>
       ) : null}
-      <Command text={`kvctl queue list ${shellWord(shown(name))} --state ${state}`} />
+      <Command text={`kvctl queue list ${shellQuote(escapeForDisplay(name))} --state ${state}`} />
     </div>
   );
 }
 
 /** `1 of 3 attempts, added 12:00:01, started 12:00:02` */
-function jobSummaryOf({ attempt, attempts, addedMs, startMs, endMs }: Job, state: JobState): string {
+function jobSummaryOf({ attempt, attempts, addedMs, startMs, endMs }: JobInfo, state: JobState): string {
   const times = { added: addedMs, [state === 'delayed' ? 'starts' : 'started']: startMs, finished: endMs };
-  const timestamps = Object.entries(times).map(([what, ms]) => (ms ? `, ${what} ${moment(ms)}` : ''));
+  const timestamps = Object.entries(times).map(([what, ms]) => (ms ? `, ${what} ${formatDateTime(ms)}` : ''));
   return `${attempt} of ${attempts} attempts${timestamps.join('')}`;
 }
 
 /** Shows one field of a job. Long values are collapsed to their beginning. */
-function Field({ name, value }: { readonly name: string; readonly value: unknown }) {
+function JobField({ name, value }: { readonly name: string; readonly value: unknown }) {
   if (value === undefined) return null;
   const textOf = (indent: number): string =>
     typeof value === 'string' ? value : JSON.stringify(value, null, indent);
-  const start = textOf(0).split('\n', 1)[0]?.slice(0, FOLDED_LENGTH);
+  const start = textOf(0).split('\n', 1)[0]?.slice(0, COLLAPSED_LENGTH);
   return (
     <div class={`job-${name}`}>
       <small class="help">{name}</small>

@@ -1,6 +1,6 @@
 /** Reads the data structures that are stored in the system keyspace (kvd/): journals, queues and groups. */
-import { type Bytes, bytesIn } from '../api/bytes.js';
-import { allLines } from '../api/streams.js';
+import { type Bytes, readBytesField } from '../api/bytes.js';
+import { readAllLines } from '../api/streams.js';
 import { type QueueSummary, readQueue } from './queue-counts.js';
 
 export interface JournalSummary {
@@ -13,7 +13,7 @@ export interface GroupSummary {
   readonly members: readonly Bytes[];
 }
 
-export interface SharedResources {
+export interface SystemResources {
   readonly journals: readonly JournalSummary[];
   readonly queues: readonly QueueSummary[];
   readonly groups: readonly GroupSummary[];
@@ -25,16 +25,16 @@ const QUEUE_NAME_BYTES_MAX = 256;
 const SHOWN_MAX = 50;
 const MEMBERS_MAX = 1_000;
 
-export async function readSharedResources(signal: AbortSignal): Promise<SharedResources> {
+export async function readSystemResources(signal: AbortSignal): Promise<SystemResources> {
   const options = { signal };
   const [journals, queues, members] = await Promise.all([
-    allLines<JournalSummary>('/v1/journals', options),
-    allLines<object>(`/v1/folders?prefix=${QUEUES}&limit=${SHOWN_MAX}`, options),
-    allLines<object>(`/v1/kv?prefix=${GROUPS}&limit=${MEMBERS_MAX}`, options),
+    readAllLines<JournalSummary>('/v1/journals', options),
+    readAllLines<object>(`/v1/folders?prefix=${QUEUES}&limit=${SHOWN_MAX}`, options),
+    readAllLines<object>(`/v1/kv?prefix=${GROUPS}&limit=${MEMBERS_MAX}`, options),
   ]);
   // Manually written keys can produce lines that are not folders, and folders that are not valid queue names.
   const names = queues
-    .map((line) => bytesIn(line, 'folder').slice(QUEUES.length, -1))
+    .map((line) => readBytesField(line, 'folder').slice(QUEUES.length, -1))
     .filter((name) => name.length > 0 && name.length <= QUEUE_NAME_BYTES_MAX);
   return {
     journals: journals.slice(0, SHOWN_MAX),
@@ -46,9 +46,9 @@ export async function readSharedResources(signal: AbortSignal): Promise<SharedRe
 function groupsOf(entries: readonly object[]): GroupSummary[] {
   const byName = new Map<Bytes, Bytes[]>();
   for (const entry of entries) {
-    const key = bytesIn(entry, 'key');
+    const key = readBytesField(entry, 'key');
     const name = key.slice(GROUPS.length, key.lastIndexOf('/'));
-    byName.set(name, [...(byName.get(name) ?? []), bytesIn(entry, 'value')]);
+    byName.set(name, [...(byName.get(name) ?? []), readBytesField(entry, 'value')]);
   }
   return [...byName].map(([name, members]) => ({ name, members }));
 }
@@ -67,6 +67,6 @@ const SYSTEM_PREFIXES: readonly (readonly [Bytes, string])[] = [
  * Describes the structure that a system key belongs to; such keys should not be edited by hand. Returns an empty string
  * for an ordinary key.
  */
-export function ownerOf(key: Bytes): string {
+export function describeSystemKey(key: Bytes): string {
   return SYSTEM_PREFIXES.find(([prefix]) => key.startsWith(prefix))?.[1] ?? '';
 }

@@ -1,24 +1,24 @@
 /** The Data view, a key browser: folders on one side, and the selected key or the folder's history on the other. */
 import { useSignal } from '@preact/signals';
 import { useEffect, useMemo, useRef } from 'preact/hooks';
-import { type Bytes, bytesOf, shown } from '../api/bytes.js';
-import { asked, isCutOff, reachability } from '../api/call.js';
-import { Field, Form } from '../ui/controls.js';
-import { Empty, Help, type Parent, Problem, SideTitle } from '../ui/text.js';
-import { useUntilAborted } from '../ui/hooks.js';
+import { type Bytes, bytesOf, escapeForDisplay } from '../api/bytes.js';
+import { endpointUrl, hasNoQuorum, reachability } from '../api/call.js';
+import { TextField, Form } from '../ui/controls.js';
+import { EmptyState, HelpText, type ChildrenProps, ErrorMessage, SidePanelTitle } from '../ui/text.js';
+import { useAbortableEffect } from '../ui/hooks.js';
 import { connection } from '../state/cluster.js';
-import { folderOf, onlyKeyOf, rangeText } from '../state/key-range.js';
-import { go, hasNavigated, hrefOf, route, wasOf } from '../state/route.js';
+import { folderOf, singleKeyOf, describeRange } from '../state/key-range.js';
+import { navigate, hasNavigated, hrefOf, route, revisionQueryOf } from '../state/route.js';
 import {
   mayBrowse,
   mayRead,
   mayReadKey,
   mayWriteIn,
-  readable,
+  readablePrefixes,
   readableIn,
   readableRanges,
 } from '../state/session.js';
-import { type FolderSide, followChanges, WATCHES_MAX, onChanges } from './watch-prefix.js';
+import { type FolderPanelProps, watchChanges, WATCHES_MAX, onChanges } from './watch-prefix.js';
 import { FolderRows, type FolderRowsProps } from './folder-rows.js';
 import { FolderList } from './folder-listing.js';
 import { HistoryView } from './history-view.js';
@@ -27,74 +27,77 @@ import { SearchView } from './search-view.js';
 
 export function DataView() {
   const { query } = route.value;
-  const starts = readable.value;
-  const isOne = starts.length === 1 && readableRanges.value.length === 0;
-  const at = query.get('at') ?? (isOne ? starts[0] : undefined);
-  if (starts.length + readableRanges.value.length === 0)
-    return <Empty>Your token has no read permission for any key.</Empty>;
+  const rootPrefixes = readablePrefixes.value;
+  const hasSingleRoot = rootPrefixes.length === 1 && readableRanges.value.length === 0;
+  const folder = query.get('at') ?? (hasSingleRoot ? rootPrefixes[0] : undefined);
+  if (rootPrefixes.length + readableRanges.value.length === 0)
+    return <EmptyState>Your token has no read permission for any key.</EmptyState>;
   const key = query.get('key');
-  if (key !== undefined && mayReadKey(key) && (at === undefined || !mayBrowse(at)))
+  if (key !== undefined && mayReadKey(key) && (folder === undefined || !mayBrowse(folder)))
     return (
       <section class="side-panel" aria-label="Details">
-        <KeyView key={key} name={key} then={0} back={hrefOf('data')} />
+        <KeyView key={key} name={key} revision={0} closeHref={hrefOf('data')} />
       </section>
     );
-  if (at === undefined || !mayBrowse(at) || (key !== undefined && !mayReadKey(key)))
-    return <ReadableRoots prefixes={starts} refused={key ?? at} />;
-  const side = query.get('show') ?? (key === undefined ? '' : 'key');
-  const then = Number(query.get('was') ?? 0);
-  const back = hrefOf('data', { at, was: wasOf(then) });
-  const inside = () => {
+  if (folder === undefined || !mayBrowse(folder) || (key !== undefined && !mayReadKey(key)))
+    return <ReadableRoots prefixes={rootPrefixes} denied={key ?? folder} />;
+  const panel = query.get('show') ?? (key === undefined ? '' : 'key');
+  const revision = Number(query.get('was') ?? 0);
+  const closeHref = hrefOf('data', { at: folder, was: revisionQueryOf(revision) });
+  const renderPanel = () => {
     const find = query.get('find') ?? '';
-    if (side === 'key' && key !== undefined)
-      return <KeyView key={`${key}@${then}`} name={key} then={then} back={back} />;
-    if (side === 'history' || side === 'deleted')
-      return <HistoryView key={at} at={at} back={back} isOfDeleted={side === 'deleted'} />;
-    if (side === 'new') return <NewKey at={at} back={back} />;
-    if (side === 'find') return <SearchView key={`${at}\n${find}`} at={at} text={find} back={back} />;
+    if (panel === 'key' && key !== undefined)
+      return <KeyView key={`${key}@${revision}`} name={key} revision={revision} closeHref={closeHref} />;
+    if (panel === 'history' || panel === 'deleted')
+      return (
+        <HistoryView key={folder} folder={folder} closeHref={closeHref} showsDeleted={panel === 'deleted'} />
+      );
+    if (panel === 'new') return <NewKey folder={folder} closeHref={closeHref} />;
+    if (panel === 'find')
+      return <SearchView key={`${folder}\n${find}`} folder={folder} text={find} closeHref={closeHref} />;
     return (
       <div class="hint">
         <p>Select a key to see its value and its history.</p>
-        <Help>Use the arrow keys to move through the list, and Enter to open a key.</Help>
+        <HelpText>Use the arrow keys to move through the list, and Enter to open a key.</HelpText>
       </div>
     );
   };
   return (
-    <div class={`data ${side === '' ? '' : 'has-side-panel'}`}>
+    <div class={`data ${panel === '' ? '' : 'has-side-panel'}`}>
       <h1 class="visually-hidden">Data</h1>
-      <Folder key={`${at}@${then}`} at={at} then={then} chosen={key ?? ''} />
-      <Details key={`${side} ${key}`} isOpen={side !== ''} back={back}>
-        {inside()}
-      </Details>
+      <Folder key={`${folder}@${revision}`} folder={folder} revision={revision} selectedKey={key ?? ''} />
+      <SidePanel key={`${panel} ${key}`} isOpen={panel !== ''} closeHref={closeHref}>
+        {renderPanel()}
+      </SidePanel>
     </div>
   );
 }
 
-interface DetailsProps extends Parent {
+interface SidePanelProps extends ChildrenProps {
   readonly isOpen: boolean;
-  readonly back: string;
+  readonly closeHref: string;
 }
 
 /** The side panel next to the folder. On a narrow screen it replaces the folder. Escape closes it. */
-function Details({ isOpen, back, children }: DetailsProps) {
-  const place = useRef<HTMLElement>(null);
-  useUntilAborted(
+function SidePanel({ isOpen, closeHref, children }: SidePanelProps) {
+  const target = useRef<HTMLElement>(null);
+  useAbortableEffect(
     (signal) => {
       if (!isOpen) return;
       // Moves the focus here if it was in the list and the list is now hidden.
       const { activeElement } = document;
-      const isLost = activeElement === document.body || activeElement?.checkVisibility() === false;
-      if (isLost && hasNavigated.value) place.current?.focus();
+      const isFocusLost = activeElement === document.body || activeElement?.checkVisibility() === false;
+      if (isFocusLost && hasNavigated.value) target.current?.focus();
       const onKey = ({ key, target }: KeyboardEvent): void => {
         const isTyping = target instanceof Element && target.closest('form') !== null;
-        if (key === 'Escape' && !isTyping) location.hash = back;
+        if (key === 'Escape' && !isTyping) location.hash = closeHref;
       };
       document.addEventListener('keydown', onKey, { signal });
     },
-    [isOpen, back],
+    [isOpen, closeHref],
   );
   return (
-    <section class="side-panel" aria-label="Details" ref={place} tabIndex={-1}>
+    <section class="side-panel" aria-label="Details" ref={target} tabIndex={-1}>
       {children}
     </section>
   );
@@ -103,34 +106,34 @@ function Details({ isOpen, back, children }: DetailsProps) {
 interface ReadableRootsProps {
   readonly prefixes: readonly Bytes[];
   /** The requested key or prefix, which the token may not read. Undefined if none was requested. */
-  readonly refused: Bytes | undefined;
+  readonly denied: Bytes | undefined;
 }
 
 /**
  * Lists the prefixes and ranges that the token may read. It may have permission for several prefixes but for none of
  * their parents.
  */
-function ReadableRoots({ prefixes, refused }: ReadableRootsProps) {
+function ReadableRoots({ prefixes, denied }: ReadableRootsProps) {
   return (
     <section class="readable-roots">
       <h1>Keys that you can read</h1>
-      {refused !== undefined && (
-        <Problem
-          text={`Your token has no permission to read ${refused === '' ? 'all keys' : shown(refused)}.`}
+      {denied !== undefined && (
+        <ErrorMessage
+          text={`Your token has no permission to read ${denied === '' ? 'all keys' : escapeForDisplay(denied)}.`}
         />
       )}
       <ul>
         {prefixes.map((prefix) => (
           <li key={prefix}>
-            <a href={hrefOf('data', { at: prefix })}>{shown(prefix)}</a>
+            <a href={hrefOf('data', { at: prefix })}>{escapeForDisplay(prefix)}</a>
           </li>
         ))}
         {readableRanges.value.map((range) => {
-          const key = onlyKeyOf(range);
-          const place = key === null ? { at: folderOf(range) } : { key };
+          const key = singleKeyOf(range);
+          const target = key === null ? { at: folderOf(range) } : { key };
           return (
             <li key={`${range.from}\n${range.to}`}>
-              <a href={hrefOf('data', place)}>{rangeText(range)}</a>
+              <a href={hrefOf('data', target)}>{describeRange(range)}</a>
             </li>
           );
         })}
@@ -139,52 +142,56 @@ function ReadableRoots({ prefixes, refused }: ReadableRootsProps) {
   );
 }
 
-function Folder({ at, then, chosen }: Omit<FolderRowsProps, 'list' | 'filter'>) {
-  const spans = useMemo(() => readableIn(at), []);
+function Folder({ folder, revision, selectedKey }: Omit<FolderRowsProps, 'list' | 'filter'>) {
+  const spans = useMemo(() => readableIn(folder), []);
   const filter = useSignal('');
-  const prefix = at + bytesOf(filter.value);
-  const list = useMemo(() => new FolderList(at, prefix === at ? spans : readableIn(prefix), then), [prefix]);
-  const isFollowed = then === 0 && spans.length <= WATCHES_MAX;
-  const isFlood = useSignal(false);
-  const isStale = isCutOff.value;
-  const source = asked.value;
-  const isReached = reachability.value === 'open';
-  useEffect(() => void list.reload(), [isStale, source, list]);
+  const prefix = folder + bytesOf(filter.value);
+  const list = useMemo(
+    () => new FolderList(folder, prefix === folder ? spans : readableIn(prefix), revision),
+    [prefix],
+  );
+  const isWatched = revision === 0 && spans.length <= WATCHES_MAX;
+  const isThrottled = useSignal(false);
+  const isStale = hasNoQuorum.value;
+  const endpoint = endpointUrl.value;
+  const isReachable = reachability.value === 'open';
+  useEffect(() => void list.reload(), [isStale, endpoint, list]);
   useEffect(() => {
-    if (isReached && list.problem.peek() !== '') void list.reload();
-  }, [isReached]);
+    if (isReachable && list.problem.peek() !== '') void list.reload();
+  }, [isReachable]);
   useEffect(() => {
-    const end = onChanges((change) => {
-      if (then > 0) return;
+    const unsubscribe = onChanges((change) => {
+      if (revision > 0) return;
       if (change === null) void list.reload();
-      else if (change.key.startsWith(prefix)) void list.onChange(change.key, change.isThere, change.revision);
+      else if (change.key.startsWith(prefix)) void list.onChange(change.key, change.exists, change.revision);
     });
     return () => {
-      end();
+      unsubscribe();
       list.close();
     };
   }, [list]);
-  useUntilAborted(
+  useAbortableEffect(
     (signal) => {
-      if (isFollowed) for (const span of spans) void followChanges(span, signal, isFlood);
+      if (isWatched) for (const span of spans) void watchChanges(span, signal, isThrottled);
     },
-    [source],
+    [endpoint],
   );
   return (
     <section class="folder" aria-label="Folder">
-      <Breadcrumbs at={at} />
-      {then === 0 ? (
-        <FolderActions at={at} />
+      <Breadcrumbs folder={folder} />
+      {revision === 0 ? (
+        <FolderActions folder={folder} />
       ) : (
         <p class="past-revision">
-          Viewing revision {then}. <a href={hrefOf('data', { at })}>Back to the current revision</a>
+          Viewing revision {revision}.{' '}
+          <a href={hrefOf('data', { at: folder })}>Back to the current revision</a>
         </p>
       )}
-      <FolderRows list={list} filter={filter} at={at} chosen={chosen} then={then} />
+      <FolderRows list={list} filter={filter} folder={folder} selectedKey={selectedKey} revision={revision} />
       <p class="help" aria-live="polite">
-        {!isFollowed || isStale || connection.value !== 'open'
+        {!isWatched || isStale || connection.value !== 'open'
           ? ''
-          : isFlood.value
+          : isThrottled.value
             ? 'Too many changes to show live. The list will refresh shortly.'
             : 'Changes appear as they happen.'}
       </p>
@@ -193,22 +200,22 @@ function Folder({ at, then, chosen }: Omit<FolderRowsProps, 'list' | 'filter'>) 
 }
 
 /** Links to the parent folders, back to the prefix where the user's read permission begins. */
-function Breadcrumbs({ at }: { readonly at: Bytes }) {
-  const start = readable.value.find((prefix) => at.startsWith(prefix)) ?? '';
-  const rest = at.slice(start.length);
+function Breadcrumbs({ folder }: { readonly folder: Bytes }) {
+  const start = readablePrefixes.value.find((prefix) => folder.startsWith(prefix)) ?? '';
+  const rest = folder.slice(start.length);
   const parts = rest.match(/[^/]*\/|[^/]+$/g) ?? [];
   return (
     <nav class="breadcrumbs" aria-label="Breadcrumbs">
-      <a href={hrefOf('data', { at: start })}>{start === '' ? 'All keys' : shown(start)}</a>
+      <a href={hrefOf('data', { at: start })}>{start === '' ? 'All keys' : escapeForDisplay(start)}</a>
       {parts.map((part, i) => {
         const prefix = start + parts.slice(0, i + 1).join('');
         return (
           <a
             key={prefix}
             href={hrefOf('data', { at: prefix })}
-            aria-current={prefix === at ? 'location' : undefined}
+            aria-current={prefix === folder ? 'location' : undefined}
           >
-            {shown(part)}
+            {escapeForDisplay(part)}
           </a>
         );
       })}
@@ -216,37 +223,39 @@ function Breadcrumbs({ at }: { readonly at: Bytes }) {
   );
 }
 
-function FolderActions({ at }: { readonly at: Bytes }) {
-  const isWhole = mayRead(at);
+function FolderActions({ folder }: { readonly folder: Bytes }) {
+  const canReadAll = mayRead(folder);
   const link = (show: string, title: string) => (
-    <a class="button" href={hrefOf('data', { at, show })}>
+    <a class="button" href={hrefOf('data', { at: folder, show })}>
       {title}
     </a>
   );
   return (
     <div class="actions">
-      {isWhole && link('history', 'History')}
-      {isWhole && link('deleted', 'Recently deleted')}
-      {mayWriteIn(at) && link('new', 'New key')}
-      {isWhole ? (
+      {canReadAll && link('history', 'History')}
+      {canReadAll && link('deleted', 'Recently deleted')}
+      {mayWriteIn(folder) && link('new', 'New key')}
+      {canReadAll ? (
         link('find', 'Search')
       ) : (
         <span class="help">Your token can read only part of this folder.</span>
       )}
-      {!mayWriteIn(at) && <span class="help">Your token has read-only access here.</span>}
+      {!mayWriteIn(folder) && <span class="help">Your token has read-only access here.</span>}
     </div>
   );
 }
 
 /** Asks for the name of a new key. Its value is then edited like any other. */
-function NewKey({ at, back }: FolderSide) {
+function NewKey({ folder, closeHref }: FolderPanelProps) {
   const name = useSignal('');
   return (
-    <Form class="edit" onSend={() => go('data', { at, key: at + bytesOf(name.value) })}>
-      <SideTitle back={back}>New key{at === '' ? '' : ` in ${shown(at)}`}</SideTitle>
+    <Form class="edit" onSend={() => navigate('data', { at: folder, key: folder + bytesOf(name.value) })}>
+      <SidePanelTitle closeHref={closeHref}>
+        New key{folder === '' ? '' : ` in ${escapeForDisplay(folder)}`}
+      </SidePanelTitle>
       <label class="reason">
         <span>Name. Use / to create a folder.</span>
-        <Field autofocus text={name} />
+        <TextField autofocus text={name} />
       </label>
       <button type="submit" class="primary" disabled={name.value === ''}>
         Continue

@@ -2,44 +2,40 @@
 import { diffLines } from 'diff';
 import { useMemo } from 'preact/hooks';
 import { type Bytes, textOf } from '../api/bytes.js';
-import { bytes as size } from '../ui/format.js';
-import { Help, Verbatim } from '../ui/text.js';
+import { formatBytes } from '../ui/format.js';
+import { HelpText, Preformatted } from '../ui/text.js';
 import { prettyPrint } from './json-text.js';
-import { PART_LENGTH } from './value-editor.js';
+import { EDITOR_PART_LENGTH } from './value-editor.js';
 
 /** The time limit for computing a diff. */
-const COMPARE_MS = 1_000;
+const DIFF_TIMEOUT_MS = 1_000;
 /** The number of unchanged context lines shown around a change. */
 const CONTEXT_LINES = 3;
 /** For a change with more lines than this, only the beginning and the end are shown. */
-const CHANGED_MAX = 2_000;
+const CHANGED_LINES_MAX = 2_000;
 
 /** A line diff of two values. */
-export function Difference({
-  before,
-  after,
-}: {
-  readonly before: Bytes | null;
-  readonly after: Bytes | null;
-}) {
+export function DiffView({ before, after }: { readonly before: Bytes | null; readonly after: Bytes | null }) {
   const changes = useMemo(() => {
-    const [old, now] = [linesOf(before), linesOf(after)];
-    return old === null || now === null ? undefined : diffLines(old, now, { timeout: COMPARE_MS });
+    const [old, current] = [linesOf(before), linesOf(after)];
+    return old === null || current === null
+      ? undefined
+      : diffLines(old, current, { timeout: DIFF_TIMEOUT_MS });
   }, [before, after]);
-  if (before === after) return <Help>No changes.</Help>;
+  if (before === after) return <HelpText>No changes.</HelpText>;
   if (changes === undefined)
     return (
-      <Help>
-        {size(before?.length ?? 0)} before, {size(after?.length ?? 0)} after.
-      </Help>
+      <HelpText>
+        {formatBytes(before?.length ?? 0)} before, {formatBytes(after?.length ?? 0)} after.
+      </HelpText>
     );
   return (
-    <Verbatim kind="difference">
+    <Preformatted kind="difference">
       {changes.map(({ added, removed, value }, i) => {
         const [kind, mark] = added ? ['added', '+ '] : removed ? ['removed', '- '] : ['', '  '];
         const lines = value.replace(/\n$/, '').split('\n');
-        const shown =
-          lines.length > (kind === '' ? 2 * CONTEXT_LINES + 1 : CHANGED_MAX)
+        const visibleLines =
+          lines.length > (kind === '' ? 2 * CONTEXT_LINES + 1 : CHANGED_LINES_MAX)
             ? [
                 ...lines.slice(0, CONTEXT_LINES),
                 `… ${lines.length - 2 * CONTEXT_LINES} lines …`,
@@ -48,11 +44,11 @@ export function Difference({
             : lines;
         return (
           <span key={i} class={kind}>
-            {shown.map((line) => `${mark}${line.slice(0, PART_LENGTH)}\n`).join('')}
+            {visibleLines.map((line) => `${mark}${line.slice(0, EDITOR_PART_LENGTH)}\n`).join('')}
           </span>
         );
       })}
-    </Verbatim>
+    </Preformatted>
   );
 }
 

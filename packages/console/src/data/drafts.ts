@@ -6,7 +6,7 @@ export interface Draft {
   readonly text: string;
   readonly reason: string;
   /** The version of the key when editing began. Only this version may be overwritten. */
-  readonly seen: Entry | null;
+  readonly baseEntry: Entry | null;
 }
 
 const drafts = new Map<Bytes, Draft>();
@@ -21,7 +21,7 @@ export function draftOf(key: Bytes): Draft | undefined {
  * Stores a draft, or discards it if `draft` is null. While any draft exists, the browser asks for confirmation before
  * leaving the page.
  */
-export function keepDraft(key: Bytes, draft: Draft | null): void {
+export function saveDraft(key: Bytes, draft: Draft | null): void {
   if (draft === null) drafts.delete(key);
   else drafts.set(key, draft);
   removeEventListener('beforeunload', confirmUnload);

@@ -5,18 +5,18 @@
 import { useSignal } from '@preact/signals';
 import { applyPatch, structuredPatch } from 'diff';
 import { useEffect, useMemo } from 'preact/hooks';
-import { type Bytes, bytesOf, encoded, fromArray, isText, textOf, toArray } from '../api/bytes.js';
-import { call, isRefusal, errorMessageOf } from '../api/call.js';
-import { ownerOf } from '../coordination/system-keyspace.js';
+import { type Bytes, bytesOf, percentEncode, fromArray, isText, textOf, toArray } from '../api/bytes.js';
+import { call, isApiError, errorMessageOf } from '../api/call.js';
+import { describeSystemKey } from '../coordination/system-keyspace.js';
 import { Button, Form } from '../ui/controls.js';
-import { setting, useAsyncTask } from '../ui/hooks.js';
-import { Help, Problem, Verbatim } from '../ui/text.js';
-import { Difference } from './diff-view.js';
-import { draftOf, keepDraft } from './drafts.js';
+import { setterOf, useAsyncTask } from '../ui/hooks.js';
+import { HelpText, ErrorMessage, Preformatted } from '../ui/text.js';
+import { DiffView } from './diff-view.js';
+import { draftOf, saveDraft } from './drafts.js';
 import type { Entry } from './entry.js';
-import { editable, jsonSyntaxError } from './editable-text.js';
+import { toEditable, jsonSyntaxError } from './editable-text.js';
 import { NoteFields } from './note-fields.js';
-import { PART_LENGTH, Editor } from './value-editor.js';
+import { EDITOR_PART_LENGTH, ValueEditor } from './value-editor.js';
 
 interface EditFormProps {
   readonly name: Bytes;
@@ -24,74 +24,77 @@ interface EditFormProps {
   readonly entry: Entry | null;
   readonly onDone: () => void;
   /** Called when the key has changed on the server and the page does not reflect that yet. */
-  readonly onBehind: () => void;
+  readonly onConflict: () => void;
 }
 
-export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
+export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
   const draft = useMemo(() => draftOf(name), []);
   /** The version of the key that the user saw. Only this version may be overwritten. */
-  const seen = useSignal(draft === undefined ? entry : draft.seen);
-  const stored = seen.value === null ? '' : (textOf(seen.value.value) ?? '');
-  const form = useMemo(() => editable(stored), [stored]);
-  const text = useSignal(draft?.text ?? form.text);
+  const baseEntry = useSignal(draft === undefined ? entry : draft.baseEntry);
+  const stored = baseEntry.value === null ? '' : (textOf(baseEntry.value.value) ?? '');
+  const original = useMemo(() => toEditable(stored), [stored]);
+  const text = useSignal(draft?.text ?? original.text);
   const reason = useSignal(draft?.reason ?? '');
-  const { problem, rerun } = useAsyncTask((error) => {
-    if (!isRefusal(error, 'KVD_CONDITION_FALSE')) return errorMessageOf(error);
-    onBehind();
+  const { errorMessage, rerun } = useAsyncTask((error) => {
+    if (!isApiError(error, 'KVD_CONDITION_FALSE')) return errorMessageOf(error);
+    onConflict();
     return '';
   });
   const isReviewing = useSignal(false);
   /** The contents of the uploaded file that replaces a binary value, or null if none has been selected. */
   const file = useSignal<Bytes | null>(null);
-  const isBinary = seen.value !== null && !isText(seen.value.value);
-  const isOutdated = entry?.modRevision !== seen.value?.modRevision;
-  const precondition = seen.value === null ? 'if_absent' : `if_revision=${seen.value.modRevision}`;
+  const isBinary = baseEntry.value !== null && !isText(baseEntry.value.value);
+  const isOutdated = entry?.modRevision !== baseEntry.value?.modRevision;
+  const precondition = baseEntry.value === null ? 'if_absent' : `if_revision=${baseEntry.value.modRevision}`;
   // Both are slow for a large value, so they are computed only in the review step, not while the user types.
-  const edited = isReviewing.value ? bytesOf(form.save(text.value)) : '';
-  const value = isBinary ? (file.value ?? seen.value?.value ?? '') : edited;
-  const broken = isReviewing.value ? jsonSyntaxError(stored, text.value) : '';
-  const theirs = isOutdated && !isBinary ? editable(textOf(entry?.value ?? '') ?? '').text : '';
+  const edited = isReviewing.value ? bytesOf(original.toStored(text.value)) : '';
+  const value = isBinary ? (file.value ?? baseEntry.value?.value ?? '') : edited;
+  const syntaxError = isReviewing.value ? jsonSyntaxError(stored, text.value) : '';
+  const theirs = isOutdated && !isBinary ? toEditable(textOf(entry?.value ?? '') ?? '').text : '';
   const merge = (): void => {
-    const patch = structuredPatch('', '', form.text, text.value, '', '', { context: 1 });
+    const patch = structuredPatch('', '', original.text, text.value, '', '', { context: 1 });
     const merged = applyPatch(theirs, patch);
     if (merged === false)
-      return void (problem.value =
+      return void (errorMessage.value =
         'Cannot merge: both edits change the same lines. Resolve the conflict manually.');
-    [seen.value, text.value, isReviewing.value] = [entry, merged, true];
+    [baseEntry.value, text.value, isReviewing.value] = [entry, merged, true];
   };
   useEffect(() => {
-    const isChanged = text.value !== form.text;
-    keepDraft(name, isChanged ? { text: text.value, reason: reason.value, seen: seen.value } : null);
-  }, [text.value, reason.value, seen.value]);
-  const leave = (): void => {
-    keepDraft(name, null);
+    const isChanged = text.value !== original.text;
+    saveDraft(
+      name,
+      isChanged ? { text: text.value, reason: reason.value, baseEntry: baseEntry.value } : null,
+    );
+  }, [text.value, reason.value, baseEntry.value]);
+  const close = (): void => {
+    saveDraft(name, null);
     onDone();
   };
   const send = async (method: 'PUT' | 'DELETE'): Promise<void> => {
     const headers = { 'Kvd-Reason': bytesOf(reason.value) };
-    const path = `/v1/kv?key=${encoded(name)}&${precondition}`;
+    const path = `/v1/kv?key=${percentEncode(name)}&${precondition}`;
     if (method === 'DELETE') await call(path, { method, headers });
     else
-      await call(`${path}${seen.value === null ? '' : '&keep_lease'}`, {
+      await call(`${path}${baseEntry.value === null ? '' : '&keep_lease'}`, {
         method,
         headers,
         body: toArray(value),
       });
-    leave();
+    close();
   };
   return (
     <Form
       class="edit"
-      onSend={isReviewing.value ? () => rerun(() => send('PUT')) : setting(isReviewing, true)}
+      onSend={isReviewing.value ? () => rerun(() => send('PUT')) : setterOf(isReviewing, true)}
     >
-      {ownerOf(name) !== '' && (
-        <Problem
-          text={`This key belongs to ${ownerOf(name)}. Applications depend on its value, and editing it manually can cause data loss.`}
+      {describeSystemKey(name) !== '' && (
+        <ErrorMessage
+          text={`This key belongs to ${describeSystemKey(name)}. Applications depend on its value, and editing it manually can cause data loss.`}
         />
       )}
-      {draft !== undefined && <Help>Your unsaved draft has been restored.</Help>}
+      {draft !== undefined && <HelpText>Your unsaved draft has been restored.</HelpText>}
       {isReviewing.value ? (
-        <Difference before={seen.value?.value ?? null} after={value} />
+        <DiffView before={baseEntry.value?.value ?? null} after={value} />
       ) : isBinary ? (
         <label class="reason">
           <span>This value is binary. Upload a file to replace it.</span>
@@ -105,30 +108,30 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
           />
         </label>
       ) : (
-        <Editor text={text} />
+        <ValueEditor text={text} />
       )}
-      <Problem
+      <ErrorMessage
         text={
-          broken === ''
+          syntaxError === ''
             ? ''
-            : `The value is no longer valid JSON. Applications may fail to parse it. ${broken}`
+            : `The value is no longer valid JSON. Applications may fail to parse it. ${syntaxError}`
         }
       />
       <NoteFields reason={reason} />
-      <Problem text={problem.value} />
+      <ErrorMessage text={errorMessage.value} />
       {isOutdated && (
         <>
-          <Problem
+          <ErrorMessage
             text={`Another client ${entry === null ? 'deleted' : 'changed'} the key while you were editing. Saving would overwrite that change.`}
           />
           {entry !== null && !isBinary && (
             <>
               <div class="three-way">
-                {Object.entries({ Original: form.text, Theirs: theirs, Yours: text.value }).map(
+                {Object.entries({ Original: original.text, Theirs: theirs, Yours: text.value }).map(
                   ([title, each]) => (
                     <div key={title}>
                       <h3>{title}</h3>
-                      <Verbatim>{each.slice(0, PART_LENGTH)}</Verbatim>
+                      <Preformatted>{each.slice(0, EDITOR_PART_LENGTH)}</Preformatted>
                     </div>
                   ),
                 )}
@@ -138,7 +141,7 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
           )}
           <Button
             onClick={() => {
-              seen.value = entry;
+              baseEntry.value = entry;
               isReviewing.value = true;
             }}
           >
@@ -150,15 +153,15 @@ export function EditForm({ name, entry, onDone, onBehind }: EditFormProps) {
         <button
           type="submit"
           class="primary"
-          disabled={isReviewing.value && (isOutdated || value === seen.value?.value)}
+          disabled={isReviewing.value && (isOutdated || value === baseEntry.value?.value)}
           onClick={(event) => {
             // The second click of a double click would save before the user has seen the diff.
             if (event.detail > 1) event.preventDefault();
           }}
         >
-          {!isReviewing.value ? 'Review changes' : broken === '' ? 'Save' : 'Save anyway'}
+          {!isReviewing.value ? 'Review changes' : syntaxError === '' ? 'Save' : 'Save anyway'}
         </button>
-        <Button onClick={isReviewing.value ? setting(isReviewing, false) : leave}>
+        <Button onClick={isReviewing.value ? setterOf(isReviewing, false) : close}>
           {isReviewing.value ? 'Keep editing' : 'Cancel'}
         </Button>
         {entry === null || isReviewing.value ? null : (

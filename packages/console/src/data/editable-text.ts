@@ -12,21 +12,21 @@ export interface Editable {
   /** The text to edit. */
   readonly text: string;
   /** The value to store for an edited text. */
-  readonly save: (text: string) => string;
+  readonly toStored: (text: string) => string;
 }
 
-export function editable(stored: string): Editable {
-  const lines = stored.trimEnd().includes('\n') ? null : prettyPrint(stored);
-  if (lines === null && stored.includes('\r\n') && !NON_CRLF_LINE_END.test(stored))
+export function toEditable(stored: string): Editable {
+  const formatted = stored.trimEnd().includes('\n') ? null : prettyPrint(stored);
+  if (formatted === null && stored.includes('\r\n') && !NON_CRLF_LINE_END.test(stored))
     return {
       text: stored.replaceAll('\r\n', '\n'),
-      save: (text) => text.replaceAll(/\r?\n/g, '\r\n'),
+      toStored: (text) => text.replaceAll(/\r?\n/g, '\r\n'),
     };
-  if (lines === null) return { text: stored, save: (text) => text };
-  const end = stored.slice(stored.trimEnd().length);
+  if (formatted === null) return { text: stored, toStored: (text) => text };
+  const trailingWhitespace = stored.slice(stored.trimEnd().length);
   return {
-    text: lines,
-    save: (text) => (text === lines ? stored : `${minify(text) ?? text}${end}`),
+    text: formatted,
+    toStored: (text) => (text === formatted ? stored : `${minify(text) ?? text}${trailingWhitespace}`),
   };
 }
 

@@ -1,6 +1,6 @@
 /** Reads one key (`GET /v1/kv`). */
-import { type Bytes, bytesIn, encoded } from '../api/bytes.js';
-import { allLines } from '../api/streams.js';
+import { type Bytes, readBytesField, percentEncode } from '../api/bytes.js';
+import { readAllLines } from '../api/streams.js';
 
 export interface Entry {
   readonly value: Bytes;
@@ -14,15 +14,15 @@ export interface Entry {
  * Returns null if the key does not exist. It uses a single-key scan, for which a missing key is not an error.
  * @throws ApiError
  */
-export async function readEntry(name: Bytes, then: number, signal: AbortSignal): Promise<Entry | null> {
-  const [line] = await allLines<Entry>(
-    `/v1/kv?from=${encoded(name)}&to=${encoded(`${name}\0`)}${atRevision(then)}`,
+export async function readEntry(key: Bytes, revision: number, signal: AbortSignal): Promise<Entry | null> {
+  const [line] = await readAllLines<Entry>(
+    `/v1/kv?from=${percentEncode(key)}&to=${percentEncode(`${key}\0`)}${revisionParameter(revision)}`,
     { signal },
   );
-  return line === undefined ? null : { ...line, value: bytesIn(line, 'value') };
+  return line === undefined ? null : { ...line, value: readBytesField(line, 'value') };
 }
 
 /** The query parameter for reading at a past revision. 0 means the current state. */
-export function atRevision(revision: number): string {
+export function revisionParameter(revision: number): string {
   return revision === 0 ? '' : `&revision=${revision}`;
 }

@@ -1,12 +1,12 @@
 /** The keys and subfolders of a folder, loaded page by page and updated as changes arrive. */
 import { signal } from '@preact/signals';
-import { type Bytes, bytesIn, encoded } from '../api/bytes.js';
+import { type Bytes, readBytesField, percentEncode } from '../api/bytes.js';
 import { errorMessageOf } from '../api/call.js';
-import { allLines } from '../api/streams.js';
-import { type Span, spanOf } from '../state/key-range.js';
-import { atRevision } from './entry.js';
+import { readAllLines } from '../api/streams.js';
+import { type KeySpan, spanOf } from '../state/key-range.js';
+import { revisionParameter } from './entry.js';
 
-export interface Row {
+export interface FolderRow {
   /** A whole key, or the prefix of a folder. */
   readonly name: Bytes;
   readonly isFolder: boolean;
@@ -15,13 +15,13 @@ export interface Row {
   readonly changedAt: number;
 }
 
-const FIRST_PAGE = 200;
-const PAGE = 1_000;
+const FIRST_PAGE_SIZE = 200;
+const PAGE_SIZE = 1_000;
 const RELOADED_MAX = 5_000;
 
 export class FolderList {
   /** The rows are mutated in place, since there may be many. `version` is incremented on each change. */
-  readonly rows: Row[] = [];
+  readonly rows: FolderRow[] = [];
   readonly version = signal(0);
   readonly problem = signal('');
   readonly isComplete = signal(false);
@@ -30,8 +30,8 @@ export class FolderList {
   /** The index of the span being read. */
   #spanIndex = 0;
   #loading: Promise<void> | null = null;
-  readonly #stop = new AbortController();
-  #round = new AbortController();
+  readonly #closeAbort = new AbortController();
+  #requestAbort = new AbortController();
 
   /**
    * @param spans the key ranges of the folder that the user may read
@@ -39,56 +39,59 @@ export class FolderList {
    */
   constructor(
     readonly prefix: Bytes,
-    readonly spans: readonly Span[],
+    readonly spans: readonly KeySpan[],
     readonly revision = 0,
   ) {}
 
   close(): void {
-    this.#stop.abort();
-    this.#round.abort();
+    this.#closeAbort.abort();
+    this.#requestAbort.abort();
   }
 
   /** Loads the next page, unless everything is loaded or a request is already in flight. */
-  more(): Promise<void> {
+  loadMore(): Promise<void> {
     if (this.#next === null) return Promise.resolve();
-    this.#loading ??= this.#load(this.#next).then((isRead) => {
+    this.#loading ??= this.#load(this.#next).then((isLoaded) => {
       this.#loading = null;
       // The render that this triggers may request the next page.
-      if (isRead) this.version.value += 1;
+      if (isLoaded) this.version.value += 1;
     });
     return this.#loading;
   }
 
   /** Reloads as much of the folder as had been loaded. The old rows remain until the new ones arrive. */
   async reload(): Promise<void> {
-    this.#round.abort();
+    this.#requestAbort.abort();
     await this.#loading;
-    this.#round = new AbortController();
-    if (this.#stop.signal.aborted) return;
+    this.#requestAbort = new AbortController();
+    if (this.#closeAbort.signal.aborted) return;
     this.#next = '';
-    await this.more();
+    await this.loadMore();
   }
 
   /** Returns false if nothing was loaded. */
   async #load(from: Bytes): Promise<boolean> {
     try {
-      const first = Math.min(Math.max(FIRST_PAGE, this.rows.length), RELOADED_MAX);
+      const first = Math.min(Math.max(FIRST_PAGE_SIZE, this.rows.length), RELOADED_MAX);
       if (from === '') this.#spanIndex = 0;
-      const lines = await this.#fetchPage(from, from === '' ? first : PAGE);
+      const lines = await this.#fetchPage(from, from === '' ? first : PAGE_SIZE);
       if (from === '') this.rows.length = 0;
-      const more = lines.find((line) => 'more' in line);
-      if (more === undefined) this.#spanIndex += 1;
-      this.#next = more === undefined ? (this.spans[this.#spanIndex]?.from ?? null) : bytesIn(more, 'next');
+      const continuation = lines.find((line) => 'more' in line);
+      if (continuation === undefined) this.#spanIndex += 1;
+      this.#next =
+        continuation === undefined
+          ? (this.spans[this.#spanIndex]?.from ?? null)
+          : readBytesField(continuation, 'next');
       for (const line of lines) {
         const row = rowOf(line);
         // A folder may be in several spans.
-        if (line !== more && row.name !== this.rows.at(-1)?.name) this.rows.push(row);
+        if (line !== continuation && row.name !== this.rows.at(-1)?.name) this.rows.push(row);
       }
       this.isComplete.value = this.#next === null;
       this.problem.value = '';
       return true;
     } catch (error) {
-      if (!this.#round.signal.aborted) this.problem.value = errorMessageOf(error);
+      if (!this.#requestAbort.signal.aborted) this.problem.value = errorMessageOf(error);
       return false;
     }
   }
@@ -96,25 +99,25 @@ export class FolderList {
   #fetchPage(from: Bytes, limit: number): Promise<object[]> {
     const { from: start = '', to = '' } = this.spans[this.#spanIndex] ?? {};
     // A replica of an older release does not accept the `to` parameter.
-    const end = to === spanOf(this.prefix).to ? '' : `&to=${encoded(to)}`;
-    const at = `&from=${encoded(from === '' ? start : from)}${end}`;
+    const end = to === spanOf(this.prefix).to ? '' : `&to=${percentEncode(to)}`;
+    const at = `&from=${percentEncode(from === '' ? start : from)}${end}`;
 
-    const path = `/v1/folders?prefix=${encoded(this.prefix)}&limit=${limit}${at}${atRevision(this.revision)}`;
-    return allLines<object>(path, { signal: this.#round.signal });
+    const path = `/v1/folders?prefix=${percentEncode(this.prefix)}&limit=${limit}${at}${revisionParameter(this.revision)}`;
+    return readAllLines<object>(path, { signal: this.#requestAbort.signal });
   }
 
   /** A key below this folder changed. */
-  async onChange(key: Bytes, isThere: boolean, revision: number): Promise<void> {
+  async onChange(key: Bytes, exists: boolean, revision: number): Promise<void> {
     const slash = key.indexOf('/', this.prefix.length);
     const isFolder = slash >= 0;
     const name = isFolder ? key.slice(0, slash + 1) : key;
     // This row was not loaded yet, and will come with the next page.
     if (this.#next !== null && this.#next !== '' && name >= this.#next) return;
-    const stays = isThere || (isFolder && (await hasKeys(name)));
-    const place = this.#indexOf(name);
-    const isKnown = this.rows[place]?.name === name;
-    const rows = stays ? [{ name, isFolder, revision, changedAt: Date.now() }] : [];
-    this.rows.splice(place, isKnown ? 1 : 0, ...rows);
+    const stillExists = exists || (isFolder && (await hasKeys(name)));
+    const index = this.#indexOf(name);
+    const isListed = this.rows[index]?.name === name;
+    const rows = stillExists ? [{ name, isFolder, revision, changedAt: Date.now() }] : [];
+    this.rows.splice(index, isListed ? 1 : 0, ...rows);
     this.version.value += 1;
   }
 
@@ -134,8 +137,8 @@ export class FolderList {
 /** Checks whether any key has this prefix. Returns true if the request fails, since there may be one. */
 export async function hasKeys(prefix: Bytes, revision = 0): Promise<boolean> {
   try {
-    const lines = await allLines<object>(
-      `/v1/kv?prefix=${encoded(prefix)}&limit=1&keys_only${atRevision(revision)}`,
+    const lines = await readAllLines<object>(
+      `/v1/kv?prefix=${percentEncode(prefix)}&limit=1&keys_only${revisionParameter(revision)}`,
     );
     return lines.length > 0;
   } catch {
@@ -143,8 +146,8 @@ export async function hasKeys(prefix: Bytes, revision = 0): Promise<boolean> {
   }
 }
 
-function rowOf(line: object): Row {
+function rowOf(line: object): FolderRow {
   const isFolder = 'folder' in line || 'folderBase64' in line;
   const revision = 'modRevision' in line ? Number(line.modRevision) : 0;
-  return { name: bytesIn(line, isFolder ? 'folder' : 'key'), isFolder, revision, changedAt: 0 };
+  return { name: readBytesField(line, isFolder ? 'folder' : 'key'), isFolder, revision, changedAt: 0 };
 }

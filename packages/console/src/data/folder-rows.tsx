@@ -4,41 +4,41 @@
  */
 import { type Signal, useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
-import { type Bytes, bytesIn, bytesOf, encoded, shown } from '../api/bytes.js';
-import { allLines } from '../api/streams.js';
-import { Field, Form } from '../ui/controls.js';
-import { Empty, Problem } from '../ui/text.js';
-import { bytes, count } from '../ui/format.js';
-import { useUntilAborted } from '../ui/hooks.js';
+import { type Bytes, readBytesField, bytesOf, percentEncode, escapeForDisplay } from '../api/bytes.js';
+import { readAllLines } from '../api/streams.js';
+import { TextField, Form } from '../ui/controls.js';
+import { EmptyState, ErrorMessage } from '../ui/text.js';
+import { formatBytes, count } from '../ui/format.js';
+import { useAbortableEffect } from '../ui/hooks.js';
 import { sleep } from '../sleep.js';
-import { go, hasNavigated, hrefOf, wasOf } from '../state/route.js';
-import { atRevision, readEntry } from './entry.js';
+import { navigate, hasNavigated, hrefOf, revisionQueryOf } from '../state/route.js';
+import { revisionParameter, readEntry } from './entry.js';
 import type { FolderList } from './folder-listing.js';
-import { type Row, hasKeys } from './folder-listing.js';
+import { type FolderRow, hasKeys } from './folder-listing.js';
 
 const ROW_HEIGHT = 32;
 const OVERSCAN_ROWS = 12;
 /** The next page is requested when this many rows are left. */
 const PREFETCH_ROWS = 400;
-const FRESH_MS = 3_000;
+const HIGHLIGHT_MS = 3_000;
 const DEBOUNCE_MS = 300;
 
 export interface FolderRowsProps {
   readonly list: FolderList;
   /** The name prefix that the user has typed so far. */
   readonly filter: Signal<string>;
-  readonly at: Bytes;
-  readonly chosen: Bytes;
-  readonly then: number;
+  readonly folder: Bytes;
+  readonly selectedKey: Bytes;
+  readonly revision: number;
 }
 
-export function FolderRows({ list, filter, at, chosen, then }: FolderRowsProps) {
-  const place = useRef<HTMLDivElement>(null);
+export function FolderRows({ list, filter, folder, selectedKey, revision: then }: FolderRowsProps) {
+  const container = useRef<HTMLDivElement>(null);
   const top = useSignal(0);
   const height = useSignal(600);
 
   useLayoutEffect(() => {
-    const box = place.current;
+    const box = container.current;
     if (box === null) return undefined;
     const observer = new ResizeObserver(() => {
       height.value = box.clientHeight;
@@ -47,33 +47,33 @@ export function FolderRows({ list, filter, at, chosen, then }: FolderRowsProps) 
     return () => observer.disconnect();
   }, []);
   // Opening a folder removes the old rows, and the focus is lost with them.
-  const isRead = list.version.value > 0;
+  const isLoaded = list.version.value > 0;
   useEffect(() => {
-    const isLost = document.activeElement === document.body && hasNavigated.value;
-    if (isRead && isLost) (place.current?.querySelector('a') ?? place.current)?.focus();
-  }, [isRead]);
+    const isFocusLost = document.activeElement === document.body && hasNavigated.value;
+    if (isLoaded && isFocusLost) (container.current?.querySelector('a') ?? container.current)?.focus();
+  }, [isLoaded]);
   // Reading `version` subscribes this component, so it renders again when the rows change.
-  const isEmpty = isRead && list.isComplete.value && list.rows.length === 0;
+  const isEmpty = isLoaded && list.isComplete.value && list.rows.length === 0;
   const first = Math.max(0, Math.floor(top.value / ROW_HEIGHT) - OVERSCAN_ROWS);
   const last = Math.ceil((top.value + height.value) / ROW_HEIGHT) + OVERSCAN_ROWS;
   if (last + PREFETCH_ROWS > list.rows.length && !list.isComplete.value && list.problem.value === '')
-    void list.more();
-  const inView = list.rows.slice(first, last);
-  const details = useDetails(list, inView);
+    void list.loadMore();
+  const visibleRows = list.rows.slice(first, last);
+  const details = useDetails(list, visibleRows);
   const onKey = (event: KeyboardEvent): void => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step === undefined) return;
     event.preventDefault();
-    const links = [...(place.current?.querySelectorAll('a') ?? [])];
+    const links = [...(container.current?.querySelectorAll('a') ?? [])];
     links[links.findIndex((link) => link === document.activeElement) + step]?.focus();
   };
   return (
     <>
-      <JumpTo at={at} then={then} filter={filter} />
-      <Problem text={list.problem.value} />
+      <KeyFilter folder={folder} revision={then} filter={filter} />
+      <ErrorMessage text={list.problem.value} />
       <div
         class="rows"
-        ref={place}
+        ref={container}
         tabIndex={-1}
         onScroll={({ currentTarget }) => {
           top.value = currentTarget.scrollTop;
@@ -81,29 +81,31 @@ export function FolderRows({ list, filter, at, chosen, then }: FolderRowsProps) 
         onKeyDown={onKey}
       >
         {isEmpty && (
-          <Empty>
+          <EmptyState>
             No keys in this folder{then === 0 ? '' : ' at that revision'}.{' '}
             {then === 0 && (
-              <a href={hrefOf('data', { at, show: 'history' })}>View the history and restore keys</a>
+              <a href={hrefOf('data', { at: folder, show: 'history' })}>View the history and restore keys</a>
             )}
-          </Empty>
+          </EmptyState>
         )}
         <ul style={{ height: `${list.rows.length * ROW_HEIGHT}px` }}>
-          {inView.map(({ name, isFolder, revision, changedAt }, i) => (
+          {visibleRows.map(({ name, isFolder, revision, changedAt }, i) => (
             <li
               key={name}
-              class={`${isFolder ? 'is-folder' : ''} ${Date.now() - changedAt < FRESH_MS ? 'fresh' : ''}`}
+              class={`${isFolder ? 'is-folder' : ''} ${Date.now() - changedAt < HIGHLIGHT_MS ? 'fresh' : ''}`}
               style={{ top: `${(first + i) * ROW_HEIGHT}px` }}
             >
               <a
                 href={hrefOf('data', {
-                  at: isFolder ? name : at,
+                  at: isFolder ? name : folder,
                   key: isFolder ? undefined : name,
-                  was: wasOf(then),
+                  was: revisionQueryOf(then),
                 })}
-                aria-current={name === chosen ? 'true' : undefined}
+                aria-current={name === selectedKey ? 'true' : undefined}
               >
-                <span>{shown(name.slice(at.length)) || '(key with the same name as the folder)'}</span>
+                <span>
+                  {escapeForDisplay(name.slice(folder.length)) || '(key with the same name as the folder)'}
+                </span>
                 {!isFolder && (
                   <small title={`Changed at revision ${revision}`}>
                     {details.get(name)}
@@ -126,24 +128,27 @@ export function FolderRows({ list, filter, at, chosen, then }: FolderRowsProps) 
  */
 function useDetails(
   { prefix, revision, version }: FolderList,
-  rows: readonly Row[],
+  rows: readonly FolderRow[],
 ): ReadonlyMap<Bytes, string> {
   const details = useSignal(new Map<Bytes, string>());
   const names = rows.filter(({ isFolder }) => !isFolder).map(({ name }) => name);
   const [from, last] = [names[0], names.at(-1) ?? ''];
-  useUntilAborted(
+  useAbortableEffect(
     async (signal) => {
       await sleep(DEBOUNCE_MS);
       if (from === undefined || signal.aborted) return;
-      const path = `/v1/folders?details&prefix=${encoded(prefix)}&from=${encoded(from)}&to=${encoded(`${last}\0`)}`;
+      const path = `/v1/folders?details&prefix=${percentEncode(prefix)}&from=${percentEncode(from)}&to=${percentEncode(`${last}\0`)}`;
       // The list is still correct without the details: a replica of an older release does not provide them, and a token
       // may lack permission for some keys.
-      const lines = await allLines<{ kind?: string; valueBytes: number }>(path + atRevision(revision), {
-        signal,
-      }).catch(() => []);
+      const lines = await readAllLines<{ kind?: string; valueBytes: number }>(
+        path + revisionParameter(revision),
+        {
+          signal,
+        },
+      ).catch(() => []);
       const keys = lines.filter(({ kind }) => kind !== undefined);
       details.value = new Map(
-        keys.map((line) => [bytesIn(line, 'key'), `${line.kind}, ${bytes(line.valueBytes)} · `]),
+        keys.map((line) => [readBytesField(line, 'key'), `${line.kind}, ${formatBytes(line.valueBytes)} · `]),
       );
     },
     [from, last, version.value],
@@ -155,19 +160,20 @@ function useDetails(
  * The filter field. The list narrows as the user types. Enter navigates to the typed prefix, or to the key if its full
  * name was typed.
  */
-function JumpTo({ at, then, filter }: Omit<FolderRowsProps, 'list' | 'chosen'>) {
+function KeyFilter({ folder: at, revision, filter }: Omit<FolderRowsProps, 'list' | 'selectedKey'>) {
   const jump = async (): Promise<void> => {
     const typed = bytesOf(filter.value);
-    const was = wasOf(then);
-    const isWhole = at !== '' && !(await hasKeys(at + typed, then)) && (await hasKeys(typed, then));
-    const isKey = isWhole && (await readEntry(typed, then, new AbortController().signal)) !== null;
+    const was = revisionQueryOf(revision);
+    const isAbsolute =
+      at !== '' && !(await hasKeys(at + typed, revision)) && (await hasKeys(typed, revision));
+    const isKey = isAbsolute && (await readEntry(typed, revision, new AbortController().signal)) !== null;
     const folder = typed.slice(0, typed.lastIndexOf('/') + 1);
-    if (isKey) go('data', { at: folder, key: typed, was });
-    else go('data', { at: isWhole ? typed : at + typed, was });
+    if (isKey) navigate('data', { at: folder, key: typed, was });
+    else navigate('data', { at: isAbsolute ? typed : at + typed, was });
   };
   return (
     <Form class="search-form" onSend={jump}>
-      <Field
+      <TextField
         type="search"
         aria-label="Filter keys by prefix"
         placeholder="Filter keys by prefix…"

@@ -4,109 +4,114 @@
 import { historySentence } from '@kvd/health';
 import { type Signal, useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
-import { shown } from '../api/bytes.js';
-import { asked, isCutOff } from '../api/call.js';
-import { askedId, replicas } from '../state/cluster.js';
+import { escapeForDisplay } from '../api/bytes.js';
+import { endpointUrl, hasNoQuorum } from '../api/call.js';
+import { endpointId, replicas } from '../state/cluster.js';
 import { hrefOf, hrefOfKey } from '../state/route.js';
 import { mayWrite } from '../state/session.js';
 import { Button, Select } from '../ui/controls.js';
-import { moment } from '../ui/format.js';
-import { setting, useAsyncTask } from '../ui/hooks.js';
-import { Empty, Help, Problem, SideTitle } from '../ui/text.js';
-import { Difference } from './diff-view.js';
+import { formatDateTime } from '../ui/format.js';
+import { setterOf, useAsyncTask } from '../ui/hooks.js';
+import { EmptyState, HelpText, ErrorMessage, SidePanelTitle } from '../ui/text.js';
+import { DiffView } from './diff-view.js';
 import {
-  type Action,
+  type KeyAction,
   actionOf,
   NO_FILTER,
   type HistoryRevision,
   matchesFilter,
-  type Range,
+  type KeySelector,
   enclosingRanges,
   readHistory,
   type HistoryCriteria,
 } from './history.js';
 import { RestoreForm, OtherKeys } from './restore-form.js';
-import type { FolderSide } from './watch-prefix.js';
+import type { FolderPanelProps } from './watch-prefix.js';
 
-const PAGE = 50;
+const PAGE_SIZE = 50;
 /** How many revisions are scanned before the user has to request more. */
 const SCANNED_REVISIONS_MAX = 2_000;
 /** Events of one revision that the list shows. */
 const EVENTS_SHOWN = 5;
 
-/** With `isOfDeleted`, the list initially shows only deletions. */
-export function HistoryView({ at, back, isOfDeleted }: FolderSide & { readonly isOfDeleted: boolean }) {
+/** With `showsDeleted`, the list initially shows only deletions. */
+export function HistoryView({
+  folder,
+  closeHref,
+  showsDeleted,
+}: FolderPanelProps & { readonly showsDeleted: boolean }) {
   return (
     <article class="history">
-      <SideTitle back={back}>
-        {isOfDeleted ? 'Recently deleted in' : 'History of'} {at === '' ? 'all keys' : shown(at)}
-      </SideTitle>
+      <SidePanelTitle closeHref={closeHref}>
+        {showsDeleted ? 'Recently deleted in' : 'History of'}{' '}
+        {folder === '' ? 'all keys' : escapeForDisplay(folder)}
+      </SidePanelTitle>
       <HistoryList
-        range={{ by: 'prefix', name: at }}
-        first={isOfDeleted ? { ...NO_FILTER, action: 'deleted' } : NO_FILTER}
+        range={{ by: 'prefix', name: folder }}
+        initialFilter={showsDeleted ? { ...NO_FILTER, action: 'deleted' } : NO_FILTER}
       />
     </article>
   );
 }
 
 interface HistoryListProps {
-  readonly range: Range;
+  readonly range: KeySelector;
   /** Changes whenever there may be new revisions. */
   readonly version?: number;
   /** The initial filter. */
-  readonly first?: HistoryCriteria;
+  readonly initialFilter?: HistoryCriteria;
 }
 
-export function HistoryList({ range, version = 0, first = NO_FILTER }: HistoryListProps) {
+export function HistoryList({ range, version = 0, initialFilter = NO_FILTER }: HistoryListProps) {
   const found = useSignal<readonly HistoryRevision[] | null>(null);
   /** The revision at which to continue reading, or 0 if there is nothing older. */
   const next = useSignal(0);
-  const wanted = useSignal(first);
-  const restores = useSignal(0);
-  const { isBusy, problem, rerun } = useAsyncTask();
-  const read = (from: number, known: readonly HistoryRevision[], enough: number): void =>
+  const criteria = useSignal(initialFilter);
+  const restoreCount = useSignal(0);
+  const { isBusy, errorMessage, rerun } = useAsyncTask();
+  const read = (from: number, loaded: readonly HistoryRevision[], targetCount: number): void =>
     rerun(async (signal) => {
-      const filter = wanted.peek();
-      let all = known;
-      let place = from;
-      for (let looked = 0; looked < SCANNED_REVISIONS_MAX; looked += PAGE) {
-        const part = await readHistory(range, place, PAGE, signal);
-        all = [...all, ...part.filter((done) => matchesFilter(done, filter))];
-        const oldest = part[PAGE - 1];
-        place = oldest === undefined || oldest.atMs < filter.fromMs ? 0 : oldest.revision - 1;
-        if (place === 0 || all.length >= enough) break;
+      const filter = criteria.peek();
+      let all = loaded;
+      let position = from;
+      for (let scanned = 0; scanned < SCANNED_REVISIONS_MAX; scanned += PAGE_SIZE) {
+        const part = await readHistory(range, position, PAGE_SIZE, signal);
+        all = [...all, ...part.filter((entry) => matchesFilter(entry, filter))];
+        const oldest = part[PAGE_SIZE - 1];
+        position = oldest === undefined || oldest.atMs < filter.fromMs ? 0 : oldest.revision - 1;
+        if (position === 0 || all.length >= targetCount) break;
       }
       found.value = all;
-      next.value = place;
+      next.value = position;
     });
   useEffect(
-    () => read(0, [], Math.max(PAGE, found.peek()?.length ?? 0)),
-    [version, restores.value, isCutOff.value, asked.value, wanted.value],
+    () => read(0, [], Math.max(PAGE_SIZE, found.peek()?.length ?? 0)),
+    [version, restoreCount.value, hasNoQuorum.value, endpointUrl.value, criteria.value],
   );
   const all = found.value;
   return (
     <>
-      <Help>{historySentence({ ...replicas.value.get(askedId.value)?.last.status })}</Help>
-      {first === NO_FILTER && <HistoryFilter wanted={wanted} />}
-      <Problem text={problem.value} />
+      <HelpText>{historySentence({ ...replicas.value.get(endpointId.value)?.lastEvent.status })}</HelpText>
+      {initialFilter === NO_FILTER && <HistoryFilter criteria={criteria} />}
+      <ErrorMessage text={errorMessage.value} />
       {all === null ? (
-        problem.value === '' ? (
-          <Help>Loading the history…</Help>
+        errorMessage.value === '' ? (
+          <HelpText>Loading the history…</HelpText>
         ) : null
       ) : all.length === 0 ? (
-        <Empty>
-          {wanted.value === NO_FILTER
+        <EmptyState>
+          {criteria.value === NO_FILTER
             ? 'No changes in the retained history.'
             : 'No changes match the filter.'}
-        </Empty>
+        </EmptyState>
       ) : (
         <ol class="revisions">
           {all.map((each) => (
             <Revision
               key={each.revision}
-              done={each}
+              entry={each}
               range={range}
-              onRestored={() => (restores.value += 1)}
+              onRestored={() => (restoreCount.value += 1)}
             />
           ))}
         </ol>
@@ -114,7 +119,7 @@ export function HistoryList({ range, version = 0, first = NO_FILTER }: HistoryLi
       {next.value !== 0 && (
         <Button
           disabled={isBusy.value}
-          onClick={() => read(next.value, all ?? [], (all?.length ?? 0) + PAGE)}
+          onClick={() => read(next.value, all ?? [], (all?.length ?? 0) + PAGE_SIZE)}
         >
           {isBusy.value ? 'Loading…' : 'Show older changes'}
         </Button>
@@ -124,13 +129,13 @@ export function HistoryList({ range, version = 0, first = NO_FILTER }: HistoryLi
 }
 
 interface RevisionProps {
-  readonly done: HistoryRevision;
-  readonly range: Range;
+  readonly entry: HistoryRevision;
+  readonly range: KeySelector;
   readonly onRestored: () => void;
 }
 
-function Revision({ done, range, onRestored }: RevisionProps) {
-  const { revision, atMs, principal, reason, events } = done;
+function Revision({ entry, range, onRestored }: RevisionProps) {
+  const { revision, atMs, principal, reason, events } = entry;
   const isRestoring = useSignal(false);
   const { by, name } = range;
   const isKey = by === 'key';
@@ -139,7 +144,7 @@ function Revision({ done, range, onRestored }: RevisionProps) {
   return (
     <li>
       <header>
-        <time dateTime={new Date(atMs).toISOString()}>{moment(atMs)}</time>
+        <time dateTime={new Date(atMs).toISOString()}>{formatDateTime(atMs)}</time>
         <b>{principal || 'unknown author'}</b>
         <span class="help">revision {revision}</span>
       </header>
@@ -147,10 +152,10 @@ function Revision({ done, range, onRestored }: RevisionProps) {
       {events.slice(0, EVENTS_SHOWN).map((event) => (
         <details key={event.key} open={isKey}>
           <summary>
-            <span class={actionOf(event)}>{actionOf(event)}</span> {!isKey && shown(event.key)}
+            <span class={actionOf(event)}>{actionOf(event)}</span> {!isKey && escapeForDisplay(event.key)}
           </summary>
           {!isKey && <a href={hrefOfKey(event.key)}>Open this key</a>}
-          <Difference before={event.before} after={event.value} />
+          <DiffView before={event.before} after={event.value} />
         </details>
       ))}
       <OtherKeys count={events.length - EVENTS_SHOWN} />
@@ -162,7 +167,7 @@ function Revision({ done, range, onRestored }: RevisionProps) {
           <Button
             class="small"
             aria-expanded={isRestoring.value}
-            onClick={setting(isRestoring, !isRestoring.value)}
+            onClick={setterOf(isRestoring, !isRestoring.value)}
           >
             Restore to before this change
           </Button>
@@ -173,14 +178,16 @@ function Revision({ done, range, onRestored }: RevisionProps) {
   );
 }
 
-const ACTIONS: readonly Action[] = ['created', 'changed', 'deleted'];
+const ACTIONS: readonly KeyAction[] = ['created', 'changed', 'deleted'];
 
 /** The filter form: by author, time range and kind of change. */
-function HistoryFilter({ wanted }: { readonly wanted: Signal<HistoryCriteria> }) {
-  const want = (part: Partial<HistoryCriteria>): void => {
-    const next = { ...wanted.peek(), ...part };
-    const isAny = Object.entries(NO_FILTER).every(([name, value]) => Reflect.get(next, name) === value);
-    wanted.value = isAny ? NO_FILTER : next;
+function HistoryFilter({ criteria }: { readonly criteria: Signal<HistoryCriteria> }) {
+  const updateCriteria = (part: Partial<HistoryCriteria>): void => {
+    const next = { ...criteria.peek(), ...part };
+    const isUnfiltered = Object.entries(NO_FILTER).every(
+      ([name, value]) => Reflect.get(next, name) === value,
+    );
+    criteria.value = isUnfiltered ? NO_FILTER : next;
   };
   /** An input for a local time. If it is empty, there is no bound. */
   const time = (title: string, name: 'fromMs' | 'untilMs') => (
@@ -189,28 +196,28 @@ function HistoryFilter({ wanted }: { readonly wanted: Signal<HistoryCriteria> })
       <input
         type="datetime-local"
         onChange={({ currentTarget: { value } }) =>
-          want({ [name]: value === '' ? NO_FILTER[name] : new Date(value).getTime() })
+          updateCriteria({ [name]: value === '' ? NO_FILTER[name] : new Date(value).getTime() })
         }
       />
     </label>
   );
   return (
     <details class="filter">
-      <summary>{wanted.value === NO_FILTER ? 'Filter' : 'Filter (active)'}</summary>
+      <summary>{criteria.value === NO_FILTER ? 'Filter' : 'Filter (active)'}</summary>
       <div>
         <label>
           <span>Author</span>
           <input
             type="search"
             placeholder="any"
-            onChange={({ currentTarget }) => want({ author: currentTarget.value })}
+            onChange={({ currentTarget }) => updateCriteria({ author: currentTarget.value })}
           />
         </label>
         <label>
           <span>Action</span>
           <Select
             options={['any', ...ACTIONS]}
-            onChoice={(place) => want({ action: ACTIONS[place - 1] ?? null })}
+            onSelect={(position) => updateCriteria({ action: ACTIONS[position - 1] ?? null })}
           />
         </label>
         {time('From', 'fromMs')}

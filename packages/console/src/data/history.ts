@@ -1,10 +1,10 @@
 /** Reads the change history of a key or folder, newest first (`GET /v1/history`). */
-import { type Bytes, bytesIn, encoded } from '../api/bytes.js';
-import { isRefusal } from '../api/call.js';
-import { allLines } from '../api/streams.js';
+import { type Bytes, readBytesField, percentEncode } from '../api/bytes.js';
+import { isApiError } from '../api/call.js';
+import { readAllLines } from '../api/streams.js';
 
 /** One key, or all with a prefix. */
-export interface Range {
+export interface KeySelector {
   readonly by: 'key' | 'prefix';
   readonly name: Bytes;
 }
@@ -25,14 +25,14 @@ export interface HistoryRevision {
   readonly events: readonly KeyEvent[];
 }
 
-export type Action = 'created' | 'changed' | 'deleted';
+export type KeyAction = 'created' | 'changed' | 'deleted';
 
 /** Which revisions to show. */
 export interface HistoryCriteria {
   /** A substring of the author's name. Empty matches any author. */
   readonly author: string;
   /** Null: any. */
-  readonly action: Action | null;
+  readonly action: KeyAction | null;
   readonly fromMs: number;
   readonly untilMs: number;
 }
@@ -44,7 +44,7 @@ export const NO_FILTER: HistoryCriteria = {
   untilMs: Number.POSITIVE_INFINITY,
 };
 
-export function actionOf({ value, before }: Pick<KeyEvent, 'value' | 'before'>): Action {
+export function actionOf({ value, before }: Pick<KeyEvent, 'value' | 'before'>): KeyAction {
   return value === null ? 'deleted' : before === null ? 'created' : 'changed';
 }
 
@@ -64,9 +64,9 @@ export function matchesFilter(
  * Returns the ranges that can be restored to undo a revision, smallest first: the keys that it changed, then each
  * enclosing folder up to the open one. Other keys in a folder may have been changed since.
  */
-export function enclosingRanges(keys: readonly Bytes[], prefix: Bytes): Range[] {
+export function enclosingRanges(keys: readonly Bytes[], prefix: Bytes): KeySelector[] {
   const [first = prefix, ...others] = keys;
-  const ranges: Range[] = others.length === 0 ? [{ by: 'key', name: first }] : [];
+  const ranges: KeySelector[] = others.length === 0 ? [{ by: 'key', name: first }] : [];
   let length = first.length;
   for (const key of others) while (!key.startsWith(first.slice(0, length))) length -= 1;
   for (let end = length; end > prefix.length; end -= 1)
@@ -84,34 +84,40 @@ interface HistoryLine {
 
 /** @param from the newest revision to read; 0: the latest */
 export async function readHistory(
-  range: Range,
+  range: KeySelector,
   from: number,
   limit: number,
   signal: AbortSignal,
 ): Promise<readonly HistoryRevision[]> {
-  const where = `${range.by}=${encoded(range.name)}`;
-  const lines = await fetchHistoryLines(from === 0 ? where : `${where}&to_revision=${from}`, limit, signal);
-  const done: HistoryRevision[] = [];
+  const query = `${range.by}=${percentEncode(range.name)}`;
+  const lines = await fetchHistoryLines(from === 0 ? query : `${query}&to_revision=${from}`, limit, signal);
+  const revisions: HistoryRevision[] = [];
   for (const { revision, time, principal = '', reason = '', events } of lines) {
-    const own = events.map((event) => ({
-      key: bytesIn(event, 'key'),
-      value: event.type === 'put' ? bytesIn(event, 'value') : null,
-      before: event.previous === undefined ? null : bytesIn(event.previous, 'value'),
+    const lineEvents = events.map((event) => ({
+      key: readBytesField(event, 'key'),
+      value: event.type === 'put' ? readBytesField(event, 'value') : null,
+      before: event.previous === undefined ? null : readBytesField(event.previous, 'value'),
     }));
     // A revision with many keys is returned in several lines, last part first.
-    const later = done.at(-1)?.revision === revision ? (done.pop()?.events ?? []) : [];
-    done.push({ revision, atMs: Date.parse(time), principal, reason, events: [...own, ...later] });
+    const laterEvents = revisions.at(-1)?.revision === revision ? (revisions.pop()?.events ?? []) : [];
+    revisions.push({
+      revision,
+      atMs: Date.parse(time),
+      principal,
+      reason,
+      events: [...lineEvents, ...laterEvents],
+    });
   }
-  return done;
+  return revisions;
 }
 
-async function fetchHistoryLines(where: string, limit: number, signal: AbortSignal): Promise<HistoryLine[]> {
+async function fetchHistoryLines(query: string, limit: number, signal: AbortSignal): Promise<HistoryLine[]> {
   try {
-    return await allLines<HistoryLine>(`/v1/history?${where}&reverse&limit=${limit}`, { signal });
+    return await readAllLines<HistoryLine>(`/v1/history?${query}&reverse&limit=${limit}`, { signal });
   } catch (error) {
     // A replica of an older release can only return the oldest first.
-    if (!isRefusal(error, 400)) throw error;
-    const all = await allLines<HistoryLine>(`/v1/history?${where}`, { signal });
+    if (!isApiError(error, 400)) throw error;
+    const all = await readAllLines<HistoryLine>(`/v1/history?${query}`, { signal });
     return all.slice(-limit).reverse();
   }
 }

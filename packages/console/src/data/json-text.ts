@@ -3,7 +3,7 @@
  * would round large numbers and drop duplicate property names.
  */
 
-export interface Token {
+export interface JsonToken {
   readonly kind: 'name' | 'text' | 'number' | 'word' | 'mark';
   readonly text: string;
 }
@@ -15,7 +15,7 @@ const TOKEN_PATTERN = /"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*|true|false|null|[{}[\],:
 /** Pretty-prints JSON. Returns null if the text is not a JSON object or array. */
 export function prettyPrint(text: string): string | null {
   return (
-    readJson(text)
+    tokenizeJson(text)
       ?.map((token) => token.text)
       .join('') ?? null
   );
@@ -23,7 +23,7 @@ export function prettyPrint(text: string): string | null {
 
 /** Removes the whitespace between tokens. Returns null if the text is not a JSON object or array. */
 export function minify(text: string): string | null {
-  return readJson(text) === null ? null : (text.match(TOKEN_PATTERN) ?? []).join('');
+  return tokenizeJson(text) === null ? null : (text.match(TOKEN_PATTERN) ?? []).join('');
 }
 
 function isTooDeep(parts: readonly string[]): boolean {
@@ -36,7 +36,7 @@ function isTooDeep(parts: readonly string[]): boolean {
 }
 
 /** Tokenizes and indents JSON. Returns null if the text is not a JSON object or array, or is nested too deeply. */
-export function readJson(text: string): readonly Token[] | null {
+export function tokenizeJson(text: string): readonly JsonToken[] | null {
   if (!/^\s*[[{]/.test(text)) return null;
   try {
     JSON.parse(text);
@@ -47,7 +47,7 @@ export function readJson(text: string): readonly Token[] | null {
   if (isTooDeep(parts)) return null;
   let depth = 0;
   const line = (): string => `\n${'  '.repeat(depth)}`;
-  return parts.map((part, i): Token => {
+  return parts.map((part, i): JsonToken => {
     const [before = '', next = ''] = [parts[i - 1], parts[i + 1]];
     if (part.startsWith('"')) return { kind: next === ':' ? 'name' : 'text', text: part };
     if (/\w/.test(part)) return { kind: /^[tfn]/.test(part) ? 'word' : 'number', text: part };

@@ -1,69 +1,69 @@
 /** The detail view of one key: its value, the edit form, and its history. */
 import { useSignal } from '@preact/signals';
 import { useEffect, useMemo } from 'preact/hooks';
-import { type Bytes, hexOf, isText, shown, textOf, toArray } from '../api/bytes.js';
-import { asked, isCutOff } from '../api/call.js';
+import { type Bytes, hexOf, isText, escapeForDisplay, textOf, toArray } from '../api/bytes.js';
+import { endpointUrl, hasNoQuorum } from '../api/call.js';
 import { Command } from '../ui/command.js';
 import { Button } from '../ui/controls.js';
-import { Help, Problem, SideTitle, Verbatim } from '../ui/text.js';
-import { shellWord } from '../ui/command-text.js';
-import { count, plural, bytes as size } from '../ui/format.js';
-import { setting, useAsyncTask } from '../ui/hooks.js';
+import { HelpText, ErrorMessage, SidePanelTitle, Preformatted } from '../ui/text.js';
+import { shellQuote } from '../ui/command-text.js';
+import { count, plural, formatBytes } from '../ui/format.js';
+import { setterOf, useAsyncTask } from '../ui/hooks.js';
 import { mayWrite } from '../state/session.js';
 import { draftOf } from './drafts.js';
 import { EditForm } from './edit-form.js';
 import { type Entry, readEntry } from './entry.js';
 import { onChanges } from './watch-prefix.js';
 import { HistoryList } from './history-view.js';
-import { readJson } from './json-text.js';
+import { tokenizeJson } from './json-text.js';
 
 export function KeyView({
   name,
-  then,
-  back,
+  revision,
+  closeHref,
 }: {
   readonly name: Bytes;
-  readonly then: number;
-  readonly back: string;
+  readonly revision: number;
+  readonly closeHref: string;
 }) {
   const entry = useSignal<Entry | null | undefined>(undefined);
-  const { problem, rerun } = useAsyncTask();
+  const { errorMessage, rerun } = useAsyncTask();
   const version = useSignal(0);
-  const isEditing = useSignal(then === 0 && draftOf(name) !== undefined);
+  const isEditing = useSignal(revision === 0 && draftOf(name) !== undefined);
   useEffect(() => {
     rerun(async (signal) => {
-      entry.value = await readEntry(name, then, signal);
+      entry.value = await readEntry(name, revision, signal);
     });
-  }, [version.value, isCutOff.value, asked.value]);
+  }, [version.value, hasNoQuorum.value, endpointUrl.value]);
   useEffect(
     () =>
       onChanges((change) => {
-        if ((change === null || change.key === name) && then === 0) readAgain();
+        if ((change === null || change.key === name) && revision === 0) reload();
       }),
     [],
   );
   const found = entry.value;
-  const readAgain = (): void => {
+  const reload = (): void => {
     version.value += 1;
   };
   return (
     <article class="key">
-      <SideTitle back={back}>
+      <SidePanelTitle closeHref={closeHref}>
         <LongName name={name} />
-      </SideTitle>
-      <Problem text={problem.value} />
+      </SidePanelTitle>
+      <ErrorMessage text={errorMessage.value} />
       {found === undefined ? null : found === null ? (
-        <Help>
-          {then === 0
+        <HelpText>
+          {revision === 0
             ? 'This key does not exist. It may be in the history.'
             : 'This key did not exist at that revision.'}
-        </Help>
+        </HelpText>
       ) : (
-        <Help>
-          {size(found.value.length)} · revision {count(found.modRevision)} · written{' '}
+        <HelpText>
+          {formatBytes(found.value.length)} · revision {count(found.modRevision)} · written{' '}
           {plural(found.version, 'time')}
           {found.lease && ` · expires with lease ${found.lease}`}
-        </Help>
+        </HelpText>
       )}
       {isEditing.value && found !== undefined ? (
         <EditForm
@@ -71,17 +71,17 @@ export function KeyView({
           entry={found}
           onDone={() => {
             isEditing.value = false;
-            readAgain();
+            reload();
           }}
-          onBehind={readAgain}
+          onConflict={reload}
         />
       ) : (
         <>
           {found ? <ValueView value={found.value} /> : null}
-          {then === 0 && found !== undefined && mayWrite(name) && (
+          {revision === 0 && found !== undefined && mayWrite(name) && (
             <div class="actions">
-              <Button onClick={setting(isEditing, true)}>{found === null ? 'Create' : 'Edit'}</Button>
-              {found !== null && <Command text={`kvctl get ${quoted(name)}`} />}
+              <Button onClick={setterOf(isEditing, true)}>{found === null ? 'Create' : 'Edit'}</Button>
+              {found !== null && <Command text={`kvctl get ${quoteKey(name)}`} />}
             </div>
           )}
         </>
@@ -93,23 +93,23 @@ export function KeyView({
 }
 
 /** Quotes the name for a shell. */
-function quoted(name: Bytes): string {
+function quoteKey(name: Bytes): string {
   const text = textOf(name);
-  if (text === null || text !== shown(name)) return `--hex ${hexOf(name)}`;
-  return shellWord(text);
+  if (text === null || text !== escapeForDisplay(name)) return `--hex ${hexOf(name)}`;
+  return shellQuote(text);
 }
 
 const NAME_SHOWN_MAX = 240;
 
 /** The name of a key as a title. A long name is truncated until the user expands it. */
 function LongName({ name }: { readonly name: Bytes }) {
-  const isWhole = useSignal(false);
-  const text = shown(name);
-  if (text.length <= NAME_SHOWN_MAX || isWhole.value) return <>{text}</>;
+  const isExpanded = useSignal(false);
+  const text = escapeForDisplay(name);
+  if (text.length <= NAME_SHOWN_MAX || isExpanded.value) return <>{text}</>;
   return (
     <>
       {text.slice(0, NAME_SHOWN_MAX)}…{' '}
-      <Button class="small" onClick={setting(isWhole, true)}>
+      <Button class="small" onClick={setterOf(isExpanded, true)}>
         all {count(name.length)} bytes
       </Button>
     </>
@@ -123,7 +123,7 @@ const HEX_LINE = 16;
 
 /** Shows a value: JSON pretty-printed, other text verbatim, and binary data as hex. */
 function ValueView({ value }: { readonly value: Bytes }) {
-  const isWhole = useSignal(false);
+  const isExpanded = useSignal(false);
   const text = textOf(value);
   const download = (): void => {
     const url = URL.createObjectURL(new Blob([toArray(value)]));
@@ -134,37 +134,37 @@ function ValueView({ value }: { readonly value: Bytes }) {
     URL.revokeObjectURL(url);
   };
   const save = <Button onClick={download}>Save as a file</Button>;
-  if (value === '') return <Help>The value is empty.</Help>;
+  if (value === '') return <HelpText>The value is empty.</HelpText>;
   if (text === null || !isText(value))
     return (
       <>
-        <Verbatim>{hexLines(value)}</Verbatim>
-        <Help>
-          {size(value.length)} of binary data. {save}
-        </Help>
+        <Preformatted>{hexLines(value)}</Preformatted>
+        <HelpText>
+          {formatBytes(value.length)} of binary data. {save}
+        </HelpText>
       </>
     );
-  const isLong = text.length > SHOWN_MAX && !isWhole.value;
+  const isLong = text.length > SHOWN_MAX && !isExpanded.value;
   return (
     <>
       <Text text={isLong ? text.slice(0, SHOWN_MAX) : text} />
       {isLong && (
-        <Help>
-          Showing the beginning of {size(value.length)}.{' '}
-          <Button onClick={setting(isWhole, true)}>Show all</Button> {save}
-        </Help>
+        <HelpText>
+          Showing the beginning of {formatBytes(value.length)}.{' '}
+          <Button onClick={setterOf(isExpanded, true)}>Show all</Button> {save}
+        </HelpText>
       )}
     </>
   );
 }
 
 function Text({ text }: { readonly text: string }) {
-  const json = useMemo(() => (text.length > SHOWN_MAX ? null : readJson(text)), [text]);
+  const json = useMemo(() => (text.length > SHOWN_MAX ? null : tokenizeJson(text)), [text]);
   const isRaw = useSignal(false);
-  if (json === null) return <Verbatim>{text}</Verbatim>;
+  if (json === null) return <Preformatted>{text}</Preformatted>;
   return (
     <>
-      <Verbatim kind="json">
+      <Preformatted kind="json">
         {isRaw.value
           ? text
           : json.map((token, i) => (
@@ -172,8 +172,8 @@ function Text({ text }: { readonly text: string }) {
                 {token.text}
               </span>
             ))}
-      </Verbatim>
-      <Button class="quiet small" onClick={setting(isRaw, !isRaw.value)}>
+      </Preformatted>
+      <Button class="quiet small" onClick={setterOf(isRaw, !isRaw.value)}>
         {isRaw.value ? 'Formatted' : 'Raw'}
       </Button>
     </>

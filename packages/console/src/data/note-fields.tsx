@@ -2,7 +2,7 @@
 import type { Signal } from '@preact/signals';
 import { author } from '../api/call.js';
 import { tokenName } from '../state/session.js';
-import { Field } from '../ui/controls.js';
+import { TextField } from '../ui/controls.js';
 
 /** Input fields for the author of a change and its reason, which the history records. */
 export function NoteFields({ reason }: { readonly reason: Signal<string> }) {
@@ -11,12 +11,12 @@ export function NoteFields({ reason }: { readonly reason: Signal<string> }) {
       {tokenName.value === undefined && (
         <label class="reason">
           <span>Your name, recorded in the history</span>
-          <Field autocomplete="name" text={author} />
+          <TextField autocomplete="name" text={author} />
         </label>
       )}
       <label class="reason">
         <span>Reason, recorded in the history</span>
-        <Field text={reason} />
+        <TextField text={reason} />
       </label>
     </>
   );

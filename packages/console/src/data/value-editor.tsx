@@ -3,19 +3,19 @@ import { type Signal, useSignal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
 
 /** In a longer text field, the browser takes seconds per keystroke. */
-export const PART_LENGTH = 40_000;
+export const EDITOR_PART_LENGTH = 40_000;
 
 /** The text editor. A long text is edited one part at a time. */
-export function Editor({ text }: { readonly text: Signal<string> }) {
+export function ValueEditor({ text }: { readonly text: Signal<string> }) {
   const parts = useMemo(
-    () => text.peek().match(new RegExp(`[^]{1,${PART_LENGTH}}.{0,1000}\\n?`, 'gu')) ?? [''],
+    () => text.peek().match(new RegExp(`[^]{1,${EDITOR_PART_LENGTH}}.{0,1000}\\n?`, 'gu')) ?? [''],
     [],
   );
   const partIndex = useSignal(0);
-  const find = (words: string): number =>
+  const find = (query: string): number =>
     Math.max(
       0,
-      parts.findIndex((part) => part.includes(words)),
+      parts.findIndex((part) => part.includes(query)),
     );
   return (
     <>

@@ -1,25 +1,25 @@
 /** Watches a prefix for changes while it is displayed (`GET /v1/watch`). */
 import type { Signal } from '@preact/signals';
-import { type Bytes, bytesIn, encoded } from '../api/bytes.js';
+import { type Bytes, readBytesField, percentEncode } from '../api/bytes.js';
 import { isAborted } from '../api/call.js';
-import { serverEvents } from '../api/streams.js';
+import { readServerEvents } from '../api/streams.js';
 import { whileVisible } from '../ui/page-visibility.js';
 import { sleep } from '../sleep.js';
-import type { Span } from '../state/key-range.js';
+import type { KeySpan } from '../state/key-range.js';
 
-export interface Change {
+export interface KeyChange {
   readonly key: Bytes;
-  readonly isThere: boolean;
+  readonly exists: boolean;
   readonly revision: number;
 }
 
 /** Users cannot read changes any faster, and showing more would put needless load on the replica. */
-const PER_SECOND_MAX = 300;
-const FLOOD_PAUSE_MS = 10_000;
+const EVENTS_PER_SECOND_MAX = 300;
+const THROTTLE_PAUSE_MS = 10_000;
 const RETRY_MS = 1_000;
 
 /** Receives a change, or null if changes were missed and the folder must be reloaded. */
-type Listener = (change: Change | null) => void;
+type Listener = (change: KeyChange | null) => void;
 
 const listeners = new Set<Listener>();
 
@@ -32,59 +32,59 @@ export function onChanges(listener: Listener): () => void {
 /** A browser opens only six connections to a replica. */
 export const WATCHES_MAX = 3;
 
-/** @param isFlood set while there are too many changes to show individually. The watch resumes after a pause */
-export function followChanges(span: Span, stop: AbortSignal, isFlood: Signal<boolean>): Promise<void> {
+/** @param isThrottled set while there are too many changes to show individually. The watch resumes after a pause */
+export function watchChanges(span: KeySpan, stop: AbortSignal, isThrottled: Signal<boolean>): Promise<void> {
   let isFirst = true;
   const onOpen = (): void => {
-    isFlood.value = false;
+    isThrottled.value = false;
     if (!isFirst) for (const listener of listeners) listener(null);
     isFirst = false;
   };
-  return whileVisible(stop, (signal) => watch(span, signal, onOpen, isFlood));
+  return whileVisible(stop, (signal) => watch(span, signal, onOpen, isThrottled));
 }
 
 async function watch(
-  { from, to }: Span,
+  { from, to }: KeySpan,
   signal: AbortSignal,
   onOpen: () => void,
-  isFlood: Signal<boolean>,
+  isThrottled: Signal<boolean>,
 ): Promise<void> {
   while (!signal.aborted) {
-    const round = new AbortController();
+    const attempt = new AbortController();
 
-    let seen = 0;
-    const second = setInterval(() => {
-      seen = 0;
+    let eventsThisSecond = 0;
+    const resetTimer = setInterval(() => {
+      eventsThisSecond = 0;
     }, 1_000);
     try {
-      await serverEvents(
-        `/v1/watch?from=${encoded(from)}&to=${encoded(to)}`,
-        AbortSignal.any([signal, round.signal]),
+      await readServerEvents(
+        `/v1/watch?from=${percentEncode(from)}&to=${percentEncode(to)}`,
+        AbortSignal.any([signal, attempt.signal]),
         (type, data) => {
           if (type !== 'message' || typeof data !== 'object' || data === null) return;
-          seen += 1;
-          if (seen > PER_SECOND_MAX) round.abort();
+          eventsThisSecond += 1;
+          if (eventsThisSecond > EVENTS_PER_SECOND_MAX) attempt.abort();
           const revision = Number(Reflect.get(data, 'modRevision') ?? 0);
-          const isThere = Reflect.get(data, 'type') === 'put';
-          for (const listener of listeners) listener({ key: bytesIn(data, 'key'), isThere, revision });
+          const exists = Reflect.get(data, 'type') === 'put';
+          for (const listener of listeners) listener({ key: readBytesField(data, 'key'), exists, revision });
         },
         onOpen,
       );
     } catch (error) {
       if (signal.aborted) return;
       if (isAborted(error)) {
-        isFlood.value = true;
-        await sleep(FLOOD_PAUSE_MS);
+        isThrottled.value = true;
+        await sleep(THROTTLE_PAUSE_MS);
       }
     } finally {
-      clearInterval(second);
+      clearInterval(resetTimer);
     }
     await sleep(RETRY_MS);
   }
 }
 
-/** The props of a side panel next to the folder `at`. `back` is the link that closes it. */
-export interface FolderSide {
-  readonly at: Bytes;
-  readonly back: string;
+/** The props of a side panel next to the folder `folder`. `closeHref` is the link that closes it. */
+export interface FolderPanelProps {
+  readonly folder: Bytes;
+  readonly closeHref: string;
 }

@@ -1,11 +1,11 @@
 /** Buttons that inject faults into a replica. They are available only on local test clusters. */
 import { signal, useSignal } from '@preact/signals';
-import { isRefusal, errorMessageOf } from '../api/call.js';
+import { isApiError, errorMessageOf } from '../api/call.js';
 import { Button } from '../ui/controls.js';
-import { Problem, Term } from '../ui/text.js';
+import { ErrorMessage, Term } from '../ui/text.js';
 import { useAsyncTask } from '../ui/hooks.js';
 import { replicas, voters } from '../state/cluster.js';
-import { type Fault, injectFault, processOf } from '../state/local.js';
+import { type Fault, injectFault, processStateOf } from '../state/local.js';
 
 type FaultButton = readonly [fault: Fault, title: string, help: string];
 
@@ -34,20 +34,20 @@ const ROLES: readonly (readonly [string, string])[] = [
 ];
 const SLOW_MS = 500;
 /** The replicas whose disks this page has slowed down. */
-const slowed = signal<ReadonlySet<number>>(new Set());
+const slowDiskIds = signal<ReadonlySet<number>>(new Set());
 
 type InjectFault = (request: object, onEnd?: () => void) => void;
 
 export function FaultButtons({ id }: { readonly id: number }) {
   // If the page's own endpoint was killed, there is no response.
-  const { isBusy, problem, run } = useAsyncTask((error) =>
-    isRefusal(error, 0) ? '' : errorMessageOf(error),
+  const { isBusy, errorMessage, run } = useAsyncTask((error) =>
+    isApiError(error, 0) ? '' : errorMessageOf(error),
   );
-  const isWiping = useSignal(false);
-  const state = processOf(id);
+  const isConfirmingWipe = useSignal(false);
+  const state = processStateOf(id);
   if (state === undefined) return null;
-  const act: InjectFault = (request, onEnd) => {
-    isWiping.value = false;
+  const inject: InjectFault = (request, onEnd) => {
+    isConfirmingWipe.value = false;
     run(() => injectFault({ ...request, replica: id }).finally(onEnd));
   };
   return (
@@ -58,52 +58,52 @@ export function FaultButtons({ id }: { readonly id: number }) {
           title={help}
           aria-label={`${title} replica ${id}`}
           disabled={isBusy.value}
-          aria-expanded={fault === 'wipe' ? isWiping.value : undefined}
+          aria-expanded={fault === 'wipe' ? isConfirmingWipe.value : undefined}
           onClick={() => {
-            if (fault === 'wipe') isWiping.value = !isWiping.value;
-            else act({ do: fault });
+            if (fault === 'wipe') isConfirmingWipe.value = !isConfirmingWipe.value;
+            else inject({ do: fault });
           }}
         >
           {title}
         </Button>
       ))}
-      {isWiping.value && state === 'running' && (
+      {isConfirmingWipe.value && state === 'running' && (
         <p class="confirmation">
           {wipeWarning(id)}{' '}
           <Button
             class="danger"
             aria-label={`Delete its data: replica ${id}`}
-            onClick={() => act({ do: 'wipe' })}
+            onClick={() => inject({ do: 'wipe' })}
           >
             Delete its data
           </Button>
         </p>
       )}
-      {state === 'running' && <ComponentFaults id={id} act={act} />}
-      <Problem text={problem.value} />
+      {state === 'running' && <ComponentFaults id={id} inject={inject} />}
+      <ErrorMessage text={errorMessage.value} />
     </footer>
   );
 }
 
 /** A value stored on only a minority of disks looks the same whether or not it was chosen, so it may be lost. */
 function wipeWarning(id: number): string {
-  const whole = voters.value.filter((voter) => {
+  const intactVoters = voters.value.filter((voter) => {
     const other = replicas.value.get(voter.id);
-    return voter.id !== id && other?.silent === false && other.last.status?.role !== 'learner';
+    return voter.id !== id && other?.silent === false && other.lastEvent.status?.role !== 'learner';
   });
-  return whole.length > voters.value.length / 2
+  return intactVoters.length > voters.value.length / 2
     ? 'It will recover its data from the other replicas when it restarts.'
     : 'Too few replicas would have their data, and the cluster could not recover, even after a restart. Restore the other replicas first.';
 }
 
 /** Injects faults into one Paxos role of a replica, or into its disk. */
-function ComponentFaults({ id, act }: { readonly id: number; readonly act: InjectFault }) {
-  const down = replicas.value.get(id)?.last.status?.down ?? [];
-  const isSlow = slowed.value.has(id);
+function ComponentFaults({ id, inject }: { readonly id: number; readonly inject: InjectFault }) {
+  const down = replicas.value.get(id)?.lastEvent.status?.down ?? [];
+  const isSlow = slowDiskIds.value.has(id);
   const toggleSlowDisk = (): void =>
-    act({ do: 'slow-disk', ms: isSlow ? 0 : SLOW_MS }, () => {
-      const others = [...slowed.value].filter((other) => other !== id);
-      slowed.value = new Set(isSlow ? others : [...others, id]);
+    inject({ do: 'slow-disk', ms: isSlow ? 0 : SLOW_MS }, () => {
+      const others = [...slowDiskIds.value].filter((other) => other !== id);
+      slowDiskIds.value = new Set(isSlow ? others : [...others, id]);
     });
   return (
     <details>
@@ -125,7 +125,7 @@ function ComponentFaults({ id, act }: { readonly id: number; readonly act: Injec
               <Term help={help}>{role}</Term>
               <Button
                 aria-label={`${isDown ? 'Restore' : 'Kill'} the ${role} of replica ${id}`}
-                onClick={() => act({ do: isDown ? 'restore-role' : 'kill-role', role })}
+                onClick={() => inject({ do: isDown ? 'restore-role' : 'kill-role', role })}
               >
                 {isDown ? 'Restore' : 'Kill'}
               </Button>

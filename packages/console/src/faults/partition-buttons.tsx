@@ -5,28 +5,28 @@
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { members } from '../state/cluster.js';
-import { injectFault, local, refreshLocalCluster } from '../state/local.js';
+import { injectFault, localCluster, refreshLocalCluster } from '../state/local.js';
 import { Button } from '../ui/controls.js';
 import { useAsyncTask } from '../ui/hooks.js';
-import { Help, Problem } from '../ui/text.js';
-import { type Sides, cut } from './partitions.js';
+import { HelpText, ErrorMessage } from '../ui/text.js';
+import { type PartitionGroups, injectPartition } from './partitions.js';
 
 const POLL_MS = 1_000;
 
 /** Buttons that cut any network link, or isolate any group of replicas. */
 export function PartitionButtons({ ids }: { readonly ids: readonly number[] }) {
-  const { isBusy, problem, run } = useAsyncTask();
+  const { isBusy, errorMessage, run } = useAsyncTask();
   const group = useSignal<readonly number[]>([]);
-  const chosen = group.value.filter((id) => ids.includes(id));
-  const others = ids.filter((id) => !chosen.includes(id));
+  const selected = group.value.filter((id) => ids.includes(id));
+  const others = ids.filter((id) => !selected.includes(id));
   const toggle = (id: number): void => {
-    group.value = chosen.includes(id) ? chosen.filter((other) => other !== id) : [...chosen, id];
+    group.value = selected.includes(id) ? selected.filter((other) => other !== id) : [...selected, id];
   };
-  const button = (title: string, sides: Sides) => (
+  const button = (title: string, sides: PartitionGroups) => (
     <Button
       key={title}
       disabled={isBusy.value || sides.some((side) => side.length === 0)}
-      onClick={() => run(() => cut(sides))}
+      onClick={() => run(() => injectPartition(sides))}
     >
       {title}
     </Button>
@@ -42,28 +42,28 @@ export function PartitionButtons({ ids }: { readonly ids: readonly number[] }) {
         <b>Isolate a group</b>
         {ids.map((id) => (
           <label key={id}>
-            <input type="checkbox" checked={chosen.includes(id)} onChange={() => toggle(id)} /> {id}
+            <input type="checkbox" checked={selected.includes(id)} onChange={() => toggle(id)} /> {id}
           </label>
         ))}
-        {button('Partition from the others', [chosen, others])}
+        {button('Partition from the others', [selected, others])}
       </div>
-      <Help>Partitions heal after 30 s, even if this page is closed.</Help>
-      <Problem text={problem.value} />
+      <HelpText>Partitions heal after 30 s, even if this page is closed.</HelpText>
+      <ErrorMessage text={errorMessage.value} />
     </>
   );
 }
 
 /** Shows which links are currently cut, and for how much longer. */
 export function ActivePartitions() {
-  const { isBusy, problem, run } = useAsyncTask();
-  const cuts = local.value?.cuts ?? [];
-  const isAny = cuts.length > 0;
+  const { isBusy, errorMessage, run } = useAsyncTask();
+  const cuts = localCluster.value?.cuts ?? [];
+  const hasPartitions = cuts.length > 0;
   useEffect(() => {
-    if (!isAny) return undefined;
+    if (!hasPartitions) return undefined;
     const timer = setInterval(() => void refreshLocalCluster(), POLL_MS);
     return () => clearInterval(timer);
-  }, [isAny]);
-  if (!isAny || members.value.length === 0) return null;
+  }, [hasPartitions]);
+  if (!hasPartitions || members.value.length === 0) return null;
   const seconds = Math.ceil(Math.max(...cuts.map(({ endsInMs }) => endsInMs)) / 1000);
   return (
     <p class="callout">
@@ -72,7 +72,7 @@ export function ActivePartitions() {
       <Button disabled={isBusy.value} onClick={() => run(() => injectFault({ do: 'mend' }))}>
         Heal now
       </Button>
-      <Problem text={problem.value} />
+      <ErrorMessage text={errorMessage.value} />
     </p>
   );
 }

@@ -1,22 +1,22 @@
 /** Injects network partitions into a local test cluster. The replicas heal them automatically. */
-import { askedId, members, switchToMember } from '../state/cluster.js';
+import { endpointId, members, switchToMember } from '../state/cluster.js';
 import { injectFault } from '../state/local.js';
 
 /** Groups of replicas that will not reach each other. */
-export type Sides = readonly (readonly number[])[];
+export type PartitionGroups = readonly (readonly number[])[];
 
 /** @throws ApiError */
-export async function cut(sides: Sides): Promise<void> {
+export async function injectPartition(sides: PartitionGroups): Promise<void> {
   await injectFault({ do: 'cut', sides });
   // Switch to the replica that can reach the most peers, since it shows best what happens next.
   const reachableCount = (a: number): number =>
-    members.value.filter(({ id }) => !isBetween(a, id, sides)).length;
+    members.value.filter(({ id }) => !areSeparated(a, id, sides)).length;
   const [best] = members.value.toSorted((a, b) => reachableCount(b.id) - reachableCount(a.id));
-  if (best !== undefined && reachableCount(best.id) > reachableCount(askedId.value))
+  if (best !== undefined && reachableCount(best.id) > reachableCount(endpointId.value))
     await switchToMember(best);
 }
 
-function isBetween(a: number, b: number, sides: Sides): boolean {
+function areSeparated(a: number, b: number, sides: PartitionGroups): boolean {
   const [sideOfA, sideOfB] = [a, b].map((id) => sides.findIndex((side) => side.includes(id)));
   return sideOfA !== -1 && sideOfB !== -1 && sideOfA !== sideOfB;
 }

@@ -2,36 +2,36 @@
 import { useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect } from 'preact/hooks';
 import { Button } from '../ui/controls.js';
-import { Help, Problem } from '../ui/text.js';
+import { HelpText, ErrorMessage } from '../ui/text.js';
 import { useAsyncTask } from '../ui/hooks.js';
 import { directionOf, StepButtons, usePlayer } from '../protocol/player.js';
 import { hrefOf, route } from '../state/route.js';
-import { TryLive } from './live-demo.js';
+import { LiveDemoPanel } from './live-demo.js';
 import { type Lesson, lessons, loadLessons, type Moment, type Question } from './lesson.js';
 import { MomentView } from './moment-view.js';
 
 /** The autoplay delay: a fixed time to look at the diagram, plus reading time per character. */
 const BASE_DWELL_MS = 3_000;
-const LETTER_MS = 45;
+const DWELL_MS_PER_CHARACTER = 45;
 
 export function LearnView() {
-  const { problem, run } = useAsyncTask(
+  const { errorMessage, run } = useAsyncTask(
     () => 'Cannot load the lessons. Reload the page when the replica is reachable.',
   );
   useEffect(() => run(loadLessons), []);
   const all = lessons.value;
-  if (all === null) return <Problem text={problem.value} />;
-  const place = all.findIndex(({ name }) => name === route.value.query.get('scenario'));
-  const lesson = all[place];
-  if (lesson !== undefined) return <LessonView key={lesson.name} lesson={lesson} next={all[place + 1]} />;
+  if (all === null) return <ErrorMessage text={errorMessage.value} />;
+  const index = all.findIndex(({ name }) => name === route.value.query.get('scenario'));
+  const lesson = all[index];
+  if (lesson !== undefined) return <LessonView key={lesson.name} lesson={lesson} next={all[index + 1]} />;
   return (
     <div class="learn">
       <header class="title">
         <h1>Learn Paxos</h1>
-        <Help>
+        <HelpText>
           Paxos lets three replicas keep the same log, even when machines crash and networks fail. Each lesson
           injects a fault and asks you what must happen next.
-        </Help>
+        </HelpText>
       </header>
       <ol class="lessons">
         {all.map(({ name, title, about, moments }, i) => (
@@ -51,10 +51,10 @@ export function LearnView() {
         Then try it yourself: in the <a href="/console/playground.html">playground</a> you can delay messages,
         kill replicas, and disable the safety rules one at a time.
       </p>
-      <Help>
+      <HelpText>
         Each lesson was recorded by running kvd's own code in the simulator, and each statement was verified
         against that run.
-      </Help>
+      </HelpText>
     </div>
   );
 }
@@ -70,25 +70,25 @@ function LessonView({ lesson: { name, title, about, moments }, next }: LessonVie
   /** The user's answers, by the index of the moment that posed the question. */
   const answers = useSignal<Readonly<Record<number, number>>>({});
   // Autoplay allows time to read each moment, and pauses at unanswered questions.
-  const player = usePlayer(0, moments.length - 1, true, (place) => {
-    const { sentence, why, question } = moments[place] as Moment;
-    return question !== null && !(place in answers.value)
+  const player = usePlayer(0, moments.length - 1, true, (index) => {
+    const { sentence, why, question } = moments[index] as Moment;
+    return question !== null && !(index in answers.value)
       ? null
-      : BASE_DWELL_MS + LETTER_MS * (sentence.length + why.length);
+      : BASE_DWELL_MS + DWELL_MS_PER_CHARACTER * (sentence.length + why.length);
   });
-  useArrowKeys((by) => player.go(player.at.value + by));
-  const at = player.at.value;
-  const now = moments[at] as Moment;
-  const before = moments[at - 1];
+  useArrowKeys((direction) => player.seek(player.position.value + direction));
+  const at = player.position.value;
+  const current = moments[at] as Moment;
+  const previous = moments[at - 1];
   const answer = (choice: number): void => {
     answers.value = { ...answers.value, [at]: choice };
-    player.at.value += 1;
+    player.position.value += 1;
   };
-  const jump = (words: string, mark: 'isElection' | 'isFault') => {
-    const place = moments.findIndex((moment, i) => i > at && moment[mark]);
+  const jump = (label: string, mark: 'isElection' | 'isFault') => {
+    const index = moments.findIndex((moment, i) => i > at && moment[mark]);
     return (
-      <Button disabled={place < 0} onClick={() => player.go(place)}>
-        {words}
+      <Button disabled={index < 0} onClick={() => player.seek(index)}>
+        {label}
       </Button>
     );
   };
@@ -97,10 +97,10 @@ function LessonView({ lesson: { name, title, about, moments }, next }: LessonVie
       <header class="title">
         <h1>{title}</h1>
         <a href={hrefOf('learn')}>All lessons</a>
-        <Help>{about}</Help>
+        <HelpText>{about}</HelpText>
       </header>
       <div class="player" role="group" aria-label="Steps">
-        <StepButtons player={player} back="Previous step" on="Next step" />
+        <StepButtons player={player} previousTitle="Previous step" nextTitle="Next step" />
         {jump('Next election', 'isElection')}
         {jump('Next fault', 'isFault')}
         <span class="help">
@@ -109,14 +109,16 @@ function LessonView({ lesson: { name, title, about, moments }, next }: LessonVie
       </div>
       <div class="moment">
         <div aria-live="polite" aria-atomic="true">
-          {before?.question ? <Verdict question={before.question} choice={answers.value[at - 1]} /> : null}
-          <p class="sentence">{now.sentence}</p>
-          {now.why !== '' && <p class="why">{now.why}</p>}
-          {now.question !== null && <h2>{now.question.text}</h2>}
+          {previous?.question ? (
+            <AnswerFeedback question={previous.question} choice={answers.value[at - 1]} />
+          ) : null}
+          <p class="sentence">{current.sentence}</p>
+          {current.why !== '' && <p class="why">{current.why}</p>}
+          {current.question !== null && <h2>{current.question.text}</h2>}
         </div>
-        {now.question !== null && (
-          <div class="answers" role="group" aria-label={now.question.text}>
-            {now.question.answers.map((text, i) => (
+        {current.question !== null && (
+          <div class="answers" role="group" aria-label={current.question.text}>
+            {current.question.answers.map((text, i) => (
               <Button key={text} aria-pressed={answers.value[at] === i} onClick={() => answer(i)}>
                 {text}
               </Button>
@@ -129,15 +131,21 @@ function LessonView({ lesson: { name, title, about, moments }, next }: LessonVie
           </p>
         )}
       </div>
-      <MomentView now={now} before={before} />
-      <TryLive lesson={name} />
+      <MomentView now={current} before={previous} />
+      <LiveDemoPanel lesson={name} />
     </section>
   );
 }
 
-function Verdict({ question, choice }: { readonly question: Question; readonly choice: number | undefined }) {
+function AnswerFeedback({
+  question,
+  choice,
+}: {
+  readonly question: Question;
+  readonly choice: number | undefined;
+}) {
   const { answers, right, fails } = question;
-  const [kind, words] =
+  const [kind, label] =
     choice === undefined
       ? ['', 'The answer is:']
       : choice === right
@@ -145,23 +153,23 @@ function Verdict({ question, choice }: { readonly question: Question; readonly c
         : ['wrong', 'Incorrect.'];
   return (
     <p class={`solution ${kind}`}>
-      <b>{words}</b> {kind === 'wrong' && `${fails[choice ?? 0]} The answer is: `}
+      <b>{label}</b> {kind === 'wrong' && `${fails[choice ?? 0]} The answer is: `}
       {answers[right]}
     </p>
   );
 }
 
 /** Steps with the arrow keys, unless the focused element uses them itself. */
-function useArrowKeys(move: (by: number) => void): void {
+function useArrowKeys(move: (direction: number) => void): void {
   useLayoutEffect(() => {
     const onKey = (event: KeyboardEvent): void => {
       const { target, altKey, ctrlKey, metaKey } = event;
-      const by = directionOf(event);
-      const isTaken =
+      const direction = directionOf(event);
+      const isHandledByTarget =
         target instanceof Element && target.closest('input, textarea, select, [tabindex="0"]') !== null;
-      if (by === undefined || isTaken || altKey || ctrlKey || metaKey) return;
+      if (direction === undefined || isHandledByTarget || altKey || ctrlKey || metaKey) return;
       event.preventDefault();
-      move(by);
+      move(direction);
     };
     document.addEventListener('keydown', onKey);
     return () => document.removeEventListener('keydown', onKey);

@@ -1,38 +1,38 @@
 /** Reproduces a lesson's fault on a local test cluster. */
 import { ActivePartitions } from '../faults/partition-buttons.js';
-import { type Sides, cut } from '../faults/partitions.js';
+import { type PartitionGroups, injectPartition } from '../faults/partitions.js';
 import { leadership, members } from '../state/cluster.js';
-import { injectFault, local } from '../state/local.js';
+import { injectFault, localCluster } from '../state/local.js';
 import { hrefOf } from '../state/route.js';
 import { Button } from '../ui/controls.js';
 import { useAsyncTask } from '../ui/hooks.js';
-import { Help, Problem } from '../ui/text.js';
+import { HelpText, ErrorMessage } from '../ui/text.js';
 
 /** Reproduces the lesson on the live cluster with one click. */
-export function TryLive({ lesson }: { readonly lesson: string }) {
-  const { isBusy, problem, run } = useAsyncTask();
-  if (local.value === null) return null;
+export function LiveDemoPanel({ lesson }: { readonly lesson: string }) {
+  const { isBusy, errorMessage, run } = useAsyncTask();
+  if (localCluster.value === null) return null;
   const demo = liveDemos()[lesson];
   return (
     <section class="live-demo" aria-label="On this cluster">
       <h2>Try it on this cluster</h2>
       {demo === undefined ? (
-        <Help>{LEFT_OUT[lesson] ?? 'There is currently no leader.'}</Help>
+        <HelpText>{UNAVAILABLE_REASONS[lesson] ?? 'There is currently no leader.'}</HelpText>
       ) : (
         <p>
           <Button disabled={isBusy.value} onClick={() => run(demo.run)}>
             {demo.title}
           </Button>{' '}
-          {demo.ending} <a href={hrefOf('protocol')}>Watch the replicas</a> meanwhile.
+          {demo.recoveryHint} <a href={hrefOf('protocol')}>Watch the replicas</a> meanwhile.
         </p>
       )}
-      <Problem text={problem.value} />
+      <ErrorMessage text={errorMessage.value} />
       <ActivePartitions />
     </section>
   );
 }
 
-const LEFT_OUT: Readonly<Record<string, string>> = {
+const UNAVAILABLE_REASONS: Readonly<Record<string, string>> = {
   'lost-promise':
     'This cannot be reproduced here, because the replicas of this cluster do not have that bug.',
   'highest-ballot':
@@ -44,7 +44,7 @@ const LEFT_OUT: Readonly<Record<string, string>> = {
 export interface LiveDemo {
   readonly title: string;
   /** How it ends. */
-  readonly ending: string;
+  readonly recoveryHint: string;
   readonly run: () => Promise<void>;
 }
 
@@ -55,20 +55,20 @@ function liveDemos(): Readonly<Record<string, LiveDemo>> {
   const others = ids.filter((id) => id !== leader);
   const [first = 0] = others;
   if (leader === 0 || first === 0) return {};
-  const cutting = (title: string, sides: Sides): LiveDemo => ({
+  const partitionDemo = (title: string, sides: PartitionGroups): LiveDemo => ({
     title,
-    ending: 'The partition heals after 30 s.',
-    run: () => cut(sides),
+    recoveryHint: 'The partition heals after 30 s.',
+    run: () => injectPartition(sides),
   });
   return {
-    minority: cutting(`Partition replica ${leader}, the leader, from the others`, [[leader], others]),
-    duel: cutting(
+    minority: partitionDemo(`Partition replica ${leader}, the leader, from the others`, [[leader], others]),
+    duel: partitionDemo(
       'Isolate every replica, so that all of them campaign afterward',
       ids.map((id) => [id]),
     ),
     'half-accepted': {
       title: `Kill replica ${leader}, the leader`,
-      ending: 'Use “Restart” in the Cluster view to start it again.',
+      recoveryHint: 'Use “Restart” in the Cluster view to start it again.',
       run: () => injectFault({ do: 'kill', replica: leader }),
     },
   };

@@ -61,7 +61,7 @@ export function DisksView({ now: { replicas, chosen }, before, title }: DisksPro
           </thead>
           <tbody>
             {replicas.map((replica) => (
-              <Disk
+              <DiskRow
                 key={replica.id}
                 replica={replica}
                 slots={chosen.map(({ slot }) => slot)}
@@ -82,7 +82,7 @@ interface DiskProps {
   readonly before: LessonReplica | undefined;
 }
 
-function Disk({ replica: { id, state, cutFrom, promised, log }, slots, before }: DiskProps) {
+function DiskRow({ replica: { id, state, cutFrom, promised, log }, slots, before }: DiskProps) {
   return (
     <tr class={state}>
       <th scope="row">
@@ -99,7 +99,7 @@ function Disk({ replica: { id, state, cutFrom, promised, log }, slots, before }:
         const isNew = before !== undefined && (entry?.value !== old?.value || entry?.ballot !== old?.ballot);
         return (
           <td key={slot} class={isNew ? 'new' : ''}>
-            {entry && <Logged {...entry} />}
+            {entry && <LogEntryCell {...entry} />}
           </td>
         );
       })}
@@ -107,7 +107,7 @@ function Disk({ replica: { id, state, cutFrom, promised, log }, slots, before }:
   );
 }
 
-function Logged({ value, ballot, isKnown }: LogEntry) {
+function LogEntryCell({ value, ballot, isKnown }: LogEntry) {
   return (
     <>
       <b>

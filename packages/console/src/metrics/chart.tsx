@@ -2,40 +2,40 @@
 import { useSignal } from '@preact/signals';
 import { useEffect, useRef } from 'preact/hooks';
 import UPlot from 'uplot';
-import { clock } from '../ui/format.js';
+import { formatTime } from '../ui/format.js';
 import { theme } from '../ui/theme.js';
-import type { PastProblem } from './incidents.js';
-import type { Curve } from './time-series.js';
+import type { Incident } from './incidents.js';
+import type { TimeSeries } from './time-series.js';
 
 interface ChartProps {
   readonly title: string;
-  readonly at: readonly number[];
+  readonly timesMs: readonly number[];
   /** The data series, by name. */
-  readonly curves: Readonly<Record<string, Curve>>;
-  readonly problems: readonly PastProblem[];
-  readonly show: (value: number) => string;
+  readonly series: Readonly<Record<string, TimeSeries>>;
+  readonly incidents: readonly Incident[];
+  readonly format: (value: number) => string;
 }
 
 const HEIGHT = 150;
-const INSTANT = ['no-leader', 'new-leader'];
+const INSTANT_INCIDENTS = ['no-leader', 'new-leader'];
 
 /** A chart of the last hour, with elections as vertical lines and faults as shaded areas. */
-export function Chart({ title, at, curves, problems, show }: ChartProps) {
-  const lines = Object.entries(curves);
-  const place = useRef<HTMLDivElement>(null);
+export function Chart({ title, timesMs, series, incidents, format }: ChartProps) {
+  const lines = Object.entries(series);
+  const container = useRef<HTMLDivElement>(null);
   const legend = useRef<HTMLParagraphElement>(null);
   const width = useSignal(0);
   /** The index of the sample under the pointer, or null for the latest. */
-  const chosen = useSignal<number | null>(null);
+  const hoveredIndex = useSignal<number | null>(null);
   useEffect(() => {
     const observer = new ResizeObserver(([entry]) => {
       width.value = Math.floor(entry?.contentRect.width ?? 0);
     });
-    if (place.current !== null) observer.observe(place.current);
+    if (container.current !== null) observer.observe(container.current);
     return () => observer.disconnect();
   }, []);
   useEffect(() => {
-    if (place.current === null || legend.current === null || width.value === 0) return undefined;
+    if (container.current === null || legend.current === null || width.value === 0) return undefined;
     // A canvas cannot use the page's CSS colors directly.
     const colors = [...legend.current.querySelectorAll('i')].map((mark) => getComputedStyle(mark).color);
     const muted = getComputedStyle(legend.current).color;
@@ -58,32 +58,32 @@ export function Chart({ title, at, curves, problems, show }: ChartProps) {
             incrs: [1, 2, 5, 10, 20].map((minutes) => minutes * 60),
             grid: { show: false },
             ticks: { show: false },
-            values: (_, all) => all.map((s) => clock(s * 1_000).replace(/:\d\d(?=\D*$)/, '')),
+            values: (_, all) => all.map((s) => formatTime(s * 1_000).replace(/:\d\d(?=\D*$)/, '')),
           },
           {
             stroke: muted,
             size: 64,
             grid: { stroke: muted, width: 0.15 },
             ticks: { show: false },
-            values: (_, all) => all.map(show),
+            values: (_, all) => all.map(format),
           },
         ],
         scales: { y: { range: (_, __, max) => [0, Math.max(max, 1) * 1.1] } },
         hooks: {
-          drawClear: [(chart) => drawProblems(chart, problems, fault)],
+          drawClear: [(chart) => drawIncidents(chart, incidents, fault)],
           setCursor: [
             ({ cursor }) => {
-              chosen.value = cursor.idx ?? null;
+              hoveredIndex.value = cursor.idx ?? null;
             },
           ],
         },
       },
-      [at.map((ms) => ms / 1_000), ...lines.map(([, values]) => [...values])],
-      place.current,
+      [timesMs.map((ms) => ms / 1_000), ...lines.map(([, values]) => [...values])],
+      container.current,
     );
     return () => chart.destroy();
-  }, [width.value, at, theme.value]);
-  const index = chosen.value ?? at.length - 1;
+  }, [width.value, timesMs, theme.value]);
+  const index = hoveredIndex.value ?? timesMs.length - 1;
   return (
     <figure aria-label={title}>
       <figcaption>
@@ -91,31 +91,31 @@ export function Chart({ title, at, curves, problems, show }: ChartProps) {
         <p class="chart-legend" ref={legend}>
           {lines.map(([name, values], i) => (
             <span key={name}>
-              <i class={`line-${i}`} /> {name} <b>{valueText(values[index], show)}</b>
+              <i class={`line-${i}`} /> {name} <b>{valueText(values[index], format)}</b>
             </span>
           ))}
           <span>
-            <i class="fault" /> {chosen.value === null ? 'now' : clock(at[index] ?? 0)}
+            <i class="fault" /> {hoveredIndex.value === null ? 'now' : formatTime(timesMs[index] ?? 0)}
           </span>
         </p>
       </figcaption>
-      <div class="chart" ref={place} aria-hidden="true" />
+      <div class="chart" ref={container} aria-hidden="true" />
     </figure>
   );
 }
 
-function valueText(value: number | null | undefined, show: (value: number) => string): string {
-  return typeof value === 'number' ? show(value) : '–';
+function valueText(value: number | null | undefined, format: (value: number) => string): string {
+  return typeof value === 'number' ? format(value) : '–';
 }
 
-function drawProblems(chart: UPlot, problems: readonly PastProblem[], color: string): void {
+function drawIncidents(chart: UPlot, incidents: readonly Incident[], color: string): void {
   const { ctx, bbox } = chart;
   const x = (ms: number): number =>
     Math.min(Math.max(chart.valToPos(ms / 1_000, 'x', true), bbox.left), bbox.left + bbox.width);
   ctx.save();
   ctx.fillStyle = color;
-  for (const { what, at, until } of problems) {
-    const isInstant = INSTANT.includes(what);
+  for (const { what, at, until } of incidents) {
+    const isInstant = INSTANT_INCIDENTS.includes(what);
     const [from, to] = [x(at), x(until ?? Date.now())];
     if (to <= bbox.left) continue;
     ctx.globalAlpha = isInstant ? 0.8 : 0.14;

@@ -1,7 +1,7 @@
 /** Merges the incidents that each replica observed, and describes them in sentences. Pure functions. */
-import { duration, shortTime } from '../ui/format.js';
+import { formatDuration, formatLatency } from '../ui/format.js';
 
-export interface PastProblem {
+export interface Incident {
   readonly what: string;
   readonly replica: number;
   readonly at: number;
@@ -13,42 +13,42 @@ export interface PastProblem {
   readonly other?: number;
 }
 
-interface ReportedProblem extends PastProblem {
-  readonly by: number;
+interface ReportedIncident extends Incident {
+  readonly reporter: number;
 }
 
 /** Replicas observe the same incident at slightly different times. */
 const OVERLAP_TOLERANCE_MS = 5_000;
 
-function overlap(a: PastProblem, b: PastProblem): boolean {
-  const end = ({ until }: PastProblem): number => (until ?? Number.POSITIVE_INFINITY) + OVERLAP_TOLERANCE_MS;
+function overlap(a: Incident, b: Incident): boolean {
+  const end = ({ until }: Incident): number => (until ?? Number.POSITIVE_INFINITY) + OVERLAP_TOLERANCE_MS;
   return a.at <= end(b) && b.at <= end(a);
 }
 
 /** The newest first. */
-export function pastProblems(
-  replicas: readonly { readonly id: number; readonly problems: readonly PastProblem[] }[],
-): PastProblem[] {
-  const all: ReportedProblem[] = replicas.flatMap(({ id, problems }) =>
-    problems.map((problem) => ({ ...problem, by: id })),
+export function mergeIncidents(
+  replicas: readonly { readonly id: number; readonly problems: readonly Incident[] }[],
+): Incident[] {
+  const all: ReportedIncident[] = replicas.flatMap(({ id, problems }) =>
+    problems.map((incident) => ({ ...incident, reporter: id })),
   );
   const reporters = replicas.map(({ id }) => id);
-  const corroborated = all.flatMap((problem) => {
-    const against = reporters.filter((id) => contradicts(id, problem, all)).length;
-    return corroborate(problem, all, against);
+  const corroborated = all.flatMap((incident) => {
+    const contradicting = reporters.filter((id) => contradicts(id, incident, all)).length;
+    return corroborate(incident, all, contradicting);
   });
-  const merged: PastProblem[] = [];
-  for (const { by: _, ...problem } of corroborated.sort((a, b) => a.at - b.at)) {
+  const merged: Incident[] = [];
+  for (const { reporter: _, ...incident } of corroborated.sort((a, b) => a.at - b.at)) {
     const i = merged.findLastIndex(
       (each) =>
-        each.what === problem.what &&
-        each.replica === problem.replica &&
-        each.other === problem.other &&
-        overlap(each, problem),
+        each.what === incident.what &&
+        each.replica === incident.replica &&
+        each.other === incident.other &&
+        overlap(each, incident),
     );
     const known = merged[i];
-    if (known === undefined) merged.push(problem);
-    else merged[i] = joined(known, problem);
+    if (known === undefined) merged.push(incident);
+    else merged[i] = mergeReports(known, incident);
   }
   return merged.reverse();
 }
@@ -58,49 +58,64 @@ export function pastProblems(
  * the reports of the others take precedence.
  */
 function corroborate(
-  problem: ReportedProblem,
-  all: readonly ReportedProblem[],
-  against: number,
-): readonly ReportedProblem[] {
-  const { what, replica, by } = problem;
-  const same = (each: ReportedProblem): boolean =>
-    each.what === what && each.replica === replica && overlap(each, problem);
-  const saying = new Set(all.filter(same).map((each) => each.by)).size;
-  if (what === 'no-leader') return saying > against ? [problem] : [];
-  if (what !== 'silent') return [problem];
-  const sayingSilent = (id: number): number =>
-    all.filter((each) => each.what === 'silent' && each.replica === id && overlap(each, problem)).length;
-  if (sayingSilent(by) > sayingSilent(replica)) return [];
-  if (saying > against) return [problem];
-  return [{ ...problem, what: 'apart', replica: Math.min(by, replica), other: Math.max(by, replica) }];
+  incident: ReportedIncident,
+  all: readonly ReportedIncident[],
+  contradicting: number,
+): readonly ReportedIncident[] {
+  const { what, replica, reporter } = incident;
+  const same = (each: ReportedIncident): boolean =>
+    each.what === what && each.replica === replica && overlap(each, incident);
+  const confirming = new Set(all.filter(same).map((each) => each.reporter)).size;
+  if (what === 'no-leader') return confirming > contradicting ? [incident] : [];
+  if (what !== 'silent') return [incident];
+  const countUnreachableReports = (id: number): number =>
+    all.filter((each) => each.what === 'silent' && each.replica === id && overlap(each, incident)).length;
+  if (countUnreachableReports(reporter) > countUnreachableReports(replica)) return [];
+  if (confirming > contradicting) return [incident];
+  return [
+    { ...incident, what: 'apart', replica: Math.min(reporter, replica), other: Math.max(reporter, replica) },
+  ];
 }
 
 /** True if this replica was running throughout and did not observe the incident. */
-function contradicts(id: number, problem: ReportedProblem, all: readonly ReportedProblem[]): boolean {
-  const own = all.filter(({ by }) => by === id);
-  const wasThere = own.every(({ what, at }) => what !== 'started' || at + OVERLAP_TOLERANCE_MS < problem.at);
-  const isSeen = own.some(
-    (each) =>
-      overlap(each, problem) &&
-      (each.what === problem.what
-        ? each.replica === problem.replica
-        : problem.what === 'no-leader' && each.what === 'new-leader'),
+function contradicts(id: number, incident: ReportedIncident, all: readonly ReportedIncident[]): boolean {
+  const ownReports = all.filter(({ reporter }) => reporter === id);
+  const wasRunning = ownReports.every(
+    ({ what, at }) => what !== 'started' || at + OVERLAP_TOLERANCE_MS < incident.at,
   );
-  return wasThere && !isSeen && id !== problem.replica;
+  const wasObserved = ownReports.some(
+    (each) =>
+      overlap(each, incident) &&
+      (each.what === incident.what
+        ? each.replica === incident.replica
+        : incident.what === 'no-leader' && each.what === 'new-leader'),
+  );
+  return wasRunning && !wasObserved && id !== incident.replica;
 }
 
-function joined(a: PastProblem, b: PastProblem): PastProblem {
+function mergeReports(a: Incident, b: Incident): Incident {
   const until = a.until === null || b.until === null ? null : Math.max(a.until, b.until);
   // Only the leader has the reason for its campaign.
   return { ...a, ...(b.why ? b : {}), at: Math.min(a.at, b.at), until };
 }
 
 /** What happened, and how it ended. */
-export function told({ what, replica, at, until, leader = 0, why = '', other }: PastProblem): string {
-  const lasted = until === null ? '' : until - at < 1_000 ? shortTime(until - at) : duration(until - at);
+export function describeIncident({
+  what,
+  replica,
+  at,
+  until,
+  leader = 0,
+  why = '',
+  other,
+}: Incident): string {
+  const lasted =
+    until === null ? '' : until - at < 1_000 ? formatLatency(until - at) : formatDuration(until - at);
   const because = why === '' ? '' : `, because ${why}`;
-  const state = (who: string, how: string): string =>
-    until === null ? `${who} has been ${how} since then.` : `${who} was ${how} for ${lasted}.`;
+  const state = (subject: string, condition: string): string =>
+    until === null
+      ? `${subject} has been ${condition} since then.`
+      : `${subject} was ${condition} for ${lasted}.`;
   switch (what) {
     case 'no-leader':
       return until === null

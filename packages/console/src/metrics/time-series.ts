@@ -1,9 +1,9 @@
 /**
  * Aggregates the last hour of metrics from all replicas (`GET /v1/hour`) into chart series. Pure functions.
  */
-import type { PastProblem } from './incidents.js';
+import type { Incident } from './incidents.js';
 
-export interface ReplicaHour {
+export interface ReplicaMetrics {
   readonly id: number;
   readonly spanMs: number;
   readonly boundsMs: readonly number[];
@@ -17,19 +17,19 @@ export interface ReplicaHour {
   }[];
   readonly disk: { readonly freeBytes: number; readonly totalBytes: number } | null;
   readonly freeBytes: readonly (readonly [atMs: number, bytes: number])[];
-  readonly problems: readonly PastProblem[];
+  readonly problems: readonly Incident[];
 }
 
 /** A time series. A sample is null if there is no data or there were no requests. */
-export type Curve = readonly (number | null)[];
+export type TimeSeries = readonly (number | null)[];
 
-export interface Curves {
+export interface RequestSeries {
   readonly at: readonly number[];
-  readonly changes: Curve;
-  readonly reads: Curve;
-  readonly failed: Curve;
-  readonly p50: Curve;
-  readonly p99: Curve;
+  readonly changes: TimeSeries;
+  readonly reads: TimeSeries;
+  readonly failed: TimeSeries;
+  readonly p50: TimeSeries;
+  readonly p99: TimeSeries;
 }
 
 const HOUR_MS = 3_600_000;
@@ -40,20 +40,23 @@ const SHOWN_MIN_MS = 120_000;
  * `lostRows` holds the request metrics of replicas from before they crashed or restarted, as retained by the other
  * replicas.
  */
-export function curvesOf(replicas: readonly ReplicaHour[], lostRows: ReplicaHour['rows'] = []): Curves {
+export function requestSeriesOf(
+  replicas: readonly ReplicaMetrics[],
+  lostRows: ReplicaMetrics['rows'] = [],
+): RequestSeries {
   const [first] = replicas;
   const newest = Math.max(...replicas.map(({ rows }) => rows.at(-1)?.at ?? 0));
   if (first === undefined || newest === 0)
     return { at: [], changes: [], reads: [], failed: [], p50: [], p99: [] };
   const { spanMs, boundsMs } = first;
-  const byTime = new Map<number, ReplicaHour['rows'][number][]>();
+  const byTime = new Map<number, ReplicaMetrics['rows'][number][]>();
   for (const row of [...lostRows, ...replicas.flatMap(({ rows }) => rows)])
     byTime.set(row.at, [...(byTime.get(row.at) ?? []), row]);
   const oldest = Math.min(...byTime.keys());
   const length = Math.min(HOUR_MS, Math.max(SHOWN_MIN_MS, newest - oldest + spanMs)) / spanMs;
   const at = Array.from({ length }, (_, i) => newest - (length - 1 - i) * spanMs);
   const rows = at.map((time) => byTime.get(time) ?? []);
-  const rate = (field: 'changes' | 'reads' | 'failed'): Curve =>
+  const rate = (field: 'changes' | 'reads' | 'failed'): TimeSeries =>
     rows.map((all) => (all.length === 0 ? null : (sum(all.map((row) => row[field] ?? 0)) * 1_000) / spanMs));
   const times = rows.map((all) => [...boundsMs, 0].map((_, i) => sum(all.map((row) => row.times[i] ?? 0))));
   return {
@@ -73,9 +76,9 @@ export function curvesOf(replicas: readonly ReplicaHour[], lostRows: ReplicaHour
 export function percentile(
   counts: readonly number[],
   boundsMs: readonly number[],
-  share: number,
+  fraction: number,
 ): number | null {
-  let left = sum(counts) * share;
+  let left = sum(counts) * fraction;
   if (left === 0) return null;
   for (const [i, count] of counts.entries()) {
     const [from = 0, to = from] = [boundsMs[i - 1], boundsMs[i]];
@@ -94,13 +97,15 @@ const YEAR_MS = 365 * 86_400_000;
  * are too few samples. The trend is the median of the slopes between all pairs of samples (the Theil-Sen estimator), so
  * one large file does not create a trend.
  */
-export function fullAt(
-  { freeBytes, disk }: Pick<ReplicaHour, 'freeBytes' | 'disk'>,
+export function forecastDiskFullAt(
+  { freeBytes, disk }: Pick<ReplicaMetrics, 'freeBytes' | 'disk'>,
   nowMs: number,
 ): number | null {
   if (disk === null || freeBytes.length < TREND_SAMPLES_MIN) return null;
   const slopes = freeBytes
-    .flatMap(([at, bytes], i) => freeBytes.slice(i + 1).map(([later, then]) => (then - bytes) / (later - at)))
+    .flatMap(([at, bytes], i) =>
+      freeBytes.slice(i + 1).map(([laterAt, laterBytes]) => (laterBytes - bytes) / (laterAt - at)),
+    )
     .sort((a, b) => a - b);
   const slope = slopes[slopes.length >> 1] ?? 0;
   const leftMs = slope < 0 ? -disk.freeBytes / slope : Number.POSITIVE_INFINITY;

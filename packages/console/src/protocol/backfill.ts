@@ -1,14 +1,14 @@
 /** Fills the board with the slots from before the page was opened (`GET /v1/slots`). */
-import { allLines } from '../api/streams.js';
+import { readAllLines } from '../api/streams.js';
 import type { Board } from './board.js';
-import { applyLine, type SlotLine } from './slot-lines.js';
+import { applySlotLine, type SlotLine } from './slot-lines.js';
 
 const SLOTS = 30;
 
 /** Does nothing if the replica lacks this endpoint, as in release 0.1.0. */
 export async function backfill(board: Board): Promise<void> {
   try {
-    for (const line of await allLines<SlotLine>(`/v1/slots?last=${SLOTS}`)) applyLine(board, line);
+    for (const line of await readAllLines<SlotLine>(`/v1/slots?last=${SLOTS}`)) applySlotLine(board, line);
   } catch {
     // If past slots cannot be read, the board starts from the present.
   }

@@ -4,7 +4,7 @@
  * causal order, but some may be missing.
  */
 import { type Stage, STAGES, type Step } from './step.js';
-import { commandWord, KEEP_ALIVE_LABELS } from './step-text.js';
+import { describeCommand, KEEP_ALIVE_LABELS } from './step-text.js';
 
 /** The time at which a replica reached each stage of a slot, in ms. */
 export type Cell = Partial<Record<Stage, number>>;
@@ -28,7 +28,7 @@ export class SlotColumn {
   constructor(
     readonly slot: number,
     public at: number,
-    readonly place = at,
+    readonly sortKey = at,
   ) {}
 }
 
@@ -45,13 +45,13 @@ export class ElectionColumn {
     readonly ballot: string,
     readonly candidate: number,
     public at: number,
-    readonly place = at,
+    readonly sortKey = at,
   ) {}
 }
 
 export type Column = SlotColumn | ElectionColumn;
 
-export class Row {
+export class BoardRow {
   /** 0: none is known. */
   leader = 0;
 
@@ -74,29 +74,29 @@ export function isKeepAlive(column: Column): boolean {
 
 /** The maximum number of keep-alive columns retained, so that they do not evict the rest. */
 const KEEP_ALIVE_COLUMNS_MAX = 15;
-const REQUESTS_KEPT = 2_000;
+const REQUESTS_MAX = 2_000;
 
 export class Board {
-  readonly rows = new Map<number, Row>();
-  readonly #kept: number;
+  readonly rows = new Map<number, BoardRow>();
+  readonly #columnsMax: number;
   readonly #slots = new Map<number, SlotColumn>();
   readonly #elections = new Map<string, ElectionColumn>();
   /** A summary of each request, by request name. */
   readonly #requests = new Map<string, string>();
 
   /** @param kept the maximum number of columns retained */
-  constructor(ids: Iterable<number> = [], kept = 60) {
-    this.#kept = kept;
+  constructor(ids: Iterable<number> = [], columnsMax = 60) {
+    this.#columnsMax = columnsMax;
     for (const id of ids) this.row(id);
   }
 
   /** The columns, in the order in which they began. */
   get columns(): Column[] {
-    return [...this.#slots.values(), ...this.#elections.values()].sort((a, b) => a.place - b.place);
+    return [...this.#slots.values(), ...this.#elections.values()].sort((a, b) => a.sortKey - b.sortKey);
   }
 
-  row(id: number): Row {
-    const found = this.rows.get(id) ?? new Row(id);
+  row(id: number): BoardRow {
+    const found = this.rows.get(id) ?? new BoardRow(id);
     this.rows.set(id, found);
     return found;
   }
@@ -104,7 +104,7 @@ export class Board {
   apply(step: Step): void {
     const { type, replica = 0, slot } = step;
     if (replica > 0 && type !== 'message') this.#onReplica(this.row(replica), step);
-    if (type === 'received' && step.request !== undefined) this.#remember(step.request, step);
+    if (type === 'received' && step.request !== undefined) this.#recordRequest(step.request, step);
     if (slot !== undefined && type !== 'message') this.#onSlot(this.#slotColumn(slot, step.at), step);
     if (step.ballot !== undefined && ['probing', 'preparing', 'leading', 'promised'].includes(type))
       this.#onElection(step.ballot, step);
@@ -112,14 +112,14 @@ export class Board {
   }
 
   /** Backfills stage times from before the page was opened. Steps that the page received live take precedence. */
-  remember(slot: number, replica: number, cell: Cell): void {
+  backfillCell(slot: number, replica: number, cell: Cell): void {
     const column = this.#slots.get(slot);
     column?.cells.set(replica, { ...cell, ...column.cells.get(replica) });
     if (cell.applied !== undefined) this.#onApplied(replica, slot);
   }
 
   /** Backfills an election step from before the page was opened. */
-  rememberElection(step: Step): void {
+  backfillElection(step: Step): void {
     if (step.ballot !== undefined) this.#onElection(step.ballot, step);
     this.#evict();
   }
@@ -132,7 +132,7 @@ export class Board {
    * True if a replica must have progressed further in a slot than it has reported. Either it has applied a later slot,
    * or it is the leader and the other replicas' steps show that the slot was proposed or chosen.
    */
-  isUntold(column: SlotColumn, id: number): boolean {
+  isUnreported(column: SlotColumn, id: number): boolean {
     const cell = column.cells.get(id);
     if (cell?.applied !== undefined) return false;
     if ((this.rows.get(id)?.appliedThrough ?? 0) > column.slot) return true;
@@ -146,7 +146,7 @@ export class Board {
     row.appliedThrough = Math.max(row.appliedThrough, slot);
   }
 
-  #onReplica(row: Row, { type, leader = 0, role = '' }: Step): void {
+  #onReplica(row: BoardRow, { type, leader = 0, role = '' }: Step): void {
     row.stopped = type === 'stopped';
     if (type === 'following') row.leader = leader;
     if (type === 'leading') row.leader = row.id;
@@ -202,15 +202,15 @@ export class Board {
     return column;
   }
 
-  #remember(name: string, { kind = '', key }: Step): void {
-    this.#requests.set(name, commandWord(kind, key));
+  #recordRequest(name: string, { kind = '', key }: Step): void {
+    this.#requests.set(name, describeCommand(kind, key));
     const [oldest] = this.#requests.keys();
-    if (this.#requests.size > REQUESTS_KEPT && oldest !== undefined) this.#requests.delete(oldest);
+    if (this.#requests.size > REQUESTS_MAX && oldest !== undefined) this.#requests.delete(oldest);
   }
 
   /** Drops a column if there are too many. */
   #evict(): void {
-    if (this.#slots.size + this.#elections.size <= this.#kept) return;
+    if (this.#slots.size + this.#elections.size <= this.#columnsMax) return;
     const all = this.columns;
     const keepAlives = all.filter(isKeepAlive);
     const oldest = keepAlives.length > KEEP_ALIVE_COLUMNS_MAX ? keepAlives[0] : all[0];
@@ -223,7 +223,7 @@ export class Board {
  * Returns the stage that a replica has reached in a slot, or null for none. A value that is not yet on its disk counts
  * only as accepted, even if the leader has already announced that it is chosen.
  */
-export function furthest(cell: Cell | undefined): Stage | null {
+export function stageOf(cell: Cell | undefined): Stage | null {
   if (cell !== undefined && cell.durable === undefined && STAGES.some((stage) => cell[stage] !== undefined))
     return 'accepted';
   return STAGES.findLast((stage) => cell?.[stage] !== undefined) ?? null;

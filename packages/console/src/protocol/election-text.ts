@@ -1,11 +1,11 @@
 /** Describes the course of an election in sentences. Pure function. */
-import { clock, shortTime } from '../ui/format.js';
+import { formatTime, formatLatency } from '../ui/format.js';
 import type { ElectionColumn } from './board.js';
 
 /**
  * `voters` is the number of voting replicas; the board may show others too. `leader` is the current leader, if known.
  */
-export function electionStory(
+export function describeElection(
   { candidate, at, wonAt, phase, promises }: ElectionColumn,
   voters: number,
   leader = 0,
@@ -20,7 +20,7 @@ export function electionStory(
         ? 'No promise from another replica has been reported.'
         : `${others.length === 1 ? 'Replica' : 'Replicas'} ${others.join(' and ')} promised. With its own promise, that makes ${others.length + 1} of ${voters}.`;
   if (wonAt !== null)
-    return `${promised} It has been the leader since ${clock(wonAt)}: the election took ${shortTime(wonAt - at)}.`;
+    return `${promised} It has been the leader since ${formatTime(wonAt)}: the election took ${formatLatency(wonAt - at)}.`;
   if (leader === candidate) return `${promised} It is now the leader, possibly with a later ballot.`;
   return phase === 'lost' || leader !== 0
     ? `${promised} It lost the election: another candidate received promises from a majority.`

@@ -11,7 +11,7 @@ import type { Step } from './step.js';
 
 export const board = new Board();
 /** The latest steps, for the sequence diagram. */
-export const recent: Step[] = [];
+export const recentSteps: Step[] = [];
 const RECENT_MAX = 1_000;
 /** Changes when the board has to be drawn again. */
 export const version = signal(0);
@@ -19,7 +19,7 @@ export const version = signal(0);
 export const isFrozen = signal(false);
 
 let frame = 0;
-const draw = (): void => {
+const scheduleRender = (): void => {
   frame ||= requestAnimationFrame(() => {
     frame = 0;
     version.value += 1;
@@ -27,40 +27,41 @@ const draw = (): void => {
 };
 
 const BUFFERED_STEPS_MAX = 20_000;
-let waiting: Step[] = [];
+let bufferedSteps: Step[] = [];
 
 onSteps((steps) => {
-  waiting.push(...steps);
-  if (!isFrozen.value) add();
-  else if (waiting.length > BUFFERED_STEPS_MAX) waiting = waiting.slice(-BUFFERED_STEPS_MAX);
+  bufferedSteps.push(...steps);
+  if (!isFrozen.value) applyBufferedSteps();
+  else if (bufferedSteps.length > BUFFERED_STEPS_MAX)
+    bufferedSteps = bufferedSteps.slice(-BUFFERED_STEPS_MAX);
 });
 
 effect(() => {
-  if (!isFrozen.value) add();
+  if (!isFrozen.value) applyBufferedSteps();
 });
 
 effect(() => {
-  for (const step of pastElections.value) board.rememberElection(step);
-  draw();
+  for (const step of pastElections.value) board.backfillElection(step);
+  scheduleRender();
 });
 
-function add(): void {
-  for (const step of waiting) board.apply(step);
-  recent.push(...waiting.slice(-RECENT_MAX));
-  recent.splice(0, recent.length - RECENT_MAX);
-  waiting = [];
-  draw();
+function applyBufferedSteps(): void {
+  for (const step of bufferedSteps) board.apply(step);
+  recentSteps.push(...bufferedSteps.slice(-RECENT_MAX));
+  recentSteps.splice(0, recentSteps.length - RECENT_MAX);
+  bufferedSteps = [];
+  scheduleRender();
 }
 
 effect(() => {
-  for (const { id, last, silent } of replicas.value.values()) {
+  for (const { id, lastEvent, silent } of replicas.value.values()) {
     const row = board.row(id);
-    row.leader = silent ? 0 : (last.status?.leader ?? 0);
+    row.leader = silent ? 0 : (lastEvent.status?.leader ?? 0);
     row.stopped = silent;
   }
-  draw();
+  scheduleRender();
 });
 
 effect(() => {
-  if (connection.value === 'open' && isAdmin.value) void backfill(board).then(draw);
+  if (connection.value === 'open' && isAdmin.value) void backfill(board).then(scheduleRender);
 });

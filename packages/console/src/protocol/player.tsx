@@ -5,59 +5,71 @@ import { Button } from '../ui/controls.js';
 
 export interface Player {
   /** The current position, from 0 to `last`. */
-  readonly at: Signal<number>;
+  readonly position: Signal<number>;
   readonly last: number;
   readonly playing: Signal<boolean>;
   /** True if the player generates further steps beyond the last one. */
-  readonly goesOn?: boolean;
+  readonly isOpenEnded?: boolean;
   /** Jumps to a position and pauses there. */
-  readonly go: (at: number) => void;
+  readonly seek: (position: number) => void;
 }
 
-/** @param stayMs how long autoplay stays at a position, or null to wait until the user advances it */
+/** @param dwellMs how long autoplay stays at a position, or null to wait until the user advances it */
 export function usePlayer(
   first: number,
   last: number,
-  plays: boolean,
-  stayMs: (at: number) => number | null,
+  autoplay: boolean,
+  dwellMs: (position: number) => number | null,
 ): Player {
-  const at = useSignal(first);
-  const playing = useSignal(plays);
-  const ms = playing.value && at.value < last ? stayMs(at.value) : null;
+  const position = useSignal(first);
+  const playing = useSignal(autoplay);
+  const ms = playing.value && position.value < last ? dwellMs(position.value) : null;
   useEffect(() => {
     if (ms === null) return undefined;
-    const timer = setTimeout(() => (at.value += 1), ms);
+    const timer = setTimeout(() => (position.value += 1), ms);
     return () => clearTimeout(timer);
-  }, [at.value, ms]);
-  const go = (to: number): void => {
+  }, [position.value, ms]);
+  const seek = (to: number): void => {
     playing.value = false;
-    at.value = Math.min(last, Math.max(0, to));
+    position.value = Math.min(last, Math.max(0, to));
   };
-  return { at, last, playing, go };
+  return { position, last, playing, seek };
 }
 
 interface StepButtonsProps {
   readonly player: Player;
   /** The titles of the buttons. */
-  readonly back: string;
-  readonly on: string;
+  readonly previousTitle: string;
+  readonly nextTitle: string;
 }
 
-export function StepButtons({ player: { at, last, playing, goesOn, go }, back, on }: StepButtonsProps) {
-  const isAtEnd = at.value >= last && !goesOn;
+export function StepButtons({
+  player: { position, last, playing, isOpenEnded, seek },
+  previousTitle,
+  nextTitle,
+}: StepButtonsProps) {
+  const isAtEnd = position.value >= last && !isOpenEnded;
   const play = (): void => {
     playing.value = isAtEnd || !playing.value;
-    if (isAtEnd) at.value = 0;
+    if (isAtEnd) position.value = 0;
   };
   return (
     <>
-      <Button title={`${back} (left arrow key)`} disabled={at.value === 0} onClick={() => go(at.value - 1)}>
+      <Button
+        title={`${previousTitle} (left arrow key)`}
+        disabled={position.value === 0}
+        onClick={() => seek(position.value - 1)}
+      >
         ◀ back
       </Button>
       <Button class="primary" onClick={play}>
         {isAtEnd ? 'Play again' : playing.value ? 'Pause' : 'Play'}
       </Button>
-      <Button title={`${on} (right arrow key)`} disabled={isAtEnd} onClick={() => go(at.value + 1)}>
+      <Button
+        title={`${nextTitle} (right arrow key)`}
+        disabled={isAtEnd}
+        onClick={() => seek(position.value + 1)}
+      >
         next ▶
       </Button>
     </>
@@ -70,20 +82,20 @@ export function directionOf({ key }: KeyboardEvent): number | undefined {
 }
 
 export function PlayerButtons({ player }: { readonly player: Player }) {
-  const { at, last, go } = player;
+  const { position, last, seek } = player;
   const onKey = (event: KeyboardEvent): void => {
     const move = directionOf(event);
     if (move === undefined || event.target instanceof HTMLInputElement) return;
     event.preventDefault();
-    go(at.value + move);
+    seek(position.value + move);
   };
   return (
     <div class="player" role="group" aria-label="Steps" onKeyDown={onKey}>
-      <Button title="First step" onClick={() => go(0)}>
+      <Button title="First step" onClick={() => seek(0)}>
         |◀
       </Button>
-      <StepButtons player={player} back="Previous step" on="Next step" />
-      <Button title="Last step" onClick={() => go(last)}>
+      <StepButtons player={player} previousTitle="Previous step" nextTitle="Next step" />
+      <Button title="Last step" onClick={() => seek(last)}>
         ▶|
       </Button>
       <input
@@ -91,11 +103,11 @@ export function PlayerButtons({ player }: { readonly player: Player }) {
         aria-label="Playback position"
         min={0}
         max={last}
-        value={at.value}
-        onInput={({ currentTarget }) => go(Number(currentTarget.value))}
+        value={position.value}
+        onInput={({ currentTarget }) => seek(Number(currentTarget.value))}
       />
       <span class="help">
-        {at.value} of {last}
+        {position.value} of {last}
       </span>
     </div>
   );

@@ -3,14 +3,14 @@ import { useSignal } from '@preact/signals';
 import { call, errorMessageOf } from '../api/call.js';
 import { FaultButtons } from '../faults/fault-buttons.js';
 import { Button } from '../ui/controls.js';
-import { Empty, Help, Problem } from '../ui/text.js';
-import { setting, useAsyncTask } from '../ui/hooks.js';
+import { EmptyState, HelpText, ErrorMessage } from '../ui/text.js';
+import { setterOf, useAsyncTask } from '../ui/hooks.js';
 import { PartitionButtons, ActivePartitions } from '../faults/partition-buttons.js';
-import { isListening, members, voters } from '../state/cluster.js';
-import { local } from '../state/local.js';
+import { isStreamingSteps, members, voters } from '../state/cluster.js';
+import { localCluster } from '../state/local.js';
 import { BoardView } from './board-view.js';
-import { FollowView } from './follow-view.js';
-import { board, isFrozen, recent, version } from './live-board.js';
+import { RequestTraceView } from './follow-view.js';
+import { board, isFrozen, recentSteps, version } from './live-board.js';
 import { SequenceDiagram } from './sequence-diagram.js';
 import { readTrace, type Trace } from './trace.js';
 import { TraceView } from './trace-view.js';
@@ -20,7 +20,7 @@ const DEMO_KEY = 'kvd/console/hello';
 
 export function ProtocolView() {
   const trace = useSignal<Trace | null>(null);
-  const { problem, run } = useAsyncTask();
+  const { errorMessage, run } = useAsyncTask();
   const open = (file: File | undefined): void => {
     if (file === undefined) return;
     run(async () => {
@@ -37,11 +37,11 @@ export function ProtocolView() {
   };
   return (
     <div class="protocol" onDragOver={(event) => event.preventDefault()} onDrop={onDrop}>
-      <Problem text={problem.value} />
+      <ErrorMessage text={errorMessage.value} />
       {trace.value === null ? (
-        <Live />
+        <LiveView />
       ) : (
-        <TraceView key={trace.value.name} trace={trace.value} onClose={setting(trace, null)} />
+        <TraceView key={trace.value.name} trace={trace.value} onClose={setterOf(trace, null)} />
       )}
       <label class="open-trace">
         <span>
@@ -54,18 +54,18 @@ export function ProtocolView() {
   );
 }
 
-function Live() {
+function LiveView() {
   const ids = members.value.map(({ id }) => id);
 
-  const picked = useSignal('');
+  const selected = useSignal('');
   /** Counts the followed requests, so that each gets a fresh view. 0 if none is being followed. */
-  const following = useSignal(0);
-  const isPictured = useSignal(false);
-  const wanted = useSignal('');
-  const { problem, run } = useAsyncTask();
+  const traceCount = useSignal(0);
+  const isDiagramOpen = useSignal(false);
+  const requestKey = useSignal('');
+  const { errorMessage, run } = useAsyncTask();
   const request = (method: 'PUT' | 'GET'): void => {
-    following.value += 1;
-    wanted.value = DEMO_KEY;
+    traceCount.value += 1;
+    requestKey.value = DEMO_KEY;
     const body = new TextEncoder().encode(new Date().toISOString());
     run(() => call(`/v1/kv/${DEMO_KEY}`, method === 'PUT' ? { method, body } : { method }));
   };
@@ -73,22 +73,22 @@ function Live() {
     <>
       <header class="title">
         <h1>How the replicas agree</h1>
-        <Help>
+        <HelpText>
           The leader assigns each write to the next slot of the replicated log. A write is chosen once a
           majority of the replicas have it on disk.
-        </Help>
+        </HelpText>
       </header>
       <div class="actions">
         <Button
           class="primary"
-          disabled={!isListening.value}
+          disabled={!isStreamingSteps.value}
           title={`Writes the current time to the key ${DEMO_KEY}, and traces the request`}
           onClick={() => request('PUT')}
         >
           Trace a write
         </Button>
         <Button
-          disabled={!isListening.value}
+          disabled={!isStreamingSteps.value}
           title={`Reads the key ${DEMO_KEY}, and traces the request`}
           onClick={() => request('GET')}
         >
@@ -96,30 +96,37 @@ function Live() {
         </Button>
         <Button
           onClick={() => {
-            following.value += 1;
-            wanted.value = '';
+            traceCount.value += 1;
+            requestKey.value = '';
           }}
         >
           Trace the next request
         </Button>
-        <Button aria-pressed={isFrozen.value} onClick={setting(isFrozen, !isFrozen.value)}>
+        <Button aria-pressed={isFrozen.value} onClick={setterOf(isFrozen, !isFrozen.value)}>
           {isFrozen.value ? 'Unfreeze' : 'Freeze'}
         </Button>
       </div>
-      <Problem text={problem.value} />
-      {following.value !== 0 && (
-        <FollowView key={following.value} ids={ids} wanted={wanted.value} onClose={setting(following, 0)} />
+      <ErrorMessage text={errorMessage.value} />
+      {traceCount.value !== 0 && (
+        <RequestTraceView
+          key={traceCount.value}
+          ids={ids}
+          requestKey={requestKey.value}
+          onClose={setterOf(traceCount, 0)}
+        />
       )}
       <ActivePartitions />
       <FaultInjectionPanel ids={ids} />
       {board.columns.length === 0 ? (
-        <Empty>No activity since this page was opened. Write a key to see the protocol in action.</Empty>
+        <EmptyState>
+          No activity since this page was opened. Write a key to see the protocol in action.
+        </EmptyState>
       ) : (
-        <BoardView board={board} picked={picked} voters={voters.value.length} version={version.value} />
+        <BoardView board={board} selected={selected} voters={voters.value.length} version={version.value} />
       )}
-      <details onToggle={({ currentTarget }) => (isPictured.value = currentTarget.open)}>
+      <details onToggle={({ currentTarget }) => (isDiagramOpen.value = currentTarget.open)}>
         <summary>Sequence diagram of the latest steps</summary>
-        {isPictured.value && <SequenceDiagram ids={ids} steps={[...recent]} />}
+        {isDiagramOpen.value && <SequenceDiagram ids={ids} steps={[...recentSteps]} />}
       </details>
     </>
   );
@@ -127,7 +134,7 @@ function Live() {
 
 /** Fault injection buttons, for watching how the protocol reacts. Only on a local test cluster. */
 function FaultInjectionPanel({ ids }: { readonly ids: readonly number[] }) {
-  if (local.value === null) return null;
+  if (localCluster.value === null) return null;
   return (
     <details class="fault-panel">
       <summary>Inject faults</summary>

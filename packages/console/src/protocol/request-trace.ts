@@ -4,7 +4,7 @@
  */
 import type { Step } from './step.js';
 
-export interface Scene {
+export interface TracedStep {
   readonly step: Step;
   /** The replica that sends, or 0 for the client. */
   readonly from: number;
@@ -28,7 +28,7 @@ export function traceRequest(
   steps: readonly Step[],
   request: string,
   members: readonly number[] = [],
-): Scene[] {
+): TracedStep[] {
   const names = new Set([request]);
   const slots = new Set<number>();
   // A step that is reported very late may link in further steps, so repeat until nothing is added.
@@ -45,16 +45,20 @@ export function traceRequest(
         slots.add(step.slot);
     }
   }
-  const own = steps.filter(
+  const requestSteps = steps.filter(
     ({ request: name, slot }) =>
       (name !== undefined && names.has(name)) || (slot !== undefined && slots.has(slot)),
   );
-  const ids = [...new Set([...members, ...own.map(({ replica = 0 }) => replica)])].sort((a, b) => a - b);
-  const leader = own.find(({ type }) => type === 'proposed' || type === 'read')?.replica ?? 0;
-  return own.sort((a, b) => a.at - b.at).map((step) => ({ step, ...partiesOf(step, leader, ids) }));
+  const ids = [...new Set([...members, ...requestSteps.map(({ replica = 0 }) => replica)])].sort(
+    (a, b) => a - b,
+  );
+  const leader = requestSteps.find(({ type }) => type === 'proposed' || type === 'read')?.replica ?? 0;
+  return requestSteps
+    .sort((a, b) => a.at - b.at)
+    .map((step) => ({ step, ...endpointsOf(step, leader, ids) }));
 }
 
-function partiesOf(step: Step, leader: number, ids: readonly number[]): Omit<Scene, 'step'> {
+function endpointsOf(step: Step, leader: number, ids: readonly number[]): Omit<TracedStep, 'step'> {
   const { type, replica = 0, from, to = 0 } = step;
   const others = ids.filter((id) => id !== replica);
   if (type === 'received' && from === 'client') return { from: 0, to: [replica] };
@@ -72,14 +76,14 @@ function partiesOf(step: Step, leader: number, ids: readonly number[]): Omit<Sce
  * True if every replica that received the request has responded, and each of `members` has the change on disk. Replicas
  * report their steps at different times.
  */
-export function isOver(scenes: readonly Scene[], members: readonly number[]): boolean {
-  const named = (type: string, field: 'request' | 'as'): string[] =>
-    scenes.flatMap(({ step }) => (step.type === type && step[field] !== undefined ? [step[field]] : []));
-  const answered = new Set(named('answered', 'request'));
-  const asked = [...named('received', 'request'), ...named('forwarded', 'as')];
-  const isChange = scenes.some(({ step }) => step.type === 'proposed');
+export function isTraceComplete(tracedSteps: readonly TracedStep[], members: readonly number[]): boolean {
+  const requestNames = (type: string, field: 'request' | 'as'): string[] =>
+    tracedSteps.flatMap(({ step }) => (step.type === type && step[field] !== undefined ? [step[field]] : []));
+  const responded = new Set(requestNames('answered', 'request'));
+  const received = [...requestNames('received', 'request'), ...requestNames('forwarded', 'as')];
+  const isChange = tracedSteps.some(({ step }) => step.type === 'proposed');
   const has = (id: number, type: string): boolean =>
-    scenes.some(({ step }) => step.type === type && step.replica === id);
-  const isAnswered = asked.length > 0 && asked.every((name) => answered.has(name));
-  return isAnswered && (!isChange || members.every((id) => has(id, 'durable') && has(id, 'applied')));
+    tracedSteps.some(({ step }) => step.type === type && step.replica === id);
+  const isResponded = received.length > 0 && received.every((name) => responded.has(name));
+  return isResponded && (!isChange || members.every((id) => has(id, 'durable') && has(id, 'applied')));
 }

@@ -5,11 +5,11 @@
 import { useRef } from 'preact/hooks';
 import type { Step } from './step.js';
 
-const LANE = 150;
-const ROW = 17;
+const LANE_WIDTH = 150;
+const ROW_HEIGHT = 17;
 /** The maximum number of marks and arrows in a diagram. The latest ones are kept. */
 const SHOWN_MAX = 150;
-const DRAWN = /^(prepare|promise|nack|accept|accepted|notice|fetch|chosen)$/;
+const VISIBLE_MESSAGES = /^(prepare|promise|nack|accept|accepted|notice|fetch|chosen)$/;
 
 /** The labels shown next to a replica's lifeline, by step type. */
 const NOTES: Readonly<Record<string, (step: Step) => string>> = {
@@ -22,7 +22,7 @@ const NOTES: Readonly<Record<string, (step: Step) => string>> = {
 };
 
 /** A live cluster does not report messages, so this infers the ones that its steps imply. */
-function messagesOf(steps: readonly Step[]): Step[] {
+function inferMessages(steps: readonly Step[]): Step[] {
   return steps.flatMap((step) => {
     const arrow = (message: string, isCause: (each: Step) => boolean): Step[] =>
       steps
@@ -51,13 +51,13 @@ function messagesOf(steps: readonly Step[]): Step[] {
 }
 
 /** Selects the marks and arrows to draw. A message that was retransmitted and lost repeatedly gets only one arrow. */
-function drawnOf(all: readonly Step[]): Step[] {
+function selectVisibleSteps(all: readonly Step[]): Step[] {
   const steps = all
-    .filter(({ type, message = '' }) => type !== 'message' || DRAWN.test(message))
+    .filter(({ type, message = '' }) => type !== 'message' || VISIBLE_MESSAGES.test(message))
     .slice(-8 * SHOWN_MAX);
   const isLive = all.every(({ type }) => type !== 'message');
   const sent = new Set<string>();
-  return [...steps, ...(isLive ? messagesOf(steps) : [])]
+  return [...steps, ...(isLive ? inferMessages(steps) : [])]
     .filter(({ type, message, from, to, slot, ballot, arrives }) => {
       if (type !== 'message') return type in NOTES;
       const name = [message, from, to, slot, ballot].join();
@@ -75,18 +75,18 @@ export function SequenceDiagram({
   readonly steps: readonly Step[];
 }) {
   const svg = useRef<SVGSVGElement>(null);
-  const drawn = drawnOf(steps);
+  const visibleSteps = selectVisibleSteps(steps);
   // One row per event, not to scale: a gap of an hour takes no more space than a microsecond.
-  const arrivals = drawn.flatMap((step) =>
+  const arrivals = visibleSteps.flatMap((step) =>
     typeof step.arrives === 'number' ? { at: step.arrives, step, isEnd: true } : [],
   );
-  const rows = [...arrivals, ...drawn.map((step) => ({ at: step.at, step, isEnd: false }))].sort(
+  const rows = [...arrivals, ...visibleSteps.map((step) => ({ at: step.at, step, isEnd: false }))].sort(
     (a, b) => a.at - b.at,
   );
-  const x = (id: unknown): number => 12 + LANE * ids.indexOf(Number(id));
+  const x = (id: unknown): number => 12 + LANE_WIDTH * ids.indexOf(Number(id));
   const y = (step: Step, isEnd = false): number =>
-    ROW * (2.5 + rows.findIndex((row) => row.step === step && row.isEnd === isEnd));
-  const [width, height] = [LANE * ids.length, ROW * (rows.length + 4)];
+    ROW_HEIGHT * (2.5 + rows.findIndex((row) => row.step === step && row.isEnd === isEnd));
+  const [width, height] = [LANE_WIDTH * ids.length, ROW_HEIGHT * (rows.length + 4)];
   const save = ({ currentTarget }: { readonly currentTarget: HTMLAnchorElement }): void => {
     const text = svg.current === null ? '' : new XMLSerializer().serializeToString(svg.current);
     currentTarget.href = URL.createObjectURL(new Blob([text], { type: 'image/svg+xml' }));
@@ -102,7 +102,7 @@ export function SequenceDiagram({
     const hasArrived = typeof arrives === 'number';
     const [endX, endY] = hasArrived
       ? [x(to), y(step, true)]
-      : [x(from) + 0.8 * (x(to) - x(from)), y(step) + ROW];
+      : [x(from) + 0.8 * (x(to) - x(from)), y(step) + ROW_HEIGHT];
     return (
       <g>
         <line
@@ -142,13 +142,13 @@ export function SequenceDiagram({
           </marker>
           {ids.map((id) => (
             <g key={id}>
-              <text x={x(id) - 8} y={ROW} font-weight="bold">
+              <text x={x(id) - 8} y={ROW_HEIGHT} font-weight="bold">
                 replica {id}
               </text>
-              <line x1={x(id)} x2={x(id)} y1={1.5 * ROW} y2={height} stroke="#999" />
+              <line x1={x(id)} x2={x(id)} y1={1.5 * ROW_HEIGHT} y2={height} stroke="#999" />
             </g>
           ))}
-          {drawn.map(draw)}
+          {visibleSteps.map(draw)}
         </svg>
       </div>
     </figure>

@@ -15,11 +15,11 @@ export interface SlotLine {
 }
 
 /** Adds a line of `GET /v1/slots` to the board. Its times have already been converted to one clock. */
-export function applyLine(
+export function applySlotLine(
   board: Board,
-  { slot, ballot: known, value, commands, bytes, revision, replicas }: SlotLine,
+  { slot, ballot: reportedBallot, value, commands, bytes, revision, replicas }: SlotLine,
 ): void {
-  const ballot = known ?? '';
+  const ballot = reportedBallot ?? '';
   const first = Math.min(
     ...replicas.flatMap((replica) => STAGES.map((stage) => replica[stage] ?? Number.POSITIVE_INFINITY)),
   );
@@ -32,12 +32,12 @@ export function applyLine(
       board.apply({ type: 'received', at: 0, request, kind, key: key ?? null });
       return request;
     });
-    const what = { slot, ballot, value, commands: commands.length, bytes, requests };
-    board.apply({ type: 'proposed', at, replica: leader?.id ?? 0, ...what });
+    const proposal = { slot, ballot, value, commands: commands.length, bytes, requests };
+    board.apply({ type: 'proposed', at, replica: leader?.id ?? 0, ...proposal });
   }
   for (const each of replicas) {
     const stages = STAGES.flatMap((stage) => (typeof each[stage] === 'number' ? [[stage, each[stage]]] : []));
-    if (stages.length > 0) board.remember(slot, each.id, Object.fromEntries(stages) as Cell);
+    if (stages.length > 0) board.backfillCell(slot, each.id, Object.fromEntries(stages) as Cell);
   }
   const column = board.slot(slot);
   if (column !== undefined) column.revision ??= revision;

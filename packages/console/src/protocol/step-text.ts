@@ -1,7 +1,7 @@
 /** Descriptions of steps, written for readers who are not familiar with Paxos. */
 import type { Step, Stage } from './step.js';
 
-export const STAGE_WORDS: Readonly<Record<Stage, string>> = {
+export const STAGE_LABELS: Readonly<Record<Stage, string>> = {
   accepted: 'accepted',
   durable: 'on disk',
   chosen: 'chosen',
@@ -21,7 +21,7 @@ const VALUES: Readonly<Record<string, string>> = {
   noop: 'a no-op',
 };
 
-export function valueWord(value: string, commands: number): string {
+export function describeValue(value: string, commands: number): string {
   if (value === 'batch' || value === '')
     return commands === 1 ? '1 change' : `${commands || ''} changes`.trim();
   return VALUES[value] ?? value;
@@ -42,12 +42,12 @@ const KINDS: Readonly<Record<string, string>> = {
 /** The labels of the commands that only keep sessions and leases alive, or remove those that have ended. */
 export const KEEP_ALIVE_LABELS: ReadonlySet<string> = new Set(
   ['open-session', 'keep-alive', 'close-session', 'lease-keep-alive', 'expire-leases'].map((kind) =>
-    commandWord(kind),
+    describeCommand(kind),
   ),
 );
 
 /** What a command does, in a few words. */
-export function commandWord(kind: string, key?: string | null): string {
+export function describeCommand(kind: string, key?: string | null): string {
   return typeof key === 'string' ? `${kind} ${key}` : (KINDS[kind] ?? kind.replaceAll('-', ' '));
 }
 
@@ -71,53 +71,53 @@ const MESSAGES: Readonly<Record<string, string>> = {
 };
 
 /** What happened, in a sentence. */
-export function stepSentence(step: Step): string {
+export function describeStep(step: Step): string {
   const { type, replica, slot, ballot, to, from } = step;
-  const who = `Replica ${replica}`;
+  const subject = `Replica ${replica}`;
   switch (type) {
     case 'received':
-      if (from === 'client') return `A client asks replica ${replica} to ${request(step)}.`;
+      if (from === 'client') return `A client asks replica ${replica} to ${describeRequest(step)}.`;
       return from === 'self'
-        ? `${who} issues an internal request to ${request(step)}.`
-        : `${who} receives the request forwarded by replica ${from}.`;
+        ? `${subject} issues an internal request to ${describeRequest(step)}.`
+        : `${subject} receives the request forwarded by replica ${from}.`;
     case 'forwarded':
-      return `${who} is not the leader, so it forwards the request to replica ${to}.`;
+      return `${subject} is not the leader, so it forwards the request to replica ${to}.`;
     case 'read':
       return step.phase === 'asked'
-        ? `${who} starts a read round to confirm that it is still the leader. Otherwise it might return a stale value.`
-        : `A majority confirms, so the state of ${who.toLowerCase()} is up to date.`;
+        ? `${subject} starts a read round to confirm that it is still the leader. Otherwise it might return a stale value.`
+        : `A majority confirms, so the state of ${subject.toLowerCase()} is up to date.`;
     case 'answered':
-      return step.error ? `${who} responds with ${step.error}.` : `${who} responds.`;
+      return step.error ? `${subject} responds with ${step.error}.` : `${subject} responds.`;
     case 'proposed':
-      return `${who} is the leader. It proposes ${step.value === 'batch' ? 'the change' : valueWord(step.value ?? '', 0)} in slot ${slot} to all replicas.`;
+      return `${subject} is the leader. It proposes ${step.value === 'batch' ? 'the change' : describeValue(step.value ?? '', 0)} in slot ${slot} to all replicas.`;
     case 'accepted':
-      return `${who} accepts it in slot ${slot}, and starts writing it to disk.`;
+      return `${subject} accepts it in slot ${slot}, and starts writing it to disk.`;
     case 'durable':
       return `Slot ${slot} is on the disk of replica ${replica}.`;
     case 'chosen':
-      return `${who} knows that slot ${slot} is chosen: a majority has it on disk.`;
+      return `${subject} knows that slot ${slot} is chosen: a majority has it on disk.`;
     case 'applied':
-      return `${who} applies it: reads on this replica now see it (revision ${step.revision}).`;
+      return `${subject} applies it: reads on this replica now see it (revision ${step.revision}).`;
     case 'probing':
-      return `${who} probes whether it could win an election (pre-vote): ${step.why}.`;
+      return `${subject} probes whether it could win an election (pre-vote): ${step.why}.`;
     case 'preparing':
-      return `${who} campaigns with ballot ${ballot}.`;
+      return `${subject} campaigns with ballot ${ballot}.`;
     case 'promised':
-      return `${who} promises replica ${to} to reject ballots below ${ballot}, and reports its accepted values.`;
+      return `${subject} promises replica ${to} to reject ballots below ${ballot}, and reports its accepted values.`;
     case 'leading':
-      return `${who} has promises from a majority and becomes the leader.`;
+      return `${subject} has promises from a majority and becomes the leader.`;
     case 'following':
-      return step.leader === 0 ? `${who} has no leader.` : `${who} follows replica ${step.leader}.`;
+      return step.leader === 0 ? `${subject} has no leader.` : `${subject} follows replica ${step.leader}.`;
     case 'role-killed':
       return `The ${step.role} of replica ${replica} is killed.`;
     case 'role-restored':
       return `The ${step.role} of replica ${replica} is restored.`;
     case 'started':
-      return `${who} starts.`;
+      return `${subject} starts.`;
     case 'stopped':
-      return `${who} stops.`;
+      return `${subject} stops.`;
     case 'message':
-      return messageSentence(step);
+      return describeMessage(step);
     case 'verdict':
       return step.rule
         ? `Rule ${step.rule} is violated: ${step.text}`
@@ -127,7 +127,7 @@ export function stepSentence(step: Step): string {
   }
 }
 
-function messageSentence({ from, to, message = '', slot, ballot, arrives }: Step): string {
+function describeMessage({ from, to, message = '', slot, ballot, arrives }: Step): string {
   const what = MESSAGES[message] ?? message;
   const about = [slot === undefined ? '' : `slot ${slot}`, ballot === undefined ? '' : `ballot ${ballot}`]
     .filter((each) => each !== '')
@@ -136,7 +136,7 @@ function messageSentence({ from, to, message = '', slot, ballot, arrives }: Step
   return `Replica ${from} to replica ${to}: ${what}${about === '' ? '' : ` (${about})`}.${lost}`;
 }
 
-function request({ kind = 'do something', key }: Step): string {
+function describeRequest({ kind = 'do something', key }: Step): string {
   const verb = kind.replaceAll('-', ' ');
   return typeof key === 'string' ? `${verb} “${key}”` : verb;
 }

@@ -24,18 +24,18 @@ export function readTrace(text: string, name: string): Trace {
     }
     throw new Error(`line ${i + 1} is not a JSON object`);
   });
-  const head = parsed[0] as Partial<Trace & { readonly trace: number }> | undefined;
-  if (head?.trace !== 1 || !Array.isArray(head.replicas))
+  const header = parsed[0] as Partial<Trace & { readonly trace: number }> | undefined;
+  if (header?.trace !== 1 || !Array.isArray(header.replicas))
     throw new Error('the first line is not a kvd-sim trace header');
   const steps = parsed.slice(1) as Step[];
-  const broken = steps.findIndex(({ type, rule }) => type === 'verdict' && rule);
+  const violationIndex = steps.findIndex(({ type, rule }) => type === 'verdict' && rule);
   return {
     name,
-    seed: head.seed ?? '',
-    scenario: head.scenario ?? '',
-    replicas: head.replicas,
+    seed: header.seed ?? '',
+    scenario: header.scenario ?? '',
+    replicas: header.replicas,
     steps,
-    violationPosition: broken < 0 ? null : broken + 1,
+    violationPosition: violationIndex < 0 ? null : violationIndex + 1,
   };
 }
 

@@ -12,7 +12,7 @@ interface WorkerEvent extends Event {
 
 interface WorkerFetchEvent extends WorkerEvent {
   readonly request: Request;
-  respondWith(answer: Promise<Response>): void;
+  respondWith(response: Promise<Response>): void;
 }
 
 interface WorkerInstallEvent extends WorkerEvent {
@@ -31,12 +31,12 @@ interface Worker {
 
 const worker = self as unknown as Worker;
 const PAGE = '/';
-const FOLDER = '/console/';
+const ASSET_PATH = '/console/';
 /** Other applications may have used this origin, and may have caches of their own. */
 const CACHE_PREFIX = 'kvd ';
 const CACHE_NAME = `${CACHE_PREFIX}${FILES.join(' ')}`;
 /** A replica that has not sent the page within this time is paused, or its machine is down. */
-const WAIT_MS = 1_500;
+const NETWORK_TIMEOUT_MS = 1_500;
 
 worker.addEventListener('install', (event) => {
   void event.addRoutes?.({ condition: { urlPattern: '/v1/*' }, source: 'network' });
@@ -49,7 +49,7 @@ worker.addEventListener('fetch', (event) => {
   const { request } = event;
   const { pathname } = new URL(request.url);
   if (request.mode === 'navigate' && pathname === PAGE) event.respondWith(pageFor(event));
-  else if (FILES.includes(pathname.slice(FOLDER.length))) event.respondWith(fileFor(request));
+  else if (FILES.includes(pathname.slice(ASSET_PATH.length))) event.respondWith(fileFor(request));
 });
 
 async function precache(): Promise<void> {
@@ -57,7 +57,7 @@ async function precache(): Promise<void> {
   const page = await fetch(PAGE, { headers: { Accept: 'text/html' } });
   if (!page.ok) throw new Error(`status ${page.status}`);
   await cache.put(PAGE, page);
-  await cache.addAll(FILES.map((file) => `${FOLDER}${file}`));
+  await cache.addAll(FILES.map((file) => `${ASSET_PATH}${file}`));
 }
 
 /** Deletes the caches of earlier releases. */
@@ -77,12 +77,14 @@ async function fileFor(request: Request): Promise<Response> {
 
 async function pageFor(event: WorkerFetchEvent): Promise<Response> {
   const cached = await cachedResponse(PAGE);
-  const sent = fetch(event.request);
-  if (cached === undefined) return sent;
-  const copy = sent.then((page) => page.clone());
+  const fromNetwork = fetch(event.request);
+  if (cached === undefined) return fromNetwork;
+  const copy = fromNetwork.then((page) => page.clone());
   event.waitUntil(copy.then((page) => revalidate(page, cached.clone())).catch(() => {}));
-  const late = new Promise<Response>((resolve) => setTimeout(resolve, WAIT_MS, cached));
-  return Promise.race([sent.catch(() => cached), late]);
+  const cachedAfterTimeout = new Promise<Response>((resolve) =>
+    setTimeout(resolve, NETWORK_TIMEOUT_MS, cached),
+  );
+  return Promise.race([fromNetwork.catch(() => cached), cachedAfterTimeout]);
 }
 
 /**
@@ -94,6 +96,6 @@ async function revalidate(page: Response, cached: Response): Promise<void> {
   const copy = page.clone();
   const text = await page.text();
   if (text === (await cached.text())) await (await caches.open(CACHE_NAME)).put(PAGE, copy);
-  else if (!text.includes(FOLDER))
+  else if (!text.includes(ASSET_PATH))
     await Promise.all([caches.delete(CACHE_NAME), worker.registration.unregister()]);
 }

@@ -4,17 +4,17 @@
  */
 import { type Finding, findings, type ReplicaHealth } from '@kvd/health';
 import { computed, effect, signal } from '@preact/signals';
-import { asked, isCutOff, isRefusal, reachability } from '../api/call.js';
-import { serverEvents } from '../api/streams.js';
-import type { Leadership, Member, ReplicaEvent, Status } from '../api/types.js';
+import { endpointUrl, hasNoQuorum, isApiError, reachability } from '../api/call.js';
+import { readServerEvents } from '../api/streams.js';
+import type { Leadership, Member, ReplicaEvent, ReplicaStatus } from '../api/types.js';
 import type { Step } from '../protocol/step.js';
 import { sleep } from '../sleep.js';
-import { ownCluster, readStatus } from './endpoint-status.js';
+import { currentClusterId, readStatus } from './endpoint-status.js';
 import { failOverTo } from './failover.js';
 import { receiveSteps, pastElections } from './live-steps.js';
-import { local, refreshLocalCluster, processOf } from './local.js';
+import { localCluster, refreshLocalCluster, processStateOf } from './local.js';
 import { saveMembership, savedMembership } from './saved-membership.js';
-import { begin, hasProblem, isAdmin } from './session.js';
+import { startSession, hasSessionError, isAdmin } from './session.js';
 
 const RETRY_MS = 1_000;
 /** The pause between connection attempts, so that rejections do not cause a busy loop. */
@@ -24,42 +24,42 @@ const POLL_MS = 2_000;
  * A replica that has reported nothing for this long is paused, or its machine is down. Replicas report their state
  * every second.
  */
-const SILENT_MS = 3_500;
+const UNREACHABLE_AFTER_MS = 3_500;
 /** A normal leader election takes less time than this. */
 const ELECTION_MS = 1_500;
 /** The pause between searches for a replica that has a leader. */
 const LEADER_SEARCH_MS = 3_000;
 const CPU_SAMPLES_MAX = 60;
 
-export interface Replica {
+export interface ObservedReplica {
   readonly id: number;
   readonly address: string;
   readonly silent: boolean;
   /** When the replica was last heard; 0: never. */
-  readonly heardMs: number;
+  readonly lastSeenMs: number;
   /** The last event of the replica, even if it is silent now. */
-  readonly last: ReplicaEvent;
+  readonly lastEvent: ReplicaEvent;
   /** The latest CPU usage samples, as fractions of one core, for the sparkline. */
   readonly cpu: readonly number[];
 }
 
-export const replicas = signal<ReadonlyMap<number, Replica>>(new Map());
+export const replicas = signal<ReadonlyMap<number, ObservedReplica>>(new Map());
 /** `lost`: no replica responds. */
 export const connection = signal<'opening' | 'open' | 'lost'>('opening');
 /** The replica that served the page; 0: not known yet. */
 export const servedBy = signal(0);
 /** The id of the current endpoint: the replica that receives the page's requests. */
-export const askedId = signal(0);
+export const endpointId = signal(0);
 export const nowMs = signal(Date.now());
 
 /**
  * False until each member has reported its state or is known to be unresponsive. Until then the page cannot assess the
  * cluster's health.
  */
-export const isKnown = signal(false);
+export const isClusterKnown = signal(false);
 
 /** True once every reachable replica is streaming its steps. Anything that happens earlier is not observed. */
-export const isListening = computed(
+export const isStreamingSteps = computed(
   () =>
     connection.value === 'open' &&
     members.value.length > 0 &&
@@ -67,7 +67,7 @@ export const isListening = computed(
 );
 
 export const members = computed<readonly Member[]>(() => {
-  const lists = [...replicas.value.values()].map(({ last }) => last.status?.members ?? []);
+  const lists = [...replicas.value.values()].map(({ lastEvent }) => lastEvent.status?.members ?? []);
   return lists.sort((a, b) => b.length - a.length)[0] ?? [];
 });
 
@@ -75,22 +75,24 @@ export const members = computed<readonly Member[]>(() => {
 export const voters = computed(() => members.value.filter(({ role }) => role !== 'learner'));
 
 /** The members other than the current endpoint. */
-export const otherMembers = computed(() => members.value.filter(({ id }) => id !== askedId.value));
+export const otherMembers = computed(() => members.value.filter(({ id }) => id !== endpointId.value));
 
 /** The most recent leadership, as reported by the leader itself or by its followers. Null if there is no leader. */
 export const leadership = computed<Leadership | null>(() => {
   const all = [...replicas.value.values()].filter(({ silent }) => !silent);
-  const reported = all.flatMap(({ last }) =>
-    last.leadership && last.leadership.leader > 0 ? [last.leadership] : [],
+  const reported = all.flatMap(({ lastEvent }) =>
+    lastEvent.leadership && lastEvent.leadership.leader > 0 ? [lastEvent.leadership] : [],
   );
-  const own = all.find(({ id, last }) => last.status?.role === 'leader' && last.leadership?.leader === id);
-  return own?.last.leadership ?? reported.sort((a, b) => b.since - a.since)[0] ?? null;
+  const selfReported = all.find(
+    ({ id, lastEvent }) => lastEvent.status?.role === 'leader' && lastEvent.leadership?.leader === id,
+  );
+  return selfReported?.lastEvent.leadership ?? reported.sort((a, b) => b.since - a.since)[0] ?? null;
 });
 
 export const problems = computed<readonly Finding[]>(() => {
-  if (!isKnown.value) return [];
-  const id = askedId.value;
-  if (processOf(id) === 'cut-off')
+  if (!isClusterKnown.value) return [];
+  const id = endpointId.value;
+  if (processStateOf(id) === 'cut-off')
     return [
       {
         severity: 'warning',
@@ -105,17 +107,17 @@ export const problems = computed<readonly Finding[]>(() => {
 
 effect(() => {
   if (servedBy.value > 0 && members.value.length > 0)
-    saveMembership(ownCluster(), servedBy.value, members.value);
+    saveMembership(currentClusterId(), servedBy.value, members.value);
 });
 
-let cutOffSinceMs = 0;
+let noQuorumSinceMs = 0;
 effect(() => {
   // A page that has just been opened does not wait for an election to finish.
-  if (isCutOff.value) cutOffSinceMs = connection.peek() === 'opening' ? 0 : Date.now();
+  if (hasNoQuorum.value) noQuorumSinceMs = connection.peek() === 'opening' ? 0 : Date.now();
 });
 
 /** True if reads may be stale because the current endpoint cannot reach a majority. */
-export const isDataStale = computed(() => isCutOff.value && nowMs.value - cutOffSinceMs >= ELECTION_MS);
+export const isDataStale = computed(() => hasNoQuorum.value && nowMs.value - noQuorumSinceMs >= ELECTION_MS);
 
 effect(() => {
   if (isDataStale.value) void failOverToQuorum();
@@ -127,56 +129,57 @@ async function failOverToQuorum(): Promise<void> {
     await sleep(RETRY_MS);
     const others = otherMembers.peek().filter(({ role }) => role !== 'witness');
     if (document.hidden || !isDataStale.peek() || others.length === 0) continue;
-    if (await failOverTo(others, ownCluster(), true)) return;
+    if (await failOverTo(others, currentClusterId(), true)) return;
     await sleep(LEADER_SEARCH_MS);
   }
 }
 
-function healthOf({ id, address, silent, last }: Replica): ReplicaHealth {
+function healthOf({ id, address, silent, lastEvent }: ObservedReplica): ReplicaHealth {
   return {
     id,
     address,
     error: silent ? 'no reports received' : '',
-    status: silent ? {} : { ...last.status },
-    load: last.load && { ...last.load },
-    process: processOf(id),
+    status: silent ? {} : { ...lastEvent.status },
+    load: lastEvent.load && { ...lastEvent.load },
+    process: processStateOf(id),
   };
 }
 
 function onReplicaEvent(event: ReplicaEvent): void {
   const old = replicas.value.get(event.id);
   // A silent replica keeps its last status.
-  const last = event.silent && old !== undefined ? { ...old.last, silent: true } : event;
-  const named = members.value.find(({ id }) => id === event.id);
-  const address = event.status?.address ?? old?.address ?? named?.address ?? '';
+  const lastEvent = event.silent && old !== undefined ? { ...old.lastEvent, silent: true } : event;
+  const member = members.value.find(({ id }) => id === event.id);
+  const address = event.status?.address ?? old?.address ?? member?.address ?? '';
   const cpu = [...(old?.cpu ?? []), event.load?.cpu ?? 0].slice(-CPU_SAMPLES_MAX);
   const all = new Map(replicas.value).set(event.id, {
     id: event.id,
     address,
     silent: event.silent,
-    heardMs: event.silent ? (old?.heardMs ?? 0) : Date.now(),
-    last,
+    lastSeenMs: event.silent ? (old?.lastSeenMs ?? 0) : Date.now(),
+    lastEvent,
     cpu,
   });
-  if (old !== undefined && old.silent !== event.silent && local.value !== null) void refreshLocalCluster();
+  if (old !== undefined && old.silent !== event.silent && localCluster.value !== null)
+    void refreshLocalCluster();
   const ids = new Set((event.status?.members ?? []).map(({ id }) => id));
   if (event.status?.role === 'leader' && ids.size > 0)
     for (const id of all.keys()) if (!ids.has(id)) all.delete(id);
   replicas.value = new Map([...all].sort(([a], [b]) => a - b));
-  if (event.id === askedId.value && event.status !== null) isCutOff.value = !event.status.ready;
+  if (event.id === endpointId.value && event.status !== null) hasNoQuorum.value = !event.status.ready;
   nowMs.value = Date.now();
-  isKnown.value ||= members.value.every(({ id }) => replicas.value.has(id));
+  isClusterKnown.value ||= members.value.every(({ id }) => replicas.value.has(id));
 }
 
 /** Follows the cluster state until `signal` is aborted, failing over to whichever replica responds. */
-export async function follow(signal: AbortSignal): Promise<void> {
+export async function followCluster(signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
-    const from = asked.peek();
+    const from = endpointUrl.peek();
     try {
       const status = await readStatus(true, signal);
       applyStatus(status);
       // No replica had responded before, so start the session again.
-      if (hasProblem()) await begin();
+      if (hasSessionError()) await startSession();
       if (status.local === true && isAdmin.value) void refreshLocalCluster();
       if (isAdmin.value) await listen(signal);
       else await poll(signal);
@@ -186,8 +189,8 @@ export async function follow(signal: AbortSignal): Promise<void> {
     } catch (error) {
       if (signal.aborted) return;
       // Authentication has been enabled, or this token is no longer valid.
-      if (isRefusal(error, 401) || isRefusal(error, 403)) await begin();
-      else if (asked.peek() === from) {
+      if (isApiError(error, 401) || isApiError(error, 403)) await startSession();
+      else if (endpointUrl.peek() === from) {
         if (reachability.peek() === 'open') reachability.value = 'silent';
         if (!(await failOver())) connection.value = 'lost';
       }
@@ -199,33 +202,33 @@ export async function follow(signal: AbortSignal): Promise<void> {
 /** Fails over from the unresponsive replica to another one. */
 async function failOver(): Promise<boolean> {
   const known = members.value.length === 0 ? (savedMembership()?.members ?? []) : members.value;
-  const others = known.filter(({ id }) => id !== askedId.value);
-  const clusterId = ownCluster() || (savedMembership()?.clusterId ?? '');
+  const others = known.filter(({ id }) => id !== endpointId.value);
+  const clusterId = currentClusterId() || (savedMembership()?.clusterId ?? '');
   const witnesses = others.filter(({ role }) => role === 'witness');
-  const full = others.filter(({ role }) => role !== 'witness');
-  return (await failOverTo(full, clusterId)) || (await failOverTo(witnesses, clusterId));
+  const dataReplicas = others.filter(({ role }) => role !== 'witness');
+  return (await failOverTo(dataReplicas, clusterId)) || (await failOverTo(witnesses, clusterId));
 }
 
 /** Makes this replica the current endpoint. Returns false if it does not respond or belongs to another cluster. */
 export function switchToMember(member: Member): Promise<boolean> {
-  return failOverTo([member], ownCluster());
+  return failOverTo([member], currentClusterId());
 }
 
 /** Shows one replica's view of the cluster until all replicas have reported their own state. */
-function applyStatus(status: Status): void {
-  askedId.value = status.id;
-  servedBy.value ||= asked.peek() === '' ? status.id : (savedMembership()?.servedBy ?? status.id);
-  isCutOff.value = !status.ready;
+function applyStatus(status: ReplicaStatus): void {
+  endpointId.value = status.id;
+  servedBy.value ||= endpointUrl.peek() === '' ? status.id : (savedMembership()?.servedBy ?? status.id);
+  hasNoQuorum.value = !status.ready;
   for (const member of status.members ?? [])
-    if (!(replicas.value.has(member.id) && member.connected)) onReplicaEvent(seenFrom(status, member));
+    if (!(replicas.value.has(member.id) && member.connected)) onReplicaEvent(memberEventOf(status, member));
 }
 
 async function listen(signal: AbortSignal): Promise<void> {
   const silence = new AbortController();
-  const startSilenceTimer = (): number => setTimeout(() => silence.abort(), SILENT_MS);
+  const startSilenceTimer = (): number => setTimeout(() => silence.abort(), UNREACHABLE_AFTER_MS);
   let timer = startSilenceTimer();
   try {
-    await serverEvents(
+    await readServerEvents(
       '/v1/live',
       AbortSignal.any([signal, silence.signal]),
       (type, data) => {
@@ -247,14 +250,14 @@ async function poll(signal: AbortSignal): Promise<void> {
     const status = await readStatus(true, signal);
     onReplicaEvent({ id: status.id, silent: false, status, load: null });
     for (const member of status.members ?? [])
-      if (member.id !== status.id) onReplicaEvent(seenFrom(status, member));
+      if (member.id !== status.id) onReplicaEvent(memberEventOf(status, member));
     connection.value = 'open';
     await sleep(POLL_MS);
   }
 }
 
 /** Derives the state of a member from one replica's status. */
-function seenFrom(status: Status, { id, address, role, connected }: Member): ReplicaEvent {
+function memberEventOf(status: ReplicaStatus, { id, address, role, connected }: Member): ReplicaEvent {
   const { leader } = status;
   if (id === status.id) return { id, silent: false, status, load: null };
   const statusRole = role === 'voter' ? (id === leader ? 'leader' : 'follower') : role;

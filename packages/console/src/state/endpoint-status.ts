@@ -1,8 +1,8 @@
 /** Reads the current endpoint's status, and verifies that it belongs to this page's cluster before sending the token. */
-import { ApiError, callJson, reachability, STATUS } from '../api/call.js';
-import type { Status } from '../api/types.js';
+import { ApiError, callJson, reachability, STATUS_PATH } from '../api/call.js';
+import type { ReplicaStatus } from '../api/types.js';
 
-const WAIT_MS = 3_500;
+const STATUS_TIMEOUT_MS = 3_500;
 
 /** The cluster of this page. Empty: it is not known yet. */
 let clusterId = '';
@@ -12,7 +12,7 @@ let clusterId = '';
  */
 let exposesClusterId = false;
 
-export function ownCluster(): string {
+export function currentClusterId(): string {
   return clusterId;
 }
 
@@ -21,19 +21,20 @@ export function ownCluster(): string {
  * @param withToken repeat the request with the token if the full status requires it
  * @throws ApiError also when another cluster has taken over the address; nothing is sent there from then on
  */
-export async function readStatus(withToken: boolean, signal?: AbortSignal): Promise<Status> {
-  const late = AbortSignal.timeout(WAIT_MS);
-  const limit = { signal: signal === undefined ? late : AbortSignal.any([signal, late]) };
-  const known = await callJson<Status>(STATUS, { ...limit, asStranger: true });
-  const isOther = known.clusterId === undefined ? exposesClusterId : known.clusterId !== clusterId;
-  if (clusterId !== '' && isOther) {
+export async function readStatus(withToken: boolean, signal?: AbortSignal): Promise<ReplicaStatus> {
+  const timeout = AbortSignal.timeout(STATUS_TIMEOUT_MS);
+  const options = { signal: signal === undefined ? timeout : AbortSignal.any([signal, timeout]) };
+  const publicStatus = await callJson<ReplicaStatus>(STATUS_PATH, { ...options, withoutToken: true });
+  const isOtherCluster =
+    publicStatus.clusterId === undefined ? exposesClusterId : publicStatus.clusterId !== clusterId;
+  if (clusterId !== '' && isOtherCluster) {
     reachability.value = 'foreign';
     throw new ApiError('KVD_UNREACHABLE', 'a different cluster is now running at this address', 0);
   }
-  exposesClusterId ||= known.clusterId !== undefined;
+  exposesClusterId ||= publicStatus.clusterId !== undefined;
   reachability.value = 'open';
-  const isRedacted = known.needsToken === true && known.revision === undefined;
-  const status = isRedacted && withToken ? await callJson<Status>(STATUS, limit) : known;
+  const isRedacted = publicStatus.needsToken === true && publicStatus.revision === undefined;
+  const status = isRedacted && withToken ? await callJson<ReplicaStatus>(STATUS_PATH, options) : publicStatus;
   clusterId = status.clusterId ?? clusterId;
   return status;
 }

@@ -1,8 +1,8 @@
 /** Failover: finds another replica of this cluster when the current endpoint is unresponsive. */
 import { switchEndpoint, token } from '../api/call.js';
-import type { Member, Status } from '../api/types.js';
+import type { Member, ReplicaStatus } from '../api/types.js';
 
-const OTHER_WAIT_MS = 2_000;
+const STATUS_TIMEOUT_MS = 2_000;
 
 /**
  * Switches to the first of these replicas that responds and belongs to this cluster. Returns false if there is none.
@@ -10,11 +10,11 @@ const OTHER_WAIT_MS = 2_000;
  * @param requireLeader accept only a replica that has a leader
  */
 export async function failOverTo(
-  others: readonly Pick<Member, 'address'>[],
+  candidates: readonly Pick<Member, 'address'>[],
   clusterId: string,
   requireLeader = false,
 ): Promise<boolean> {
-  const attempts = others.map(async ({ address }) => {
+  const attempts = candidates.map(async ({ address }) => {
     const url = `${location.protocol}//${address}`;
     const { ready } = await verifyCluster(url, clusterId);
     if (requireLeader && !ready) throw new Error('the replica has no leader');
@@ -34,18 +34,18 @@ export async function failOverTo(
  * this cluster's id, or has proved by TLS that it owns the address.
  * @throws Error when it is another cluster
  */
-async function verifyCluster(url: string, clusterId: string): Promise<Status> {
-  const known = await fetchStatus(url, {});
-  if (known.clusterId === clusterId) return known;
-  if (known.clusterId !== undefined || location.protocol !== 'https:' || token.value === '')
+async function verifyCluster(url: string, clusterId: string): Promise<ReplicaStatus> {
+  const publicStatus = await fetchStatus(url, {});
+  if (publicStatus.clusterId === clusterId) return publicStatus;
+  if (publicStatus.clusterId !== undefined || location.protocol !== 'https:' || token.value === '')
     throw new Error('the replica belongs to a different cluster');
   const authenticated = await fetchStatus(url, { Authorization: `Bearer ${token.value}` });
   if (authenticated.clusterId !== clusterId) throw new Error('the replica belongs to a different cluster');
   return authenticated;
 }
 
-async function fetchStatus(url: string, headers: Readonly<Record<string, string>>): Promise<Status> {
-  const signal = AbortSignal.timeout(OTHER_WAIT_MS);
+async function fetchStatus(url: string, headers: Readonly<Record<string, string>>): Promise<ReplicaStatus> {
+  const signal = AbortSignal.timeout(STATUS_TIMEOUT_MS);
   const response = await fetch(`${url}/v1/status`, { headers, signal, cache: 'no-store' });
   if (!response.ok) throw new Error(`status ${response.status}`);
   return response.json();

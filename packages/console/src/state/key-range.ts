@@ -2,35 +2,35 @@
  * Key ranges, for permissions that cannot be expressed as a prefix. etcd roles have such permissions, including for
  * single keys. Pure functions.
  */
-import { type Bytes, shown } from '../api/bytes.js';
+import { type Bytes, escapeForDisplay } from '../api/bytes.js';
 
-export interface Span {
+export interface KeySpan {
   readonly from: Bytes;
   /** The exclusive end of the range. Empty means unbounded. */
   readonly to: Bytes;
 }
 
-export interface KeyRange extends Span {
+export interface KeyRange extends KeySpan {
   readonly access: 'read' | 'write' | 'write-only';
 }
 
-export function isIn(key: Bytes, { from, to }: Span): boolean {
+export function isInSpan(key: Bytes, { from, to }: KeySpan): boolean {
   return key >= from && isBefore(key, to);
 }
 
 /** The key, if the range has only one. */
-export function onlyKeyOf({ from, to }: Span): Bytes | null {
+export function singleKeyOf({ from, to }: KeySpan): Bytes | null {
   return to === `${from}\0` ? from : null;
 }
 
-export function rangeText(range: Span): string {
-  const key = onlyKeyOf(range);
-  if (key !== null) return shown(key);
-  return `keys from ${shown(range.from)}${range.to === '' ? ' onward' : ` to ${shown(range.to)} (exclusive)`}`;
+export function describeRange(range: KeySpan): string {
+  const key = singleKeyOf(range);
+  if (key !== null) return escapeForDisplay(key);
+  return `keys from ${escapeForDisplay(range.from)}${range.to === '' ? ' onward' : ` to ${escapeForDisplay(range.to)} (exclusive)`}`;
 }
 
 /** The range of all keys with this prefix. */
-export function spanOf(prefix: Bytes): Span {
+export function spanOf(prefix: Bytes): KeySpan {
   const start = prefix.replace(/\xff+$/, '');
   const last = start.length - 1;
   const to = last < 0 ? '' : start.slice(0, last) + String.fromCharCode(start.charCodeAt(last) + 1);
@@ -41,22 +41,22 @@ export function spanOf(prefix: Bytes): Span {
  * Intersects `spans` with the keys that have this prefix. The result is sorted, and adjacent or overlapping spans are
  * merged.
  */
-export function spansWithin(prefix: Bytes, spans: readonly Span[]): readonly Span[] {
+export function spansWithin(prefix: Bytes, spans: readonly KeySpan[]): readonly KeySpan[] {
   const all = spanOf(prefix);
-  const joined: Span[] = [];
+  const merged: KeySpan[] = [];
   for (const span of spans.toSorted((a, b) => (a.from < b.from ? -1 : 1))) {
     const from = span.from < all.from ? all.from : span.from;
     const to = endsBefore(span.to, all.to) ? span.to : all.to;
     if (!isBefore(from, to)) continue;
-    const last = joined.at(-1);
-    if (last === undefined || (last.to !== '' && last.to < from)) joined.push({ from, to });
-    else if (endsBefore(last.to, to)) joined[joined.length - 1] = { from: last.from, to };
+    const last = merged.at(-1);
+    if (last === undefined || (last.to !== '' && last.to < from)) merged.push({ from, to });
+    else if (endsBefore(last.to, to)) merged[merged.length - 1] = { from: last.from, to };
   }
-  return joined;
+  return merged;
 }
 
 /** The smallest folder that has all keys of the range. */
-export function folderOf({ from, to }: Span): Bytes {
+export function folderOf({ from, to }: KeySpan): Bytes {
   let folder = from.slice(0, from.lastIndexOf('/') + 1);
   while (folder !== '' && endsBefore(spanOf(folder).to, to))
     folder = folder.slice(0, folder.lastIndexOf('/', folder.length - 2) + 1);

@@ -2,7 +2,7 @@
 import { signal } from '@preact/signals';
 import { call, callJson } from '../api/call.js';
 
-export type Process = 'running' | 'stopped' | 'paused' | 'cut-off';
+export type ProcessState = 'running' | 'stopped' | 'paused' | 'cut-off';
 
 export interface LocalClusterInfo {
   /** Where `kvctl cluster` keeps the cluster. Absent: the replica is of an older release. */
@@ -10,7 +10,7 @@ export interface LocalClusterInfo {
   readonly replicas: readonly {
     readonly id: number;
     readonly address: string;
-    readonly state: Process;
+    readonly state: ProcessState;
   }[];
   readonly drills: readonly { readonly name: string; readonly title: string }[];
   /** Network links that are temporarily cut. */
@@ -20,16 +20,16 @@ export interface LocalClusterInfo {
 export type Fault = 'kill' | 'restart' | 'pause' | 'resume' | 'cut-off' | 'reconnect' | 'wipe';
 
 /** Null if this is not a local test cluster. */
-export const local = signal<LocalClusterInfo | null>(null);
+export const localCluster = signal<LocalClusterInfo | null>(null);
 
 /** The process of a replica; undefined: it is not known. */
-export function processOf(id: number): Process | undefined {
-  return local.value?.replicas.find((replica) => replica.id === id)?.state;
+export function processStateOf(id: number): ProcessState | undefined {
+  return localCluster.value?.replicas.find((replica) => replica.id === id)?.state;
 }
 
 export async function refreshLocalCluster(): Promise<void> {
   try {
-    local.value = await callJson<LocalClusterInfo>('/v1/local');
+    localCluster.value = await callJson<LocalClusterInfo>('/v1/local');
   } catch {
     // Keep the previous value: the cluster is still local while its replica restarts.
   }

@@ -3,7 +3,7 @@
  * shared.
  */
 import { computed, signal } from '@preact/signals';
-import { type Bytes, encoded } from '../api/bytes.js';
+import { type Bytes, percentEncode } from '../api/bytes.js';
 
 const hash = signal(location.hash);
 /** True once the user has navigated since the page was loaded. */
@@ -39,7 +39,7 @@ type Query = Readonly<Record<string, Bytes | undefined>>;
 
 export function hrefOf(view: string, query: Query = {}): string {
   const fields = Object.entries(query).flatMap(([name, value]) =>
-    value === undefined ? [] : [`${name}=${encoded(value)}`],
+    value === undefined ? [] : [`${name}=${percentEncode(value)}`],
   );
   return `#/${view}${fields.length === 0 ? '' : `?${fields.join('&')}`}`;
 }
@@ -49,11 +49,11 @@ export function hrefOfKey(key: Bytes): string {
   return hrefOf('data', { at: key.slice(0, key.lastIndexOf('/') + 1), key });
 }
 
-export function go(view: string, query: Query): void {
+export function navigate(view: string, query: Query): void {
   location.hash = hrefOf(view, query);
 }
 
 /** The query field `was` of the Data view, which selects a past revision. 0 means the current state. */
-export function wasOf(revision: number): string | undefined {
+export function revisionQueryOf(revision: number): string | undefined {
   return revision === 0 ? undefined : String(revision);
 }

@@ -3,7 +3,7 @@
  * addresses are not secret.
  */
 import type { Member } from '../api/types.js';
-import { kept } from '../ui/persisted-signal.js';
+import { persistedSignal } from '../ui/persisted-signal.js';
 
 interface SavedMembership {
   readonly clusterId: string;
@@ -12,17 +12,17 @@ interface SavedMembership {
   readonly members: readonly Pick<Member, 'id' | 'address' | 'role'>[];
 }
 
-const savedReplicas = kept('kvd-replicas');
+const savedReplicas = persistedSignal('kvd-replicas');
 
 export function savedMembership(): SavedMembership | null {
   return JSON.parse(savedReplicas.peek() || 'null');
 }
 
 export function saveMembership(clusterId: string, servedBy: number, members: readonly Member[]): void {
-  const known: SavedMembership = {
+  const membership: SavedMembership = {
     clusterId,
     servedBy,
     members: members.map(({ id, address, role }) => ({ id, address, role })),
   };
-  savedReplicas.value = JSON.stringify(known);
+  savedReplicas.value = JSON.stringify(membership);
 }

@@ -1,23 +1,23 @@
 /** The login session: the token that this page uses, and its permissions. */
 import { computed, signal } from '@preact/signals';
-import { type Bytes, bytesIn } from '../api/bytes.js';
-import { callJson, isCutOff, isRefusal, reachability, errorMessageOf, token } from '../api/call.js';
-import type { Auth, RangeFields } from '../api/types.js';
+import { type Bytes, readBytesField } from '../api/bytes.js';
+import { callJson, hasNoQuorum, isApiError, reachability, errorMessageOf, token } from '../api/call.js';
+import type { AuthInfo, RangeFields } from '../api/types.js';
 import { readStatus } from './endpoint-status.js';
 import { failOverTo } from './failover.js';
 import { savedMembership } from './saved-membership.js';
-import { isIn, type KeyRange, type Span, spanOf, spansWithin } from './key-range.js';
+import { isInSpan, type KeyRange, type KeySpan, spanOf, spansWithin } from './key-range.js';
 
-export type Session =
+export type LoginSession =
   | { readonly phase: 'asking' }
-  /** `refusal` is the reason why the last token was rejected; initially empty. */
-  | { readonly phase: 'token-needed'; readonly refusal: string }
+  /** `loginError` is the reason why the last token was rejected; initially empty. */
+  | { readonly phase: 'token-needed'; readonly loginError: string }
   /** `problem` is the error if the permissions could not be read, for example without a quorum; otherwise empty. */
-  | { readonly phase: 'in'; readonly auth: Auth; readonly problem: string };
+  | { readonly phase: 'in'; readonly auth: AuthInfo; readonly problem: string };
 
 const STATUS_TIMEOUT_MS = 1_000;
 
-export const session = signal<Session>({ phase: 'asking' });
+export const session = signal<LoginSession>({ phase: 'asking' });
 
 /** The token's permissions, as reported by the replica. Undefined until the page is logged in. */
 const permissions = computed(() => (session.value.phase === 'in' ? session.value.auth : undefined));
@@ -33,9 +33,9 @@ export const isAdmin = computed(
 );
 
 /** The root prefixes of the Data view: those that the token may read, or all keys. */
-export const readable = computed<readonly Bytes[]>(() => {
+export const readablePrefixes = computed<readonly Bytes[]>(() => {
   if (permissions.value === undefined || isAdmin.value) return [''];
-  const all = (permissions.value.grants ?? []).map((grant) => bytesIn(grant, 'prefix'));
+  const all = (permissions.value.grants ?? []).map((grant) => readBytesField(grant, 'prefix'));
   const widest = all.filter((one) => !all.some((other) => other !== one && one.startsWith(other)));
   return [...new Set(widest)].sort();
 });
@@ -43,10 +43,10 @@ export const readable = computed<readonly Bytes[]>(() => {
 /** The token's permissions on ranges that are not prefixes. */
 const ranges = computed(() => rangesIn(permissions.value?.ranges));
 
-const writable = computed<readonly Span[]>(() => [
+const writable = computed<readonly KeySpan[]>(() => [
   ...(permissions.value?.grants ?? [])
     .filter(({ access }) => access === 'write')
-    .map((grant) => spanOf(bytesIn(grant, 'prefix'))),
+    .map((grant) => spanOf(readBytesField(grant, 'prefix'))),
   ...ranges.value.filter(({ access }) => access !== 'read'),
 ]);
 
@@ -55,14 +55,14 @@ export const readableRanges = computed(() => ranges.value.filter(({ access }) =>
 export function rangesIn(fields: readonly RangeFields[] = []): readonly KeyRange[] {
   return fields.map((range) => ({
     access: range.access,
-    from: bytesIn(range, 'from'),
-    to: bytesIn(range, 'to'),
+    from: readBytesField(range, 'from'),
+    to: readBytesField(range, 'to'),
   }));
 }
 
 /** What the token may read of the keys with this prefix. */
-export function readableIn(prefix: Bytes): readonly Span[] {
-  return spansWithin(prefix, [...readable.value.map(spanOf), ...readableRanges.value]);
+export function readableIn(prefix: Bytes): readonly KeySpan[] {
+  return spansWithin(prefix, [...readablePrefixes.value.map(spanOf), ...readableRanges.value]);
 }
 
 /** May the token read everything under a prefix? */
@@ -77,11 +77,11 @@ export function mayBrowse(prefix: Bytes): boolean {
 }
 
 export function mayReadKey(key: Bytes): boolean {
-  return readableIn(key).some((span) => isIn(key, span));
+  return readableIn(key).some((span) => isInSpan(key, span));
 }
 
 export function mayWrite(key: Bytes): boolean {
-  return isAdmin.value || writable.value.some((span) => isIn(key, span));
+  return isAdmin.value || writable.value.some((span) => isInSpan(key, span));
 }
 
 /** May the token write some keys with this prefix? */
@@ -90,29 +90,29 @@ export function mayWriteIn(prefix: Bytes): boolean {
 }
 
 /** True if this page's permissions could not be read yet. */
-export function hasProblem(): boolean {
-  const now = session.peek();
-  return now.phase === 'in' && now.problem !== '';
+export function hasSessionError(): boolean {
+  const current = session.peek();
+  return current.phase === 'in' && current.problem !== '';
 }
 
 /**
  * Starts the session. It requests the replica's own status first, which is served immediately even without a quorum.
  */
-export async function begin(): Promise<void> {
+export async function startSession(): Promise<void> {
   if (session.peek().phase === 'asking') await findReplica();
   try {
     const { needsToken = false, ready } = await readStatus(false);
-    isCutOff.value = !ready;
-    const auth = needsToken ? await callJson<Auth>('/v1/auth') : { enabled: false };
+    hasNoQuorum.value = !ready;
+    const auth = needsToken ? await callJson<AuthInfo>('/v1/auth') : { enabled: false };
     const isUnauthenticated = auth.enabled && auth.name === undefined;
     session.value = isUnauthenticated ? tokenNeeded() : { phase: 'in', auth, problem: '' };
   } catch (error) {
     // The token of a user who is logging in must not be sent to another cluster.
     if (reachability.peek() === 'foreign' && session.peek().phase !== 'in') {
-      session.value = { phase: 'token-needed', refusal: `${errorMessageOf(error)}: reload the page` };
+      session.value = { phase: 'token-needed', loginError: `${errorMessageOf(error)}: reload the page` };
       return;
     }
-    session.value = isRefusal(error, 401)
+    session.value = isApiError(error, 401)
       ? tokenNeeded()
       : { phase: 'in', auth: { enabled: false }, problem: errorMessageOf(error) };
   }
@@ -123,22 +123,22 @@ export async function begin(): Promise<void> {
  * member list.
  */
 async function findReplica(): Promise<void> {
-  const known = savedMembership();
-  if (known === null) return;
+  const membership = savedMembership();
+  if (membership === null) return;
   try {
     await readStatus(false, AbortSignal.timeout(STATUS_TIMEOUT_MS));
   } catch {
     await failOverTo(
-      known.members.filter(({ id }) => id !== known.servedBy),
-      known.clusterId,
+      membership.members.filter(({ id }) => id !== membership.servedBy),
+      membership.clusterId,
     );
   }
 }
 
-function tokenNeeded(): Session {
+function tokenNeeded(): LoginSession {
   return {
     phase: 'token-needed',
-    refusal: token.value === '' ? '' : 'This token is invalid or has expired.',
+    loginError: token.value === '' ? '' : 'This token is invalid or has expired.',
   };
 }
 
@@ -146,5 +146,5 @@ function tokenNeeded(): Session {
 export async function logIn(value: string): Promise<void> {
   token.value = value.trim();
   if (token.value === '') session.value = tokenNeeded();
-  else await begin();
+  else await startSession();
 }

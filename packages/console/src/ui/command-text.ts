@@ -1,9 +1,9 @@
 /** Formats kvctl commands with the options that address one specific cluster and no other. Pure functions. */
 
-/** The parts of a command. `where` names the cluster. */
-export interface ShownCommand {
+/** The parts of a command. `clusterFlags` names the cluster. */
+export interface CommandParts {
   readonly start: string;
-  readonly where: string;
+  readonly clusterFlags: string;
   readonly rest: string;
 }
 
@@ -19,19 +19,19 @@ export interface ClusterTarget {
 const WITHOUT_CLUSTER = /^(cert|recover) | --help$/;
 
 /** @param command begins with `kvctl` */
-export function commandAt(command: string, target: ClusterTarget): ShownCommand {
+export function withClusterFlags(command: string, target: ClusterTarget): CommandParts {
   const words = command.replace(/^kvctl /, '');
-  if (WITHOUT_CLUSTER.test(words)) return { start: 'kvctl ', where: '', rest: words };
+  if (WITHOUT_CLUSTER.test(words)) return { start: 'kvctl ', clusterFlags: '', rest: words };
   if (words.startsWith('cluster ')) {
-    const where = `--dir ${shellWord(target.directory || 'DIRECTORY')} `;
-    return { start: 'kvctl cluster ', where, rest: words.slice('cluster '.length) };
+    const clusterFlags = `--dir ${shellQuote(target.directory || 'DIRECTORY')} `;
+    return { start: 'kvctl cluster ', clusterFlags, rest: words.slice('cluster '.length) };
   }
   const tls = target.hasTls ? '--tls-ca CA-FILE ' : '';
   const token = target.needsToken ? '--token-file FILE ' : '';
-  return { start: 'kvctl ', where: `-e ${target.endpoints.join()} ${tls}${token}`, rest: words };
+  return { start: 'kvctl ', clusterFlags: `-e ${target.endpoints.join()} ${tls}${token}`, rest: words };
 }
 
 /** Quotes what a shell would not take as one word. */
-export function shellWord(text: string): string {
+export function shellQuote(text: string): string {
   return /^[\w./:@-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }

@@ -1,25 +1,27 @@
 /** A kvctl command that the user can copy with a click. */
 import { useSignal } from '@preact/signals';
 import { members } from '../state/cluster.js';
-import { local } from '../state/local.js';
+import { localCluster } from '../state/local.js';
 import { session, tokenName } from '../state/session.js';
-import { commandAt, type ShownCommand } from './command-text.js';
+import { withClusterFlags, type CommandParts } from './command-text.js';
 import { Button } from './controls.js';
-import { setting } from './hooks.js';
+import { setterOf } from './hooks.js';
 
 /** Displays a command that begins with `kvctl`. A click copies it, including the options that address this cluster. */
 export function Command({ text }: { readonly text: string }) {
   const feedback = useSignal('');
-  const { start, where, rest } = commandHere(text);
+  const { start, clusterFlags, rest } = addressToThisCluster(text);
   const copy = async (): Promise<void> => {
-    feedback.value = (await copyText(`${start}${where}${rest}`)) ? 'copied' : 'select the text to copy it';
-    setTimeout(setting(feedback, ''), 1500);
+    feedback.value = (await copyText(`${start}${clusterFlags}${rest}`))
+      ? 'copied'
+      : 'select the text to copy it';
+    setTimeout(setterOf(feedback, ''), 1500);
   };
   return (
     <Button class="command" title="Copy this command" onClick={() => void copy()}>
       <code>
         {start}
-        {where !== '' && <span class="connection-flags">{where}</span>}
+        {clusterFlags !== '' && <span class="connection-flags">{clusterFlags}</span>}
         {rest}
       </code>
       <span aria-live="polite">{feedback.value}</span>
@@ -44,12 +46,12 @@ async function copyText(text: string): Promise<boolean> {
 }
 
 /** Adds the options that make a displayed command connect to this page's cluster. */
-function commandHere(command: string): ShownCommand {
+function addressToThisCluster(command: string): CommandParts {
   const addresses = members.value.map(({ address }) => address);
-  return commandAt(command, {
+  return withClusterFlags(command, {
     endpoints: addresses.length === 0 ? [location.host] : addresses,
     hasTls: location.protocol === 'https:',
     needsToken: session.value.phase === 'token-needed' || tokenName.value !== undefined,
-    directory: local.value?.directory ?? '',
+    directory: localCluster.value?.directory ?? '',
   });
 }

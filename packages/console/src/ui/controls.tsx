@@ -8,7 +8,7 @@ export function Button(props: ComponentProps<'button'>) {
 }
 
 /** A text input with two-way binding to a signal. */
-export function Field({ text, ...props }: { readonly text: Signal<string> } & ComponentProps<'input'>) {
+export function TextField({ text, ...props }: { readonly text: Signal<string> } & ComponentProps<'input'>) {
   return (
     <input
       type="text"
@@ -22,13 +22,13 @@ export function Field({ text, ...props }: { readonly text: Signal<string> } & Co
 interface SelectProps {
   readonly options: readonly string[];
   /** Called with the index of the selected option. */
-  readonly onChoice: (index: number) => void;
+  readonly onSelect: (index: number) => void;
   readonly label?: string;
 }
 
-export function Select({ options, onChoice, label }: SelectProps) {
+export function Select({ options, onSelect, label }: SelectProps) {
   return (
-    <select aria-label={label} onChange={(event) => onChoice(event.currentTarget.selectedIndex)}>
+    <select aria-label={label} onChange={(event) => onSelect(event.currentTarget.selectedIndex)}>
       {options.map((option) => (
         <option key={option}>{option}</option>
       ))}

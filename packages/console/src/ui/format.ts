@@ -2,7 +2,7 @@
 
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
 
-export function bytes(count: number): string {
+export function formatBytes(count: number): string {
   let value = count;
   let unit = 0;
   while (value >= 1000 && unit < UNITS.length - 1) {
@@ -16,14 +16,14 @@ export function bytes(count: number): string {
  * Formats a short interval, such as that between two steps: `0.42 ms`, `12 ms`, `1.3 s`. Clock skew can make it
  * negative, which is shown as 0.
  */
-export function shortTime(ms: number): string {
-  if (ms >= 1000) return duration(ms);
+export function formatLatency(ms: number): string {
+  if (ms >= 1000) return formatDuration(ms);
   if (ms >= 10) return `${Math.round(ms)} ms`;
   return `${Math.max(0, ms).toFixed(ms < 1 ? 2 : 1)} ms`;
 }
 
 /** Formats a longer duration: `8 s`, `4 min`, `3 h`, `12 days`. */
-export function duration(ms: number): string {
+export function formatDuration(ms: number): string {
   const seconds = ms / 1000;
   if (seconds < 10) return `${seconds.toFixed(1)} s`;
   if (seconds < 100) return `${Math.round(seconds)} s`;
@@ -33,19 +33,19 @@ export function duration(ms: number): string {
 }
 
 /** The virtual clocks of the simulator begin at 0. */
-const VIRTUAL_MAX = 1e11;
+const VIRTUAL_TIME_MAX_MS = 1e11;
 
 /** The time of day, or a virtual time: `32.741 s`. */
-export function clock(atMs: number): string {
-  if (atMs < VIRTUAL_MAX) return `${(atMs / 1000).toFixed(3)} s`;
+export function formatTime(atMs: number): string {
+  if (atMs < VIRTUAL_TIME_MAX_MS) return `${(atMs / 1000).toFixed(3)} s`;
   return new Date(atMs).toLocaleTimeString([], { hour: '2-digit', minute: '2-digit', second: '2-digit' });
 }
 
 /** Date and time, or only the time if it was today. */
-export function moment(atMs: number): string {
+export function formatDateTime(atMs: number): string {
   const at = new Date(atMs);
   const isToday = at.toDateString() === new Date().toDateString();
-  return isToday ? clock(atMs) : at.toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' });
+  return isToday ? formatTime(atMs) : at.toLocaleString([], { dateStyle: 'medium', timeStyle: 'short' });
 }
 
 export function count(value: number): string {

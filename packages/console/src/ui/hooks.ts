@@ -4,7 +4,10 @@ import { useEffect, useRef } from 'preact/hooks';
 import { isAborted, errorMessageOf } from '../api/call.js';
 
 /** An effect that is canceled through its abort signal when an input changes or the component unmounts. */
-export function useUntilAborted(effect: (signal: AbortSignal) => unknown, inputs: readonly unknown[]): void {
+export function useAbortableEffect(
+  effect: (signal: AbortSignal) => unknown,
+  inputs: readonly unknown[],
+): void {
   useEffect(() => {
     const stop = new AbortController();
     effect(stop.signal);
@@ -17,7 +20,7 @@ type Task = (signal: AbortSignal) => Promise<unknown>;
 export interface AsyncTask {
   readonly isBusy: Signal<boolean>;
   /** The error message of the last task, or an empty string. */
-  readonly problem: Signal<string>;
+  readonly errorMessage: Signal<string>;
   /** Starts a task and aborts the previous one. */
   readonly run: (task: Task) => void;
   /** Like `run`, but the previous error stays visible until the task has finished. */
@@ -29,33 +32,33 @@ export interface AsyncTask {
  * Runs requests and tracks their busy and error state.
  * @param explain returns the message for an error, or an empty string to ignore it
  */
-export function useAsyncTask(explain: (error: unknown) => string = errorMessageOf): AsyncTask {
+export function useAsyncTask(describeError: (error: unknown) => string = errorMessageOf): AsyncTask {
   const isBusy = useSignal(false);
-  const problem = useSignal('');
+  const errorMessage = useSignal('');
   const latest = useRef<AbortController | null>(null);
   const stop = (): void => latest.current?.abort();
   useEffect(() => stop, []);
   const rerun = async (task: Task): Promise<void> => {
     stop();
-    const own = (latest.current = new AbortController());
+    const controller = (latest.current = new AbortController());
     isBusy.value = true;
     try {
-      await task(own.signal);
-      if (latest.current === own) problem.value = '';
+      await task(controller.signal);
+      if (latest.current === controller) errorMessage.value = '';
     } catch (error) {
-      if (!isAborted(error)) problem.value = explain(error);
+      if (!isAborted(error)) errorMessage.value = describeError(error);
     }
-    isBusy.value &&= latest.current !== own;
+    isBusy.value &&= latest.current !== controller;
   };
   const run = (task: Task): void => {
-    problem.value = '';
+    errorMessage.value = '';
     void rerun(task);
   };
-  return { isBusy, problem, run, rerun: (task) => void rerun(task), stop };
+  return { isBusy, errorMessage, run, rerun: (task) => void rerun(task), stop };
 }
 
 /** Returns an event handler that sets a signal to this value. */
-export function setting<T>(signal: Signal<T>, value: T): () => void {
+export function setterOf<T>(signal: Signal<T>, value: T): () => void {
   return () => {
     signal.value = value;
   };

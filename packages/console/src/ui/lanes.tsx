@@ -4,7 +4,7 @@
  */
 
 /** The horizontal position of a lane, in percent. */
-function middle(id: number, ids: readonly number[]): number {
+function laneCenter(id: number, ids: readonly number[]): number {
   return ((Math.max(0, ids.indexOf(id)) + 0.5) / ids.length) * 100;
 }
 
@@ -19,7 +19,7 @@ export function LaneNames({ ids, height, baseline }: LaneNamesProps) {
     <div class="lanes names" aria-hidden="true">
       <svg width="100%" height={height}>
         {ids.map((id) => (
-          <text key={id} x={`${middle(id, ids)}%`} y={baseline}>
+          <text key={id} x={`${laneCenter(id, ids)}%`} y={baseline}>
             {id === 0 ? 'client' : id}
           </text>
         ))}
@@ -38,12 +38,12 @@ interface ArrowsProps {
 }
 
 export function Arrows({ ids, from, to, lost = [], underWay = [] }: ArrowsProps) {
-  const start = middle(from, ids);
-  const x = (id: number): string => `${middle(id, ids)}%`;
+  const start = laneCenter(from, ids);
+  const x = (id: number): string => `${laneCenter(id, ids)}%`;
   /** How far the message traveled toward that replica. */
-  const reached = (id: number): string => {
-    const share = lost.includes(id) ? 0.7 : underWay.includes(id) ? 0.75 : 1;
-    return `${start + (middle(id, ids) - start) * share}%`;
+  const arrowEnd = (id: number): string => {
+    const fraction = lost.includes(id) ? 0.7 : underWay.includes(id) ? 0.75 : 1;
+    return `${start + (laneCenter(id, ids) - start) * fraction}%`;
   };
   return (
     <div class="lanes" aria-hidden="true">
@@ -52,15 +52,15 @@ export function Arrows({ ids, from, to, lost = [], underWay = [] }: ArrowsProps)
           <line key={id} class="lifeline" x1={x(id)} x2={x(id)} y1="0" y2="100%" />
         ))}
         {to.map((id) => (
-          <line key={id} class="arrow" x1={x(from)} x2={reached(id)} y1="50%" y2="50%" />
+          <line key={id} class="arrow" x1={x(from)} x2={arrowEnd(id)} y1="50%" y2="50%" />
         ))}
         {to.map((id) =>
           lost.includes(id) ? (
-            <text key={id} class="lost" x={reached(id)} y="50%" dy="5">
+            <text key={id} class="lost" x={arrowEnd(id)} y="50%" dy="5">
               ✕
             </text>
           ) : (
-            <circle key={id} class="end" cx={reached(id)} cy="50%" r="4" />
+            <circle key={id} class="end" cx={arrowEnd(id)} cy="50%" r="4" />
           ),
         )}
         <circle class="sender" cx={x(from)} cy="50%" r="6" />

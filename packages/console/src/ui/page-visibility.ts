@@ -14,16 +14,16 @@ export async function whileVisible(
       await new Promise((resolve) => document.addEventListener('visibilitychange', resolve, { once: true }));
       continue;
     }
-    const unseen = new AbortController();
+    const hiddenAbort = new AbortController();
     let timer = 0;
     const onVisibilityChange = (): void => {
       clearTimeout(timer);
-      if (document.hidden) timer = setTimeout(() => unseen.abort(), HIDDEN_MS);
+      if (document.hidden) timer = setTimeout(() => hiddenAbort.abort(), HIDDEN_MS);
     };
     document.addEventListener('visibilitychange', onVisibilityChange);
-    await task(AbortSignal.any([signal, unseen.signal]));
+    await task(AbortSignal.any([signal, hiddenAbort.signal]));
     document.removeEventListener('visibilitychange', onVisibilityChange);
     clearTimeout(timer);
-    if (!unseen.signal.aborted) return;
+    if (!hiddenAbort.signal.aborted) return;
   }
 }

@@ -8,7 +8,7 @@ import { effect, type Signal, signal } from '@preact/signals';
  * Returns a signal that is initialized from, and saved to, the storage entry `name`.
  * @param tabOnly discard the value when the tab is closed
  */
-export function kept(name: string, tabOnly = false): Signal<string> {
+export function persistedSignal(name: string, tabOnly = false): Signal<string> {
   const text = signal('');
   try {
     const store = tabOnly ? sessionStorage : localStorage;

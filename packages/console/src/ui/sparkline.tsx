@@ -1,10 +1,16 @@
 /** A small inline line chart. */
 
 /** A sparkline of the latest values. */
-export function Sparkline({ values, top }: { readonly values: readonly number[]; readonly top: number }) {
+export function Sparkline({
+  values,
+  minScale,
+}: {
+  readonly values: readonly number[];
+  readonly minScale: number;
+}) {
   const width = 72;
   const height = 20;
-  const highest = Math.max(top, ...values);
+  const highest = Math.max(minScale, ...values);
   const points = values
     .map(
       (value, i) =>

@@ -2,12 +2,12 @@
 import type { ComponentChildren } from 'preact';
 
 /** The props of a component that has children. */
-export interface Parent {
+export interface ChildrenProps {
   readonly children: ComponentChildren;
 }
 
 /** A word with its explanation, which shows on hover, focus and touch. */
-export function Term({ children, help }: { readonly help: string } & Parent) {
+export function Term({ children, help }: { readonly help: string } & ChildrenProps) {
   return (
     <span class="term" tabIndex={0} data-help={help}>
       {children}
@@ -16,7 +16,7 @@ export function Term({ children, help }: { readonly help: string } & Parent) {
   );
 }
 
-export function Problem({ text }: { readonly text: string }) {
+export function ErrorMessage({ text }: { readonly text: string }) {
   return text === '' ? null : (
     <p class="problem" role="alert">
       {text}
@@ -24,17 +24,17 @@ export function Problem({ text }: { readonly text: string }) {
   );
 }
 
-export function Empty({ children }: Parent) {
+export function EmptyState({ children }: ChildrenProps) {
   return <p class="empty">{children}</p>;
 }
 
 /** Help text in a muted color. */
-export function Help({ children }: Parent) {
+export function HelpText({ children }: ChildrenProps) {
   return <p class="help">{children}</p>;
 }
 
 /** Preformatted text. It may scroll, so it is focusable by keyboard. */
-export function Verbatim({ kind = '', children }: { readonly kind?: string } & Parent) {
+export function Preformatted({ kind = '', children }: { readonly kind?: string } & ChildrenProps) {
   return (
     <pre tabIndex={0} class={`value ${kind}`}>
       {children}
@@ -43,11 +43,11 @@ export function Verbatim({ kind = '', children }: { readonly kind?: string } & P
 }
 
 /** The title of a side panel, with its Close link. */
-export function SideTitle({ back, children }: { readonly back: string } & Parent) {
+export function SidePanelTitle({ closeHref, children }: { readonly closeHref: string } & ChildrenProps) {
   return (
     <header class="title">
       <h2>{children}</h2>
-      <a href={back}>Close</a>
+      <a href={closeHref}>Close</a>
     </header>
   );
 }

@@ -1,10 +1,10 @@
 /** The light or dark theme. It follows the system setting until the user chooses one. */
 import { effect } from '@preact/signals';
 import { Button } from './controls.js';
-import { setting } from './hooks.js';
-import { kept } from './persisted-signal.js';
+import { setterOf } from './hooks.js';
+import { persistedSignal } from './persisted-signal.js';
 
-export const theme = kept('kvd-theme');
+export const theme = persistedSignal('kvd-theme');
 
 effect(() => {
   document.documentElement.style.colorScheme = theme.value || 'light dark';
@@ -19,7 +19,7 @@ export function ThemeButton() {
       class="quiet theme"
       title={`Use ${other} colors`}
       aria-label={`Use ${other} colors`}
-      onClick={setting(theme, other)}
+      onClick={setterOf(theme, other)}
     >
       <svg viewBox="0 0 20 20" width="18" height="18" aria-hidden="true">
         <circle cx="10" cy="10" r="7" fill="none" stroke="currentColor" stroke-width="1.6" />

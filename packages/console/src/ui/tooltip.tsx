@@ -3,21 +3,21 @@
  * viewport.
  */
 import { useRef } from 'preact/hooks';
-import { useUntilAborted } from './hooks.js';
+import { useAbortableEffect } from './hooks.js';
 
 const GAP = 8;
 
-export function HelpBubble() {
-  const bubble = useRef<HTMLDivElement>(null);
-  useUntilAborted((signal) => {
+export function Tooltip() {
+  const tooltip = useRef<HTMLDivElement>(null);
+  useAbortableEffect((signal) => {
     const hide = (): void => {
-      if (bubble.current !== null) bubble.current.hidden = true;
+      if (tooltip.current !== null) tooltip.current.hidden = true;
     };
     const show = ({ target }: Event): void => {
-      const word = target instanceof Element ? target.closest<HTMLElement>('[data-help]') : null;
-      const text = word?.dataset['help'] ?? '';
-      if (word === null || text === '' || bubble.current === null) hide();
-      else placeBubble(bubble.current, word, text);
+      const term = target instanceof Element ? target.closest<HTMLElement>('[data-help]') : null;
+      const text = term?.dataset['help'] ?? '';
+      if (term === null || text === '' || tooltip.current === null) hide();
+      else positionTooltip(tooltip.current, term, text);
     };
     const onKey = ({ key }: KeyboardEvent): void => {
       if (key === 'Escape') hide();
@@ -27,16 +27,16 @@ export function HelpBubble() {
     document.addEventListener('keydown', onKey, { signal });
     document.addEventListener('scroll', hide, { signal, capture: true });
   }, []);
-  return <div class="tooltip" ref={bubble} hidden aria-hidden="true" />;
+  return <div class="tooltip" ref={tooltip} hidden aria-hidden="true" />;
 }
 
-function placeBubble(bubble: HTMLDivElement, word: HTMLElement, text: string): void {
-  bubble.textContent = text;
-  bubble.hidden = false;
-  const at = word.getBoundingClientRect();
-  const { offsetWidth, offsetHeight } = bubble;
-  const isAbove = at.bottom + GAP + offsetHeight > innerHeight;
-  const left = Math.min(Math.max(GAP, at.left), innerWidth - offsetWidth - GAP);
-  bubble.style.left = `${left}px`;
-  bubble.style.top = `${isAbove ? at.top - offsetHeight - GAP : at.bottom + GAP}px`;
+function positionTooltip(tooltip: HTMLDivElement, term: HTMLElement, text: string): void {
+  tooltip.textContent = text;
+  tooltip.hidden = false;
+  const bounds = term.getBoundingClientRect();
+  const { offsetWidth, offsetHeight } = tooltip;
+  const isAbove = bounds.bottom + GAP + offsetHeight > innerHeight;
+  const left = Math.min(Math.max(GAP, bounds.left), innerWidth - offsetWidth - GAP);
+  tooltip.style.left = `${left}px`;
+  tooltip.style.top = `${isAbove ? bounds.top - offsetHeight - GAP : bounds.bottom + GAP}px`;
 }

@@ -25,16 +25,16 @@ export interface DiskWaitOptions {
  */
 export interface ReaderProcessExit {
   readonly type: 'done' | 'crashed' | 'stopped';
-  readonly wasSilent: boolean;
+  readonly timedOut: boolean;
   /** Human-readable reason; empty for `done`. */
-  readonly how: string;
+  readonly reason: string;
 }
 
 export interface ReaderProcessOptions extends DiskWaitOptions {
   readonly program?: string;
   readonly args: readonly string[];
   /** The process is killed when it has printed nothing for this long. */
-  readonly silentMsMax: number;
+  readonly inactivityTimeoutMs: number;
   readonly onLine: (line: Readonly<Record<string, unknown>>) => void;
 }
 
@@ -65,7 +65,7 @@ process.on('exit', () => {
 
 /** @throws StoreError io: the program cannot be started at all; or the signal's reason, on abort */
 export async function runReaderProcess(options: ReaderProcessOptions): Promise<ReaderProcessExit> {
-  const { program = process.execPath, args, silentMsMax, onLine, onWait, signal } = options;
+  const { program = process.execPath, args, inactivityTimeoutMs, onLine, onWait, signal } = options;
   signal?.throwIfAborted();
   const { NODE_OPTIONS: _, ...env } = process.env;
   let child: ChildProcessWithoutNullStreams;
@@ -77,24 +77,24 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
     if (child.pid === undefined) await failed;
     failed.catch(() => undefined);
   } catch (error) {
-    const how = error instanceof Error ? error.message : String(error);
-    if (RESOURCE_EXHAUSTION.test(how)) return { type: 'stopped', wasSilent: false, how };
-    throw new StoreError('io', `cannot start a child process to read the disk: ${how}`);
+    const reason = error instanceof Error ? error.message : String(error);
+    if (RESOURCE_EXHAUSTION.test(reason)) return { type: 'stopped', timedOut: false, reason };
+    throw new StoreError('io', `cannot start a child process to read the disk: ${reason}`);
   }
-  const end = (): boolean => child.kill('SIGKILL');
+  const kill = (): boolean => child.kill('SIGKILL');
   running.add(child);
-  signal?.addEventListener('abort', end);
+  signal?.addEventListener('abort', kill);
   let at = 'the data directory';
   let isWaitReported = false;
-  const slow = setTimeout(() => {
+  const slowStepTimer = setTimeout(() => {
     isWaitReported = true;
     onWait?.(`still reading ${at}`, SLOW_STEP_MS);
   }, SLOW_STEP_MS);
-  let wasSilent = false;
+  let timedOut = false;
   const watchdog = setTimeout(() => {
-    wasSilent = true;
-    end();
-  }, silentMsMax);
+    timedOut = true;
+    kill();
+  }, inactivityTimeoutMs);
   let stderr = '';
   child.stderr.setEncoding('utf8').on('data', (text: string) => {
     if (stderr.length < STDERR_CHARS_MAX) stderr += text;
@@ -105,7 +105,7 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
     watchdog.refresh();
     if (typeof line['at'] === 'string') {
       ({ at } = line);
-      slow.refresh();
+      slowStepTimer.refresh();
       if (isWaitReported) onWait?.(null);
       isWaitReported = false;
     }
@@ -114,21 +114,21 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
   const [code, killedBy] = await new Promise<[number | null, NodeJS.Signals | null]>((resolve) =>
     child.once('close', (...how) => resolve(how)),
   );
-  clearTimeout(slow);
+  clearTimeout(slowStepTimer);
   clearTimeout(watchdog);
   running.delete(child);
-  signal?.removeEventListener('abort', end);
+  signal?.removeEventListener('abort', kill);
   signal?.throwIfAborted();
-  if (code === 0) return { type: 'done', wasSilent, how: '' };
+  if (code === 0) return { type: 'done', timedOut, reason: '' };
   const errorLine =
     stderr.split('\n').find((line) => /error|assert/i.test(line) || RESOURCE_EXHAUSTION.test(line)) ?? '';
   const isCrash =
     (killedBy === null || CRASH_SIGNALS.includes(killedBy)) && !RESOURCE_EXHAUSTION.test(stderr);
-  const how = wasSilent ? `timed out reading ${at}` : `${killedBy ?? `exit code ${code}`}`;
+  const how = timedOut ? `timed out reading ${at}` : `${killedBy ?? `exit code ${code}`}`;
   return {
     type: isCrash ? 'crashed' : 'stopped',
-    wasSilent,
-    how: errorLine === '' ? how : `${how}: ${errorLine.slice(0, REASON_CHARS_MAX)}`,
+    timedOut,
+    reason: errorLine === '' ? how : `${how}: ${errorLine.slice(0, REASON_CHARS_MAX)}`,
   };
 }
 

@@ -19,20 +19,24 @@ export interface PartCheckReport {
 
 export interface CheckOutcome {
   readonly reports: readonly PartCheckReport[];
-  readonly wasSilent: boolean;
+  readonly timedOut: boolean;
   /** Why the check ended early; empty if it ran to completion. */
-  readonly how: string;
+  readonly reason: string;
 }
 
 export interface CheckRunner {
   /** Initial inactivity timeout of a check. */
-  readonly silentMsMax: number;
+  readonly inactivityTimeoutMs: number;
   /**
    * Runs a check. In `files` mode it runs without LevelDB, and can then find damage but cannot confirm that the data is
    * intact.
    * @throws DirectoryError locked; StoreError: the disk failed for a reason other than damage
    */
-  run(parts: readonly StorePart[], how: 'whole' | 'files', silentMsMax: number): Promise<CheckOutcome>;
+  run(
+    parts: readonly StorePart[],
+    mode: 'whole' | 'files',
+    inactivityTimeoutMs: number,
+  ): Promise<CheckOutcome>;
   pause(ms: number): Promise<void>;
   onWait(reason: string): void;
 }
@@ -42,28 +46,28 @@ const PAUSE_MS = 1_000;
 const BACKOFF_FACTOR_MAX = 4;
 
 export class Verification {
-  constructor(private readonly checks: CheckRunner) {}
+  constructor(private readonly runner: CheckRunner) {}
 
   /** @throws the same errors as CheckRunner.run */
-  async verdict(parts: readonly StorePart[]): Promise<VerificationResult> {
-    const { checks } = this;
+  async run(parts: readonly StorePart[]): Promise<VerificationResult> {
+    const { runner } = this;
     for (let backoffFactor = 1; ; backoffFactor = Math.min(2 * backoffFactor, BACKOFF_FACTOR_MAX)) {
-      const check = await checks.run(parts, 'whole', backoffFactor * checks.silentMsMax);
-      const verdict = this.judge(parts, check);
+      const check = await runner.run(parts, 'whole', backoffFactor * runner.inactivityTimeoutMs);
+      const verdict = this.verdictOf(parts, check);
       if (verdict !== null) return verdict;
-      if (!check.wasSilent) {
-        const files = await checks.run(parts, 'files', backoffFactor * checks.silentMsMax);
+      if (!check.timedOut) {
+        const files = await runner.run(parts, 'files', backoffFactor * runner.inactivityTimeoutMs);
         const found = files.reports.filter(({ kind }) => kind === 'damaged');
-        const late = this.judge(parts, { ...check, reports: [...check.reports, ...found] });
-        if (late !== null) return late;
+        const fileVerdict = this.verdictOf(parts, { ...check, reports: [...check.reports, ...found] });
+        if (fileVerdict !== null) return fileVerdict;
       }
-      checks.onWait(`the check of the data directory ended early (${check.how})`);
-      if (!check.wasSilent) await checks.pause(backoffFactor * PAUSE_MS);
+      runner.onWait(`the check of the data directory ended early (${check.reason})`);
+      if (!check.timedOut) await runner.pause(backoffFactor * PAUSE_MS);
     }
   }
 
   /** Null if the check is inconclusive. */
-  judge(parts: readonly StorePart[], { reports }: CheckOutcome): VerificationResult | null {
+  verdictOf(parts: readonly StorePart[], { reports }: CheckOutcome): VerificationResult | null {
     const damage = { log: null as string | null, state: null as string | null };
     for (const part of parts) {
       const verdict = reports.find((report) => report.part === part && report.kind !== undefined);

@@ -17,7 +17,7 @@ const HEAP_MIB_MAX = 4_096;
 /**
  * Inactivity timeout. A working child prints a line every 5 s or, while it reads a large file, at the end of that file.
  */
-const SILENT_MS_MAX = 20_000;
+const INACTIVITY_TIMEOUT_MS = 20_000;
 /** Files that this process reads itself before it starts a child for the rest. */
 const SMALL_FILES = [
   'identity.json',
@@ -47,13 +47,17 @@ export async function verifyInChild(
 ): Promise<VerificationResult> {
   const { onWait, signal } = waitOptions;
   const verification = new Verification({
-    silentMsMax: SILENT_MS_MAX,
-    run: (some, how, silentMsMax) =>
-      runChild(directory, how === 'files' ? how : task, some, { ...waitOptions, silentMsMax, heapMib }),
+    inactivityTimeoutMs: INACTIVITY_TIMEOUT_MS,
+    run: (selectedParts, how, inactivityTimeoutMs) =>
+      runChild(directory, how === 'files' ? how : task, selectedParts, {
+        ...waitOptions,
+        inactivityTimeoutMs,
+        heapMib,
+      }),
     pause: (ms) => setTimeout(ms, undefined, { signal }),
     onWait: (reason) => onWait?.(reason),
   });
-  const verdict = await verification.verdict(parts);
+  const verdict = await verification.run(parts);
   onWait?.(null);
   return verdict;
 }
@@ -63,12 +67,12 @@ export async function verifyInChild(
  * @throws StoreError damaged; any other: the check could not run
  */
 export async function checkTablesInChild(directory: string, signal: AbortSignal): Promise<void> {
-  const { reports, how } = await runChild(directory, 'tables', ['state'], {
+  const { reports, reason } = await runChild(directory, 'tables', ['state'], {
     signal,
-    silentMsMax: SILENT_MS_MAX,
+    inactivityTimeoutMs: INACTIVITY_TIMEOUT_MS,
   });
   const verdict = reports.find(({ kind }) => kind !== undefined);
-  if (verdict === undefined) throw new StoreError('io', `the check of the tables ended early (${how})`);
+  if (verdict === undefined) throw new StoreError('io', `the check of the tables ended early (${reason})`);
   if (verdict.kind !== 'damaged') return;
   await assertDiskResponds(directory, { signal });
   throw damaged(`state/: ${verdict.reason}`);
@@ -80,10 +84,10 @@ export async function checkTablesInChild(directory: string, signal: AbortSignal)
  */
 export async function assertDiskResponds(directory: string, waitOptions: DiskWaitOptions): Promise<void> {
   for (;;) {
-    const options = { ...waitOptions, silentMsMax: SILENT_MS_MAX };
-    const { reports, how } = await runChild(directory, 'disk', ['log'], options);
+    const options = { ...waitOptions, inactivityTimeoutMs: INACTIVITY_TIMEOUT_MS };
+    const { reports, reason } = await runChild(directory, 'disk', ['log'], options);
     if (reports.some(({ kind }) => kind !== undefined)) return;
-    waitOptions.onWait?.(`the disk probe ended early (${how})`);
+    waitOptions.onWait?.(`the disk probe ended early (${reason})`);
     await setTimeout(PAUSE_MS, undefined, { signal: waitOptions.signal });
   }
 }
@@ -95,15 +99,15 @@ export async function assertDiskResponds(directory: string, waitOptions: DiskWai
  */
 export async function waitUntilDiskResponds(directory: string, waitOptions: DiskWaitOptions): Promise<void> {
   const args = SMALL_FILES.map((name) => join(directory, name));
-  const reading = {
+  const readerOptions = {
     ...waitOptions,
     program: 'cat',
     args,
-    silentMsMax: SILENT_MS_MAX,
+    inactivityTimeoutMs: INACTIVITY_TIMEOUT_MS,
     onLine: () => undefined,
   };
   try {
-    while ((await runReaderProcess(reading)).wasSilent);
+    while ((await runReaderProcess(readerOptions)).timedOut);
   } catch (error) {
     // There is no `cat`.
     if (!(error instanceof StoreError)) throw error;
@@ -114,11 +118,11 @@ async function runChild(
   directory: string,
   task: VerifyTask,
   parts: readonly StorePart[],
-  options: DiskWaitOptions & { readonly silentMsMax: number; readonly heapMib?: number },
+  options: DiskWaitOptions & { readonly inactivityTimeoutMs: number; readonly heapMib?: number },
 ): Promise<CheckOutcome> {
   const reports: PartCheckReport[] = [];
   const { heapMib = HEAP_MIB_MAX } = options;
-  const { wasSilent, how } = await runReaderProcess({
+  const { timedOut, reason: how } = await runReaderProcess({
     ...options,
     args: [`--max-old-space-size=${heapMib}`, MAIN, directory, task, ...parts],
     onLine: (line) => reports.push(line as PartCheckReport),
@@ -128,5 +132,5 @@ async function runChild(
     if (kind !== undefined && kind !== 'ok' && kind !== 'damaged')
       throw new StoreError(kind, task === 'disk' ? reason : `${part}/: ${reason}`);
   }
-  return { reports, wasSilent, how };
+  return { reports, timedOut, reason: how };
 }

@@ -12,17 +12,17 @@ import {
   forEachPair,
   loadLog,
   lostTailError,
-  type Marker,
+  type LogMarker,
   type OrderedStore,
   sealedCrc,
 } from '@kvd/storage';
 
 /** Count and checksum of the entries of one write: as listed in its marker, and as found. */
 interface Tally {
-  readonly named: number;
-  readonly checksum: number;
-  found: number;
-  sum: number;
+  readonly expectedCount: number;
+  readonly expectedChecksum: number;
+  foundCount: number;
+  foundChecksum: number;
 }
 
 /**
@@ -35,8 +35,13 @@ export function verifyLog(
   done: Done<RecoveredLog | null>,
 ): void {
   const tallies = new Map<MarkerNumber, Tally>();
-  const onMarker = (number: MarkerNumber, marker: Marker): void => {
-    tallies.set(number, { named: marker.slots.length, checksum: marker.checksum, found: 0, sum: 0 });
+  const onMarker = (number: MarkerNumber, marker: LogMarker): void => {
+    tallies.set(number, {
+      expectedCount: marker.slots.length,
+      expectedChecksum: marker.checksum,
+      foundCount: 0,
+      foundChecksum: 0,
+    });
   };
   loadLog(
     store,
@@ -53,18 +58,18 @@ export function verifyLog(
           const { slot } = checkedEntry(series, pair);
           const tally = tallies.get(series.ownerOf(slot) ?? 0);
           if (tally !== undefined) {
-            tally.found += 1;
-            tally.sum = (tally.sum + sealedCrc(pair[1])) >>> 0;
+            tally.foundCount += 1;
+            tally.foundChecksum = (tally.foundChecksum + sealedCrc(pair[1])) >>> 0;
           }
           found += 1;
         },
         (failure) => {
           if (failure !== null) return done(failure, null);
-          if (found !== series.slots) {
-            return done(damaged(`${series.slots} entries are named, ${found} found`), null);
+          if (found !== series.slotCount) {
+            return done(damaged(`${series.slotCount} entries are named, ${found} found`), null);
           }
           for (const [number, tally] of tallies) {
-            if (tally.found === tally.named && tally.sum !== tally.checksum) {
+            if (tally.foundCount === tally.expectedCount && tally.foundChecksum !== tally.expectedChecksum) {
               return done(damaged(`the entries of marker ${number} fail their checksum`), null);
             }
           }

@@ -13,20 +13,20 @@ import { constants, setPriority } from 'node:os';
 import { join, relative } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import type { StorePart } from '../directory-disk.js';
-import { levelOptions, openStateStore } from '../file-disk.js';
+import { levelDbOptions, openStateStore } from '../file-disk.js';
 import {
   asPromise,
   asStoreError,
   checkReadable,
   checkTables,
-  DiskSideFile,
+  DiskAckFile,
   DiskWalFile,
   isUnreadable,
   LevelStore,
   liveTables,
-  liveWriteAheadFiles,
+  liveLevelLogFiles,
   mustCheckState,
-  stateWasChecked,
+  markStateChecked,
   StoreError,
 } from '@kvd/storage';
 import { RESOURCE_EXHAUSTION } from './reader-process.js';
@@ -40,7 +40,7 @@ import { verifyLogPart, verifyStatePart } from './verify-parts.js';
  * verified, and the scrub checks the records later. A state that an earlier release wrote is checked record by record
  * once, whatever its size.
  */
-const WHOLE_STATE_BYTES_MAX = 16 * 1024 * 1024;
+const FULL_CHECK_BYTES_MAX = 16 * 1024 * 1024;
 const HEARTBEAT_MS = 5_000;
 /**
  * The pause after each table, as a multiple of the time that it took to read. This leaves the disk to the running
@@ -72,20 +72,20 @@ function reportReading(path: string): void {
 }
 
 async function verifyPart(part: StorePart): Promise<void> {
-  const folder = join(directory, part);
+  const databasePath = join(directory, part);
   if (task === 'files' || task === 'tables') return checkFiles(part, task === 'tables' ? PAUSE_FACTOR : 0);
-  const isFullCheck = part === 'state' && (task === 'records' || mustCheckState(folder) || isSmall());
+  const isFullCheck = part === 'state' && (task === 'records' || mustCheckState(databasePath) || isSmall());
   if (task === 'start') await checkFiles(part, 0);
-  reportReading(folder);
+  reportReading(databasePath);
   const store = await (part === 'state'
     ? openStateStore(directory, { createIfMissing: false, mayCreate: false })
-    : LevelStore.open(folder, levelOptions('log')));
+    : LevelStore.open(databasePath, levelDbOptions('log')));
   await asPromise<void>((done) => {
     if (part === 'state') verifyStatePart(store, isFullCheck, done);
-    else verifyLogPart(store, { read: readSide }, new DiskWalFile(folder), done);
+    else verifyLogPart(store, { read: readAckFile }, new DiskWalFile(databasePath), done);
   });
   await new Promise<void>((resolve) => store.close(() => resolve()));
-  if (isFullCheck) stateWasChecked(folder);
+  if (isFullCheck) markStateChecked(databasePath);
 }
 
 /**
@@ -94,30 +94,31 @@ async function verifyPart(part: StorePart): Promise<void> {
  */
 async function checkFiles(part: StorePart, pauseFactor: number): Promise<void> {
   for (const name of part === 'log' ? [part] : [part, 'values']) {
-    const folder = join(directory, name);
-    if (name === 'values' && !existsSync(join(folder, 'CURRENT'))) continue;
-    reportReading(join(folder, 'CURRENT'));
+    const databasePath = join(directory, name);
+    if (name === 'values' && !existsSync(join(databasePath, 'CURRENT'))) continue;
+    reportReading(join(databasePath, 'CURRENT'));
     // A flipped bit in a table of the log matters only where a record is. The records have checksums of their own.
     const isLog = part === 'log' && task === 'start';
-    if (!isLog) await checkTables(folder, pauseFactor, (table) => reportReading(join(folder, table)));
+    if (!isLog)
+      await checkTables(databasePath, pauseFactor, (table) => reportReading(join(databasePath, table)));
     // The WAL files of an open database may be created and deleted at any time.
-    const files = task === 'tables' ? [] : liveWriteAheadFiles(folder);
-    for (const file of [...(isLog ? liveTables(folder) : []), ...files]) {
-      reportReading(join(folder, file));
-      checkReadable(`${name}/${file}`, join(folder, file));
+    const files = task === 'tables' ? [] : liveLevelLogFiles(databasePath);
+    for (const file of [...(isLog ? liveTables(databasePath) : []), ...files]) {
+      reportReading(join(databasePath, file));
+      checkReadable(`${name}/${file}`, join(databasePath, file));
       // Yield, so that the heartbeat timer can fire.
       await setImmediate();
     }
   }
 }
 
-function readSide(): number {
+function readAckFile(): number {
   reportReading(join(directory, 'acknowledged'));
-  const side = new DiskSideFile(join(directory, 'acknowledged'));
+  const ackFile = new DiskAckFile(join(directory, 'acknowledged'));
   try {
-    return side.read();
+    return ackFile.read();
   } finally {
-    side.close();
+    ackFile.close();
   }
 }
 
@@ -127,7 +128,7 @@ function isDecodeError(error: unknown): boolean {
 }
 
 function isSmall(): boolean {
-  return sizeOf(join(directory, 'state')) + sizeOf(join(directory, 'values')) <= WHOLE_STATE_BYTES_MAX;
+  return sizeOf(join(directory, 'state')) + sizeOf(join(directory, 'values')) <= FULL_CHECK_BYTES_MAX;
 }
 
 function sizeOf(path: string): number {

@@ -3,20 +3,20 @@
  * (verify-main.ts); the simulator runs it in memory.
  */
 import type { Done } from '@kvd/replica';
-import { asStoreError, type OrderedStore, type SideFile, type WalFile, WriteAheadLog } from '@kvd/storage';
+import { asStoreError, type OrderedStore, type AckFile, type WalFile, WriteAheadLog } from '@kvd/storage';
 import { loadState, scrubState } from '@kvd/state';
 import { verifyLog } from './verify-log.js';
 
 /** First replays the WAL into the database, as LevelDB does with its own WAL on open. */
 export function verifyLogPart(
   store: OrderedStore,
-  side: Pick<SideFile, 'read'>,
+  ackFile: Pick<AckFile, 'read'>,
   walFile: WalFile | undefined,
   done: Done<void>,
 ): void {
   let acknowledged: number;
   try {
-    acknowledged = side.read();
+    acknowledged = ackFile.read();
   } catch (error) {
     store.defer(() => done(asStoreError(error), undefined));
     return;
@@ -27,10 +27,10 @@ export function verifyLogPart(
   });
 }
 
-/** With `whole`, also reads every record and compares the content hash, which takes longer the larger the state is. */
-export function verifyStatePart(store: OrderedStore, whole: boolean, done: Done<void>): void {
+/** With `isFullCheck`, also reads every record and compares the content hash, which takes longer the larger the state is. */
+export function verifyStatePart(store: OrderedStore, isFullCheck: boolean, done: Done<void>): void {
   loadState(store, (error) => {
-    if (error !== null || !whole) return done(error, undefined);
+    if (error !== null || !isFullCheck) return done(error, undefined);
     scrubState(store, done);
   });
 }

@@ -6,49 +6,51 @@ import type { HistoryRevision } from '@kvd/client';
 import { type ChildProcess, fork } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
-import { type DrillRow, rounds } from '../drill.js';
-import type { Stage } from '../drill-context.js';
-import type { Refusal } from '../subprocess/lock-holder.js';
+import { type DrillDefinition, repeatedly } from '../drill.js';
+import type { DrillContext } from '../drill-context.js';
+import type { WriteRejection } from '../subprocess/lock-holder.js';
 
 /** Operations that must succeed while the watchers are disconnected. Most of them are writes. */
-const MISSED = 40;
+const MISSED_OPERATIONS = 40;
 const MISSED_MS_MAX = 20_000;
 
-const HOLDER = fileURLToPath(new URL('../subprocess/lock-holder.js', import.meta.url));
+const HOLDER_SCRIPT = fileURLToPath(new URL('../subprocess/lock-holder.js', import.meta.url));
 const LOCK = 'drill';
 /** The key that holders write. */
-const GUARDED = 'guarded';
-const LOCK_MS = 1_500;
+const GUARDED_KEY = 'guarded';
+const LOCK_TTL_MS = 1_500;
 /** Writes that must succeed to show that a process has the lock. */
 const WRITES = 3;
 
-export const PROGRAMS: readonly DrillRow[] = [
+export const APPLICATION_DRILLS: readonly DrillDefinition[] = [
   {
     name: 'watcher-moves',
     about:
       'disconnect all watchers and kill a replica while writes continue: each watcher resumes at another replica, and must see every missed event once and in order',
-    inflict: rounds(async (stage) => {
-      const { streams, counts } = stage.load;
-      const victim = stage.pickOne();
-      stage.inject('all watchers disconnected');
-      for (const watcher of streams) watcher.cut();
-      await stage.kill(victim);
-      await stage.leader();
-      const goal = counts.ok + MISSED;
-      await stage.cluster.expect(
+    injectFaults: repeatedly(async (context) => {
+      const { streams, counts } = context.load;
+      const victim = context.pickOne();
+      context.recordInjection('all watchers disconnected');
+      for (const watcher of streams) watcher.disconnect();
+      await context.kill(victim);
+      await context.waitForLeader();
+      const goal = counts.ok + MISSED_OPERATIONS;
+      await context.cluster.expect(
         MISSED_MS_MAX,
         () => counts.ok >= goal,
-        () => `the clients did not complete ${MISSED} operations within ${MISSED_MS_MAX} ms`,
+        () => `the clients did not complete ${MISSED_OPERATIONS} operations within ${MISSED_MS_MAX} ms`,
       );
-      stage.inject('watchers resume, each at another replica');
-      for (const watcher of streams) watcher.goOn();
-      await stage.startAgain(victim);
-      await stage.pause(100, 500);
+      context.recordInjection('watchers resume, each at another replica');
+      for (const watcher of streams) watcher.resume();
+      await context.restartAndWait(victim);
+      await context.sleep(100, 500);
     }),
-    async examine(stage) {
-      const { streams } = stage.load;
-      const moved = await stage.cluster.waitFor(MISSED_MS_MAX, () => streams.every(({ moves }) => moves > 0));
-      stage.check('every watcher moved', moved, `${streams.map(({ moves }) => moves).join(', ')} times`);
+    async verify(context) {
+      const { streams } = context.load;
+      const moved = await context.cluster.waitFor(MISSED_MS_MAX, () =>
+        streams.every(({ moves }) => moves > 0),
+      );
+      context.check('every watcher moved', moved, `${streams.map(({ moves }) => moves).join(', ')} times`);
     },
   },
   {
@@ -56,71 +58,75 @@ export const PROGRAMS: readonly DrillRow[] = [
     about:
       'SIGSTOP to the holder of a lock until the next process has it, then SIGCONT: its late writes are refused, and two processes never write under the lock at the same time',
     replicas: 3,
-    async inflict(stage) {
-      let owner = new Holder('A', stage);
-      let next = new Holder('B', stage);
-      owner.acquire();
+    async injectFaults(context) {
+      let holder = new LockHolderProcess('A', context);
+      let next = new LockHolderProcess('B', context);
+      holder.acquire();
       try {
-        await stage.repeat(async () => {
-          await owner.writes();
+        await context.repeat(async () => {
+          await holder.waitForWrites();
           next.acquire();
-          await stage.pause(100, 400);
-          stage.inject(`holder ${owner.name}, which has the lock, paused`);
-          owner.child.kill('SIGSTOP');
-          await next.writes();
-          stage.inject(`holder ${owner.name} resumed; holder ${next.name} has the lock`);
-          owner.child.kill('SIGCONT');
-          const { code, accepted } = await owner.refusal();
-          const detail = `${code}; the cluster ${accepted ? 'ACCEPTED' : 'refused'} the write that holder ${owner.name} sent after losing the lock`;
-          stage.check('the paused holder is refused', code === 'KVD_LOCK_LOST' && !accepted, detail);
-          await next.writes();
-          stage.check('the next holder is not', true, `holder ${next.name} keeps writing`);
-          [owner, next] = [next, owner];
+          await context.sleep(100, 400);
+          context.recordInjection(`holder ${holder.name}, which has the lock, paused`);
+          holder.child.kill('SIGSTOP');
+          await next.waitForWrites();
+          context.recordInjection(`holder ${holder.name} resumed; holder ${next.name} has the lock`);
+          holder.child.kill('SIGCONT');
+          const { code, accepted } = await holder.waitForRejection();
+          const detail = `${code}; the cluster ${accepted ? 'ACCEPTED' : 'refused'} the write that holder ${holder.name} sent after losing the lock`;
+          context.check('the paused holder is refused', code === 'KVD_LOCK_LOST' && !accepted, detail);
+          await next.waitForWrites();
+          context.check('the next holder is not', true, `holder ${next.name} keeps writing`);
+          [holder, next] = [next, holder];
         });
       } finally {
-        await Promise.all([owner.kill(), next.kill()]);
+        await Promise.all([holder.kill(), next.kill()]);
       }
     },
-    async examine(stage) {
-      const { writes, tokens, wrong } = await guardedWrites(
-        stage.load.history(),
+    async verify(context) {
+      const { writes, tokens, wrong } = await checkFencedWrites(
+        context.load.history(),
         `kvd/lock/${LOCK}/`,
-        GUARDED,
+        GUARDED_KEY,
       );
       const detail =
         wrong ?? `${writes} writes with ${tokens} tokens, each by the holder of the lock at that time`;
-      stage.check('only the holder of the lock writes', wrong === null && tokens > 1, detail);
+      context.check('only the holder of the lock writes', wrong === null && tokens > 1, detail);
     },
   },
 ];
 
 /** Starts and controls a process that takes the lock (lock-holder.ts). */
-class Holder {
+class LockHolderProcess {
   readonly child: ChildProcess;
   /** Writes since the last call of writes() or acquire(). */
   private written = 0;
-  private refused: Refusal | null = null;
-  private readonly ended: Promise<unknown>;
+  private rejection: WriteRejection | null = null;
+  private readonly exited: Promise<unknown>;
 
   constructor(
     readonly name: string,
-    private readonly stage: Stage,
+    private readonly context: DrillContext,
   ) {
-    this.child = fork(HOLDER, [stage.cluster.endpoints.join(','), LOCK, GUARDED, String(LOCK_MS)], {
-      stdio: 'inherit',
-    });
-    this.ended = once(this.child, 'exit');
+    this.child = fork(
+      HOLDER_SCRIPT,
+      [context.cluster.endpoints.join(','), LOCK, GUARDED_KEY, String(LOCK_TTL_MS)],
+      {
+        stdio: 'inherit',
+      },
+    );
+    this.exited = once(this.child, 'exit');
     process.prependOnceListener('exit', this.kill);
-    this.child.on('message', (message: 'wrote' | Refusal) => {
+    this.child.on('message', (message: 'wrote' | WriteRejection) => {
       if (message === 'wrote') this.written += 1;
-      else this.refused = message;
+      else this.rejection = message;
     });
   }
 
   /** Queues for the lock, and writes once it has it. */
   acquire(): void {
     this.written = 0;
-    this.refused = null;
+    this.rejection = null;
     this.child.send('acquire');
   }
 
@@ -128,30 +134,30 @@ class Holder {
    * Waits until the process holds the lock and has made more writes. Requeues it if it has lost the lock, which can
    * happen on a very busy machine.
    */
-  async writes(): Promise<void> {
+  async waitForWrites(): Promise<void> {
     this.written = 0;
     for (;;) {
-      await this.until('writes', () => this.written >= WRITES || this.refused !== null);
-      if (this.refused === null) return;
+      await this.until('writes', () => this.written >= WRITES || this.rejection !== null);
+      if (this.rejection === null) return;
       this.acquire();
     }
   }
 
   /** Waits until the process is notified that it has lost the lock. */
-  async refusal(): Promise<Refusal> {
-    await this.until('is refused', () => this.refused !== null);
-    return this.refused as Refusal;
+  async waitForRejection(): Promise<WriteRejection> {
+    await this.until('is refused', () => this.rejection !== null);
+    return this.rejection as WriteRejection;
   }
 
   /** Kills the process. Its lock is released when its lease expires. */
   readonly kill = (): unknown => {
     process.removeListener('exit', this.kill);
     this.child.kill('SIGKILL');
-    return this.ended;
+    return this.exited;
   };
 
   private until(what: string, predicate: () => boolean): Promise<void> {
-    return this.stage.until(`holder ${this.name} ${what}`, () => {
+    return this.context.until(`holder ${this.name} ${what}`, () => {
       if (!this.child.connected) throw new Error(`holder ${this.name} exited unexpectedly`);
       return predicate();
     });
@@ -165,7 +171,7 @@ class Holder {
  *
  * @returns the number of writes, the number of distinct holders that wrote, and the first write by a non-holder
  */
-export async function guardedWrites(
+export async function checkFencedWrites(
   history: AsyncIterable<HistoryRevision>,
   queue: string,
   key: string,

@@ -4,39 +4,39 @@
  */
 import type { MemberChange, MembersReport } from '@kvd/protocol';
 import { messageOf } from '@kvd/bench';
-import { type DrillRow, rounds } from '../drill.js';
-import type { Stage } from '../drill-context.js';
+import { type DrillDefinition, repeatedly } from '../drill.js';
+import type { DrillContext } from '../drill-context.js';
 
 /** The exit status of a removed kvd. */
-const REMOVED = 'exit 6';
+const REMOVED_EXIT_STATUS = 'exit 6';
 /** Long enough for an election in between. */
 const REQUEST_MS = 10_000;
 const POLL_MS = 1_000;
 /** Time for a change to complete, and for a removed replica to exit. */
-export const DONE_MS = 30_000;
+export const CHANGE_TIMEOUT_MS = 30_000;
 
-export const MEMBERS: readonly DrillRow[] = [
+export const MEMBERSHIP_DRILLS: readonly DrillDefinition[] = [
   {
     name: 'grow-and-shrink',
     about:
       'two replicas join, become voters and leave again, one of them perhaps while it is the leader: the cluster stays available',
     replicas: 3,
-    inflict: rounds(async (stage) => {
+    injectFaults: repeatedly(async (context) => {
       const joined: number[] = [];
       while (joined.length < 2) {
-        const id = await joinOne(stage);
-        stage.inject(`replica ${id} joined, and is added`);
-        await changeMembers(stage, { type: 'add', replicaId: id, promote: true, replaces: 0 });
+        const id = await joinOne(context);
+        context.recordInjection(`replica ${id} joined, and is added`);
+        await changeMembers(context, { type: 'add', replicaId: id, promote: true, replaces: 0 });
         joined.push(id);
       }
-      await stage.pause(200, 600);
-      const [leaving = 0] = stage.pick(1, joined);
-      await changeMembers(stage, { type: 'move-leader', replicaId: leaving });
+      await context.sleep(200, 600);
+      const [leaving = 0] = context.pick(1, joined);
+      await changeMembers(context, { type: 'move-leader', replicaId: leaving });
       for (const id of joined) {
-        stage.inject(`replica ${id} is removed${id === leaving ? ', and may be the leader' : ''}`);
-        await remove(stage, id);
+        context.recordInjection(`replica ${id} is removed${id === leaving ? ', and may be the leader' : ''}`);
+        await remove(context, id);
       }
-      await stage.pause(200, 400);
+      await context.sleep(200, 400);
     }),
   },
   {
@@ -44,72 +44,78 @@ export const MEMBERS: readonly DrillRow[] = [
     about:
       'every replica is replaced by a new one, one after the other, the leader too: the cluster stays available',
     replicas: 3,
-    inflict: rounds(async (stage) => {
-      for (const old of stage.ids) {
-        const young = await joinOne(stage);
-        stage.inject(`replica ${young} replaces replica ${old}`);
-        await remove(stage, old, young);
-        await stage.pause(50, 200);
+    injectFaults: repeatedly(async (context) => {
+      for (const old of context.ids) {
+        const replacement = await joinOne(context);
+        context.recordInjection(`replica ${replacement} replaces replica ${old}`);
+        await remove(context, old, replacement);
+        await context.sleep(50, 200);
       }
     }),
   },
 ];
 
 /** Removes a replica, or replaces it by `successor`, and checks that it stops. */
-async function remove(stage: Stage, id: number, successor?: number): Promise<void> {
-  const { cluster } = stage;
-  cluster.release(id, successor);
+async function remove(context: DrillContext, id: number, successor?: number): Promise<void> {
+  const { cluster } = context;
+  cluster.expectRemoval(id, successor);
   await changeMembers(
-    stage,
+    context,
     successor === undefined
       ? { type: 'remove', replicaId: id }
       : { type: 'add', replicaId: successor, promote: true, replaces: id },
   );
-  await cluster.waitFor(DONE_MS, () => !cluster.isRunning(id));
-  const how = cluster.ending(id);
-  stage.check('removed replicas stop', how === REMOVED, `replica ${id}: ${how}`);
+  await cluster.waitFor(CHANGE_TIMEOUT_MS, () => !cluster.isRunning(id));
+  const exitStatus = cluster.exitStatusOf(id);
+  context.check('removed replicas stop', exitStatus === REMOVED_EXIT_STATUS, `replica ${id}: ${exitStatus}`);
 }
 
 /**
  * Starts one more replica. Returns its id once the leader has seen it.
  * @throws Error on timeout
  */
-async function joinOne(stage: Stage): Promise<number> {
-  const id = await stage.cluster.join();
-  const isThere = membersCondition(stage, ({ waiting }) => waiting.some((replica) => replica.id === id));
-  await stage.cluster.expect(DONE_MS, isThere, () => `replica ${id} never connected to the leader`);
+async function joinOne(context: DrillContext): Promise<number> {
+  const id = await context.cluster.join();
+  const hasConnected = membersCondition(context, ({ waiting }) =>
+    waiting.some((replica) => replica.id === id),
+  );
+  await context.cluster.expect(
+    CHANGE_TIMEOUT_MS,
+    hasConnected,
+    () => `replica ${id} never connected to the leader`,
+  );
   return id;
 }
 
 /** Makes a change and waits until it is done. @throws Error when that takes too long */
-export async function changeMembers(stage: Stage, change: MemberChange): Promise<void> {
+export async function changeMembers(context: DrillContext, change: MemberChange): Promise<void> {
   const {
     cluster,
     options: { members },
-  } = stage;
+  } = context;
   const client = new members.MembersClient(cluster.endpoints, REQUEST_MS);
-  let missing = '';
+  let lastStatus = '';
   // On a busy machine, the first connection of a new replica may break. The leader then reports that, and the request
   // must be retried.
-  const isTaken = (): Promise<boolean> =>
+  const isAccepted = (): Promise<boolean> =>
     client.request({ change, plan: false, force: false }).then(
       () => true,
       (error: unknown) => {
-        missing = messageOf(error);
-        if (!missing.includes('is not connected')) throw error;
+        lastStatus = messageOf(error);
+        if (!lastStatus.includes('is not connected')) throw error;
         return false;
       },
     );
-  await cluster.expect(DONE_MS, isTaken, () => missing);
-  const isDone = membersCondition(stage, (report) => {
+  await cluster.expect(CHANGE_TIMEOUT_MS, isAccepted, () => lastStatus);
+  const isDone = membersCondition(context, (report) => {
     const progress = members.progressOf(change, report, 0);
-    missing = progress.stage;
+    lastStatus = progress.stage;
     return progress.isDone;
   });
   await cluster.expect(
-    DONE_MS,
+    CHANGE_TIMEOUT_MS,
     isDone,
-    () => `the membership change did not complete within ${DONE_MS} ms: ${missing}`,
+    () => `the membership change did not complete within ${CHANGE_TIMEOUT_MS} ms: ${lastStatus}`,
   );
 }
 
@@ -118,9 +124,9 @@ export async function changeMembers(stage: Stage, change: MemberChange): Promise
  * responds.
  */
 export function membersCondition(
-  { cluster, options }: Stage,
+  { cluster, options }: DrillContext,
   predicate: (report: MembersReport) => boolean,
 ): () => Promise<boolean> {
   return () =>
-    new options.members.MembersClient(cluster.endpoints, POLL_MS).ask().then(predicate, () => false);
+    new options.members.MembersClient(cluster.endpoints, POLL_MS).list().then(predicate, () => false);
 }

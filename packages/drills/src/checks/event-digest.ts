@@ -6,7 +6,7 @@ import type { WatchEvent } from '@kvd/client';
 import { crc32 } from 'node:zlib';
 
 /** An event from any source. */
-export interface SeenEvent {
+export interface ObservedEvent {
   readonly type: 'put' | 'delete';
   readonly key: string;
   /** Empty for a deletion. */
@@ -22,16 +22,16 @@ export interface SeenEvent {
  */
 export class EventDigest {
   readonly revisions: number[] = [];
-  readonly prints: number[] = [];
+  readonly checksums: number[] = [];
 
-  add({ type, key, value, createRevision, modRevision, version }: SeenEvent): void {
+  add({ type, key, value, createRevision, modRevision, version }: ObservedEvent): void {
     this.revisions.push(modRevision);
     // A checksum is enough to detect differences, since the input is not adversarial.
-    this.prints.push(crc32(`${type} ${createRevision} ${version} ${key.length} ${key}${value}`));
+    this.checksums.push(crc32(`${type} ${createRevision} ${version} ${key.length} ${key}${value}`));
   }
 
   /** The revision of the last event, or 0. */
-  get last(): number {
+  get lastRevision(): number {
     return this.revisions.at(-1) ?? 0;
   }
 }
@@ -40,7 +40,7 @@ export class EventDigest {
  * Describes the first difference between `seen` and `history` up to revision `through`, or returns null if there is
  * none. `describe` formats an event of the history as human-readable text.
  */
-export function difference(
+export function firstDifference(
   seen: EventDigest,
   history: EventDigest,
   through: number,
@@ -48,17 +48,17 @@ export function difference(
 ): string | null {
   for (let index = 0; ; index++) {
     const expected = upTo(history.revisions[index], through);
-    const got = upTo(seen.revisions[index], through);
-    if (expected === undefined && got === undefined) return null;
+    const actual = upTo(seen.revisions[index], through);
+    if (expected === undefined && actual === undefined) return null;
     const after = `after revision ${seen.revisions[index - 1] ?? 0}`;
-    if (got === undefined)
+    if (actual === undefined)
       return `${after} it saw nothing more; the history continues with ${describe(index)}, revision ${expected}`;
-    if (expected === undefined || got < expected)
-      return `${after} it saw an event of revision ${got}, which is a duplicate or is not in the history`;
-    if (got > expected)
-      return `${after} it saw revision ${got} and missed ${describe(index)}, revision ${expected}`;
-    if (seen.prints[index] !== history.prints[index])
-      return `at revision ${got} it saw an event other than ${describe(index)}`;
+    if (expected === undefined || actual < expected)
+      return `${after} it saw an event of revision ${actual}, which is a duplicate or is not in the history`;
+    if (actual > expected)
+      return `${after} it saw revision ${actual} and missed ${describe(index)}, revision ${expected}`;
+    if (seen.checksums[index] !== history.checksums[index])
+      return `at revision ${actual} it saw an event other than ${describe(index)}`;
   }
 }
 
@@ -67,7 +67,7 @@ function upTo(revision: number | undefined, through: number): number | undefined
 }
 
 /** Converts an event of a watch or of the history. */
-export function seen(event: WatchEvent): SeenEvent {
+export function seen(event: WatchEvent): ObservedEvent {
   const { type, createRevision, modRevision, version } = event;
   return { type, key: event.keyText(), value: event.text(), createRevision, modRevision, version };
 }

@@ -7,22 +7,22 @@ import type { Operation } from '@kvd/checker';
 import type { HistoryRevision } from '@kvd/client';
 import {
   ACCOUNT_KEYS,
-  ACCOUNT_START,
+  INITIAL_BALANCE,
   BANK_PREFIX,
   BANK_TOTAL,
   COUNTER_KEY,
-  OWN_PREFIX,
+  WRITE_ONCE_PREFIX,
   SHARED_PREFIX,
 } from '../load/workload.js';
 import type { AuditResult, Ledger } from './ledger.js';
-import { difference, type SeenEvent, seen, EventDigest } from './event-digest.js';
+import { firstDifference, type ObservedEvent, seen, EventDigest } from './event-digest.js';
 
 /** The most findings of each kind that are kept. */
 const FINDINGS_MAX = 20;
 
 /** A violation, and the part of the data that it concerns. */
-export interface Finding {
-  readonly about: 'bank' | 'counter' | 'watchers' | 'history';
+export interface DataFinding {
+  readonly subject: 'bank' | 'counter' | 'watchers' | 'history';
   readonly text: string;
 }
 
@@ -30,7 +30,7 @@ export interface Finding {
 interface Watcher {
   /** Its human-readable name. */
   readonly name: string;
-  readonly sighting: EventDigest;
+  readonly digest: EventDigest;
   /** How often it opened a new stream. Null if its client does not report that. */
   readonly moves: number | null;
   /** Why the watcher ended, or the violation that it detected. */
@@ -39,7 +39,7 @@ interface Watcher {
 
 export interface DataReport {
   /** False when the history could not be read to its end. */
-  readonly isJudged: boolean;
+  readonly isChecked: boolean;
   /** The last revision of the cluster. */
   readonly revision: number;
   /** Surplus revisions: beyond the first one of an operation, or more than all operations can have taken. */
@@ -58,16 +58,16 @@ export interface DataReport {
     readonly events: number;
     readonly moves: number | null;
   }[];
-  readonly findings: readonly Finding[];
+  readonly findings: readonly DataFinding[];
 }
 
 export class DataInvariantChecker {
-  private readonly findings: Finding[] = [];
-  private isJudged = false;
+  private readonly findings: DataFinding[] = [];
+  private isChecked = false;
   private revision = 0;
   private counter = 0;
   private repeated = 0;
-  private readonly sighting = new EventDigest();
+  private readonly digest = new EventDigest();
   /** A human-readable description of each event in the event digest. */
   private readonly events: string[] = [];
   /** The revision of each operation. */
@@ -75,7 +75,7 @@ export class DataInvariantChecker {
   private readonly balances = new Map<string, number>();
   private readonly audits = new Map<number, AuditResult[]>();
   /** The number of changes that were not acknowledged to any client. */
-  private readonly unexplained = { transfer: 0, add: 0 };
+  private readonly unacknowledged = { transfer: 0, add: 0 };
   /** For each revision, its changes to the keys that the linearizability checker covers. */
   private readonly keyRevisions = new Map<number, string>();
   /** For each state of the accounts, the last revision that had it. */
@@ -85,12 +85,12 @@ export class DataInvariantChecker {
     private readonly ledger: Ledger,
     private readonly watchers: readonly Watcher[] = [],
   ) {
-    for (const text of ledger.findings) this.find('bank', text);
+    for (const text of ledger.findings) this.addFinding('bank', text);
     for (const audit of ledger.audits) {
       const { revision, balances } = audit;
       if (revision > 0) this.audits.set(revision, [...(this.audits.get(revision) ?? []), audit]);
       else if (totalOf(balances) !== BANK_TOTAL || balances.size !== ACCOUNT_KEYS.length)
-        this.find(
+        this.addFinding(
           'bank',
           `a scan found ${totalOf(balances)} on ${balances.size} accounts, not ${BANK_TOTAL} on ${ACCOUNT_KEYS.length}`,
         );
@@ -98,56 +98,58 @@ export class DataInvariantChecker {
   }
 
   /** Replays the next revision of the history. */
-  take({ revision, events: reported, operationId, idempotencyKey }: HistoryRevision): void {
+  replay({ revision, events: reported, operationId, idempotencyKey }: HistoryRevision): void {
     if (revision !== this.revision + 1)
-      this.find('history', `after revision ${this.revision} the history has ${revision}`);
+      this.addFinding('history', `after revision ${this.revision} the history has ${revision}`);
     this.revision = revision;
     const operation = operationId ?? (idempotencyKey && `'${idempotencyKey}'`);
-    if (operation) this.checkOnce(operation);
+    if (operation) this.checkAppliedOnce(operation);
     const events = reported.map(seen);
     for (const event of events) {
-      this.sighting.add(event);
+      this.digest.add(event);
       this.events.push(`${event.type} ${event.key}`);
     }
-    const under = (...prefixes: string[]): SeenEvent[] =>
+    const eventsUnder = (...prefixes: string[]): ObservedEvent[] =>
       events.filter(({ key }) => prefixes.some((prefix) => key.startsWith(prefix)));
-    this.move(under(BANK_PREFIX));
+    this.checkTransfer(eventsUnder(BANK_PREFIX));
     for (const { balances } of this.audits.get(revision) ?? []) {
       const wrong = ACCOUNT_KEYS.find((key) => balances.get(key) !== String(this.balances.get(key)));
       if (wrong !== undefined)
-        this.find(
+        this.addFinding(
           'bank',
           `a scan at revision ${revision} found ${balances.get(wrong)} on ${wrong}, the history says ${this.balances.get(wrong)}`,
         );
     }
-    this.count(under(COUNTER_KEY)[0]?.value);
-    const ofKeys = under(SHARED_PREFIX, OWN_PREFIX).map(({ type, key, value }) =>
+    this.checkCounter(eventsUnder(COUNTER_KEY)[0]?.value);
+    const keyChanges = eventsUnder(SHARED_PREFIX, WRITE_ONCE_PREFIX).map(({ type, key, value }) =>
       changeText(type, key, value),
     );
-    if (ofKeys.length > 0) this.keyRevisions.set(revision, ofKeys.join(', '));
+    if (keyChanges.length > 0) this.keyRevisions.set(revision, keyChanges.join(', '));
     if (this.balances.size > 0) this.balancesUntil.set(textOf(this.balances), revision);
   }
 
   /** True while a watcher may still receive more of the replayed revisions. */
   get awaitsWatchers(): boolean {
-    return this.watchers.some(({ sighting, failure }) => sighting.last < this.revision && failure === null);
+    return this.watchers.some(
+      ({ digest, failure }) => digest.lastRevision < this.revision && failure === null,
+    );
   }
 
   /** Finishes the replay after the last revision. `operations` are those that the linearizability checker covers. */
   finish(operations: readonly Operation[]): void {
-    const { books, audits } = this.ledger;
-    for (const [op, about, what] of [
+    const { tallies, audits } = this.ledger;
+    for (const [op, subject, what] of [
       ['transfer', 'bank', 'transfer'],
       ['add', 'counter', 'addition'],
     ] as const) {
-      const { done, open } = books[op];
+      const { done, open } = tallies[op];
       for (const revision of done.keys())
         if (revision > this.revision)
-          this.find(about, `an acknowledged ${what}, revision ${revision}, is lost`);
-      const count = this.unexplained[op];
-      this.findSurplus(
+          this.addFinding(subject, `an acknowledged ${what}, revision ${revision}, is lost`);
+      const count = this.unacknowledged[op];
+      this.reportSurplus(
         count - open,
-        about,
+        subject,
         `${count} ${what}s were applied without an acknowledgment, but only ${open} have an unknown outcome`,
       );
     }
@@ -160,33 +162,33 @@ export class DataInvariantChecker {
         until === undefined
           ? 'in a state that never existed'
           : `in a stale state, last valid at revision ${until}`;
-      this.find('bank', `a scan that began after revision ${floor} found the accounts ${when}`);
+      this.addFinding('bank', `a scan that began after revision ${floor} found the accounts ${when}`);
     }
-    for (const { name, sighting, failure } of this.watchers)
+    for (const { name, digest, failure } of this.watchers)
       for (const found of [
         failure,
-        difference(sighting, this.sighting, this.revision, (index) => this.events[index] ?? ''),
+        firstDifference(digest, this.digest, this.revision, (index) => this.events[index] ?? ''),
       ])
-        if (found !== null) this.find('watchers', `${name}: ${found}`);
-    this.isJudged = true;
+        if (found !== null) this.addFinding('watchers', `${name}: ${found}`);
+    this.isChecked = true;
   }
 
-  find(about: Finding['about'], text: string): void {
-    if (this.findings.filter((finding) => finding.about === about).length < FINDINGS_MAX)
-      this.findings.push({ about, text });
+  addFinding(subject: DataFinding['subject'], text: string): void {
+    if (this.findings.filter((finding) => finding.subject === subject).length < FINDINGS_MAX)
+      this.findings.push({ subject, text });
   }
 
   get report(): DataReport {
-    const { isJudged, revision, repeated, findings, counter: value } = this;
+    const { isChecked, revision, repeated, findings, counter: value } = this;
     const {
-      books: { transfer, add },
+      tallies: { transfer, add },
       conflicts,
       refused,
       audits,
     } = this.ledger;
     const { done, ...unknowns } = add;
     return {
-      isJudged,
+      isChecked,
       revision,
       repeated,
       bank: {
@@ -198,26 +200,26 @@ export class DataInvariantChecker {
         audits: audits.length,
       },
       counter: { acknowledged: done.size - add.unknownDone, ...unknowns, value },
-      watchers: this.watchers.map(({ name, sighting, moves }) => ({
+      watchers: this.watchers.map(({ name, digest, moves }) => ({
         name,
-        events: sighting.revisions.length,
+        events: digest.revisions.length,
         moves,
       })),
       findings,
     };
   }
 
-  private findSurplus(revisions: number, about: Finding['about'], text: string): void {
+  private reportSurplus(revisions: number, subject: DataFinding['subject'], text: string): void {
     if (revisions <= 0) return;
     this.repeated += revisions;
-    this.find(about, text);
+    this.addFinding(subject, text);
   }
 
-  private checkOnce(operation: string): void {
+  private checkAppliedOnce(operation: string): void {
     const first = this.operations.get(operation);
     if (first === undefined) this.operations.set(operation, this.revision);
     else
-      this.findSurplus(
+      this.reportSurplus(
         1,
         'history',
         `operation ${operation} was applied twice, in revisions ${first} and ${this.revision}`,
@@ -225,51 +227,51 @@ export class DataInvariantChecker {
   }
 
   /** Replays and checks the revision's changes to the accounts. */
-  private move(events: readonly SeenEvent[]): void {
+  private checkTransfer(events: readonly ObservedEvent[]): void {
     const { revision, balances } = this;
-    const reported = this.ledger.books.transfer.done.get(revision);
+    const reported = this.ledger.tallies.transfer.done.get(revision);
     if (events.length === 0) {
       if (reported !== undefined)
-        this.find('bank', `the transfer that took revision ${revision} is not in the history`);
+        this.addFinding('bank', `the transfer that took revision ${revision} is not in the history`);
       return;
     }
     const changes = new Map(events.map(({ key, value }) => [key, Number(value) - (balances.get(key) ?? 0)]));
     for (const { key, value } of events) balances.set(key, Number(value));
     const total = totalOf(balances);
     if (total !== BANK_TOTAL)
-      this.find('bank', `after revision ${revision} the accounts hold ${total}, not ${BANK_TOTAL}`);
+      this.addFinding('bank', `after revision ${revision} the accounts hold ${total}, not ${BANK_TOTAL}`);
     if (reported === undefined) {
-      const isOpening = [...changes.values()].every((change) => change === ACCOUNT_START);
-      if (!isOpening) this.unexplained.transfer += 1;
+      const isOpening = [...changes.values()].every((change) => change === INITIAL_BALANCE);
+      if (!isOpening) this.unacknowledged.transfer += 1;
       return;
     }
     const { from, to, amount } = reported;
     if (changes.size === 2 && changes.get(from) === -amount && changes.get(to) === amount) return;
     const done = [...changes].map((change) => change.join(' ')).join(', ');
-    this.find(
+    this.addFinding(
       'bank',
       `the transfer that took revision ${revision} did ${done}; the request was ${from} ${-amount}, ${to} ${amount}`,
     );
   }
 
   /** Replays and checks the value that the revision gave the counter, if any. */
-  private count(value: string | undefined): void {
+  private checkCounter(value: string | undefined): void {
     const { revision, counter: before } = this;
-    const reported = this.ledger.books.add.done.get(revision);
+    const reported = this.ledger.tallies.add.done.get(revision);
     if (value === undefined) {
       if (reported !== undefined)
-        this.find('counter', `the addition that took revision ${revision} is not in the history`);
+        this.addFinding('counter', `the addition that took revision ${revision} is not in the history`);
       return;
     }
-    if (reported === undefined) this.unexplained.add += 1;
+    if (reported === undefined) this.unacknowledged.add += 1;
     else if (reported.sum !== undefined && reported.sum !== value)
-      this.find(
+      this.addFinding(
         'counter',
         `an addition returned ${reported.sum}, the history has ${value} at revision ${revision}`,
       );
     this.counter = Number(value);
     if (this.counter !== before + 1)
-      this.find('counter', `revision ${revision} took the counter from ${before} to ${value}`);
+      this.addFinding('counter', `revision ${revision} took the counter from ${before} to ${value}`);
   }
 
   /**
@@ -280,11 +282,11 @@ export class DataInvariantChecker {
     const changes = operations
       .filter((each) => each.op === 'put' || each.op === 'delete')
       .filter((each) => each.outcome !== 'fail' && (each.op === 'put' || each.deleted !== 0));
-    const took = this.keyRevisions.size;
-    this.findSurplus(
-      took - changes.length,
+    const revisionCount = this.keyRevisions.size;
+    this.reportSurplus(
+      revisionCount - changes.length,
       'history',
-      `puts and deletes took ${took} revisions, but only ${changes.length} can have taken one`,
+      `puts and deletes took ${revisionCount} revisions, but only ${changes.length} can have taken one`,
     );
     for (const change of changes) {
       const { op, key, revision } = change;
@@ -292,7 +294,10 @@ export class DataInvariantChecker {
       const requested = changeText(op, key, op === 'put' ? change.value : '');
       const found = this.keyRevisions.get(revision) ?? 'nothing';
       if (found !== requested)
-        this.find('history', `'${requested}' took revision ${revision}, where the history has '${found}'`);
+        this.addFinding(
+          'history',
+          `'${requested}' took revision ${revision}, where the history has '${found}'`,
+        );
     }
   }
 }

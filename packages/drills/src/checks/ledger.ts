@@ -7,14 +7,14 @@ import type { Completion } from '@kvd/checker';
 import type { OperationName, OperationOutcome } from '@kvd/client';
 import type { Transfer, TxnCall } from '../load/workload.js';
 
-export interface Failure {
+export interface OperationFailure {
   readonly outcome: 'fail' | 'unknown';
   readonly error: string;
   /** The name under which its outcome can be queried. */
   readonly name?: OperationName | undefined;
 }
 
-interface TxnDone {
+interface AppliedTxn {
   readonly revision: number;
   /** False when a compare failed and nothing was done. */
   readonly succeeded: boolean;
@@ -22,7 +22,7 @@ interface TxnDone {
   readonly sum?: string | undefined;
 }
 
-export type TxnCompletion = (TxnDone & { readonly outcome: 'ok' }) | Failure;
+export type TxnCompletion = (AppliedTxn & { readonly outcome: 'ok' }) | OperationFailure;
 
 export interface AuditResult {
   /** 0 for a scan at the current revision. */
@@ -33,9 +33,9 @@ export interface AuditResult {
 }
 
 /** The transactions of one kind. */
-class Book<Told> {
+class TxnTally<Result> {
   /** Those that were applied, by revision. */
-  readonly done = new Map<number, Told>();
+  readonly done = new Map<number, Result>();
   /** The number of unknown outcomes, how many of them turned out to be applied, and how many are still unknown. */
   unknown = 0;
   unknownDone = 0;
@@ -43,40 +43,40 @@ class Book<Told> {
 }
 
 export class Ledger {
-  readonly books = { transfer: new Book<Transfer>(), add: new Book<TxnDone>() };
+  readonly tallies = { transfer: new TxnTally<Transfer>(), add: new TxnTally<AppliedTxn>() };
   readonly audits: AuditResult[] = [];
   /** The revisions of transfers, in the order in which they were acknowledged. */
-  readonly known: number[] = [];
+  readonly transferRevisions: number[] = [];
   conflicts = 0;
   refused = 0;
   /** The highest revision of an acknowledged transaction. */
-  highest = 0;
+  highestRevision = 0;
   /** The violations found so far. */
   readonly findings: string[] = [];
   /** The transactions with an unknown outcome that can be queried from the cluster. */
-  private readonly unsettled = new Map<OperationName, TxnCall>();
+  private readonly unresolved = new Map<OperationName, TxnCall>();
 
-  /** Records a transaction. `floor` is the value of `highest` when it began, so its revision must be greater. */
-  noteTxn(call: TxnCall, completion: TxnCompletion, floor = 0): void {
+  /** Records a transaction. `floor` is the value of `highestRevision` when it began, so its revision must be greater. */
+  recordTxn(call: TxnCall, completion: TxnCompletion, floor = 0): void {
     if (completion.outcome === 'ok') {
-      if (!this.noteDone(call, completion)) return;
+      if (!this.recordApplied(call, completion)) return;
       const { revision } = completion;
       if (revision <= floor)
         this.findings.push(
           `a transaction that began after revision ${floor} was acknowledged took revision ${revision}`,
         );
-      this.highest = Math.max(this.highest, revision);
+      this.highestRevision = Math.max(this.highestRevision, revision);
     } else if (completion.outcome === 'fail') this.refused += 1;
     else {
-      const book = this.books[call.op];
-      book.unknown += 1;
-      book.open += 1;
-      if (completion.name !== undefined) this.unsettled.set(completion.name, call);
+      const tally = this.tallies[call.op];
+      tally.unknown += 1;
+      tally.open += 1;
+      if (completion.name !== undefined) this.unresolved.set(completion.name, call);
     }
   }
 
   /** Records a scan of the accounts, or its refusal if it should have been possible. */
-  noteAudit(revision: number, read: Completion, floor: number): void {
+  recordAudit(revision: number, read: Completion, floor: number): void {
     if (read.outcome === 'ok')
       this.audits.push({
         revision,
@@ -88,32 +88,32 @@ export class Ledger {
   }
 
   /** Resolves the transactions with an unknown outcome. If the query throws, the outcome stays unknown. */
-  async settle(queryOutcome: (name: OperationName) => Promise<OperationOutcome>): Promise<void> {
+  async resolveUnknown(queryOutcome: (name: OperationName) => Promise<OperationOutcome>): Promise<void> {
     await Promise.allSettled(
-      [...this.unsettled].map(async ([name, call]) => {
-        const book = this.books[call.op];
+      [...this.unresolved].map(async ([name, call]) => {
+        const tally = this.tallies[call.op];
         const outcome = await queryOutcome(name);
         if (outcome.status === 'applied' && outcome.result.type === 'txn') {
-          if (this.noteDone(call, outcome.result)) book.unknownDone += 1;
+          if (this.recordApplied(call, outcome.result)) tally.unknownDone += 1;
         } else if (outcome.status !== 'never') return;
-        book.open -= 1;
+        tally.open -= 1;
       }),
     );
   }
 
   /** Returns false when the transaction met a conflict and did nothing. */
-  private noteDone(call: TxnCall, result: TxnDone): boolean {
+  private recordApplied(call: TxnCall, result: AppliedTxn): boolean {
     const { revision, succeeded } = result;
     if (!succeeded) {
       this.conflicts += 1;
       return false;
     }
-    if (this.books[call.op].done.has(revision))
+    if (this.tallies[call.op].done.has(revision))
       this.findings.push(`two transactions were acknowledged with revision ${revision}`);
-    if (call.op === 'add') this.books.add.done.set(revision, result);
+    if (call.op === 'add') this.tallies.add.done.set(revision, result);
     else {
-      this.books.transfer.done.set(revision, call);
-      this.known.push(revision);
+      this.tallies.transfer.done.set(revision, call);
+      this.transferRevisions.push(revision);
     }
     return true;
   }

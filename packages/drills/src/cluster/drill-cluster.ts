@@ -37,7 +37,7 @@ export interface ReplicaState {
   readonly down?: readonly string[];
 }
 
-export type Test = () => boolean | Promise<boolean>;
+export type Condition = () => boolean | Promise<boolean>;
 
 export class DrillCluster {
   /** The replicas that are not removed. */
@@ -45,25 +45,25 @@ export class DrillCluster {
   /** HOST:PORT of each replica. When a replica is replaced, this array is updated in place. */
   readonly endpoints: string[];
   /** Descriptions of the processes that exited unexpectedly. */
-  readonly surprises: string[] = [];
+  readonly unexpectedExits: string[] = [];
   /** The data directories that are not in `dir`. Set them before the first start. */
-  readonly homes = new Map<number, string>();
+  readonly dataDirOverrides = new Map<number, string>();
   /** Additional environment variables for the process of a replica. */
   environment?: (id: number) => NodeJS.ProcessEnv;
   /** HOST:PORT of replica N is at index N - 1. */
   private readonly addresses: string[];
   private readonly peers: string;
   private readonly children = new Map<number, ChildProcess>();
-  private readonly asked = new Set<ChildProcess>();
+  private readonly expectedExits = new Set<ChildProcess>();
   private readonly paused = new Set<number>();
 
   /** `port` is that of replica 1. The other initial members use the following ports. */
   constructor(
     readonly dir: string,
     port: number,
-    private readonly founders: number,
+    private readonly initialMembers: number,
   ) {
-    this.ids = Array.from({ length: founders }, (_, index) => index + 1);
+    this.ids = Array.from({ length: initialMembers }, (_, index) => index + 1);
     this.addresses = this.ids.map((id) => `${HOST}:${port + id - 1}`);
     this.endpoints = [...this.addresses];
     this.peers = this.ids.map((id) => `${id}=${this.address(id)}`).join(',');
@@ -86,19 +86,19 @@ export class DrillCluster {
   }
 
   /** Expects a replica to be removed and to exit. `successor` takes its place in the endpoints. */
-  release(id: number, successor?: number): void {
-    this.asked.add(this.child(id));
+  expectRemoval(id: number, successor?: number): void {
+    this.expectedExits.add(this.child(id));
     this.ids = this.ids.filter((other) => other !== id);
     const at = this.endpoints.indexOf(this.address(id));
     if (at >= 0 && successor !== undefined) this.endpoints[at] = this.address(successor);
   }
 
   dataDir(id: number): string {
-    return this.homes.get(id) ?? path.join(this.dir, `replica-${id}`);
+    return this.dataDirOverrides.get(id) ?? path.join(this.dir, `replica-${id}`);
   }
 
   /** Copies the data directories of another cluster with the same size and ports. */
-  adopt(templateDir: string): void {
+  copyTemplate(templateDir: string): void {
     // The reserve file only reserves disk space, and the replica recreates it.
     const filter = (file: string): boolean => path.basename(file) !== 'reserve';
     for (const id of this.ids)
@@ -110,7 +110,7 @@ export class DrillCluster {
     if (this.isRunning(id)) throw new Error(`replica ${id} is already running`);
     const others = this.ids.filter((other) => other !== id).map((other) => this.address(other));
     const peerFlags =
-      id <= this.founders
+      id <= this.initialMembers
         ? ['--peers', this.peers]
         : ['--join', others.join(','), '--listen', this.address(id)];
     const args = [KVD, '--id', String(id), ...peerFlags, '--data', this.dataDir(id)];
@@ -125,10 +125,14 @@ export class DrillCluster {
     closeSync(log);
     this.children.set(id, child);
     this.paused.delete(id);
-    child.on('error', (error) => this.surprises.push(`replica ${id} could not be started: ${error.message}`));
+    child.on('error', (error) =>
+      this.unexpectedExits.push(`replica ${id} could not be started: ${error.message}`),
+    );
     child.on('exit', () => {
-      if (!this.asked.has(child))
-        this.surprises.push(`replica ${id} exited unexpectedly (${this.ending(id)}): ${this.tail(id)}`);
+      if (!this.expectedExits.has(child))
+        this.unexpectedExits.push(
+          `replica ${id} exited unexpectedly (${this.exitStatusOf(id)}): ${this.logTail(id)}`,
+        );
     });
   }
 
@@ -138,7 +142,7 @@ export class DrillCluster {
   }
 
   /** How the process of a replica ended, as in `SIGKILL` or `exit 0`. */
-  ending(id: number): string {
+  exitStatusOf(id: number): string {
     const { signalCode, exitCode } = this.child(id);
     return this.isRunning(id) ? 'still running' : (signalCode ?? `exit ${exitCode}`);
   }
@@ -149,13 +153,13 @@ export class DrillCluster {
 
   /** Kills replicas (kill -9). */
   async kill(...ids: readonly number[]): Promise<void> {
-    await Promise.all(ids.map((id) => this.end(id, 'SIGKILL')));
+    await Promise.all(ids.map((id) => this.terminate(id, 'SIGKILL')));
   }
 
   /** Stops a replica with SIGTERM. Kills it when it has not ended within 10 s. */
   async stop(id: number): Promise<void> {
     const deadline = setTimeout(() => this.child(id).kill('SIGKILL'), STOP_MS);
-    await this.end(id, 'SIGTERM');
+    await this.terminate(id, 'SIGTERM');
     clearTimeout(deadline);
   }
 
@@ -171,15 +175,15 @@ export class DrillCluster {
 
   /** Returns the states of the replicas that answer within a second. */
   async states(ids: readonly number[] = this.ids): Promise<ReplicaState[]> {
-    const awake = ids.filter((id) => this.isRunning(id) && !this.paused.has(id));
+    const responsive = ids.filter((id) => this.isRunning(id) && !this.paused.has(id));
     const replies = await Promise.all(
-      awake.map((id) => request(this.address(id), { path: '/v1/status' }, STATUS_TIMEOUT_MS)),
+      responsive.map((id) => request(this.address(id), { path: '/v1/status' }, STATUS_TIMEOUT_MS)),
     );
     return replies.filter(({ status }) => status === 200).map(({ body }) => JSON.parse(body) as ReplicaState);
   }
 
   /** Returns true if all these replicas respond and satisfy the predicate. */
-  async areAll(
+  async allSatisfy(
     predicate: (state: ReplicaState) => boolean,
     ids: readonly number[] = this.ids,
   ): Promise<boolean> {
@@ -192,15 +196,15 @@ export class DrillCluster {
   }
 
   /** The last lines that each replica has written, for a message. */
-  tails(): string {
-    return this.ids.map((id) => `replica ${id}: ${this.tail(id)}`).join('\n');
+  logTails(): string {
+    return this.ids.map((id) => `replica ${id}: ${this.logTail(id)}`).join('\n');
   }
 
   /** Polls the predicate. Returns false on timeout, or if a process exits unexpectedly. */
-  async waitFor(timeoutMs: number, predicate: Test): Promise<boolean> {
+  async waitFor(timeoutMs: number, predicate: Condition): Promise<boolean> {
     const deadlineMs = performance.now() + timeoutMs;
     while (!(await predicate())) {
-      if (performance.now() > deadlineMs || this.surprises.length > 0) return false;
+      if (performance.now() > deadlineMs || this.unexpectedExits.length > 0) return false;
       await sleep(POLL_MS);
     }
     return true;
@@ -210,8 +214,9 @@ export class DrillCluster {
    * Like waitFor().
    * @throws Error instead of returning false
    */
-  async expect(timeoutMs: number, predicate: Test, failureMessage: () => string): Promise<void> {
-    if (!(await this.waitFor(timeoutMs, predicate))) throw new Error(this.surprises[0] ?? failureMessage());
+  async expect(timeoutMs: number, predicate: Condition, failureMessage: () => string): Promise<void> {
+    if (!(await this.waitFor(timeoutMs, predicate)))
+      throw new Error(this.unexpectedExits[0] ?? failureMessage());
   }
 
   async close(): Promise<void> {
@@ -225,9 +230,9 @@ export class DrillCluster {
     return child;
   }
 
-  private async end(id: number, signal: NodeJS.Signals): Promise<void> {
+  private async terminate(id: number, signal: NodeJS.Signals): Promise<void> {
     const child = this.child(id);
-    this.asked.add(child);
+    this.expectedExits.add(child);
     if (!this.isRunning(id)) return;
     child.kill(signal);
     await once(child, 'exit');
@@ -241,7 +246,7 @@ export class DrillCluster {
     return path.join(this.dir, `replica-${id}.log`);
   }
 
-  private tail(id: number): string {
+  private logTail(id: number): string {
     try {
       return this.log(id).trimEnd().split('\n').slice(-LOG_TAIL_LINES).join('\n');
     } catch {

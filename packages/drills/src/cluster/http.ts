@@ -21,8 +21,8 @@ export async function request(address: string, call: HttpCall, timeoutMs: number
     return { status: response.status, headers: response.headers, body: await response.text() };
   } catch (error) {
     const { message, cause } = error as Error;
-    const why = cause instanceof Error ? cause.message : message;
-    return { status: why.includes('ECONNREFUSED') ? 'refused' : 'lost', body: why };
+    const reason = cause instanceof Error ? cause.message : message;
+    return { status: reason.includes('ECONNREFUSED') ? 'refused' : 'lost', body: reason };
   }
 }
 

@@ -34,32 +34,32 @@ export const EFFECTS = {
   late: 'chunks delayed',
   reset: 'connections reset',
 } as const;
-export type Effect = keyof typeof EFFECTS;
+export type LinkEffect = keyof typeof EFFECTS;
 
 export class LinkProxy {
   condition: LinkCondition = OPEN;
   readonly effects = { held: 0, late: 0, reset: 0 };
-  readonly pairs = new Set<ProxiedConnection>();
+  readonly connections = new Set<ProxiedConnection>();
 
   private constructor(
     private readonly server: Server,
     /** New connections are forwarded to this port. */
     public targetPort: number,
     readonly random: () => number,
-    readonly isForAll: boolean,
+    readonly affectsAll: boolean,
   ) {
-    server.on('connection', (socket) => this.pairs.add(new ProxiedConnection(this, socket)));
+    server.on('connection', (socket) => this.connections.add(new ProxiedConnection(this, socket)));
   }
 
-  /** Listens on a free loopback port. `whom` selects the connections that are affected. */
+  /** Listens on a free loopback port. `scope` selects the connections that are affected. */
   static async open(
     targetPort: number,
     random: () => number,
-    whom: 'peers' | 'all' = 'peers',
+    scope: 'peers' | 'all' = 'peers',
   ): Promise<LinkProxy> {
     const server = createServer({ allowHalfOpen: true, noDelay: true }).listen(0, HOST);
     await once(server, 'listening');
-    return new LinkProxy(server, targetPort, random, whom === 'all');
+    return new LinkProxy(server, targetPort, random, scope === 'all');
   }
 
   get address(): string {
@@ -68,20 +68,20 @@ export class LinkProxy {
 
   set(condition: LinkCondition): void {
     this.condition = condition;
-    for (const { pumps } of this.pairs) for (const pump of pumps) pump.proceed();
+    for (const { pumps } of this.connections) for (const pump of pumps) pump.flush();
   }
 
   /** Resets all current connections. Both ends notice immediately. */
   reset(): void {
-    for (const pair of this.pairs) {
-      if (!pair.isSubject) continue;
+    for (const connection of this.connections) {
+      if (!connection.isAffected) continue;
       this.effects.reset += 1;
-      pair.destroy();
+      connection.destroy();
     }
   }
 
   close(): void {
-    for (const pair of this.pairs) pair.destroy();
+    for (const connection of this.connections) connection.destroy();
     this.server.close();
   }
 }
@@ -89,86 +89,86 @@ export class LinkProxy {
 /** An incoming connection and its upstream connection. */
 class ProxiedConnection {
   /** True if the link condition applies to this connection. Determined from its first bytes, before any response. */
-  isSubject: boolean;
+  isAffected: boolean;
   /** One for each direction. */
   readonly pumps: readonly Pump[];
 
   constructor(
     readonly proxy: LinkProxy,
-    near: Socket,
+    downstream: Socket,
   ) {
-    const far = connect({ host: HOST, port: proxy.targetPort, allowHalfOpen: true, noDelay: true });
-    this.isSubject = proxy.isForAll;
-    near.once('data', (first: Buffer) => {
-      this.isSubject ||= first.indexOf('GET /peer') === 0;
+    const upstream = connect({ host: HOST, port: proxy.targetPort, allowHalfOpen: true, noDelay: true });
+    this.isAffected = proxy.affectsAll;
+    downstream.once('data', (first: Buffer) => {
+      this.isAffected ||= first.indexOf('GET /peer') === 0;
     });
-    this.pumps = [new Pump(this, near, far), new Pump(this, far, near)];
+    this.pumps = [new Pump(this, downstream, upstream), new Pump(this, upstream, downstream)];
   }
 
   get condition(): LinkCondition {
-    return this.isSubject ? this.proxy.condition : OPEN;
+    return this.isAffected ? this.proxy.condition : OPEN;
   }
 
   destroy(): void {
     for (const pump of this.pumps) pump.destroy();
-    this.proxy.pairs.delete(this);
+    this.proxy.connections.delete(this);
   }
 }
 
 /** An item in flight: data, an orderly end of stream, or a connection failure. */
-type Piece = Buffer | 'end' | 'broken';
+type Chunk = Buffer | 'end' | 'broken';
 
 /** Forwards the bytes of one direction of a connection. */
 class Pump {
-  private readonly waiting: { readonly piece: Piece; readonly dueMs: number }[] = [];
-  private waitingBytes = 0;
+  private readonly queue: { readonly chunk: Chunk; readonly dueMs: number }[] = [];
+  private queuedBytes = 0;
   private lastDueMs = 0;
   private timer: NodeJS.Timeout | undefined;
 
   constructor(
-    private readonly pair: ProxiedConnection,
+    private readonly connection: ProxiedConnection,
     private readonly from: Socket,
     private readonly to: Socket,
   ) {
-    from.on('data', (bytes: Buffer) => this.take(bytes));
-    from.on('end', () => this.take('end'));
-    from.on('error', () => this.take('broken'));
-    from.on('close', () => this.take('broken'));
+    from.on('data', (bytes: Buffer) => this.enqueue(bytes));
+    from.on('end', () => this.enqueue('end'));
+    from.on('error', () => this.enqueue('broken'));
+    from.on('close', () => this.enqueue('broken'));
     to.on('drain', () => this.resume());
   }
 
   /** Forwards whatever is due under the current condition. */
-  proceed(): void {
+  flush(): void {
     clearTimeout(this.timer);
-    const { condition } = this.pair;
+    const { condition } = this.connection;
     if (condition.type === 'held') return;
     const now = performance.now();
-    for (let next = this.waiting[0]; next !== undefined; next = this.waiting[0]) {
+    for (let next = this.queue[0]; next !== undefined; next = this.queue[0]) {
       const leftMs = condition.type === 'open' ? 0 : next.dueMs - now;
       if (leftMs > 0) {
-        this.timer = setTimeout(() => this.proceed(), leftMs);
+        this.timer = setTimeout(() => this.flush(), leftMs);
         break;
       }
-      this.waiting.shift();
-      this.pass(next.piece);
+      this.queue.shift();
+      this.forward(next.chunk);
     }
     this.resume();
   }
 
   destroy(): void {
     clearTimeout(this.timer);
-    this.waiting.length = 0;
+    this.queue.length = 0;
     this.from.destroy();
   }
 
-  private take(piece: Piece): void {
-    const { condition, proxy } = this.pair;
+  private enqueue(chunk: Chunk): void {
+    const { condition, proxy } = this.connection;
     if (condition.type === 'held') proxy.effects.held += 1;
     if (condition.type === 'slow' || condition.type === 'narrow') proxy.effects.late += 1;
-    this.lastDueMs = this.dueMs(condition, typeof piece === 'string' ? 0 : piece.length);
-    this.waiting.push({ piece, dueMs: this.lastDueMs });
-    if (typeof piece !== 'string') this.waitingBytes += piece.length;
-    this.proceed();
+    this.lastDueMs = this.dueMs(condition, typeof chunk === 'string' ? 0 : chunk.length);
+    this.queue.push({ chunk, dueMs: this.lastDueMs });
+    if (typeof chunk !== 'string') this.queuedBytes += chunk.length;
+    this.flush();
     if (this.isFull) this.from.pause();
   }
 
@@ -177,23 +177,23 @@ class Pump {
     const now = performance.now();
     if (condition.type === 'narrow')
       return Math.max(this.lastDueMs, now) + (bytes / condition.bytesPerS) * 1000;
-    const lateMs =
-      condition.type === 'slow' ? condition.delayMs + condition.jitterMs * this.pair.proxy.random() : 0;
-    return Math.max(this.lastDueMs, now + lateMs);
+    const latencyMs =
+      condition.type === 'slow' ? condition.delayMs + condition.jitterMs * this.connection.proxy.random() : 0;
+    return Math.max(this.lastDueMs, now + latencyMs);
   }
 
-  private pass(piece: Piece): void {
-    if (piece === 'end') this.to.end();
-    else if (piece === 'broken') this.pair.destroy();
+  private forward(chunk: Chunk): void {
+    if (chunk === 'end') this.to.end();
+    else if (chunk === 'broken') this.connection.destroy();
     else {
-      this.waitingBytes -= piece.length;
-      this.to.write(piece);
+      this.queuedBytes -= chunk.length;
+      this.to.write(chunk);
     }
   }
 
   private get isFull(): boolean {
-    const bytesMax = this.pair.condition.type === 'narrow' ? NARROW_BYTES_MAX : HELD_BYTES_MAX;
-    return this.waitingBytes + this.to.writableLength > bytesMax;
+    const bytesMax = this.connection.condition.type === 'narrow' ? NARROW_BYTES_MAX : HELD_BYTES_MAX;
+    return this.queuedBytes + this.to.writableLength > bytesMax;
   }
 
   private resume(): void {

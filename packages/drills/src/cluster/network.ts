@@ -2,21 +2,21 @@
  * Controls the network links between the replicas of a drill, with one proxy per ordered pair. A replica sends only on
  * connections that it dialed, so the proxy from a to b carries exactly the messages from a to b.
  */
-import { type LinkCondition, type Effect, LinkProxy, OPEN } from './link-proxy.js';
+import { type LinkCondition, type LinkEffect, LinkProxy, OPEN } from './link-proxy.js';
 
 export const HELD: LinkCondition = { type: 'held' };
 
-export class Network {
+export class DrillNetwork {
   private readonly links: { readonly from: number; readonly to: number; readonly proxy: LinkProxy }[] = [];
 
   /** Opens the links of the initial members. Replicas that join later talk to all directly. */
   async open(
-    founders: readonly number[],
+    initialMembers: readonly number[],
     addressOf: (id: number) => string,
     random: () => number,
   ): Promise<void> {
-    for (const from of founders)
-      for (const to of founders)
+    for (const from of initialMembers)
+      for (const to of initialMembers)
         if (from !== to)
           this.links.push({
             from,
@@ -39,7 +39,7 @@ export class Network {
   }
 
   /** Partitions two groups from each other, or sets another condition on all links between them. */
-  part(one: readonly number[], other: readonly number[], condition = HELD): void {
+  partition(one: readonly number[], other: readonly number[], condition = HELD): void {
     this.set(one, other, condition);
     this.set(other, one, condition);
   }
@@ -51,7 +51,7 @@ export class Network {
   }
 
   /** How often all links together have had this effect. */
-  count(effect: Effect): number {
+  count(effect: LinkEffect): number {
     return this.links.reduce((sum, { proxy }) => sum + proxy.effects[effect], 0);
   }
 

@@ -3,11 +3,11 @@
  * bootstrapping again.
  */
 import path from 'node:path';
-import { messageOf, TrialSetupError } from '@kvd/bench';
+import { messageOf, RunSetupError } from '@kvd/bench';
 import { DrillCluster } from './drill-cluster.js';
 import { freePorts } from './ports.js';
 
-const FOUND_MS = 60_000;
+const BOOTSTRAP_TIMEOUT_MS = 60_000;
 
 /** Makes templates on demand under `dir`, one for each number of replicas. */
 export class Templates {
@@ -16,29 +16,29 @@ export class Templates {
 
   constructor(private readonly dir: string) {}
 
-  /** @throws `TrialSetupError` if the cluster cannot be bootstrapped */
-  async of(replicas: number): Promise<{ readonly dir: string; readonly port: number }> {
+  /** @throws `RunSetupError` if the cluster cannot be bootstrapped */
+  async get(replicas: number): Promise<{ readonly dir: string; readonly port: number }> {
     const dir = path.join(this.dir, `founded-${replicas}`);
     const port = this.ports.get(replicas) ?? (await freePorts(replicas));
-    if (!this.ports.has(replicas)) await found(new DrillCluster(dir, port, replicas));
+    if (!this.ports.has(replicas)) await bootstrap(new DrillCluster(dir, port, replicas));
     this.ports.set(replicas, port);
     return { dir, port };
   }
 }
 
 /** Starts all members, waits until they have formed the cluster, and stops them. */
-async function found(cluster: DrillCluster): Promise<void> {
+async function bootstrap(cluster: DrillCluster): Promise<void> {
   const { ids } = cluster;
   try {
     for (const id of ids) cluster.start(id);
     await cluster.expect(
-      FOUND_MS,
-      () => cluster.areAll(({ clusterId, ready }) => Boolean(clusterId) && ready),
-      () => `the cluster did not bootstrap within ${FOUND_MS} ms\n${cluster.tails()}`,
+      BOOTSTRAP_TIMEOUT_MS,
+      () => cluster.allSatisfy(({ clusterId, ready }) => Boolean(clusterId) && ready),
+      () => `the cluster did not bootstrap within ${BOOTSTRAP_TIMEOUT_MS} ms\n${cluster.logTails()}`,
     );
     await Promise.all(ids.map((id) => cluster.stop(id)));
   } catch (error) {
-    throw new TrialSetupError(`cannot bootstrap a cluster of ${ids.length} replicas: ${messageOf(error)}`);
+    throw new RunSetupError(`cannot bootstrap a cluster of ${ids.length} replicas: ${messageOf(error)}`);
   } finally {
     await cluster.close();
   }

@@ -8,7 +8,7 @@ import { type Entry, type KvdClient, KvdError } from '@kvd/client';
 import { parseTxnJson } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { errorOf, type HttpCall, type HttpReply, request } from '../cluster/http.js';
-import type { Failure, TxnCompletion } from '../checks/ledger.js';
+import type { OperationFailure, TxnCompletion } from '../checks/ledger.js';
 import type { DrillCall } from './workload.js';
 
 /** Time limit of an operation with all its retries. */
@@ -68,7 +68,7 @@ function readOf(entry: Entry): EntryRead {
   return { key, value: entry.text(), modRevision, version };
 }
 
-function failureOf(error: unknown): Failure {
+function failureOf(error: unknown): OperationFailure {
   if (!(error instanceof KvdError)) throw error;
   const { code, message, operationId: name, outcome } = error;
   return { outcome: outcome === 'unknown' ? outcome : 'fail', error: `${code} ${message}`, name };
@@ -130,29 +130,29 @@ export class PinnedHttpClient implements DrillClient {
   /** Retries a write with the same idempotency key for as long as an earlier attempt may have been applied. */
   private async mutate<const Done>(
     call: HttpCall,
-    parse: (answer: MutationResponse) => Done,
-  ): Promise<Done | Failure> {
+    parse: (response: MutationResponse) => Done,
+  ): Promise<Done | OperationFailure> {
     const idempotencyKey = `${this.name}-${++this.mutations}`;
     const deadlineMs = performance.now() + OPERATION_MS;
     for (let isFirst = true; ; isFirst = false) {
       const reply = await this.attempt(call, { 'Idempotency-Key': idempotencyKey });
       if (reply.status === 200) return parse(JSON.parse(reply.body));
       const error = errorOf(reply);
-      if (isFirst && DID_NOTHING.includes(reply.status)) return { outcome: 'fail', error };
+      if (isFirst && NOT_APPLIED_STATUSES.includes(reply.status)) return { outcome: 'fail', error };
       if (performance.now() + RETRY_PAUSE_MS > deadlineMs)
         return { outcome: 'unknown', error, name: { idempotencyKey } };
       await sleep(RETRY_PAUSE_MS);
     }
   }
 
-  private attempt(call: HttpCall, more: Readonly<Record<string, string>> = {}): Promise<HttpReply> {
-    const headers = { ...more, 'Kvd-Timeout-Ms': String(ATTEMPT_MS) };
+  private attempt(call: HttpCall, extraHeaders: Readonly<Record<string, string>> = {}): Promise<HttpReply> {
+    const headers = { ...extraHeaders, 'Kvd-Timeout-Ms': String(ATTEMPT_MS) };
     return request(this.addressOf(), { ...call, headers }, ATTEMPT_MS + 100);
   }
 }
 
 /** Only these statuses guarantee that an attempt had no effect. */
-const DID_NOTHING: readonly HttpReply['status'][] = ['refused', 429, 503];
+const NOT_APPLIED_STATUSES: readonly HttpReply['status'][] = ['refused', 429, 503];
 
 /** The fields of the responses to puts, deletes and transactions. */
 interface MutationResponse {

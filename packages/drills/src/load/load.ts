@@ -19,7 +19,7 @@ import {
 import { ClientWatcher, StreamWatcher } from './watchers.js';
 import {
   ACCOUNT_KEYS,
-  ACCOUNT_START,
+  INITIAL_BALANCE,
   BANK_PREFIX,
   COUNTER_KEY,
   type DataCall,
@@ -40,10 +40,10 @@ const READS: readonly string[] = ['get', 'scan', 'audit'];
 /** Timeout of operations after all faults have been cleared. */
 const FINAL_TIMEOUT_MS = 15_000;
 /** Time for every watcher to see the last revision after all faults have been cleared. */
-const WATCHED_MS_MAX = 30_000;
+const WATCH_CATCH_UP_MS_MAX = 30_000;
 const POLL_MS = 20;
 
-export class Load {
+export class LoadGenerator {
   /** Records puts, gets, deletes and scans for the checker. Transactions are in the ledger. */
   readonly recorder: HistoryRecorder;
   /** The outcomes of all operations. */
@@ -90,14 +90,16 @@ export class Load {
     this.watchers = [...this.streams, watcher];
     // The invariant checker needs the whole history at the end.
     await this.checkerClient.setRetention({ keepRevisions: 0, keepMs: 0 });
-    await this.checkerClient.transact(parseTxnJson(txn(ACCOUNT_KEYS.map((key) => put(key, ACCOUNT_START)))));
+    await this.checkerClient.transact(
+      parseTxnJson(txn(ACCOUNT_KEYS.map((key) => put(key, INITIAL_BALANCE)))),
+    );
     const opening = this.workloads.map(async (workload, index) => {
       const { client: name } = workload;
       const client =
         index % 2 === 0
           ? new FailoverClient(await this.connect({ name, timeoutMs: OPERATION_MS }))
           : new PinnedHttpClient(() => endpoints[(index >> 1) % endpoints.length] ?? '', name);
-      return () => this.work(client, workload, index);
+      return () => this.runClient(client, workload, index);
     });
     this.loops = (await Promise.all(opening)).map((work) => work());
   }
@@ -110,7 +112,7 @@ export class Load {
   async stop(): Promise<void> {
     this.stopping = true;
     await Promise.all(this.loops);
-    await this.ledger.settle((name) => this.checkerClient.outcome(name));
+    await this.ledger.resolveUnknown((name) => this.checkerClient.outcome(name));
   }
 
   async close(): Promise<void> {
@@ -120,7 +122,7 @@ export class Load {
 
   /** Every key that a client may have written. */
   get keys(): string[] {
-    return [...SHARED_KEYS, ...this.workloads.flatMap((workload) => workload.ownKeys)];
+    return [...SHARED_KEYS, ...this.workloads.flatMap((workload) => workload.writeOnceKeys)];
   }
 
   /** Returns true if every client has completed a write since this time. */
@@ -149,16 +151,16 @@ export class Load {
    * Runs the invariant checker. Call it when all replicas are up and all writes have stopped. `operations` are those
    * that the linearizability checker covers.
    */
-  async judgeData(operations: readonly Operation[]): Promise<DataReport> {
+  async checkData(operations: readonly Operation[]): Promise<DataReport> {
     const { watchers } = this;
     const checker = new DataInvariantChecker(this.ledger, watchers);
     try {
-      for await (const revision of this.history()) checker.take(revision);
-      const deadlineMs = performance.now() + WATCHED_MS_MAX;
+      for await (const revision of this.history()) checker.replay(revision);
+      const deadlineMs = performance.now() + WATCH_CATCH_UP_MS_MAX;
       while (checker.awaitsWatchers && performance.now() < deadlineMs) await sleep(POLL_MS);
       checker.finish(operations);
     } catch (error) {
-      checker.find('history', `cannot be read: ${messageOf(error)}`);
+      checker.addFinding('history', `cannot be read: ${messageOf(error)}`);
     }
     return checker.report;
   }
@@ -175,7 +177,7 @@ export class Load {
     return kv;
   }
 
-  private async work(client: DrillClient, workload: Workload, index: number): Promise<void> {
+  private async runClient(client: DrillClient, workload: Workload, index: number): Promise<void> {
     const random = seededRandom(this.setting.seed * 2_003 + index);
     const operate = async (call: DrillCall): Promise<Completion> => {
       const id = this.recorder.invoke(workload.client, call);
@@ -184,7 +186,7 @@ export class Load {
       return completion;
     };
     while (!this.stopping) {
-      const call = nextDataCall(random, this.ledger.known) ?? workload.next();
+      const call = nextDataCall(random, this.ledger.transferRevisions) ?? workload.next();
       const completion = await ('key' in call || 'prefix' in call
         ? operate(call)
         : this.performData(client, call));
@@ -204,10 +206,10 @@ export class Load {
   /** Runs an operation on the bank or the counter, and records the result in the ledger. */
   private async performData(client: DrillClient, call: DataCall): Promise<Completion> {
     const { ledger } = this;
-    const floor = ledger.highest;
+    const floor = ledger.highestRevision;
     if (call.op === 'audit') {
       const read = await client.perform({ op: 'scan', prefix: BANK_PREFIX }, call.revision);
-      ledger.noteAudit(call.revision, read, floor);
+      ledger.recordAudit(call.revision, read, floor);
       return read;
     }
     const changes =
@@ -225,7 +227,7 @@ export class Load {
       operations.push(put(key, Number(read.value) + delta));
     }
     const completion = await client.transact(txn(operations, compares));
-    ledger.noteTxn(call, completion, floor);
+    ledger.recordTxn(call, completion, floor);
     return completion;
   }
 }

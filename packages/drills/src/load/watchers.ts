@@ -6,7 +6,7 @@ import { type KvdClient, KvdError, type Watch } from '@kvd/client';
 import { once } from 'node:events';
 import http from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type SeenEvent, seen, EventDigest } from '../checks/event-digest.js';
+import { type ObservedEvent, seen, EventDigest } from '../checks/event-digest.js';
 
 const RETRY_PAUSE_MS = 50;
 
@@ -17,7 +17,7 @@ const RETRY_PAUSE_MS = 50;
  */
 export class StreamWatcher {
   readonly name: string;
-  readonly sighting = new EventDigest();
+  readonly digest = new EventDigest();
   failure: string | null = null;
   private streams = 0;
   private state: 'on' | 'cut' | 'closed' = 'on';
@@ -25,10 +25,10 @@ export class StreamWatcher {
   private readonly done: Promise<void>;
   private lastId = 0;
 
-  /** Begins at the replica with the index `home`. */
-  constructor(endpoints: readonly string[], home: number) {
-    this.name = `the watcher that started at replica ${home + 1}`;
-    this.done = this.run(endpoints, home);
+  /** Begins at the replica with the index `firstIndex`. */
+  constructor(endpoints: readonly string[], firstIndex: number) {
+    this.name = `the watcher that started at replica ${firstIndex + 1}`;
+    this.done = this.run(endpoints, firstIndex);
   }
 
   /** The number of streams after the first one. */
@@ -36,34 +36,34 @@ export class StreamWatcher {
     return Math.max(0, this.streams - 1);
   }
 
-  /** Ends the stream. No other is opened before goOn(). */
-  cut(): void {
+  /** Ends the stream. No other is opened before resume(). */
+  disconnect(): void {
     this.state = 'cut';
     this.request?.destroy();
   }
 
   /** Continues at the next replica. */
-  goOn(): void {
+  resume(): void {
     this.state = 'on';
   }
 
   close(): Promise<void> {
-    this.cut();
+    this.disconnect();
     this.state = 'closed';
     return this.done;
   }
 
-  private async run(endpoints: readonly string[], at: number): Promise<void> {
+  private async run(endpoints: readonly string[], index: number): Promise<void> {
     while (this.state !== 'closed' && this.failure === null) {
       // When this replica is gone or refuses, the next one is tried.
       if (this.state === 'on')
-        await this.follow(endpoints[at++ % endpoints.length] ?? '').catch(() => undefined);
+        await this.readStream(endpoints[index++ % endpoints.length] ?? '').catch(() => undefined);
       await sleep(RETRY_PAUSE_MS);
     }
   }
 
   /** Reads a stream. Resolves or rejects when it ends. */
-  private async follow(address: string): Promise<void> {
+  private async readStream(address: string): Promise<void> {
     const headers = { 'Last-Event-ID': this.lastId };
     // Errors surface while awaiting or reading the response.
     this.request = http
@@ -71,7 +71,7 @@ export class StreamWatcher {
       .on('error', () => undefined);
     const [response] = (await once(this.request, 'response')) as [http.IncomingMessage];
     if (response.statusCode === 200) this.streams += 1;
-    const pending: SeenEvent[] = [];
+    const pending: ObservedEvent[] = [];
     let text = '';
     for await (const chunk of response.setEncoding('utf8')) {
       text += chunk;
@@ -79,35 +79,35 @@ export class StreamWatcher {
       if (!chunk.includes('\n')) continue;
       const blocks = text.split('\n\n');
       text = blocks.pop() ?? '';
-      for (const block of blocks) this.take(block, pending);
+      for (const block of blocks) this.onBlock(block, pending);
     }
-    if (response.statusCode !== 200) this.noteRefusal(text);
+    if (response.statusCode !== 200) this.recordError(text);
   }
 
   /** `pending` has the events after the last id. */
-  private take(block: string, pending: SeenEvent[]): void {
+  private onBlock(block: string, pending: ObservedEvent[]): void {
     const lines = block.split('\n');
     const field = (start: string): string =>
       lines.find((line) => line.startsWith(start))?.slice(start.length) ?? '';
     const data = field('data: ');
-    if (field('event: ') === 'ended') return this.noteRefusal(data);
+    if (field('event: ') === 'ended') return this.recordError(data);
     const id = Number(field('id: '));
     if (id > 0) this.lastId = id;
     // A progress mark without an event. It may come between two parts of a revision.
     if (data === '') return;
     pending.push({ value: '', createRevision: 0, version: 0, ...JSON.parse(data) });
-    if (id > 0) for (const event of pending.splice(0)) this.sighting.add(event);
+    if (id > 0) for (const event of pending.splice(0)) this.digest.add(event);
   }
 
   /** Drills never compact and send only valid requests, so these two errors are failures. Others are transient. */
-  private noteRefusal(body: string): void {
+  private recordError(body: string): void {
     if (/KVD_COMPACTED|KVD_BAD_REQUEST/.test(body)) this.failure = body.trim();
   }
 }
 
 export class ClientWatcher {
   readonly name = 'the watcher of @kvd/client';
-  readonly sighting = new EventDigest();
+  readonly digest = new EventDigest();
   readonly moves = null;
   failure: string | null = null;
   private readonly watch: Watch;
@@ -126,11 +126,11 @@ export class ClientWatcher {
   private async read(): Promise<void> {
     try {
       for await (const { previousRevision, events } of this.watch.batches()) {
-        const { last } = this.sighting;
+        const { lastRevision } = this.digest;
         // Every batch names the revision of the one before, to prove that nothing is missing. It must match.
-        if (previousRevision !== last)
-          this.failure ??= `a batch has previousRevision ${previousRevision}, but the previous batch ended at revision ${last}`;
-        for (const event of events) this.sighting.add(seen(event));
+        if (previousRevision !== lastRevision)
+          this.failure ??= `a batch has previousRevision ${previousRevision}, but the previous batch ended at revision ${lastRevision}`;
+        for (const event of events) this.digest.add(seen(event));
       }
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;

@@ -8,21 +8,21 @@
  * The other operations are transfers between the accounts of a bank, whose total never changes; increments of a
  * counter; and scans that sum all accounts, at the current or a past revision.
  */
-import type { Call } from '@kvd/checker';
+import type { OperationRequest } from '@kvd/checker';
 
 /** The operations that the linearizability checker covers. */
-export type DrillCall = Extract<Call, { op: 'get' | 'put' | 'delete' | 'scan' }>;
+export type DrillCall = Extract<OperationRequest, { op: 'get' | 'put' | 'delete' | 'scan' }>;
 
 export const SHARED_PREFIX = 'drill/';
-export const OWN_PREFIX = 'once/';
+export const WRITE_ONCE_PREFIX = 'once/';
 const KEYS = 16;
 /** The share of each operation. The rest are reads. */
 const PUTS = 0.42;
-const OWN_PUTS = 0.08;
+const WRITE_ONCE_PUTS = 0.08;
 const DELETES = 0.06;
 const SCANS = 0.04;
 /** Limit for the keys that are written once, for all clients together. */
-const OWN_KEYS_MAX = 20_000;
+const WRITE_ONCE_KEYS_MAX = 20_000;
 
 export const SHARED_KEYS: readonly string[] = Array.from(
   { length: KEYS },
@@ -32,7 +32,7 @@ export const SHARED_KEYS: readonly string[] = Array.from(
 /** Chooses the operations of one of `clients` clients. */
 export class Workload {
   /** The keys that it has written once. */
-  readonly ownKeys: string[] = [];
+  readonly writeOnceKeys: string[] = [];
   private written = 0;
 
   constructor(
@@ -43,31 +43,31 @@ export class Workload {
 
   next(): DrillCall {
     const key = SHARED_PREFIX + Math.floor(this.random() * KEYS);
-    const dice = this.random();
-    if (dice < PUTS + OWN_PUTS)
+    const roll = this.random();
+    if (roll < PUTS + WRITE_ONCE_PUTS)
       return {
         op: 'put',
-        key: dice < PUTS ? key : (this.ownKey() ?? key),
+        key: roll < PUTS ? key : (this.nextWriteOnceKey() ?? key),
         value: `${this.client}.${++this.written}`,
       };
-    if (dice < PUTS + OWN_PUTS + DELETES) return { op: 'delete', key };
-    if (dice < PUTS + OWN_PUTS + DELETES + SCANS) return { op: 'scan', prefix: SHARED_PREFIX };
+    if (roll < PUTS + WRITE_ONCE_PUTS + DELETES) return { op: 'delete', key };
+    if (roll < PUTS + WRITE_ONCE_PUTS + DELETES + SCANS) return { op: 'scan', prefix: SHARED_PREFIX };
     return { op: 'get', key };
   }
 
-  private ownKey(): string | undefined {
-    const number = this.ownKeys.length + 1;
-    if (number > OWN_KEYS_MAX / this.clients) return undefined;
-    this.ownKeys.push(`${OWN_PREFIX}${this.client}.${number}`);
-    return this.ownKeys.at(-1);
+  private nextWriteOnceKey(): string | undefined {
+    const number = this.writeOnceKeys.length + 1;
+    if (number > WRITE_ONCE_KEYS_MAX / this.clients) return undefined;
+    this.writeOnceKeys.push(`${WRITE_ONCE_PREFIX}${this.client}.${number}`);
+    return this.writeOnceKeys.at(-1);
   }
 }
 
 export const BANK_PREFIX = 'bank/';
 export const COUNTER_KEY = 'counter';
-export const ACCOUNT_START = 100;
+export const INITIAL_BALANCE = 100;
 const ACCOUNTS = 20;
-export const BANK_TOTAL = ACCOUNTS * ACCOUNT_START;
+export const BANK_TOTAL = ACCOUNTS * INITIAL_BALANCE;
 const AMOUNT_MAX = 10;
 
 const account = (index: number): string => BANK_PREFIX + String(index + 1).padStart(2, '0');
@@ -94,14 +94,14 @@ const AUDITS = 0.25;
 const INCREMENTS = 0.25;
 const HALF = 0.5;
 
-/** Returns the next operation, or null when it is one of `Workload`. `known` lists revisions of the bank. */
-export function nextDataCall(random: () => number, known: readonly number[]): DataCall | null {
+/** Returns the next operation, or null when it is one of `Workload`. `revisions` lists revisions of the bank. */
+export function nextDataCall(random: () => number, revisions: readonly number[]): DataCall | null {
   if (random() >= DATA_SHARE) return null;
   const below = (count: number): number => Math.floor(random() * count);
-  const dice = random();
-  if (dice < AUDITS)
-    return { op: 'audit', revision: random() < HALF ? 0 : (known[below(known.length)] ?? 0) };
-  if (dice < AUDITS + INCREMENTS) return { op: 'add' };
+  const roll = random();
+  if (roll < AUDITS)
+    return { op: 'audit', revision: random() < HALF ? 0 : (revisions[below(revisions.length)] ?? 0) };
+  if (roll < AUDITS + INCREMENTS) return { op: 'add' };
   const from = below(ACCOUNTS);
   return {
     op: 'transfer',

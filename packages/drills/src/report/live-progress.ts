@@ -4,38 +4,38 @@
  */
 import { stderr } from 'node:process';
 import { stripVTControlCharacters } from 'node:util';
-import { seconds } from '@kvd/bench';
-import type { Load } from '../load/load.js';
+import { formatSeconds } from '@kvd/bench';
+import type { LoadGenerator } from '../load/load.js';
 import type { DrillSetting, Injection } from './result.js';
 
 const PLAIN_EVERY_MS = 2_000;
 
 export class LiveProgress {
-  private lastSeen = { ms: 0, successes: 0 };
+  private lastSample = { ms: 0, successes: 0 };
   private drawn = false;
 
   constructor(private readonly setting: DrillSetting) {}
 
   /** Reports the current phase of the drill, apart from the load. */
   phase(what: string): void {
-    this.line(`${this.setting.name}: ${what}`);
+    this.print(`${this.setting.name}: ${what}`);
   }
 
   injected({ atMs, what }: Injection): void {
-    this.line(`${this.setting.name}  +${seconds(atMs)}  ${what}`, true);
+    this.print(`${this.setting.name}  +${formatSeconds(atMs)}  ${what}`, true);
   }
 
   /** Call it several times a second. */
-  progress(load: Load, nowMs: number): void {
-    if (!stderr.isTTY && nowMs - this.lastSeen.ms < PLAIN_EVERY_MS) return;
+  progress(load: LoadGenerator, nowMs: number): void {
+    if (!stderr.isTTY && nowMs - this.lastSample.ms < PLAIN_EVERY_MS) return;
     const { ok, fail, unknown } = load.counts;
-    const perSecond = ((ok - this.lastSeen.successes) * 1000) / Math.max(1, nowMs - this.lastSeen.ms);
-    this.lastSeen = { ms: nowMs, successes: ok };
+    const perSecond = ((ok - this.lastSample.successes) * 1000) / Math.max(1, nowMs - this.lastSample.ms);
+    this.lastSample = { ms: nowMs, successes: ok };
     const { name, durationMs } = this.setting;
     const text =
-      `${name}  ${seconds(nowMs)} of ${seconds(durationMs)}  ${Math.round(perSecond)} per second  ` +
+      `${name}  ${formatSeconds(nowMs)} of ${formatSeconds(durationMs)}  ${Math.round(perSecond)} per second  ` +
       `${ok} acknowledged, ${fail} refused, ${unknown} unknown`;
-    this.line(text);
+    this.print(text);
   }
 
   /** Clears the line. Only the faults stay on the terminal. */
@@ -44,9 +44,9 @@ export class LiveProgress {
     this.drawn = false;
   }
 
-  private line(text: string, stays = !stderr.isTTY): void {
+  private print(text: string, isPermanent = !stderr.isTTY): void {
     this.clear();
-    if (stays) {
+    if (isPermanent) {
       stderr.write(`${text}\n`);
       return;
     }

@@ -3,8 +3,8 @@
  * this program is escaped. Pure.
  */
 import { escapeHtml, REPORT_STYLE, violationHtml } from '@kvd/checker';
-import { seconds } from '@kvd/bench';
-import { dataLines, type Line } from './report-text.js';
+import { formatSeconds } from '@kvd/bench';
+import { dataLines, type ReportLine } from './report-text.js';
 import { type DrillResult, findingsOf, type FinishedDrill } from './result.js';
 
 const WIDTH = 900;
@@ -21,7 +21,7 @@ body { max-width: 1000px; } h2.drill { border-top: 1px solid #d5dae2; padding-to
 svg.load text { font: 11px system-ui, sans-serif; fill: #1c2430; } ol { columns: 2; }
 `;
 
-export function reportPage(results: readonly DrillResult[], madeAt: string): string {
+export function reportPage(results: readonly DrillResult[], generatedAt: string): string {
   const failed = results.filter((result) => result.verdict === 'failed').length;
   const title = `kvd drills: ${failed === 0 ? 'nothing failed' : `${failed} failed`}`;
   return [
@@ -29,7 +29,7 @@ export function reportPage(results: readonly DrillResult[], madeAt: string): str
     '<html lang="en"><head><meta charset="utf-8">',
     `<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">`,
     `<title>${escapeHtml(title)}</title><style>${STYLE}</style></head><body>`,
-    `<h1>${escapeHtml(title)}</h1><p class="about">Generated ${escapeHtml(madeAt)} by <code>kvctl drill run</code>.</p>`,
+    `<h1>${escapeHtml(title)}</h1><p class="about">Generated ${escapeHtml(generatedAt)} by <code>kvctl drill run</code>.</p>`,
     summaryTable(results),
     ...results.map(section),
     '</body></html>',
@@ -51,8 +51,8 @@ function summaryTable(results: readonly DrillResult[]): string {
     const name = `<a href="#${escapeHtml(result.name)}">${escapeHtml(result.name)}</a>`;
     return `<tr><td>${name}</td><td>${verdictOf(result)}</td>${each('td', cells)}</tr>`;
   });
-  const heads = ['drill', 'verdict', 'operations', 'acknowledged', 'unknown', 'longest gap'];
-  return `<table><tr>${each('th', heads)}</tr>${rows.join('')}</table>`;
+  const headers = ['drill', 'verdict', 'operations', 'acknowledged', 'unknown', 'longest gap'];
+  return `<table><tr>${each('th', headers)}</tr>${rows.join('')}</table>`;
 }
 
 function verdictOf({ verdict }: DrillResult): string {
@@ -70,7 +70,7 @@ function section(result: DrillResult): string {
     chart(result),
     `<ol>${each(
       'li',
-      result.injections.map(({ atMs, what }) => `+${seconds(atMs)} ${what}`),
+      result.injections.map(({ atMs, what }) => `+${formatSeconds(atMs)} ${what}`),
     )}</ol>`,
     verdictTable(result),
     ...result.report.linearizability.violations
@@ -89,41 +89,41 @@ function chart(result: FinishedDrill): string {
     const bucket = outcome === 'ok' && end !== null ? Math.floor(end / bucketMs) : -1;
     if (bucket >= 0 && bucket < BUCKETS) counts[bucket] = (counts[bucket] ?? 0) + 1;
   }
-  const most = Math.max(1, ...counts);
+  const maxCount = Math.max(1, ...counts);
   const bars = counts.map((count, index) => {
-    const height = (count / most) * (CHART_HEIGHT - AXIS_HEIGHT);
-    const place = `x="${round((index / BUCKETS) * WIDTH)}" y="${round(CHART_HEIGHT - height)}"`;
-    return `<rect ${place} width="${round(WIDTH / BUCKETS - 0.5)}" height="${round(height)}" fill="#4a7ebb"/>`;
+    const height = (count / maxCount) * (CHART_HEIGHT - AXIS_HEIGHT);
+    const position = `x="${round((index / BUCKETS) * WIDTH)}" y="${round(CHART_HEIGHT - height)}"`;
+    return `<rect ${position} width="${round(WIDTH / BUCKETS - 0.5)}" height="${round(height)}" fill="#4a7ebb"/>`;
   });
   const marks = result.injections.map(({ atMs, what }, index) => {
     const x = round((atMs / spanMs) * WIDTH);
     return (
-      `<g><title>${escapeHtml(`${index + 1}: +${seconds(atMs)} ${what}`)}</title>` +
+      `<g><title>${escapeHtml(`${index + 1}: +${formatSeconds(atMs)} ${what}`)}</title>` +
       `<line x1="${x}" x2="${x}" y1="${AXIS_HEIGHT - 4}" y2="${CHART_HEIGHT}" stroke="#b3261e" stroke-dasharray="3 2"/>` +
       `<text x="${x}" y="11" text-anchor="middle">${index + 1}</text></g>`
     );
   });
-  const perSecond = Math.round((most / bucketMs) * 1000);
+  const perSecond = Math.round((maxCount / bucketMs) * 1000);
   return [
     `<svg class="load" viewBox="0 0 ${WIDTH} ${CHART_HEIGHT + AXIS_HEIGHT}" role="img" aria-label="successes over time">`,
     ...bars,
     ...marks,
     `<text x="0" y="${CHART_HEIGHT + 14}">0 s; highest bar ${perSecond} successes per second</text>`,
-    `<text x="${WIDTH}" y="${CHART_HEIGHT + 14}" text-anchor="end">${seconds(spanMs)}</text></svg>`,
+    `<text x="${WIDTH}" y="${CHART_HEIGHT + 14}" text-anchor="end">${formatSeconds(spanMs)}</text></svg>`,
   ].join('');
 }
 
 function verdictTable(result: FinishedDrill): string {
   const { report, data, longestGap, stateHash, checks } = result;
   const { linearizability } = report;
-  const rows: Line[] = [
+  const rows: ReportLine[] = [
     [
       'operations',
       `${report.operations} tried: ${report.acknowledged} acknowledged, ${report.failed} refused, ${report.unknown} unknown`,
     ],
     [
       'longest time without a successful operation',
-      `${Math.round(longestGap.ms)} ms, from +${seconds(longestGap.atMs)}`,
+      `${Math.round(longestGap.ms)} ms, from +${formatSeconds(longestGap.atMs)}`,
     ],
     ['linearizable', `${linearizability.verdict}, ${linearizability.keys} keys`],
     ['lost writes', String(report.lost.count)],
@@ -131,7 +131,7 @@ function verdictTable(result: FinishedDrill): string {
     ['inconsistent revisions', String(report.revisions.count)],
     ...dataLines(result),
     ['state hash of all replicas', stateHash ?? 'the hashes differ, or a replica did not respond'],
-    ...checks.map(({ name, ok, detail }): Line => [name, `${ok ? 'yes' : 'NO'}: ${detail}`]),
+    ...checks.map(({ name, ok, detail }): ReportLine => [name, `${ok ? 'yes' : 'NO'}: ${detail}`]),
   ];
   return `<table>${rows.map((row) => `<tr>${each('td', row)}</tr>`).join('')}</table>`;
 }

@@ -1,9 +1,9 @@
 /** Formats the result of a drill as human-readable text. Pure. */
 import { violationLines } from '@kvd/checker';
 import { styleText } from 'node:util';
-import { number, seconds } from '@kvd/bench';
+import { formatNumber, formatSeconds } from '@kvd/bench';
 import { ACCOUNT_KEYS, BANK_TOTAL } from '../load/workload.js';
-import { type DrillResult, findingsOf, type FinishedDrill, isFine } from './result.js';
+import { type DrillResult, findingsOf, type FinishedDrill, hasNoFindings } from './result.js';
 
 const INJECTIONS_SHOWN = 12;
 const FINDINGS_SHOWN = 5;
@@ -16,11 +16,11 @@ const COLORS = { passed: 'green', failed: 'red', skipped: 'yellow' } as const;
 /** `color` is for terminals. */
 export function resultText(result: DrillResult, color: boolean): string {
   const { name, replicas, clients, seed } = result;
-  if (result.verdict === 'skipped') return `${name}: ${painted('skipped', color)}  ${result.reason}`;
-  const title = `${name}: ${painted(result.verdict, color)}  ${replicas} replicas, ${clients} clients, seed ${seed}, ${seconds(result.tookMs)} of load`;
+  if (result.verdict === 'skipped') return `${name}: ${colorize('skipped', color)}  ${result.reason}`;
+  const title = `${name}: ${colorize(result.verdict, color)}  ${replicas} replicas, ${clients} clients, seed ${seed}, ${formatSeconds(result.tookMs)} of load`;
   return [
     title,
-    ...lines(result).map(([label, text]) => `  ${label.padEnd(LABEL_WIDTH)}${clipped(text)}`),
+    ...lines(result).map(([label, text]) => `  ${label.padEnd(LABEL_WIDTH)}${truncate(text)}`),
   ].join('\n');
 }
 
@@ -32,33 +32,33 @@ export function summaryText(results: readonly DrillResult[]): string {
 }
 
 /** A label and a text. */
-export type Line = readonly [string, string];
+export type ReportLine = readonly [string, string];
 
-function lines(result: FinishedDrill): Line[] {
+function lines(result: FinishedDrill): ReportLine[] {
   const { report, data, longestGap, history, checks, scratch } = result;
   const { operations, acknowledged, failed, unknown, linearizability, lost, repeated, revisions } = report;
   const violation = linearizability.violations.slice(0, 1).flatMap((first) => violationLines(history, first));
-  const injections = result.injections.map(({ atMs, what }) => `+${seconds(atMs)}  ${what}`);
+  const injections = result.injections.map(({ atMs, what }) => `+${formatSeconds(atMs)}  ${what}`);
   return [
     [
       'operations',
-      `${number(operations)} tried: ${number(acknowledged)} acknowledged, ${number(failed)} refused, ${number(unknown)} unknown`,
+      `${formatNumber(operations)} tried: ${formatNumber(acknowledged)} acknowledged, ${formatNumber(failed)} refused, ${formatNumber(unknown)} unknown`,
     ],
     [
       'longest gap',
-      `${Math.round(longestGap.ms)} ms without a successful operation, at +${seconds(longestGap.atMs)}`,
+      `${Math.round(longestGap.ms)} ms without a successful operation, at +${formatSeconds(longestGap.atMs)}`,
     ],
-    ...labelled('injected', shortened(injections, INJECTIONS_SHOWN, '… and')),
+    ...withLabel('injected', limitLines(injections, INJECTIONS_SHOWN, '… and')),
     ['linearizable', linearizableText(result)],
-    ...labelled('', shortened(violation, VIOLATION_LINES_SHOWN, '…')),
+    ...withLabel('', limitLines(violation, VIOLATION_LINES_SHOWN, '…')),
     [
       'exactly once',
       `lost ${lost.count}, repeated ${repeated.count + data.repeated}, revisions ${revisions.count === 0 ? 'in order' : `wrong in ${revisions.count} places`}`,
     ],
     ...dataLines(result),
-    ...labelled('wrong', findingsOf(result).slice(0, FINDINGS_SHOWN)),
-    ...checks.map(({ ok, name, detail }): Line => [ok ? 'ok' : 'NOT OK', `${name}: ${detail}`]),
-    ...labelled(
+    ...withLabel('wrong', findingsOf(result).slice(0, FINDINGS_SHOWN)),
+    ...checks.map(({ ok, name, detail }): ReportLine => [ok ? 'ok' : 'NOT OK', `${name}: ${detail}`]),
+    ...withLabel(
       'kept',
       scratch === null ? [] : [`logs, data and the history (for kvctl check) are in ${scratch}`],
     ),
@@ -66,30 +66,30 @@ function lines(result: FinishedDrill): Line[] {
 }
 
 /** The verdict on transactions and watchers. */
-export function dataLines({ data }: FinishedDrill): Line[] {
+export function dataLines({ data }: FinishedDrill): ReportLine[] {
   const { bank, counter, watchers, revision } = data;
   // Opening the accounts is the first revision.
-  if (revision === 0 || !data.isJudged) return [['transactions', 'NOT CHECKED: the history cannot be read']];
+  if (revision === 0 || !data.isChecked) return [['transactions', 'NOT CHECKED: the history cannot be read']];
   const moves = watchers.reduce((sum, watcher) => sum + (watcher.moves ?? 0), 0);
   const unknownText = ({ unknown, unknownDone }: typeof bank | typeof counter): string =>
     unknown === 0 ? '' : `, ${unknown} unknown of which ${unknownDone} were applied`;
   return [
     [
       'bank',
-      `${isFine(data, 'bank') ? '' : 'WRONG: not always '}${number(BANK_TOTAL)} on ${ACCOUNT_KEYS.length} accounts: ` +
-        `${number(bank.transfers)} transfers, ${number(bank.conflicts)} in conflict${unknownText(bank)}; ` +
-        `total checked after each, and in ${number(bank.audits)} scans`,
+      `${hasNoFindings(data, 'bank') ? '' : 'WRONG: not always '}${formatNumber(BANK_TOTAL)} on ${ACCOUNT_KEYS.length} accounts: ` +
+        `${formatNumber(bank.transfers)} transfers, ${formatNumber(bank.conflicts)} in conflict${unknownText(bank)}; ` +
+        `total checked after each, and in ${formatNumber(bank.audits)} scans`,
     ],
     [
       'counter',
-      `${isFine(data, 'counter') ? '' : 'WRONG: '}counted to ${number(counter.value)}: ` +
-        `${number(counter.acknowledged)} acknowledged${unknownText(counter)}` +
+      `${hasNoFindings(data, 'counter') ? '' : 'WRONG: '}counted to ${formatNumber(counter.value)}: ` +
+        `${formatNumber(counter.acknowledged)} acknowledged${unknownText(counter)}` +
         (counter.open === 0 ? '' : `, ${counter.open} unresolved`),
     ],
     [
       'watchers',
-      isFine(data, 'watchers')
-        ? `all ${watchers.length} saw the ${number(revision)} revisions of the history, in order, once; ` +
+      hasNoFindings(data, 'watchers')
+        ? `all ${watchers.length} saw the ${formatNumber(revision)} revisions of the history, in order, once; ` +
           `resumed ${moves} times after a disconnect`
         : 'WRONG: not all watchers saw the events of the history',
     ],
@@ -97,7 +97,7 @@ export function dataLines({ data }: FinishedDrill): Line[] {
 }
 
 /** The first `count` texts, and how many more there are. */
-function shortened(texts: readonly string[], count: number, before: string): readonly string[] {
+function limitLines(texts: readonly string[], count: number, before: string): readonly string[] {
   return texts.length > count ? [...texts.slice(0, count), `${before} ${texts.length - count} more`] : texts;
 }
 
@@ -109,15 +109,15 @@ function linearizableText({ report }: FinishedDrill): string {
 }
 
 /** Puts the label before the first line only. */
-function labelled(label: string, texts: readonly string[]): Line[] {
+function withLabel(label: string, texts: readonly string[]): ReportLine[] {
   return texts.map((text, index) => [index === 0 ? label : '', text]);
 }
 
-function clipped(text: string): string {
+function truncate(text: string): string {
   return text.length <= LINE_CHARACTERS_MAX ? text : `${text.slice(0, LINE_CHARACTERS_MAX)}…`;
 }
 
-function painted(verdict: DrillResult['verdict'], color: boolean): string {
+function colorize(verdict: DrillResult['verdict'], color: boolean): string {
   const text = verdict.toUpperCase();
   return color ? styleText(COLORS[verdict], text, { validateStream: false }) : text;
 }

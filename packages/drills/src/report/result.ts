@@ -1,6 +1,6 @@
 /** Defines the result of a drill: everything that was measured and checked, and the verdict. */
 import type { History, HistoryReport } from '@kvd/checker';
-import type { DataReport, Finding } from '../checks/invariant-checker.js';
+import type { DataReport, DataFinding } from '../checks/invariant-checker.js';
 
 /** A fault or other action that the drill applied to the cluster. */
 export interface Injection {
@@ -10,7 +10,7 @@ export interface Injection {
 }
 
 /** A condition that must hold, and whether it did. */
-export interface Check {
+export interface DrillCheck {
   /** Identifies the check in JSON reports, so it must not be reworded. */
   readonly name: string;
   readonly ok: boolean;
@@ -39,7 +39,7 @@ export interface FinishedDrill extends DrillSetting {
   readonly injections: readonly Injection[];
   /** The longest time without a success of any client, and when it began. */
   readonly longestGap: { readonly ms: number; readonly atMs: number };
-  readonly checks: readonly Check[];
+  readonly checks: readonly DrillCheck[];
   readonly history: History;
   readonly report: HistoryReport;
   /** The verdict on transactions, counter, watchers and the cluster's own history. */
@@ -85,9 +85,9 @@ export function resultLine(result: DrillResult): Record<string, unknown> {
     repeated: report.repeated.count + data.repeated,
     revisionsWrong: report.revisions.count,
     revisions: data.revision,
-    bank: { ok: isFine(data, 'bank'), ...data.bank },
-    counter: { ok: isFine(data, 'counter'), ...data.counter },
-    watchers: { ok: isFine(data, 'watchers'), list: data.watchers },
+    bank: { ok: hasNoFindings(data, 'bank'), ...data.bank },
+    counter: { ok: hasNoFindings(data, 'counter'), ...data.counter },
+    watchers: { ok: hasNoFindings(data, 'watchers'), list: data.watchers },
     findings: findingsOf(result),
     stateHash: result.stateHash,
     hashesEqual: result.stateHash !== null,
@@ -101,11 +101,11 @@ export function findingsOf({ report, data }: FinishedDrill): string[] {
   const { lost, repeated, revisions } = report;
   return [
     ...[...lost.list, ...repeated.list, ...revisions.list].map(({ explanation }) => explanation),
-    ...data.findings.map(({ about, text }) => `${about}: ${text}`),
+    ...data.findings.map(({ subject, text }) => `${subject}: ${text}`),
   ];
 }
 
 /** Returns whether this part of the data has no findings, or null if it could not be checked. */
-export function isFine(data: DataReport, about: Finding['about']): boolean | null {
-  return data.isJudged ? data.findings.every((finding) => finding.about !== about) : null;
+export function hasNoFindings(data: DataReport, about: DataFinding['subject']): boolean | null {
+  return data.isChecked ? data.findings.every((finding) => finding.subject !== about) : null;
 }

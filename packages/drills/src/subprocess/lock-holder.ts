@@ -7,7 +7,7 @@ import { compare, connect, KvdError, op } from '@kvd/client';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 /** A write under the lock was rejected. */
-export interface Refusal {
+export interface WriteRejection {
   /** The error code that the client returned. */
   readonly code: string;
   /** True when the cluster accepted a write that was sent anyway. */
@@ -34,7 +34,7 @@ async function withRetries<T>(attempt: () => Promise<T>): Promise<T> {
 }
 
 /** Takes the lock and writes until it is lost. */
-async function hold(): Promise<Refusal> {
+async function hold(): Promise<WriteRejection> {
   const kv = await client;
   const lock = await withRetries(() => kv.lock.acquire(name, { ttlMs: Number(ttl) }));
   let count = 0;
@@ -63,5 +63,5 @@ async function hold(): Promise<Refusal> {
   return { code, accepted: succeeded };
 }
 
-process.on('message', () => void hold().then((refusal) => process.send?.(refusal)));
+process.on('message', () => void hold().then((rejection) => process.send?.(rejection)));
 process.on('disconnect', () => process.exit(0));

@@ -24,8 +24,8 @@ function shiftClock(offsetFile: string): void {
   read();
   setInterval(read, POLL_MS).unref();
   globalThis.Date = new Proxy(SystemDate, {
-    construct: (target, given: unknown[], newTarget) =>
-      Reflect.construct(target, given.length === 0 ? [target.now() + offsetMs] : given, newTarget) as object,
+    construct: (target, args: unknown[], newTarget) =>
+      Reflect.construct(target, args.length === 0 ? [target.now() + offsetMs] : args, newTarget) as object,
     apply: (target) => new target(target.now() + offsetMs).toString(),
     get: (target, name, receiver) =>
       name === 'now' ? () => target.now() + offsetMs : (Reflect.get(target, name, receiver) as unknown),

@@ -8,7 +8,7 @@ import {
   define,
   type Defined,
   type DraftOf,
-  type Fields,
+  type FieldTable,
   packed,
   string,
   int64,
@@ -16,21 +16,21 @@ import {
   type Message,
   type MessageOf,
   messages,
-  oneOf,
-  whole,
+  enumeration,
+  safeInteger,
 } from './message.js';
 
 export const ResponseHeader = define({
   cluster_id: int64(1),
   member_id: int64(2),
-  revision: whole(3),
-  raft_term: whole(4),
+  revision: safeInteger(3),
+  raft_term: safeInteger(4),
 });
 
 const HEADER = { header: message(1, ResponseHeader) };
 
 /** Defines a response message. Nearly every response begins with the header. */
-export function response<F extends Fields>(fields: F): Defined<typeof HEADER & F> {
+export function response<F extends FieldTable>(fields: F): Defined<typeof HEADER & F> {
   return define({ ...HEADER, ...fields });
 }
 
@@ -41,15 +41,15 @@ export const ById = define({ ID: int64(1) });
 
 export const KeyValue = define({
   key: bytes(1),
-  create_revision: whole(2),
-  mod_revision: whole(3),
-  version: whole(4),
+  create_revision: safeInteger(2),
+  mod_revision: safeInteger(3),
+  version: safeInteger(4),
   value: bytes(5),
   lease: int64(6),
 });
 
 export const Event = define({
-  type: oneOf(1, ['PUT', 'DELETE']),
+  type: enumeration(1, ['PUT', 'DELETE']),
   kv: message(2, KeyValue),
   prev_kv: message(3, KeyValue),
 });
@@ -57,24 +57,24 @@ export const Event = define({
 export const RangeRequest = define({
   key: bytes(1),
   range_end: bytes(2),
-  limit: whole(3),
-  revision: whole(4),
-  sort_order: oneOf(5, ['NONE', 'ASCEND', 'DESCEND']),
-  sort_target: oneOf(6, ['KEY', 'VERSION', 'CREATE', 'MOD', 'VALUE']),
+  limit: safeInteger(3),
+  revision: safeInteger(4),
+  sort_order: enumeration(5, ['NONE', 'ASCEND', 'DESCEND']),
+  sort_target: enumeration(6, ['KEY', 'VERSION', 'CREATE', 'MOD', 'VALUE']),
   serializable: bool(7),
   keys_only: bool(8),
   count_only: bool(9),
-  min_mod_revision: whole(10),
-  max_mod_revision: whole(11),
-  min_create_revision: whole(12),
-  max_create_revision: whole(13),
+  min_mod_revision: safeInteger(10),
+  max_mod_revision: safeInteger(11),
+  min_create_revision: safeInteger(12),
+  max_create_revision: safeInteger(13),
 });
 export type RangeRequest = MessageOf<typeof RangeRequest>;
 
 export const RangeResponse = response({
   kvs: messages(2, KeyValue),
   more: bool(3),
-  count: whole(4),
+  count: safeInteger(4),
 });
 
 export const RangeStreamResponse = define({ range_response: message(1, RangeResponse) });
@@ -101,17 +101,17 @@ export const DeleteRangeRequest = define({
 export type DeleteRangeRequest = MessageOf<typeof DeleteRangeRequest>;
 
 export const DeleteRangeResponse = response({
-  deleted: whole(2),
+  deleted: safeInteger(2),
   prev_kvs: messages(3, KeyValue),
 });
 
 export const Compare = define({
-  result: oneOf(1, ['EQUAL', 'GREATER', 'LESS', 'NOT_EQUAL']),
-  target: oneOf(2, ['VERSION', 'CREATE', 'MOD', 'VALUE', 'LEASE']),
+  result: enumeration(1, ['EQUAL', 'GREATER', 'LESS', 'NOT_EQUAL']),
+  target: enumeration(2, ['VERSION', 'CREATE', 'MOD', 'VALUE', 'LEASE']),
   key: bytes(3),
-  version: whole(4),
-  create_revision: whole(5),
-  mod_revision: whole(6),
+  version: safeInteger(4),
+  create_revision: safeInteger(5),
+  mod_revision: safeInteger(6),
   value: bytes(7),
   lease: int64(8),
   range_end: bytes(64),
@@ -158,27 +158,27 @@ export const TxnResponse: Message<unknown, TxnResponseDraft> = response({
 export const WatchCreateRequest = define({
   key: bytes(1),
   range_end: bytes(2),
-  start_revision: whole(3),
+  start_revision: safeInteger(3),
   progress_notify: bool(4),
   filters: packed(5, ['NOPUT', 'NODELETE']),
   prev_kv: bool(6),
-  watch_id: whole(7),
+  watch_id: safeInteger(7),
   fragment: bool(8),
 });
 export type WatchCreateRequest = MessageOf<typeof WatchCreateRequest>;
 
 export const WatchRequest = define({
   create_request: message(1, WatchCreateRequest),
-  cancel_request: message(2, define({ watch_id: whole(1) })),
+  cancel_request: message(2, define({ watch_id: safeInteger(1) })),
   progress_request: message(3, Empty),
 });
 export type WatchRequest = MessageOf<typeof WatchRequest>;
 
 export const WatchResponse = response({
-  watch_id: whole(2),
+  watch_id: safeInteger(2),
   created: bool(3),
   canceled: bool(4),
-  compact_revision: whole(5),
+  compact_revision: safeInteger(5),
   cancel_reason: string(6),
   fragment: bool(7),
   events: messages(11, Event),

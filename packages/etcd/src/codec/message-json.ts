@@ -34,7 +34,7 @@ function isDefault(value: unknown): boolean {
   );
 }
 
-function valueToJson({ kind, names, of }: NamedField, value: unknown): unknown {
+function valueToJson({ kind, names, messageType }: NamedField, value: unknown): unknown {
   switch (kind) {
     case 'bytes':
       return Buffer.from(value as Uint8Array).toString('base64');
@@ -45,7 +45,7 @@ function valueToJson({ kind, names, of }: NamedField, value: unknown): unknown {
     case 'packed':
       return names[value as number] ?? value;
     case 'message':
-      return of === null ? value : toJson(of(), value);
+      return messageType === null ? value : toJson(messageType(), value);
     case 'string':
     case 'bool':
       return value;
@@ -73,14 +73,18 @@ function camelCase(name: string): string {
   return name.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase());
 }
 
-function valueFromJson({ name, kind, names, of }: NamedField, value: unknown, depth: number): unknown {
+function valueFromJson(
+  { name, kind, names, messageType }: NamedField,
+  value: unknown,
+  depth: number,
+): unknown {
   switch (kind) {
     case 'bytes':
-      return bytesOf(value) ?? refuse(name, 'a base64 string');
+      return bytesOf(value) ?? invalidField(name, 'a base64 string');
     case 'string':
-      return typeof value === 'string' ? value : refuse(name, 'a string');
+      return typeof value === 'string' ? value : invalidField(name, 'a string');
     case 'bool':
-      return typeof value === 'boolean' ? value : refuse(name, 'true or false');
+      return typeof value === 'boolean' ? value : invalidField(name, 'true or false');
     case 'number': {
       const number = int64Of(name, value);
       return typeof number === 'bigint' ? Number.MAX_SAFE_INTEGER * Math.sign(Number(number)) : number;
@@ -90,10 +94,10 @@ function valueFromJson({ name, kind, names, of }: NamedField, value: unknown, de
     case 'enum':
     case 'packed': {
       const index = typeof value === 'number' ? value : typeof value === 'string' ? names.indexOf(value) : -1;
-      return index < 0 ? refuse(name, `one of ${names.join(', ')}`) : index;
+      return index < 0 ? invalidField(name, `one of ${names.join(', ')}`) : index;
     }
     case 'message':
-      return of === null ? value : fromJson(of(), value, depth + 1);
+      return messageType === null ? value : fromJson(messageType(), value, depth + 1);
   }
 }
 
@@ -112,11 +116,11 @@ function bytesOf(value: unknown): Buffer | null {
 
 function int64Of(name: string, value: unknown): Int64 {
   const text = typeof value === 'number' || typeof value === 'bigint' ? String(value) : value;
-  if (typeof text !== 'string' || !INT64.test(text)) return refuse(name, 'an integer');
+  if (typeof text !== 'string' || !INT64.test(text)) return invalidField(name, 'an integer');
   const number = Number(text);
   return Number.isSafeInteger(number) ? number : BigInt(text);
 }
 
-function refuse(name: string, what: string): never {
-  throw new ProtoError(`${name} must be ${what}`);
+function invalidField(name: string, expected: string): never {
+  throw new ProtoError(`${name} must be ${expected}`);
 }

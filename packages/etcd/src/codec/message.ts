@@ -17,16 +17,16 @@ export interface Field<Read, Written = Read> {
   readonly kind: FieldKind;
   readonly repeated: boolean;
   /** For a field that is a message: its type. */
-  readonly of: (() => AnyMessage) | null;
+  readonly messageType: (() => AnyMessage) | null;
   /** For an enum: its names by number. */
   readonly names: readonly string[];
-  readonly fallback: Read;
+  readonly defaultValue: Read;
   /** Used only for type inference. */
   readonly written?: Written;
 }
 
 type AnyField = Field<unknown>;
-export type Fields = Readonly<Record<string, AnyField>>;
+export type FieldTable = Readonly<Record<string, AnyField>>;
 type ReadOf<F> = { readonly [K in keyof F]: F[K] extends Field<infer Read, unknown> ? Read : never };
 type WrittenOf<F> = {
   readonly [K in keyof F]?: F[K] extends Field<unknown, infer Written> ? Written | undefined : never;
@@ -39,7 +39,7 @@ export type DraftOf<T> = T extends Message<unknown, infer Written> ? Written : n
 
 export type AnyMessage = Message<unknown, unknown>;
 
-const WIRES: Readonly<Record<FieldKind, number>> = {
+const WIRE_TYPES: Readonly<Record<FieldKind, number>> = {
   bytes: WIRE.bytes,
   string: WIRE.bytes,
   packed: WIRE.bytes,
@@ -55,23 +55,26 @@ const NONE: readonly never[] = [];
 const field = <Read, Written = Read>(
   number: number,
   kind: FieldKind,
-  fallback: Read,
-  more: Partial<AnyField> = {},
+  defaultValue: Read,
+  overrides: Partial<AnyField> = {},
 ): Field<Read, Written> =>
-  ({ number, kind, repeated: false, of: null, names: [], ...more, fallback }) as Field<Read, Written>;
+  ({ number, kind, repeated: false, messageType: null, names: [], ...overrides, defaultValue }) as Field<
+    Read,
+    Written
+  >;
 
 export const bytes = (number: number): Field<Buffer, Uint8Array> => field(number, 'bytes', EMPTY);
 export const string = (number: number): Field<string> => field(number, 'string', '');
 export const bool = (number: number): Field<boolean> => field(number, 'bool', false);
 /** An integer that is never large, such as a revision, a count or a time. */
-export const whole = (number: number): Field<number> => field(number, 'number', 0);
+export const safeInteger = (number: number): Field<number> => field(number, 'number', 0);
 /** An id, which may have all 64 bits. */
 export const int64 = (number: number): Field<Int64> => field(number, 'int64', 0);
 /** An enum. `names` lists the names of its values, indexed by number. */
-export const oneOf = (number: number, names: readonly string[]): Field<number> =>
+export const enumeration = (number: number, names: readonly string[]): Field<number> =>
   field(number, 'enum', 0, { names });
 /** A 32-bit integer. In JSON it is a number, like an enum without names. */
-export const short = (number: number): Field<number> => field(number, 'enum', 0);
+export const int32 = (number: number): Field<number> => field(number, 'enum', 0);
 /** A packed repeated field of integers or enums, encoded as one length-delimited field. */
 export const packed = (number: number, names: readonly string[]): Field<readonly number[]> =>
   field(number, 'packed', NONE, { names });
@@ -80,12 +83,12 @@ export const message = <Read, Written>(
   number: number,
   of: Message<Read, Written> | (() => Message<Read, Written>),
 ): Field<Read | null, Written | null> =>
-  field(number, 'message', null, { of: of instanceof Message ? () => of : of });
+  field(number, 'message', null, { messageType: of instanceof Message ? () => of : of });
 export const messages = <Read, Written>(
   number: number,
   of: Message<Read, Written>,
 ): Field<readonly Read[], readonly Written[]> =>
-  field(number, 'message', NONE, { of: () => of, repeated: true });
+  field(number, 'message', NONE, { messageType: () => of, repeated: true });
 export const strings = (number: number): Field<readonly string[]> =>
   field(number, 'string', NONE, { repeated: true });
 export const repeatedBytes = (number: number): Field<readonly Buffer[], readonly Uint8Array[]> =>
@@ -106,7 +109,7 @@ export class Message<Read, Written> {
   declare readonly read?: Read;
   declare readonly written?: Written;
 
-  constructor(fields: Fields) {
+  constructor(fields: FieldTable) {
     this.fields = Object.entries(fields)
       .map(([name, each]) => ({ ...each, name }))
       .sort((a, b) => b.number - a.number);
@@ -114,7 +117,7 @@ export class Message<Read, Written> {
     for (const each of this.fields) byNumber[each.number] = each;
     this.#byNumber = Array.from(byNumber);
     this.#defaults = Object.fromEntries(
-      Object.entries(fields).map(([name, { fallback }]) => [name, fallback]),
+      Object.entries(fields).map(([name, { defaultValue }]) => [name, defaultValue]),
     );
   }
 
@@ -129,7 +132,7 @@ export class Message<Read, Written> {
   /** Encodes a message. `headRoom` bytes before it are left free for the caller. */
   encode(value: Written, headRoom = 0): Buffer {
     this.writeTo(WRITER, value as Values);
-    return WRITER.take(headRoom);
+    return WRITER.finish(headRoom);
   }
 
   /** Returns a message with every field set to its default. */
@@ -143,16 +146,17 @@ export class Message<Read, Written> {
     while (!reader.isAtEnd) {
       const tag = reader.number();
       const wire = tag & 7;
-      const known = this.#byNumber[Math.floor(tag / 8)];
-      if (known === undefined) {
+      const descriptor = this.#byNumber[Math.floor(tag / 8)];
+      if (descriptor === undefined) {
         reader.skip(wire);
         continue;
       }
-      if (wire !== WIRES[known.kind]) throw new ProtoError(`${known.name} has the wrong wire type`);
-      const value = readValue(reader, known, depth);
-      if (!known.repeated) values[known.name] = value;
-      else if (values[known.name] === NONE) values[known.name] = [value];
-      else (values[known.name] as unknown[]).push(value);
+      if (wire !== WIRE_TYPES[descriptor.kind])
+        throw new ProtoError(`${descriptor.name} has the wrong wire type`);
+      const value = readValue(reader, descriptor, depth);
+      if (!descriptor.repeated) values[descriptor.name] = value;
+      else if (values[descriptor.name] === NONE) values[descriptor.name] = [value];
+      else (values[descriptor.name] as unknown[]).push(value);
     }
     return values;
   }
@@ -175,11 +179,11 @@ const WRITER = new ProtoWriter();
 
 export type Defined<F> = Message<ReadOf<F>, WrittenOf<F>>;
 
-export function define<F extends Fields>(fields: F): Defined<F> {
+export function define<F extends FieldTable>(fields: F): Defined<F> {
   return new Message(fields);
 }
 
-function readValue(reader: ProtoReader, { kind, of }: NamedField, depth: number): unknown {
+function readValue(reader: ProtoReader, { kind, messageType }: NamedField, depth: number): unknown {
   switch (kind) {
     case 'bytes':
       return reader.view();
@@ -193,33 +197,33 @@ function readValue(reader: ProtoReader, { kind, of }: NamedField, depth: number)
     case 'int64':
       return reader.int64();
     case 'packed':
-      return reader.within((inner) => {
+      return reader.readEmbedded((inner) => {
         const values: number[] = [];
         while (!inner.isAtEnd) values.push(inner.number());
         return values;
       });
     case 'message':
-      return reader.within((inner) => of?.().readFrom(inner, depth + 1));
+      return reader.readEmbedded((inner) => messageType?.().readFrom(inner, depth + 1));
   }
 }
 
-/** With `always`, a default value is written too, as required for an element of a repeated field. */
+/** With `isRepeatedElement`, a default value is written too, as required for an element of a repeated field. */
 function writeField(
   writer: ProtoWriter,
-  { kind, number, of }: NamedField,
+  { kind, number, messageType }: NamedField,
   value: unknown,
-  always: boolean,
+  isRepeatedElement: boolean,
 ): void {
   switch (kind) {
     case 'bytes': {
       const { length } = value as Uint8Array;
-      if (length === 0 && !always) return;
+      if (length === 0 && !isRepeatedElement) return;
       writer.bytes(value as Uint8Array);
       writer.varint(length);
       break;
     }
     case 'string': {
-      if (value === '' && !always) return;
+      if (value === '' && !isRepeatedElement) return;
       const before = writer.length;
       writer.text(value as string);
       writer.varint(writer.length - before);
@@ -227,7 +231,7 @@ function writeField(
     }
     case 'message': {
       const before = writer.length;
-      of?.().writeTo(writer, value as Values);
+      messageType?.().writeTo(writer, value as Values);
       writer.varint(writer.length - before);
       break;
     }
@@ -244,10 +248,10 @@ function writeField(
     case 'enum':
     case 'int64': {
       const isDefault = value === 0 || value === false || value === 0n;
-      if (isDefault && !always) return;
+      if (isDefault && !isRepeatedElement) return;
       writer.int64(typeof value === 'boolean' ? Number(value) : (value as Int64));
       break;
     }
   }
-  writer.varint(number * 8 + WIRES[kind]);
+  writer.varint(number * 8 + WIRE_TYPES[kind]);
 }

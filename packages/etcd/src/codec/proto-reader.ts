@@ -19,7 +19,7 @@ const SAFE_VARINT_BYTES_MAX = 8;
 
 export class ProtoReader {
   readonly #bytes: Buffer;
-  #at = 0;
+  #position = 0;
   #end: number;
 
   constructor(bytes: Buffer) {
@@ -28,7 +28,7 @@ export class ProtoReader {
   }
 
   get isAtEnd(): boolean {
-    return this.#at >= this.#end;
+    return this.#position >= this.#end;
   }
 
   /** Reads a signed 64-bit integer. Values beyond 2^53 are returned as bigints. */
@@ -36,13 +36,13 @@ export class ProtoReader {
     const bytes = this.#bytes;
     let value = 0;
     let scale = 1;
-    const end = Math.min(this.#end, this.#at + SAFE_VARINT_BYTES_MAX);
-    for (let at = this.#at; at < end; at += 1) {
+    const end = Math.min(this.#end, this.#position + SAFE_VARINT_BYTES_MAX);
+    for (let at = this.#position; at < end; at += 1) {
       const byte = bytes[at] as number;
       value += (byte & 0x7f) * scale;
       if (byte < 0x80) {
         if (value > Number.MAX_SAFE_INTEGER) break;
-        this.#at = at + 1;
+        this.#position = at + 1;
         return value;
       }
       scale *= 0x80;
@@ -60,13 +60,13 @@ export class ProtoReader {
   /** Reads a length-delimited field and returns a view of its bytes. */
   view(): Buffer {
     const end = this.#endOf(this.number());
-    const start = this.#at;
-    this.#at = end;
-    return this.#bytes.subarray(start, this.#at);
+    const start = this.#position;
+    this.#position = end;
+    return this.#bytes.subarray(start, this.#position);
   }
 
   /** Reads an embedded message, using `read`. */
-  within<T>(read: (reader: ProtoReader) => T): T {
+  readEmbedded<T>(read: (reader: ProtoReader) => T): T {
     const end = this.#end;
     this.#end = this.#endOf(this.number());
     const value = read(this);
@@ -77,23 +77,23 @@ export class ProtoReader {
   skip(wire: number): void {
     if (wire === WIRE.varint) this.int64();
     else if (wire === WIRE.bytes) this.view();
-    else if (wire === WIRE.fixed64) this.#at = this.#endOf(8);
-    else if (wire === WIRE.fixed32) this.#at = this.#endOf(4);
+    else if (wire === WIRE.fixed64) this.#position = this.#endOf(8);
+    else if (wire === WIRE.fixed32) this.#position = this.#endOf(4);
     else throw new ProtoError(`a field has the unknown wire type ${wire}`);
   }
 
   /** Where a field of this length ends. */
   #endOf(length: number): number {
-    if (length < 0 || length > this.#end - this.#at)
+    if (length < 0 || length > this.#end - this.#position)
       throw new ProtoError('a field is longer than its message');
-    return this.#at + length;
+    return this.#position + length;
   }
 
   #longInt64(): number | bigint {
     let value = 0n;
     for (let shift = 0n; shift < 70n; shift += 7n) {
-      if (this.#at >= this.#end) throw new ProtoError('truncated varint');
-      const byte = this.#bytes[this.#at++] as number;
+      if (this.#position >= this.#end) throw new ProtoError('truncated varint');
+      const byte = this.#bytes[this.#position++] as number;
       value |= BigInt(byte & 0x7f) << shift;
       if (byte >= 0x80) continue;
       const signed = BigInt.asIntN(64, value);

@@ -23,12 +23,12 @@ export class ProtoWriter {
    * Returns a copy of what was written, and resets the writer. `headRoom` bytes at the front are reserved for the
    * caller.
    */
-  take(headRoom = 0): Buffer {
-    const taken = Buffer.allocUnsafe(headRoom + this.length);
-    this.#buffer.copy(taken, headRoom, this.#start);
+  finish(headRoom = 0): Buffer {
+    const encoded = Buffer.allocUnsafe(headRoom + this.length);
+    this.#buffer.copy(encoded, headRoom, this.#start);
     if (this.#buffer.length > RETAINED_BYTES_MAX) this.#buffer = Buffer.allocUnsafe(START_BYTES);
     this.#start = this.#buffer.length;
-    return taken;
+    return encoded;
   }
 
   /** Writes any safe integer. */

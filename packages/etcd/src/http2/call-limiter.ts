@@ -10,15 +10,15 @@ const CONCURRENT_CALLS_MAX = 256;
 
 export class CallLimiter {
   /** Returns true if the client has read most of what was sent to it. */
-  readonly #hasRoom: () => boolean;
+  readonly #isWritable: () => boolean;
   /** The streams waiting to be dispatched, in FIFO order. */
   readonly #waiting = new Set<Stream>();
   readonly #drainCallbacks: (() => void)[] = [];
   #inFlight = 0;
   #isDispatching = false;
 
-  constructor(hasRoom: () => boolean) {
-    this.#hasRoom = hasRoom;
+  constructor(isWritable: () => boolean) {
+    this.#isWritable = isWritable;
   }
 
   add(stream: Stream): void {
@@ -30,12 +30,12 @@ export class CallLimiter {
     this.#waiting.delete(stream);
   }
 
-  whenRoom(callback: () => void): void {
+  whenWritable(callback: () => void): void {
     this.#drainCallbacks.push(callback);
   }
 
   /** Dispatches waiting streams. Call it when a call has finished or the client has read data. */
-  goOn(): void {
+  dispatchWaiting(): void {
     // A call that is rejected immediately ends its stream, which reenters this method.
     if (this.#isDispatching) return;
     this.#isDispatching = true;
@@ -45,7 +45,7 @@ export class CallLimiter {
       this.#dispatch(stream);
     }
     this.#isDispatching = false;
-    if (this.#drainCallbacks.length > 0 && this.#hasRoom()) this.#runDrainCallbacks();
+    if (this.#drainCallbacks.length > 0 && this.#isWritable()) this.#runDrainCallbacks();
   }
 
   /** Called when the connection has closed. */
@@ -55,16 +55,16 @@ export class CallLimiter {
   }
 
   get #canDispatch(): boolean {
-    return this.#inFlight < CONCURRENT_CALLS_MAX && this.#hasRoom();
+    return this.#inFlight < CONCURRENT_CALLS_MAX && this.#isWritable();
   }
 
   #dispatch(stream: Stream): void {
-    const answered = stream.handler?.onEnd();
-    if (answered === undefined) return;
+    const responded = stream.handler?.onEnd();
+    if (responded === undefined) return;
     this.#inFlight += 1;
-    void answered.then(() => {
+    void responded.then(() => {
       this.#inFlight -= 1;
-      if (this.#waiting.size > 0) this.goOn();
+      if (this.#waiting.size > 0) this.dispatchWaiting();
     });
   }
 

@@ -15,23 +15,23 @@ const SKIPPED_MAX = 100;
 export class ClosedStreams {
   readonly #locallyReset = new Set<number>();
   readonly #skipped: (readonly [number, number])[] = [];
-  #last = 0;
+  #highestId = 0;
 
   /** The highest stream that the client has opened. */
-  get last(): number {
-    return this.#last;
+  get highestId(): number {
+    return this.#highestId;
   }
 
   open(stream: number): void {
-    if (stream > this.#last + 2) {
-      this.#skipped.push([this.#last, stream]);
+    if (stream > this.#highestId + 2) {
+      this.#skipped.push([this.#highestId, stream]);
       if (this.#skipped.length > SKIPPED_MAX) this.#skipped.shift();
     }
-    this.#last = stream;
+    this.#highestId = stream;
   }
 
   /** Called when the server closes a stream before the client has finished sending. */
-  giveUp(stream: number): void {
+  markLocallyReset(stream: number): void {
     this.#locallyReset.add(stream);
     if (this.#locallyReset.size <= RESET_STREAMS_MAX) return;
     for (const oldest of this.#locallyReset) {
@@ -44,7 +44,7 @@ export class ClosedStreams {
    * True for a stream that the server reset, on which the client may have sent more frames before receiving the reset.
    * `isLast` means that no further frames follow.
    */
-  isGivenUp(stream: number, isLast: boolean): boolean {
+  wasLocallyReset(stream: number, isLast: boolean): boolean {
     return isLast ? this.#locallyReset.delete(stream) : this.#locallyReset.has(stream);
   }
 

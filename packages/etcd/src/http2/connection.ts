@@ -8,7 +8,7 @@
 import type { Socket } from 'node:net';
 import { CallLimiter } from './call-limiter.js';
 import { ClosedStreams } from './closed-streams.js';
-import { FrameReader } from './frame-reader.js';
+import { Http2FrameReader } from './frame-reader.js';
 import { FRAME_BYTES_MAX, settingsIn, WINDOW_MAX, withoutPadding } from './frame-rules.js';
 import {
   ERROR,
@@ -59,17 +59,17 @@ export class Http2Connection implements StreamTransport {
   readonly #socket: Socket;
   readonly #onStream: (stream: Stream, headers: HeaderMap) => void;
   readonly #streams = new Map<number, Stream>();
-  readonly #past = new ClosedStreams();
+  readonly #closedStreams = new ClosedStreams();
   readonly #hpack = new HpackReader();
-  readonly #frames = new FrameReader({
-    onHeaders: (stream, isLast, block) => this.#onHeaders(stream, isLast, this.#hpack.read(block)),
-    onFrame: (type, flags, stream, content) => this.#onFrame(type, flags, stream, content),
+  readonly #frames = new Http2FrameReader({
+    onHeaders: (stream, isEndStream, block) => this.#onHeaders(stream, isEndStream, this.#hpack.read(block)),
+    onFrame: (type, flags, stream, payload) => this.#onFrame(type, flags, stream, payload),
   });
   /** Streams opened by the chunk that is currently being read. */
   #newStreams: Stream[] = [];
   /** The header block that was incomplete at the last periodic check. */
   #slowHeaders: object | null = null;
-  readonly #inflow = new InboundFlowControl((stream, bytes) =>
+  readonly #inboundFlowControl = new InboundFlowControl((stream, bytes) =>
     this.write(numberFrame(FRAME.window, stream.id, bytes)),
   );
   #sendWindow = STREAM_WINDOW;
@@ -81,12 +81,12 @@ export class Http2Connection implements StreamTransport {
   readonly #blockedStreams = new Set<Stream>();
   /** The total bytes, across all streams, that are waiting for a send window. */
   #waitingBytes = 0;
-  readonly #calls = new CallLimiter(() => this.hasRoom);
+  readonly #calls = new CallLimiter(() => this.isWritable);
   frameBytesMax = FRAME_BYTES_MAX;
-  #out: Buffer[] = [];
+  #pendingWrites: Buffer[] = [];
   #isClosing = false;
   /** True once the client has violated the protocol. */
-  #isBroken = false;
+  #hasProtocolError = false;
 
   #streamsMax = UNAUTHENTICATED_STREAMS_MAX;
   #unreadBytesMax = UNAUTHENTICATED_UNREAD_BYTES_MAX;
@@ -112,7 +112,7 @@ export class Http2Connection implements StreamTransport {
     socket.once('close', () => this.#onClosed());
     socket.on('drain', () => {
       socket.resume();
-      this.#calls.goOn();
+      this.#calls.dispatchWaiting();
     });
   }
 
@@ -125,7 +125,7 @@ export class Http2Connection implements StreamTransport {
   }
 
   /** Marks the client as authenticated, which raises its limits. */
-  know(): void {
+  markAuthenticated(): void {
     this.#unreadBytesMax = UNREAD_BYTES_MAX;
     this.#streamsMax = STREAMS_MAX;
   }
@@ -134,14 +134,14 @@ export class Http2Connection implements StreamTransport {
    * Closes the connection if the client has stopped reading or does not finish its headers. Must be called
    * periodically.
    */
-  cutIfStuck(): void {
+  closeIfStalled(): void {
     const { openHeaders } = this.#frames;
     const isSlow = openHeaders !== null && openHeaders === this.#slowHeaders;
     this.#slowHeaders = openHeaders;
     const { writableLength } = this.#socket;
-    const [ofStreams, ofSocket] = this.#slowReaderDetectors;
-    const isStuck = ofStreams.isOver(this.#waitingBytes, this.#dataBytes);
-    if (ofSocket.isOver(writableLength, this.#sentBytes - writableLength) || isStuck || isSlow)
+    const [streamsDetector, socketDetector] = this.#slowReaderDetectors;
+    const isStuck = streamsDetector.isTooSlow(this.#waitingBytes, this.#dataBytes);
+    if (socketDetector.isTooSlow(writableLength, this.#sentBytes - writableLength) || isStuck || isSlow)
       this.#socket.destroy();
   }
 
@@ -155,47 +155,47 @@ export class Http2Connection implements StreamTransport {
 
   /** Writes made in the same tick are coalesced into one socket write. */
   write(bytes: Buffer): void {
-    if (this.#out.length === 0) process.nextTick(() => this.#flush());
-    this.#out.push(bytes);
+    if (this.#pendingWrites.length === 0) process.nextTick(() => this.#flush());
+    this.#pendingWrites.push(bytes);
   }
 
-  takeWindow(bytes: number): number {
+  consumeWindow(bytes: number): number {
     const taken = Math.min(bytes, this.#sendWindow);
     this.#sendWindow -= taken;
     this.#dataBytes += taken;
     return taken;
   }
 
-  get hasRoom(): boolean {
+  get isWritable(): boolean {
     return this.#waitingBytes + this.#socket.writableLength <= WAITING_BYTES_MAX;
   }
 
-  whenRoom(callback: () => void): void {
-    if (this.hasRoom || this.#socket.destroyed) callback();
-    else this.#calls.whenRoom(callback);
+  whenWritable(callback: () => void): void {
+    if (this.isWritable || this.#socket.destroyed) callback();
+    else this.#calls.whenWritable(callback);
   }
 
-  holdUp(stream: Stream): void {
+  markBlocked(stream: Stream): void {
     this.#blockedStreams.add(stream);
   }
 
-  keep(stream: Stream, bytes: number): void {
-    this.#hold(stream, bytes, false);
+  setBufferedInput(stream: Stream, bytes: number): void {
+    this.#setBuffered(stream, bytes, false);
   }
 
-  noteWaiting(bytes: number): void {
+  addWaitingBytes(bytes: number): void {
     this.#waitingBytes += bytes;
   }
 
-  ended(stream: Stream): void {
+  onStreamEnded(stream: Stream): void {
     // The response is complete, so the client need not send the rest of its request.
     if (!stream.isRemoteEnded) this.#reset(stream.id, ERROR.none, false);
     this.#remove(stream);
   }
 
   #flush(): void {
-    const parts = this.#out;
-    this.#out = [];
+    const parts = this.#pendingWrites;
+    this.#pendingWrites = [];
     if (this.#socket.destroyed || this.#socket.writableEnded) return;
     const bytes = parts.length === 1 ? (parts[0] as Buffer) : Buffer.concat(parts);
     this.#sentBytes += bytes.length;
@@ -205,12 +205,12 @@ export class Http2Connection implements StreamTransport {
 
   #remove(stream: Stream): void {
     this.#streams.delete(stream.id);
-    this.#inflow.release(stream);
+    this.#inboundFlowControl.release(stream);
     this.#replenishWindow(0);
     this.#blockedStreams.delete(stream);
     this.#calls.remove(stream);
     stream.close();
-    this.#calls.goOn();
+    this.#calls.dispatchWaiting();
     this.#endWhenDone();
   }
 
@@ -228,19 +228,19 @@ export class Http2Connection implements StreamTransport {
   }
 
   #goAway(code: number): void {
-    const content = Buffer.alloc(8);
-    content.writeUInt32BE(this.#past.last);
-    content.writeUInt32BE(code, 4);
-    this.write(frame(FRAME.goAway, 0, 0, content));
+    const payload = Buffer.alloc(8);
+    payload.writeUInt32BE(this.#closedStreams.highestId);
+    payload.writeUInt32BE(code, 4);
+    this.write(frame(FRAME.goAway, 0, 0, payload));
   }
 
   #onBytes(bytes: Buffer): void {
-    if (this.#isBroken) return;
+    if (this.#hasProtocolError) return;
     try {
       this.#frames.push(bytes);
       if (this.#newStreams.length > 0) this.#notifyPauses();
     } catch (error) {
-      this.#isBroken = true;
+      this.#hasProtocolError = true;
       this.#frames.clear();
       this.#goAway(error instanceof Http2Error ? error.code : ERROR.protocol);
       this.#flush();
@@ -250,44 +250,44 @@ export class Http2Connection implements StreamTransport {
     }
   }
 
-  #onFrame(type: number, flags: number, id: number, content: Buffer): void {
+  #onFrame(type: number, flags: number, id: number, payload: Buffer): void {
     switch (type) {
       case FRAME.data:
-        return this.#onData(flags, id, content);
+        return this.#onData(flags, id, payload);
       case FRAME.settings:
-        return this.#onSettings(flags, content);
+        return this.#onSettings(flags, payload);
       case FRAME.window:
-        return this.#onWindow(id, content.readUInt32BE() & WINDOW_MAX);
+        return this.#onWindow(id, payload.readUInt32BE() & WINDOW_MAX);
       case FRAME.reset:
         return this.#onReset(id);
       case FRAME.ping:
-        if ((flags & FLAG.ack) === 0) this.write(frame(FRAME.ping, FLAG.ack, 0, content));
+        if ((flags & FLAG.ack) === 0) this.write(frame(FRAME.ping, FLAG.ack, 0, payload));
         return;
       default:
       // PRIORITY, GOAWAY and unknown frame types are ignored.
     }
   }
 
-  #onHeaders(id: number, isLast: boolean, headers: HeaderFields): void {
+  #onHeaders(id: number, isEndStream: boolean, headers: HeaderFields): void {
     if (id % 2 === 0) throw new Http2Error(ERROR.protocol, 'client stream ids must be odd');
-    const known = this.#streams.get(id);
-    if (known !== undefined) return this.#onTrailers(known, isLast, headers);
-    if (id <= this.#past.last) {
-      if (this.#past.isGivenUp(id, isLast)) return;
-      if (this.#past.isSkipped(id)) throw new Http2Error(ERROR.protocol, 'stream ids must increase');
+    const existing = this.#streams.get(id);
+    if (existing !== undefined) return this.#onTrailers(existing, isEndStream, headers);
+    if (id <= this.#closedStreams.highestId) {
+      if (this.#closedStreams.wasLocallyReset(id, isEndStream)) return;
+      if (this.#closedStreams.isSkipped(id)) throw new Http2Error(ERROR.protocol, 'stream ids must increase');
       throw new Http2Error(ERROR.streamClosed, 'HEADERS frame on a closed stream');
     }
     // A client that gets GOAWAY sends its latest requests again elsewhere (RFC 9113, 6.8).
     if (this.#isClosing) return;
-    this.#past.open(id);
+    this.#closedStreams.open(id);
     const refusal = this.#refusalCode(headers);
-    if (refusal !== ERROR.none) return this.#reset(id, refusal, isLast);
+    if (refusal !== ERROR.none) return this.#reset(id, refusal, isEndStream);
     const stream = new Stream(id, this.#streamWindow, this);
     const length = headers.map.get('content-length');
-    if (length !== undefined) stream.owedBytes = Number(length);
+    if (length !== undefined) stream.expectedBytes = Number(length);
     this.#streams.set(id, stream);
     this.#onStream(stream, headers.map);
-    if (isLast) this.#endRemote(stream);
+    if (isEndStream) this.#endRemote(stream);
     else this.#newStreams.push(stream);
   }
 
@@ -298,79 +298,81 @@ export class Http2Connection implements StreamTransport {
   }
 
   #refusalCode(headers: HeaderFields): number {
-    if (!headers.areOfRequest) return ERROR.protocol;
+    if (!headers.isValidRequest) return ERROR.protocol;
     return this.#streams.size >= this.#streamsMax ? ERROR.refused : ERROR.none;
   }
 
   /** Ends the request. This server needs nothing from trailers. */
-  #onTrailers(stream: Stream, isLast: boolean, headers: HeaderFields): void {
+  #onTrailers(stream: Stream, isEndStream: boolean, headers: HeaderFields): void {
     if (stream.isRemoteEnded) throw new Http2Error(ERROR.streamClosed, 'HEADERS frame after END_STREAM');
-    if (isLast && headers.areTrailers) this.#endRemote(stream);
-    else this.#fail(stream, ERROR.protocol, isLast);
+    if (isEndStream && headers.isValidTrailers) this.#endRemote(stream);
+    else this.#fail(stream, ERROR.protocol, isEndStream);
   }
 
-  #onData(flags: number, id: number, content: Buffer): void {
-    this.#replenishWindow(content.length);
-    const isLast = (flags & FLAG.endStream) !== 0;
+  #onData(flags: number, id: number, payload: Buffer): void {
+    this.#replenishWindow(payload.length);
+    const isEndStream = (flags & FLAG.endStream) !== 0;
     const stream = this.#streams.get(id);
     if (stream === undefined) {
-      this.#checkBegun(id);
-      const mayCome = id > this.#past.last || this.#past.isGivenUp(id, isLast);
-      if (!mayCome) this.write(numberFrame(FRAME.reset, id, ERROR.streamClosed));
+      this.#checkNotIdle(id);
+      const isExpected =
+        id > this.#closedStreams.highestId || this.#closedStreams.wasLocallyReset(id, isEndStream);
+      if (!isExpected) this.write(numberFrame(FRAME.reset, id, ERROR.streamClosed));
       return;
     }
     if (stream.isRemoteEnded) throw new Http2Error(ERROR.streamClosed, 'DATA frame after END_STREAM');
-    this.#inflow.receive(stream, content.length);
-    const bytes = withoutPadding(flags, content);
-    if (stream.owedBytes !== null) stream.owedBytes -= bytes.length;
-    const kept = stream.handler?.onData(bytes, isLast) ?? 0;
-    if (!stream.isClosed) this.#hold(stream, kept, isLast);
-    if (isLast && !stream.isClosed) this.#endRemote(stream);
+    this.#inboundFlowControl.receive(stream, payload.length);
+    const bytes = withoutPadding(flags, payload);
+    if (stream.expectedBytes !== null) stream.expectedBytes -= bytes.length;
+    const bufferedBytes = stream.handler?.onData(bytes, isEndStream) ?? 0;
+    if (!stream.isClosed) this.#setBuffered(stream, bufferedBytes, isEndStream);
+    if (isEndStream && !stream.isClosed) this.#endRemote(stream);
   }
 
   /**
    * A frame for a stream that has not been opened is a protocol error, unless the server is already ignoring new
    * streams.
    */
-  #checkBegun(id: number): void {
-    if (id % 2 === 0 || (id > this.#past.last && !this.#isClosing))
+  #checkNotIdle(id: number): void {
+    if (id % 2 === 0 || (id > this.#closedStreams.highestId && !this.#isClosing))
       throw new Http2Error(ERROR.protocol, 'frame on an idle stream');
   }
 
-  #hold(stream: Stream, bytes: number, isLast: boolean): void {
-    if (!this.#inflow.hold(stream, bytes, isLast)) this.#fail(stream, ERROR.enhanceYourCalm, isLast);
+  #setBuffered(stream: Stream, bytes: number, isEndStream: boolean): void {
+    if (!this.#inboundFlowControl.setBuffered(stream, bytes, isEndStream))
+      this.#fail(stream, ERROR.enhanceYourCalm, isEndStream);
   }
 
   #endRemote(stream: Stream): void {
     // The client has sent more or less than its content-length announced.
-    if ((stream.owedBytes ?? 0) !== 0) return this.#fail(stream, ERROR.protocol, true);
+    if ((stream.expectedBytes ?? 0) !== 0) return this.#fail(stream, ERROR.protocol, true);
     stream.isRemoteEnded = true;
-    this.#inflow.finish(stream);
+    this.#inboundFlowControl.finish(stream);
     this.#calls.add(stream);
   }
 
-  #fail(stream: Stream, code: number, isLast: boolean): void {
-    this.#reset(stream.id, code, isLast || stream.isRemoteEnded);
+  #fail(stream: Stream, code: number, isEndStream: boolean): void {
+    this.#reset(stream.id, code, isEndStream || stream.isRemoteEnded);
     this.#remove(stream);
   }
 
-  /** Ends a stream with an error. `isLast`: the client sends nothing more on it. */
-  #reset(id: number, code: number, isLast: boolean): void {
-    if (!isLast) this.#past.giveUp(id);
+  /** Ends a stream with an error. `isEndStream`: the client sends nothing more on it. */
+  #reset(id: number, code: number, isEndStream: boolean): void {
+    if (!isEndStream) this.#closedStreams.markLocallyReset(id);
     this.write(numberFrame(FRAME.reset, id, code));
   }
 
   /** Replenishes the connection's receive window for the bytes that have arrived, in batches instead of per frame. */
   #replenishWindow(bytes: number): void {
     this.#received += bytes;
-    if (this.#received < CONNECTION_WINDOW / 4 || this.#inflow.isFull) return;
+    if (this.#received < CONNECTION_WINDOW / 4 || this.#inboundFlowControl.isFull) return;
     this.write(numberFrame(FRAME.window, 0, this.#received));
     this.#received = 0;
   }
 
-  #onSettings(flags: number, content: Buffer): void {
+  #onSettings(flags: number, payload: Buffer): void {
     if ((flags & FLAG.ack) !== 0) return;
-    const settings = settingsIn(content);
+    const settings = settingsIn(payload);
     // The acknowledgment is sent before the data that the new window allows.
     this.write(SETTINGS_ACK);
     for (const [setting, value] of settings) {
@@ -384,32 +386,32 @@ export class Http2Connection implements StreamTransport {
     this.#resizes += 1;
     if (this.#resizes > RESIZES_MAX)
       throw new Http2Error(ERROR.enhanceYourCalm, 'too many changes of the initial window size');
-    const more = window - this.#streamWindow;
+    const increment = window - this.#streamWindow;
     this.#streamWindow = window;
     for (const stream of this.#streams.values()) {
-      stream.window += more;
-      if (stream.window > WINDOW_MAX)
+      stream.sendWindow += increment;
+      if (stream.sendWindow > WINDOW_MAX)
         throw new Http2Error(ERROR.flowControl, 'stream flow-control window overflow');
       stream.flush();
     }
-    this.#calls.goOn();
+    this.#calls.dispatchWaiting();
   }
 
-  #onWindow(id: number, more: number): void {
+  #onWindow(id: number, increment: number): void {
     const stream = this.#streams.get(id);
-    if (id !== 0 && stream === undefined) return this.#checkBegun(id);
-    if (more === 0) throw new Http2Error(ERROR.protocol, 'WINDOW_UPDATE with an increment of 0');
+    if (id !== 0 && stream === undefined) return this.#checkNotIdle(id);
+    if (increment === 0) throw new Http2Error(ERROR.protocol, 'WINDOW_UPDATE with an increment of 0');
     if (stream === undefined) {
-      this.#sendWindow += more;
+      this.#sendWindow += increment;
       if (this.#sendWindow > WINDOW_MAX)
         throw new Http2Error(ERROR.flowControl, 'flow-control window overflow');
       this.#flushStreams();
       return;
     }
-    stream.window += more;
-    if (stream.window > WINDOW_MAX) return this.#fail(stream, ERROR.flowControl, false);
+    stream.sendWindow += increment;
+    if (stream.sendWindow > WINDOW_MAX) return this.#fail(stream, ERROR.flowControl, false);
     stream.flush();
-    this.#calls.goOn();
+    this.#calls.dispatchWaiting();
   }
 
   /** Serves streams round-robin, so that a long response does not hold up short ones. */
@@ -419,13 +421,13 @@ export class Http2Connection implements StreamTransport {
       this.#blockedStreams.delete(stream);
       stream.flush();
     }
-    this.#calls.goOn();
+    this.#calls.dispatchWaiting();
   }
 
   #onReset(id: number): void {
     const stream = this.#streams.get(id);
     if (stream !== undefined) return this.#remove(stream);
-    this.#checkBegun(id);
-    this.#past.isGivenUp(id, true);
+    this.#checkNotIdle(id);
+    this.#closedStreams.wasLocallyReset(id, true);
   }
 }

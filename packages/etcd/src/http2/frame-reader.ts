@@ -8,9 +8,9 @@ const NOTHING = Buffer.alloc(0);
 
 export interface FrameHandler {
   /** `block` is the complete header block: the HEADERS frame and its CONTINUATION frames. */
-  onHeaders(stream: number, isLast: boolean, block: Buffer): void;
+  onHeaders(stream: number, isEndStream: boolean, block: Buffer): void;
   /** Called for every other frame, once checkFrame() has accepted it. */
-  onFrame(type: number, flags: number, stream: number, content: Buffer): void;
+  onFrame(type: number, flags: number, stream: number, payload: Buffer): void;
 }
 
 interface OpenHeaders {
@@ -20,9 +20,9 @@ interface OpenHeaders {
   bytes: number;
 }
 
-export class FrameReader {
+export class Http2FrameReader {
   readonly #handler: FrameHandler;
-  #waiting: Buffer = NOTHING;
+  #partial: Buffer = NOTHING;
   #hasPreface = false;
   /** Headers that do not end in their first frame. */
   #open: OpenHeaders | null = null;
@@ -38,12 +38,12 @@ export class FrameReader {
 
   /** Reads what has arrived. @throws Http2Error After that, nothing more may be read. */
   push(bytes: Buffer): void {
-    const all = this.#waiting.length === 0 ? bytes : Buffer.concat([this.#waiting, bytes]);
-    this.#waiting = all.subarray(this.#read(all));
+    const all = this.#partial.length === 0 ? bytes : Buffer.concat([this.#partial, bytes]);
+    this.#partial = all.subarray(this.#read(all));
   }
 
   clear(): void {
-    this.#waiting = NOTHING;
+    this.#partial = NOTHING;
     this.#open = null;
   }
 
@@ -64,36 +64,36 @@ export class FrameReader {
       const start = at + FRAME_HEADER_BYTES;
       if (start + length > all.length) break;
       const stream = all.readUInt32BE(at + 5) & WINDOW_MAX;
-      const content = all.subarray(start, start + length);
-      this.#onFrame(all[at + 3] as number, all[at + 4] as number, stream, content);
+      const payload = all.subarray(start, start + length);
+      this.#onFrame(all[at + 3] as number, all[at + 4] as number, stream, payload);
       at = start + length;
     }
     return at;
   }
 
-  #onFrame(type: number, flags: number, stream: number, content: Buffer): void {
+  #onFrame(type: number, flags: number, stream: number, payload: Buffer): void {
     if (this.#open !== null && (type !== FRAME.continuation || stream !== this.#open.stream))
       throw new Http2Error(ERROR.protocol, 'expected a CONTINUATION frame');
-    checkFrame(type, flags, stream, content);
-    if (type === FRAME.headers) this.#onHeaders(flags, stream, content);
-    else if (type === FRAME.continuation) this.#onContinuation(flags, content);
-    else this.#handler.onFrame(type, flags, stream, content);
+    checkFrame(type, flags, stream, payload);
+    if (type === FRAME.headers) this.#onHeaders(flags, stream, payload);
+    else if (type === FRAME.continuation) this.#onContinuation(flags, payload);
+    else this.#handler.onFrame(type, flags, stream, payload);
   }
 
-  #onHeaders(flags: number, stream: number, content: Buffer): void {
-    const block = headersIn(flags, stream, content);
-    const isLast = (flags & FLAG.endStream) !== 0;
-    if ((flags & FLAG.endHeaders) !== 0) this.#handler.onHeaders(stream, isLast, block);
+  #onHeaders(flags: number, stream: number, payload: Buffer): void {
+    const block = headersIn(flags, stream, payload);
+    const isEndStream = (flags & FLAG.endStream) !== 0;
+    if ((flags & FLAG.endHeaders) !== 0) this.#handler.onHeaders(stream, isEndStream, block);
     // Copied, so that the rest of the received bytes is not kept in memory.
-    else this.#open = { stream, isLast, parts: [Buffer.from(block)], bytes: block.length };
+    else this.#open = { stream, isLast: isEndStream, parts: [Buffer.from(block)], bytes: block.length };
   }
 
-  #onContinuation(flags: number, content: Buffer): void {
+  #onContinuation(flags: number, payload: Buffer): void {
     const open = this.#open;
     if (open === null) throw new Http2Error(ERROR.protocol, 'CONTINUATION frame without HEADERS');
-    open.parts.push(Buffer.from(content));
+    open.parts.push(Buffer.from(payload));
     // Count the frame header too. Otherwise a client could send empty frames forever.
-    open.bytes += content.length + FRAME_HEADER_BYTES;
+    open.bytes += payload.length + FRAME_HEADER_BYTES;
     if (open.bytes > HEADER_BYTES_MAX)
       throw new Http2Error(ERROR.enhanceYourCalm, 'header block is too large');
     if ((flags & FLAG.endHeaders) === 0) return;

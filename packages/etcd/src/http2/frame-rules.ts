@@ -20,50 +20,50 @@ const SIZES: ReadonlyMap<number, number> = new Map([
 ]);
 
 /** @throws Http2Error */
-export function checkFrame(type: number, flags: number, stream: number, content: Buffer): void {
+export function checkFrame(type: number, flags: number, stream: number, payload: Buffer): void {
   // Unknown frame types are ignored.
   if (type > FRAME.continuation) return;
   if (type === FRAME.push) throw new Http2Error(ERROR.protocol, 'PUSH_PROMISE frame from a client');
   if ((stream === 0) !== CONNECTION_FRAMES.has(type) && !CONNECTION_OR_STREAM_FRAMES.has(type))
     throw new Http2Error(ERROR.protocol, `a frame of type ${type} is not allowed on stream ${stream}`);
   const isAck = type === FRAME.settings && (flags & FLAG.ack) !== 0;
-  if (content.length !== (isAck ? 0 : (SIZES.get(type) ?? content.length)))
+  if (payload.length !== (isAck ? 0 : (SIZES.get(type) ?? payload.length)))
     throw new Http2Error(ERROR.frameSize, `a frame of type ${type} has an invalid length`);
-  if (type === FRAME.priority) checkPriority(stream, content);
+  if (type === FRAME.priority) checkPriority(stream, payload);
 }
 
 /** Returns the headers of a frame without padding and priority. @throws Http2Error */
-export function headersIn(flags: number, stream: number, content: Buffer): Buffer {
-  const whole = withoutPadding(flags, content);
-  if ((flags & FLAG.priority) === 0) return whole;
-  if (whole.length < PRIORITY_BYTES)
+export function headersIn(flags: number, stream: number, payload: Buffer): Buffer {
+  const unpadded = withoutPadding(flags, payload);
+  if ((flags & FLAG.priority) === 0) return unpadded;
+  if (unpadded.length < PRIORITY_BYTES)
     throw new Http2Error(ERROR.frameSize, 'priority fields must have 5 bytes');
-  checkPriority(stream, whole);
-  return whole.subarray(PRIORITY_BYTES);
+  checkPriority(stream, unpadded);
+  return unpadded.subarray(PRIORITY_BYTES);
 }
 
 /** Priorities are not used, but must be valid. */
-function checkPriority(stream: number, content: Buffer): void {
-  if ((content.readUInt32BE() & WINDOW_MAX) === stream)
+function checkPriority(stream: number, payload: Buffer): void {
+  if ((payload.readUInt32BE() & WINDOW_MAX) === stream)
     throw new Http2Error(ERROR.protocol, 'a stream depends on itself');
 }
 
 /** @throws Http2Error */
-export function withoutPadding(flags: number, content: Buffer): Buffer {
-  if ((flags & FLAG.padded) === 0) return content;
-  const padding = content[0] ?? 0;
-  if (padding >= content.length) throw new Http2Error(ERROR.protocol, 'a frame has more padding than bytes');
-  return content.subarray(1, content.length - padding);
+export function withoutPadding(flags: number, payload: Buffer): Buffer {
+  if ((flags & FLAG.padded) === 0) return payload;
+  const padding = payload[0] ?? 0;
+  if (padding >= payload.length) throw new Http2Error(ERROR.protocol, 'a frame has more padding than bytes');
+  return payload.subarray(1, payload.length - padding);
 }
 
 /** Returns each setting with its value. @throws Http2Error */
-export function settingsIn(content: Buffer): readonly (readonly [number, number])[] {
-  if (content.length % 6 !== 0)
+export function settingsIn(payload: Buffer): readonly (readonly [number, number])[] {
+  if (payload.length % 6 !== 0)
     throw new Http2Error(ERROR.frameSize, 'SETTINGS length must be a multiple of 6');
   const settings: (readonly [number, number])[] = [];
-  for (let at = 0; at < content.length; at += 6) {
-    const setting = content.readUInt16BE(at);
-    const value = content.readUInt32BE(at + 2);
+  for (let at = 0; at < payload.length; at += 6) {
+    const setting = payload.readUInt16BE(at);
+    const value = payload.readUInt32BE(at + 2);
     if (setting === SETTING.push && value > 1)
       throw new Http2Error(ERROR.protocol, 'SETTINGS_ENABLE_PUSH must be 0 or 1');
     if (setting === SETTING.initialWindow && value > WINDOW_MAX)

@@ -32,10 +32,10 @@ export const FRAME_HEADER_BYTES = 9;
 export const STREAM_WINDOW = 65_535;
 
 /** Builds a frame with this payload. */
-export function frame(type: number, flags: number, stream: number, content: Uint8Array): Buffer {
-  const bytes = Buffer.allocUnsafe(FRAME_HEADER_BYTES + content.length);
-  writeHeader(bytes, 0, content.length, type, flags, stream);
-  bytes.set(content, FRAME_HEADER_BYTES);
+export function frame(type: number, flags: number, stream: number, payload: Uint8Array): Buffer {
+  const bytes = Buffer.allocUnsafe(FRAME_HEADER_BYTES + payload.length);
+  writeHeader(bytes, 0, payload.length, type, flags, stream);
+  bytes.set(payload, FRAME_HEADER_BYTES);
   return bytes;
 }
 
@@ -56,19 +56,19 @@ export function writeHeader(
 }
 
 export function settingsFrame(settings: readonly (readonly [number, number])[]): Buffer {
-  const content = Buffer.alloc(settings.length * 6);
+  const payload = Buffer.alloc(settings.length * 6);
   for (const [i, [id, value]] of settings.entries()) {
-    content.writeUInt16BE(id, i * 6);
-    content.writeUInt32BE(value, i * 6 + 2);
+    payload.writeUInt16BE(id, i * 6);
+    payload.writeUInt32BE(value, i * 6 + 2);
   }
-  return frame(FRAME.settings, 0, 0, content);
+  return frame(FRAME.settings, 0, 0, payload);
 }
 
 /** Builds a frame whose payload is one 32-bit integer. */
 export function numberFrame(type: number, stream: number, value: number): Buffer {
-  const content = Buffer.alloc(4);
-  content.writeUInt32BE(value);
-  return frame(type, 0, stream, content);
+  const payload = Buffer.alloc(4);
+  payload.writeUInt32BE(value);
+  return frame(type, 0, stream, payload);
 }
 
 /** A connection error: the client violated the protocol, so the connection is closed. */

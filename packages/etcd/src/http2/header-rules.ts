@@ -13,7 +13,7 @@ const CONNECTION_HEADERS = new Set([
   'upgrade',
 ]);
 /** Names that are known to be valid and need no further check. */
-const PLAIN = new Set(
+const KNOWN_VALID_NAMES = new Set(
   STATIC_TABLE.map(([name]) => name).filter((name) => !name.startsWith(':') && !CONNECTION_HEADERS.has(name)),
 );
 /** Matches uppercase letters, spaces, control characters and non-ASCII characters. */
@@ -36,18 +36,18 @@ export class HeaderFields {
         this.#isMalformed = true;
     } else {
       this.#hasRegular = true;
-      if (!PLAIN.has(name) && !isValidHeader(name, value)) this.#isMalformed = true;
+      if (!KNOWN_VALID_NAMES.has(name) && !isValidHeader(name, value)) this.#isMalformed = true;
     }
     if (BAD_VALUE.test(value)) this.#isMalformed = true;
     this.map.set(name, value);
   }
 
-  get areOfRequest(): boolean {
+  get isValidRequest(): boolean {
     const { map } = this;
     return !this.#isMalformed && map.has(':method') && map.has(':scheme') && (map.get(':path') ?? '') !== '';
   }
 
-  get areTrailers(): boolean {
+  get isValidTrailers(): boolean {
     return !this.#isMalformed && !this.#hasPseudo;
   }
 }

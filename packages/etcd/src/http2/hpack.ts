@@ -17,15 +17,15 @@ const FIRST_LENGTH = 5;
 const LONGEST_CODE = 30;
 
 export type HeaderMap = ReadonlyMap<string, string>;
-type Entry = readonly [string, string];
+type HeaderEntry = readonly [string, string];
 
-function refuse(message: string): never {
+function compressionError(message: string): never {
   throw new Http2Error(COMPRESSION_ERROR, message);
 }
 
 export class HpackReader {
   /** The dynamic table, newest entry first. */
-  #entries: Entry[] = [];
+  #entries: HeaderEntry[] = [];
   #bytes = 0;
   #bytesMax = TABLE_BYTES_MAX;
   /** A cache of the blocks decoded since the dynamic table last changed. Clients send the same blocks repeatedly. */
@@ -57,7 +57,7 @@ export class HpackReader {
         changesTable = true;
         headers.add(entry[0], entry[1]);
       } else if (first >= 0x20) {
-        if (!isFirst) refuse('dynamic table size update in the middle of a header block');
+        if (!isFirst) compressionError('dynamic table size update in the middle of a header block');
         this.#resize(this.#integer(5));
         changesTable = true;
         continue;
@@ -74,26 +74,26 @@ export class HpackReader {
     return headers;
   }
 
-  #literal(prefixBits: number): Entry {
+  #literal(prefixBits: number): HeaderEntry {
     const index = this.#integer(prefixBits);
-    const name = index === 0 ? this.#text() : this.#entryAt(index)[0];
-    return [name, this.#text()];
+    const name = index === 0 ? this.#string() : this.#entryAt(index)[0];
+    return [name, this.#string()];
   }
 
-  #entryAt(index: number): Entry {
+  #entryAt(index: number): HeaderEntry {
     const entry =
       index <= STATIC_TABLE.length ? STATIC_TABLE[index - 1] : this.#entries[index - STATIC_TABLE.length - 1];
-    return entry ?? refuse(`invalid header table index ${index}`);
+    return entry ?? compressionError(`invalid header table index ${index}`);
   }
 
-  #add(entry: Entry): void {
+  #add(entry: HeaderEntry): void {
     this.#entries.unshift(entry);
     this.#bytes += bytesOf(entry);
     this.#evict();
   }
 
   #resize(bytes: number): void {
-    if (bytes > TABLE_BYTES_MAX) refuse('dynamic table size exceeds the limit');
+    if (bytes > TABLE_BYTES_MAX) compressionError('dynamic table size exceeds the limit');
     this.#bytesMax = bytes;
     this.#evict();
   }
@@ -115,47 +115,47 @@ export class HpackReader {
       value += (byte & 0x7f) * scale;
       if (byte < 0x80) return value;
     }
-    return refuse('integer overflow in a header block');
+    return compressionError('integer overflow in a header block');
   }
 
   #byte(): number {
     const byte = this.#block[this.#at];
-    if (byte === undefined) return refuse('truncated header block');
+    if (byte === undefined) return compressionError('truncated header block');
     this.#at += 1;
     return byte;
   }
 
-  #text(): string {
-    const isCoded = (this.#block[this.#at] ?? 0) >= 0x80;
+  #string(): string {
+    const isHuffmanCoded = (this.#block[this.#at] ?? 0) >= 0x80;
     const length = this.#integer(7);
     const start = this.#at;
-    if (length > this.#block.length - start) refuse('truncated header block');
+    if (length > this.#block.length - start) compressionError('truncated header block');
     this.#at += length;
-    return isCoded
+    return isHuffmanCoded
       ? decodeHuffman(this.#block, start, this.#at)
       : this.#block.toString('latin1', start, this.#at);
   }
 }
 
-function bytesOf([name, value]: Entry): number {
+function bytesOf([name, value]: HeaderEntry): number {
   return name.length + value.length + ENTRY_BYTES;
 }
 
 /** For each length: its first code, and where the bytes of this length begin in BYTES. */
-const BYTES: number[] = [];
+const SYMBOLS: number[] = [];
 const FIRST_CODES: number[] = [];
 const OFFSETS: number[] = [];
 for (let length = 1, code = 0; length <= LONGEST_CODE; length += 1, code *= 2) {
   FIRST_CODES[length] = code;
-  OFFSETS[length] = BYTES.length;
+  OFFSETS[length] = SYMBOLS.length;
   const letter = String.fromCharCode(65 + length - FIRST_LENGTH);
   for (let byte = 0; byte < CODE_LENGTHS.length; byte += 1)
-    if (CODE_LENGTHS[byte] === letter) BYTES.push(byte);
-  code += BYTES.length - (OFFSETS[length] ?? 0);
+    if (CODE_LENGTHS[byte] === letter) SYMBOLS.push(byte);
+  code += SYMBOLS.length - (OFFSETS[length] ?? 0);
 }
 
 function decodeHuffman(block: Buffer, start: number, end: number): string {
-  const found: number[] = [];
+  const decoded: number[] = [];
   let code = 0;
   let length = 0;
   for (let at = start; at < end; at += 1) {
@@ -163,22 +163,22 @@ function decodeHuffman(block: Buffer, start: number, end: number): string {
     for (let bit = 7; bit >= 0; bit -= 1) {
       code = code * 2 + ((byte >> bit) & 1);
       length += 1;
-      if (length > LONGEST_CODE) refuse('invalid Huffman code');
-      const place = code - (FIRST_CODES[length] ?? 0);
+      if (length > LONGEST_CODE) compressionError('invalid Huffman code');
+      const codeIndex = code - (FIRST_CODES[length] ?? 0);
       const offset = OFFSETS[length] ?? 0;
-      if (place < 0 || offset + place >= (OFFSETS[length + 1] ?? BYTES.length)) continue;
-      found.push(BYTES[offset + place] as number);
+      if (codeIndex < 0 || offset + codeIndex >= (OFFSETS[length + 1] ?? SYMBOLS.length)) continue;
+      decoded.push(SYMBOLS[offset + codeIndex] as number);
       code = 0;
       length = 0;
     }
   }
   // What is left is padding: less than a byte, all ones.
-  if (length > 7 || code !== 2 ** length - 1) refuse('invalid Huffman padding');
-  return Buffer.from(found).toString('latin1');
+  if (length > 7 || code !== 2 ** length - 1) compressionError('invalid Huffman padding');
+  return Buffer.from(decoded).toString('latin1');
 }
 
 /** Writes headers as literals, which need no table at the other end. */
-export function encodeHeaders(headers: readonly Entry[]): Buffer {
+export function encodeHeaders(headers: readonly HeaderEntry[]): Buffer {
   const text = (value: string): Buffer => {
     const bytes = Buffer.from(value, 'latin1');
     return Buffer.concat([encodeInteger(bytes.length, 7), bytes]);

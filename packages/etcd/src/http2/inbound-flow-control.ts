@@ -10,18 +10,18 @@ import { ERROR, Http2Error, STREAM_WINDOW } from './frames.js';
 import type { Stream } from './stream.js';
 
 /** The window for a long message: the largest request fits, with a quarter to spare. */
-const LONG_WINDOW = 2 * 1024 * 1024;
-const LONG_MAX = 8;
+const LARGE_WINDOW = 2 * 1024 * 1024;
+const LARGE_WINDOWS_MAX = 8;
 /** The maximum total bytes buffered for unanswered requests. Backpressure starts at half of this. */
-const HELD_BYTES_MAX = 128 * 1024 * 1024;
+const BUFFERED_BYTES_MAX = 128 * 1024 * 1024;
 
 export class InboundFlowControl {
   readonly #sendWindowUpdate: (stream: Stream, bytes: number) => void;
   /** Streams that have been granted the large window. */
-  readonly #long = new Set<Stream>();
+  readonly #largeWindowStreams = new Set<Stream>();
   /** Streams whose message is too long for their window, in FIFO order. */
   readonly #waiting = new Set<Stream>();
-  #heldBytes = 0;
+  #bufferedBytes = 0;
   /** Bytes held for requests that have arrived completely. They are answered whatever the client sends next. */
   #completeBytes = 0;
 
@@ -31,7 +31,7 @@ export class InboundFlowControl {
 
   /** While this is true, the connection window is not replenished. */
   get isFull(): boolean {
-    return this.#completeBytes > HELD_BYTES_MAX / 2;
+    return this.#completeBytes > BUFFERED_BYTES_MAX / 2;
   }
 
   /**
@@ -39,8 +39,8 @@ export class InboundFlowControl {
    * @throws Http2Error if the client exceeded the stream's window
    */
   receive(stream: Stream, bytes: number): void {
-    stream.room -= bytes;
-    if (stream.room < 0)
+    stream.receiveWindow -= bytes;
+    if (stream.receiveWindow < 0)
       throw new Http2Error(ERROR.flowControl, 'the client exceeded the flow-control window');
   }
 
@@ -48,12 +48,12 @@ export class InboundFlowControl {
    * Records how many of a stream's received bytes are still buffered, and replenishes its window unless the request has
    * ended. Returns false if all streams together buffer too much.
    */
-  hold(stream: Stream, bytes: number, isLast: boolean): boolean {
-    this.#heldBytes += bytes - stream.held;
-    stream.held = bytes;
-    if (this.#heldBytes > HELD_BYTES_MAX) return false;
+  setBuffered(stream: Stream, bytes: number, isLast: boolean): boolean {
+    this.#bufferedBytes += bytes - stream.bufferedInputBytes;
+    stream.bufferedInputBytes = bytes;
+    if (this.#bufferedBytes > BUFFERED_BYTES_MAX) return false;
     if (isLast) return true;
-    if (bytes > STREAM_WINDOW / 2 && !this.#long.has(stream)) {
+    if (bytes > STREAM_WINDOW / 2 && !this.#largeWindowStreams.has(stream)) {
       this.#waiting.add(stream);
       this.#admit();
     }
@@ -63,35 +63,36 @@ export class InboundFlowControl {
 
   /** Called when the client sends nothing more on this stream. */
   finish(stream: Stream): void {
-    this.#completeBytes += stream.held;
+    this.#completeBytes += stream.bufferedInputBytes;
     this.#waiting.delete(stream);
-    if (this.#long.delete(stream)) this.#admit();
+    if (this.#largeWindowStreams.delete(stream)) this.#admit();
   }
 
   /** Called when the stream has closed. */
   release(stream: Stream): void {
-    this.#heldBytes -= stream.held;
-    if (stream.isRemoteEnded) this.#completeBytes -= stream.held;
-    stream.held = 0;
+    this.#bufferedBytes -= stream.bufferedInputBytes;
+    if (stream.isRemoteEnded) this.#completeBytes -= stream.bufferedInputBytes;
+    stream.bufferedInputBytes = 0;
     this.#waiting.delete(stream);
-    this.#long.delete(stream);
+    this.#largeWindowStreams.delete(stream);
     this.#admit();
   }
 
   #admit(): void {
     for (const stream of this.#waiting) {
-      if (this.#long.size >= LONG_MAX || this.#heldBytes > HELD_BYTES_MAX / 2) return;
+      if (this.#largeWindowStreams.size >= LARGE_WINDOWS_MAX || this.#bufferedBytes > BUFFERED_BYTES_MAX / 2)
+        return;
       this.#waiting.delete(stream);
-      this.#long.add(stream);
+      this.#largeWindowStreams.add(stream);
       this.#refill(stream);
     }
   }
 
   #refill(stream: Stream): void {
-    const window = this.#long.has(stream) ? LONG_WINDOW : STREAM_WINDOW;
-    const bytes = window - stream.held - stream.room;
+    const window = this.#largeWindowStreams.has(stream) ? LARGE_WINDOW : STREAM_WINDOW;
+    const bytes = window - stream.bufferedInputBytes - stream.receiveWindow;
     if (bytes < window / 4) return;
-    stream.room += bytes;
+    stream.receiveWindow += bytes;
     this.#sendWindowUpdate(stream, bytes);
   }
 }

@@ -30,7 +30,7 @@ export class SlowReaderDetector {
    * Returns true if the client has been too slow. Must be called periodically. `readBytes` is the total that the client
    * has read since it connected.
    */
-  isOver(waitingBytes: number, readBytes: number): boolean {
+  isTooSlow(waitingBytes: number, readBytes: number): boolean {
     const nowMs = performance.now();
     const hasRead = readBytes - this.#readBytes >= this.#limits.readBytes;
     if (hasRead || waitingBytes <= this.#limits.waitingBytes) {

@@ -31,22 +31,22 @@ export interface StreamTransport {
   /** The connection's send window, in bytes. */
   readonly window: number;
   /** Consumes up to this many bytes of the send window. */
-  takeWindow(bytes: number): number;
+  consumeWindow(bytes: number): number;
   readonly frameBytesMax: number;
   /** True if the client has read most of what was sent on the connection. */
-  readonly hasRoom: boolean;
+  readonly isWritable: boolean;
   /** Calls back once the client has read most of what was sent, or the connection is closed. */
-  whenRoom(callback: () => void): void;
+  whenWritable(callback: () => void): void;
   /** Records how many of the bytes received on the stream are still buffered. */
-  keep(stream: Stream, bytes: number): void;
+  setBufferedInput(stream: Stream, bytes: number): void;
   /** Marks the stream as blocked, so that it resumes when the connection's send window opens. */
-  holdUp(stream: Stream): void;
+  markBlocked(stream: Stream): void;
   /** Adjusts the count of bytes waiting for a send window. A negative value reduces it. */
-  noteWaiting(bytes: number): void;
+  addWaitingBytes(bytes: number): void;
   /** Bytes that the socket has not sent yet. */
   readonly bufferedBytes: number;
   /** The stream has sent its last frame. */
-  ended(stream: Stream): void;
+  onStreamEnded(stream: Stream): void;
 }
 
 const NOTHING = Buffer.alloc(0);
@@ -60,25 +60,25 @@ export class Stream {
   isRemoteEnded = false;
   isClosed = false;
   /** The stream's send window, in bytes. It may be negative (RFC 9113, 6.9.2). */
-  window: number;
+  sendWindow: number;
   /** The bytes still expected, if the client announced a content length. */
-  owedBytes: number | null = null;
+  expectedBytes: number | null = null;
   /** The stream's receive window, and the received bytes that are still buffered (inbound-flow-control.ts). */
-  room = STREAM_WINDOW;
-  held = 0;
+  receiveWindow = STREAM_WINDOW;
+  bufferedInputBytes = 0;
   #waiting: Buffer[] = [];
   #waitingBytes = 0;
   #trailers: Buffer | null = null;
   readonly #transport: StreamTransport;
   readonly #onClosed = new Set<() => void>();
-  #onRead: (() => void) | null = null;
+  #onDrained: (() => void) | null = null;
 
   constructor(
     readonly id: number,
     window: number,
     transport: StreamTransport,
   ) {
-    this.window = window;
+    this.sendWindow = window;
     this.#transport = transport;
   }
 
@@ -86,28 +86,28 @@ export class Stream {
     return this.#waitingBytes + this.#transport.bufferedBytes;
   }
 
-  get hasRoom(): boolean {
-    return this.#transport.hasRoom;
+  get isWritable(): boolean {
+    return this.#transport.isWritable;
   }
 
-  whenRoom(callback: () => void): void {
-    this.#transport.whenRoom(callback);
+  whenWritable(callback: () => void): void {
+    this.#transport.whenWritable(callback);
   }
 
   /** True if the client has read most of what was sent, both on this stream and on the connection. */
-  get isRead(): boolean {
-    return this.#waitingBytes <= UNREAD_BYTES_MAX && this.#transport.hasRoom;
+  get isDrained(): boolean {
+    return this.#waitingBytes <= UNREAD_BYTES_MAX && this.#transport.isWritable;
   }
 
   /** Calls back once the client has read most of what was sent. Only one callback can be registered at a time. */
-  whenRead(callback: () => void): void {
-    this.#onRead = callback;
+  whenDrained(callback: () => void): void {
+    this.#onDrained = callback;
     this.#notifyDrained();
   }
 
   /** Updates the count of buffered bytes between two calls of `onData()`. */
-  keep(bytes: number): void {
-    if (!this.isClosed && !this.isRemoteEnded) this.#transport.keep(this, bytes);
+  setBufferedInput(bytes: number): void {
+    if (!this.isClosed && !this.isRemoteEnded) this.#transport.setBufferedInput(this, bytes);
   }
 
   /** Registers a callback for when the stream closes. Returns a function that unregisters it. */
@@ -121,20 +121,20 @@ export class Stream {
   sendHeaders(block: Buffer, isLast: boolean): void {
     if (this.isClosed) return;
     this.#transport.write(this.#headerFrame(block, isLast));
-    if (isLast) this.#transport.ended(this);
+    if (isLast) this.#transport.onStreamEnded(this);
   }
 
   /** Sends headers, a message and trailers, in a single write if the windows and the frame size allow it. */
   sendAll(headers: Buffer, message: Buffer, trailers: Buffer): void {
     if (this.isClosed) return;
     const { length } = message;
-    if (length > Math.min(this.window, this.#transport.window, this.#transport.frameBytesMax)) {
+    if (length > Math.min(this.sendWindow, this.#transport.window, this.#transport.frameBytesMax)) {
       this.sendHeaders(headers, false);
       this.sendData(message);
       this.end(trailers);
       return;
     }
-    this.#transport.takeWindow(length);
+    this.#transport.consumeWindow(length);
     const first = FRAME_HEADER_BYTES + headers.length;
     const second = first + FRAME_HEADER_BYTES + length;
     const bytes = Buffer.allocUnsafe(second + FRAME_HEADER_BYTES + trailers.length);
@@ -145,7 +145,7 @@ export class Stream {
     writeHeader(bytes, second, trailers.length, FRAME.headers, FLAG.endHeaders | FLAG.endStream, this.id);
     bytes.set(trailers, second + FRAME_HEADER_BYTES);
     this.#transport.write(bytes);
-    this.#transport.ended(this);
+    this.#transport.onStreamEnded(this);
   }
 
   sendData(bytes: Buffer): void {
@@ -165,15 +165,15 @@ export class Stream {
   /** Sends what the windows allow. */
   flush(): void {
     const transport = this.#transport;
-    while (this.#waiting.length > 0 && this.window > 0) {
+    while (this.#waiting.length > 0 && this.sendWindow > 0) {
       const [first = NOTHING] = this.#waiting;
-      const part = transport.takeWindow(Math.min(first.length, this.window, transport.frameBytesMax));
-      if (part === 0 && first.length > 0) return transport.holdUp(this);
+      const part = transport.consumeWindow(Math.min(first.length, this.sendWindow, transport.frameBytesMax));
+      if (part === 0 && first.length > 0) return transport.markBlocked(this);
       const bytes = Buffer.allocUnsafe(FRAME_HEADER_BYTES + part);
       writeHeader(bytes, 0, part, FRAME.data, 0, this.id);
       bytes.set(first.subarray(0, part), FRAME_HEADER_BYTES);
       transport.write(bytes);
-      this.window -= part;
+      this.sendWindow -= part;
       this.#addWaitingBytes(-part);
       if (part === first.length) {
         this.#waiting.shift();
@@ -183,11 +183,11 @@ export class Stream {
     this.#notifyDrained();
     if (this.#waiting.length > 0 || this.#trailers === null) return;
     const trailers = this.#trailers;
-    const hasNone = trailers.length === 0;
+    const hasNoTrailers = trailers.length === 0;
     transport.write(
-      hasNone ? frame(FRAME.data, FLAG.endStream, this.id, NOTHING) : this.#headerFrame(trailers, true),
+      hasNoTrailers ? frame(FRAME.data, FLAG.endStream, this.id, NOTHING) : this.#headerFrame(trailers, true),
     );
-    transport.ended(this);
+    transport.onStreamEnded(this);
   }
 
   /** Called by the connection only. */
@@ -201,15 +201,15 @@ export class Stream {
   }
 
   #notifyDrained(): void {
-    const callback = this.#onRead;
+    const callback = this.#onDrained;
     if (callback === null || this.#waitingBytes > UNREAD_BYTES_MAX / 2) return;
-    this.#onRead = null;
-    this.#transport.whenRoom(callback);
+    this.#onDrained = null;
+    this.#transport.whenWritable(callback);
   }
 
   #addWaitingBytes(bytes: number): void {
     this.#waitingBytes += bytes;
-    this.#transport.noteWaiting(bytes);
+    this.#transport.addWaitingBytes(bytes);
   }
 
   #headerFrame(block: Buffer, isLast: boolean): Buffer {

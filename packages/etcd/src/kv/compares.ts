@@ -8,7 +8,7 @@ import type { Compare as KvdCompare, Comparison, Entry, RangeCompare } from '@kv
 import type { Int64 } from '../codec/message.js';
 import type { Compare } from '../codec/kv-messages.js';
 import { etcdRevision, leaseIdOf, leaseNumberOf } from '../services/id-mapping.js';
-import { isOneKey, rangeOf } from './ranges.js';
+import { isSingleKey, rangeOf } from './ranges.js';
 
 const RESULT = ['=', '>', '<', '!='] as const satisfies readonly Comparison[];
 const TARGET = { version: 0, create: 1, mod: 2, value: 3, lease: 4 } as const;
@@ -22,13 +22,13 @@ export interface Guards {
 
 export function guardsOf(compares: readonly Compare[]): Guards {
   return {
-    compares: compares.filter(isOneKey).flatMap(keyGuards),
-    ranges: compares.filter((compare) => !isOneKey(compare)).flatMap(rangeGuards),
+    compares: compares.filter(isSingleKey).flatMap(keyGuards),
+    ranges: compares.filter((compare) => !isSingleKey(compare)).flatMap(rangeGuards),
   };
 }
 
 /** Evaluates the condition for `entries`, which must be all entries in its range. */
-export function holdsFor(compare: Compare, entries: readonly Entry[]): boolean {
+export function evaluateCompare(compare: Compare, entries: readonly Entry[]): boolean {
   // The value of an absent key cannot be compared with anything.
   if (entries.length === 0) return compare.target !== TARGET.value && holdsForNumber(compare, 0);
   return entries.every((entry) => {
@@ -51,8 +51,8 @@ function numberOf(entry: Entry, target: number): Int64 {
 }
 
 function holdsForNumber(compare: Compare, number: Int64): boolean {
-  const wanted = wantedOf(compare);
-  return compares(number < wanted ? -1 : number > wanted ? 1 : 0, compare);
+  const operand = operandOf(compare);
+  return compares(number < operand ? -1 : number > operand ? 1 : 0, compare);
 }
 
 function compares(order: number, { result }: Compare): boolean {
@@ -68,7 +68,7 @@ function compares(order: number, { result }: Compare): boolean {
   }
 }
 
-function wantedOf(compare: Compare): Int64 {
+function operandOf(compare: Compare): Int64 {
   switch (compare.target) {
     case TARGET.create:
       return compare.create_revision;
@@ -99,15 +99,16 @@ function keyGuards(compare: Compare): KvdCompare[] {
 function rangeGuards(compare: Compare): RangeCompare[] {
   const range = rangeOf(compare);
   const comparison = RESULT[compare.result] ?? '=';
-  const some: RangeCompare[] = holdsFor(compare, [])
+  const nonEmptyGuard: RangeCompare[] = evaluateCompare(compare, [])
     ? []
     : [{ ...range, target: 'count', comparison: '>', number: 0 }];
   if (compare.target === TARGET.value)
-    return [...some, { ...range, target: 'value', comparison, value: compare.value }];
+    return [...nonEmptyGuard, { ...range, target: 'value', comparison, value: compare.value }];
   const number = numberGuard(compare, comparison);
-  if (number === 'always') return some;
-  if (number === 'never') return [...some, { ...range, target: 'count', comparison: '=', number: 0 }];
-  return [...some, { ...range, target: KVD_TARGETS[compare.target] ?? 'version', ...number }];
+  if (number === 'always') return nonEmptyGuard;
+  if (number === 'never')
+    return [...nonEmptyGuard, { ...range, target: 'count', comparison: '=', number: 0 }];
+  return [...nonEmptyGuard, { ...range, target: KVD_TARGETS[compare.target] ?? 'version', ...number }];
 }
 
 /** The condition with kvd's number instead of etcd's: 0 for an absent key, and one lower for revisions. */
@@ -115,15 +116,15 @@ function numberGuard(
   compare: Compare,
   comparison: Comparison,
 ): { readonly comparison: Comparison; readonly number: number } | 'always' | 'never' {
-  const wanted = wantedOf(compare);
+  const operand = operandOf(compare);
   const isRevision = compare.target === TARGET.create || compare.target === TARGET.mod;
-  const outOfReach = isRevision && wanted === 1;
-  if (wanted < 0 || outOfReach) {
+  const isUnreachable = isRevision && operand === 1;
+  if (operand < 0 || isUnreachable) {
     if (comparison === '=') return 'never';
     if (comparison === '!=') return 'always';
-    if (wanted < 0) return comparison === '>' ? 'always' : 'never';
+    if (operand < 0) return comparison === '>' ? 'always' : 'never';
     // No key has revision 1 in etcd: `> 1` holds for every key that exists, `< 1` for absent ones.
     return comparison === '>' ? { comparison, number: 0 } : { comparison, number: 1 };
   }
-  return { comparison, number: isRevision && wanted > 0 ? Number(wanted) - 1 : leaseNumberOf(wanted) };
+  return { comparison, number: isRevision && operand > 0 ? Number(operand) - 1 : leaseNumberOf(operand) };
 }

@@ -7,12 +7,12 @@ import type { Compare, PutRequest, RangeRequest, TxnRequest } from '../codec/kv-
 import type { Caller } from '../ports.js';
 import { kvdRevision } from '../services/id-mapping.js';
 import { isStatus, status, StatusError } from '../services/status.js';
-import { holdsFor } from './compares.js';
+import { evaluateCompare } from './compares.js';
 import { findRange } from './range.js';
-import { isOneKey, rangeOf } from './ranges.js';
+import { isSingleKey, rangeOf } from './ranges.js';
 import { type RangeResult, readKey, readRange } from './reads.js';
 import type { TxnPath, TxnStep } from './txn-responses.js';
-import { readsToKeep } from './txn-writes.js';
+import { mustReadBeforePut } from './txn-writes.js';
 
 /** A revision that the client specified has been compacted, so a retry would fail too. */
 export class RequestedRevisionCompacted extends StatusError {
@@ -29,9 +29,9 @@ export class ConditionEvaluator {
   readonly compares: KvdCompare[] = [];
   readonly ranges: RangeCompare[] = [];
   /** The values read for puts that keep the key's value or lease. */
-  readonly kept = new Map<PutRequest, Uint8Array>();
+  readonly preservedValues = new Map<PutRequest, Uint8Array>();
   /** The results of reads at past revisions. */
-  readonly past = new Map<RangeRequest, RangeResult>();
+  readonly pastReads = new Map<RangeRequest, RangeResult>();
 
   constructor(caller: Caller, revision: Revision, consistency: Consistency) {
     this.#caller = caller;
@@ -43,24 +43,24 @@ export class ConditionEvaluator {
   async pathOf(request: TxnRequest): Promise<TxnPath> {
     let succeeded = true;
     for (const compare of request.compare) {
-      if (await this.#holds(compare)) continue;
+      if (await this.#evaluate(compare)) continue;
       succeeded = false;
       break;
     }
     const steps: TxnStep[] = [];
     for (const operation of succeeded ? request.success : request.failure) {
-      const { request_txn: txnWithin, request_put: put, request_range: range } = operation;
-      if (range !== null && range.revision !== 0) this.past.set(range, await this.#readPast(range));
-      if (put !== null && readsToKeep(this.#caller, put)) await this.#keep(put);
-      steps.push(txnWithin === null ? { operation } : { operation, inner: await this.pathOf(txnWithin) });
+      const { request_txn: nestedTxn, request_put: put, request_range: range } = operation;
+      if (range !== null && range.revision !== 0) this.pastReads.set(range, await this.#readPast(range));
+      if (put !== null && mustReadBeforePut(this.#caller, put)) await this.#readPreservedValue(put);
+      steps.push(nestedTxn === null ? { operation } : { operation, inner: await this.pathOf(nestedTxn) });
     }
     return { succeeded, steps };
   }
 
-  async #holds(compare: Compare): Promise<boolean> {
-    if (isOneKey(compare)) {
+  async #evaluate(compare: Compare): Promise<boolean> {
+    if (isSingleKey(compare)) {
       const entry = await this.#readKey(compare.key);
-      return holdsFor(compare, entry === null ? [] : [entry]);
+      return evaluateCompare(compare, entry === null ? [] : [entry]);
     }
     const range = rangeOf(compare);
     const { entries, count } = await readRange(this.#caller, range, this.#revision);
@@ -68,7 +68,7 @@ export class ConditionEvaluator {
       { ...range, target: 'count', comparison: '=', number: count },
       { ...range, target: 'mod-revision', comparison: '<', number: this.#revision + 1 },
     );
-    return holdsFor(compare, entries);
+    return evaluateCompare(compare, entries);
   }
 
   async #readPast(range: RangeRequest): Promise<RangeResult> {
@@ -82,10 +82,10 @@ export class ConditionEvaluator {
     }
   }
 
-  async #keep(put: PutRequest): Promise<void> {
+  async #readPreservedValue(put: PutRequest): Promise<void> {
     const entry = await this.#readKey(put.key);
     if (entry === null) throw status('keyNotFound');
-    this.kept.set(put, entry.value);
+    this.preservedValues.set(put, entry.value);
   }
 
   async #readKey(key: Uint8Array): Promise<Entry | null> {

@@ -16,16 +16,25 @@ const CACHED_COUNTS_MAX = 256;
 const counts = new WeakMap<ReplicaClient, Map<string, number>>();
 
 /** The number of keys in the range at the revision, or undefined if it is not cached. */
-export function cachedCount(asker: ReplicaClient, revision: Revision, range: KeyRange): number | undefined {
-  return counts.get(asker)?.get(cacheKeyOf(revision, range));
+export function cachedCount(
+  replicaClient: ReplicaClient,
+  revision: Revision,
+  range: KeyRange,
+): number | undefined {
+  return counts.get(replicaClient)?.get(cacheKeyOf(revision, range));
 }
 
-export function cacheCount(asker: ReplicaClient, revision: Revision, range: KeyRange, count: number): void {
-  const known = counts.get(asker) ?? new Map<string, number>();
-  counts.set(asker, known);
-  known.set(cacheKeyOf(revision, range), count);
-  const [oldest] = known.keys();
-  if (known.size > CACHED_COUNTS_MAX && oldest !== undefined) known.delete(oldest);
+export function cacheCount(
+  replicaClient: ReplicaClient,
+  revision: Revision,
+  range: KeyRange,
+  count: number,
+): void {
+  const cache = counts.get(replicaClient) ?? new Map<string, number>();
+  counts.set(replicaClient, cache);
+  cache.set(cacheKeyOf(revision, range), count);
+  const [oldest] = cache.keys();
+  if (cache.size > CACHED_COUNTS_MAX && oldest !== undefined) cache.delete(oldest);
 }
 
 function cacheKeyOf(revision: Revision, { from, to }: KeyRange): string {

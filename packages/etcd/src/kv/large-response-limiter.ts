@@ -14,17 +14,20 @@ let inFlight = 0;
  * Waits for a permit, then assembles the rest of a response.
  * @throws StatusError if the client has disconnected by then
  */
-export async function inTurn<Answer>(caller: Caller, make: () => Promise<Answer>): Promise<Answer> {
+export async function withLargeResponsePermit<Result>(
+  caller: Caller,
+  build: () => Promise<Result>,
+): Promise<Result> {
   for (;;) {
     await acquire();
     try {
-      if (caller.isGone()) throw status('canceled');
-      if (caller.hasRoom()) return await make();
+      if (caller.isDisconnected()) throw status('canceled');
+      if (caller.isWritable()) return await build();
     } finally {
       // Release later, so that this response is written and counts as unread before the next one starts.
       setImmediate(release);
     }
-    await new Promise<void>((resolve) => caller.whenRoom(resolve));
+    await new Promise<void>((resolve) => caller.whenWritable(resolve));
   }
 }
 

@@ -11,9 +11,17 @@ import type { RangeRequest, RangeResponse } from '../codec/kv-messages.js';
 import type { DraftOf } from '../codec/message.js';
 import type { Caller } from '../ports.js';
 import { CODE, StatusError } from '../services/status.js';
-import { inTurn } from './large-response-limiter.js';
-import { checkRange, hasFilters, keyValue, ORDER, range, readAsRequested, TARGET } from './range.js';
-import { isEmpty, isOneKey, rangeOf } from './ranges.js';
+import { withLargeResponsePermit } from './large-response-limiter.js';
+import {
+  checkRange,
+  hasFilters,
+  keyValue,
+  SORT_ORDER,
+  range,
+  readAsRequested,
+  SORT_TARGET,
+} from './range.js';
+import { isEmpty, isSingleKey, rangeOf } from './ranges.js';
 import { countAfterPage, readPage } from './reads.js';
 
 type Chunk = DraftOf<typeof RangeResponse>;
@@ -27,10 +35,10 @@ export async function* rangeStream(caller: Caller, request: RangeRequest): Async
   // Revision 1 is the empty store, which has no pages. A sort by anything but the key needs all keys first.
   const isPaged =
     !request.count_only &&
-    !isOneKey(request) &&
+    !isSingleKey(request) &&
     !isEmpty(rangeOf(request)) &&
     request.revision !== 1 &&
-    request.sort_target === TARGET.key;
+    request.sort_target === SORT_TARGET.key;
   yield* isPaged ? streamPages(caller, request) : split(await range(caller, request));
 }
 
@@ -41,17 +49,17 @@ export async function* rangeStream(caller: Caller, request: RangeRequest): Async
 function checkRangeStream(request: RangeRequest): void {
   checkRange(request);
   const { sort_order: order, sort_target: target } = request;
-  if (order === ORDER.descending || (order === ORDER.ascending && target !== TARGET.key))
+  if (order === SORT_ORDER.descending || (order === SORT_ORDER.ascending && target !== SORT_TARGET.key))
     throw new StatusError(CODE.unimplemented, 'RangeStream does not support custom sort orders');
   if (hasFilters(request))
     throw new StatusError(CODE.unimplemented, 'RangeStream does not support revision filters');
 }
 
 async function* streamPages(caller: Caller, request: RangeRequest): AsyncGenerator<Chunk> {
-  const whole = rangeOf(request);
+  const fullRange = rangeOf(request);
   const limit = request.limit > 0 ? request.limit : Number.POSITIVE_INFINITY;
   let chunkKeys = FIRST_CHUNK_KEYS;
-  const first = { ...whole, keysOnly: request.keys_only, limit: Math.min(chunkKeys, limit) };
+  const first = { ...fullRange, keysOnly: request.keys_only, limit: Math.min(chunkKeys, limit) };
   const { found, header } = await readAsRequested(caller, request, (at, consistency) =>
     readPage(caller, first, at, consistency),
   );
@@ -62,14 +70,14 @@ async function* streamPages(caller: Caller, request: RangeRequest): AsyncGenerat
     if (page.entries.length > 0) yield { kvs: page.entries.map((entry) => keyValue(entry)) };
     chunkKeys = Math.min(2 * chunkKeys, PAGE_ENTRIES_MAX);
     const next = { ...first, from: page.next, limit: Math.min(chunkKeys, limit - count) };
-    page = await inTurn(caller, () => readPage(caller, next, revision));
+    page = await withLargeResponsePermit(caller, () => readPage(caller, next, revision));
     count += page.entries.length;
   }
   const last = page.entries.at(-1);
   const total =
     page.next === null || last === undefined
       ? count
-      : await countAfterPage(caller, whole, revision, { count, restFrom: rangeOfKey(last.key).to });
+      : await countAfterPage(caller, fullRange, revision, { count, restFrom: rangeOfKey(last.key).to });
   yield { header, kvs: page.entries.map((entry) => keyValue(entry)), more: total > count, count: total };
 }
 

@@ -5,16 +5,16 @@ import type { KeyValue, RangeRequest, RangeResponse, ResponseHeader } from '../c
 import type { Caller } from '../ports.js';
 import { etcdRevision, kvdRevision, leaseIdOf } from '../services/id-mapping.js';
 import { status } from '../services/status.js';
-import { isOneKey, NO_BYTES, rangeOf } from './ranges.js';
-import { type RangeResult, presentRevision, readKey, readRange } from './reads.js';
+import { isSingleKey, NO_BYTES, rangeOf } from './ranges.js';
+import { type RangeResult, currentRevision, readKey, readRange } from './reads.js';
 
-export const ORDER = { none: 0, ascending: 1, descending: 2 } as const;
-export const TARGET = { key: 0, version: 1, create: 2, mod: 3, value: 4 } as const;
+export const SORT_ORDER = { none: 0, ascending: 1, descending: 2 } as const;
+export const SORT_TARGET = { key: 0, version: 1, create: 2, mod: 3, value: 4 } as const;
 
 /** @throws StatusError */
 export function checkRange(request: RangeRequest): void {
   rangeOf(request);
-  if (request.sort_order > ORDER.descending || request.sort_target > TARGET.value)
+  if (request.sort_order > SORT_ORDER.descending || request.sort_target > SORT_TARGET.value)
     throw status('invalidSort');
 }
 
@@ -44,11 +44,11 @@ export async function readAsRequested<Result extends { readonly revision: Revisi
     const found = await read(null, consistency);
     return { found, header: caller.headers.at(found.revision) };
   }
-  const [present, found] = await Promise.all([
-    presentRevision(caller, consistency),
+  const [current, found] = await Promise.all([
+    currentRevision(caller, consistency),
     read(kvdRevision(revision), consistency),
   ]);
-  return { found, header: caller.headers.at(Math.max(present, found.revision)) };
+  return { found, header: caller.headers.at(Math.max(current, found.revision)) };
 }
 
 /** Reads the requested entries as of revision `at`, or the current state if it is null. */
@@ -58,7 +58,7 @@ export async function findRange(
   at: Revision | null,
   consistency?: Consistency,
 ): Promise<RangeResult> {
-  if (isOneKey(request) && !hasFilters(request)) {
+  if (isSingleKey(request) && !hasFilters(request)) {
     const { entry, revision } = await readKey(caller, request.key, at, consistency);
     return {
       entries: entry === null || request.count_only ? [] : [entry],
@@ -67,15 +67,15 @@ export async function findRange(
     };
   }
   // kvd can read only in key order.
-  const readsAll = request.sort_target !== TARGET.key || hasFilters(request);
+  const readsAll = request.sort_target !== SORT_TARGET.key || hasFilters(request);
   const found = await readRange(
     caller,
     {
       ...rangeOf(request),
       limit: readsAll ? 0 : Math.max(0, request.limit),
-      keysOnly: request.keys_only && request.sort_target !== TARGET.value,
+      keysOnly: request.keys_only && request.sort_target !== SORT_TARGET.value,
       countOnly: request.count_only && !readsAll,
-      reverse: !readsAll && request.sort_order === ORDER.descending,
+      reverse: !readsAll && request.sort_order === SORT_ORDER.descending,
     },
     at,
     consistency,
@@ -85,10 +85,10 @@ export async function findRange(
 
 /** Filters and sorts, as etcd does after it has read. */
 export function filterAndSort(entries: readonly Entry[], request: RangeRequest): readonly Entry[] {
-  const wanted = hasFilters(request) ? entries.filter((entry) => passes(entry, request)) : entries;
-  if (request.sort_order === ORDER.none && request.sort_target === TARGET.key) return wanted;
-  const direction = request.sort_order === ORDER.descending ? -1 : 1;
-  return wanted.toSorted((a, b) => direction * compare(a, b, request.sort_target));
+  const filtered = hasFilters(request) ? entries.filter((entry) => matchesFilters(entry, request)) : entries;
+  if (request.sort_order === SORT_ORDER.none && request.sort_target === SORT_TARGET.key) return filtered;
+  const direction = request.sort_order === SORT_ORDER.descending ? -1 : 1;
+  return filtered.toSorted((a, b) => direction * compare(a, b, request.sort_target));
 }
 
 export function rangeResponse(
@@ -97,9 +97,9 @@ export function rangeResponse(
 ): Omit<DraftOf<typeof RangeResponse>, 'header'> {
   const { limit, keys_only: keysOnly, count_only: countOnly } = request;
   if (countOnly) return { count };
-  const isCut = limit > 0 && entries.length > limit;
-  const kvs = (isCut ? entries.slice(0, limit) : entries).map((entry) => keyValue(entry, keysOnly));
-  return { kvs, count, more: isCut || (limit > 0 && !hasFilters(request) && count > kvs.length) };
+  const isTruncated = limit > 0 && entries.length > limit;
+  const kvs = (isTruncated ? entries.slice(0, limit) : entries).map((entry) => keyValue(entry, keysOnly));
+  return { kvs, count, more: isTruncated || (limit > 0 && !hasFilters(request) && count > kvs.length) };
 }
 
 export function keyValue(entry: Entry, keysOnly = false): DraftOf<typeof KeyValue> {
@@ -122,7 +122,7 @@ export function hasFilters(request: RangeRequest): boolean {
   );
 }
 
-function passes({ modRevision, createRevision }: Entry, request: RangeRequest): boolean {
+function matchesFilters({ modRevision, createRevision }: Entry, request: RangeRequest): boolean {
   const within = (revision: number, min: number, max: number): boolean =>
     (max === 0 || revision <= max) && (min === 0 || revision >= min);
   return (
@@ -133,13 +133,13 @@ function passes({ modRevision, createRevision }: Entry, request: RangeRequest): 
 
 function compare(a: Entry, b: Entry, target: number): number {
   switch (target) {
-    case TARGET.version:
+    case SORT_TARGET.version:
       return a.version - b.version;
-    case TARGET.create:
+    case SORT_TARGET.create:
       return a.createRevision - b.createRevision;
-    case TARGET.mod:
+    case SORT_TARGET.mod:
       return a.modRevision - b.modRevision;
-    case TARGET.value:
+    case SORT_TARGET.value:
       return Buffer.compare(a.value, b.value);
     default:
       return Buffer.compare(a.key, b.key);

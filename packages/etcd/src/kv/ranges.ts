@@ -13,7 +13,7 @@ export const NO_BYTES = Buffer.alloc(0);
 export const SMALLEST_KEY = Buffer.alloc(1);
 
 /** A request addresses a single key unless it has a range end. An end of one zero byte means no upper bound. */
-export function isOneKey({ range_end: end }: { readonly range_end: Uint8Array }): boolean {
+export function isSingleKey({ range_end: end }: { readonly range_end: Uint8Array }): boolean {
   return end.length === 0;
 }
 
@@ -29,20 +29,20 @@ export function isEmpty({ from, to }: KeyRange): boolean {
   return to.length > 0 && Buffer.compare(from, to) >= 0;
 }
 
-export function holds({ from, to }: KeyRange, key: Uint8Array): boolean {
+export function containsKey({ from, to }: KeyRange, key: Uint8Array): boolean {
   return Buffer.compare(from, key) <= 0 && (to.length === 0 || Buffer.compare(key, to) < 0);
 }
 
-export function overlap(a: KeyRange, b: KeyRange): boolean {
+export function rangesOverlap(a: KeyRange, b: KeyRange): boolean {
   const endsBefore = (first: KeyRange, second: KeyRange): boolean =>
     first.to.length > 0 && Buffer.compare(first.to, second.from) <= 0;
   return !isEmpty(a) && !isEmpty(b) && !endsBefore(a, b) && !endsBefore(b, a);
 }
 
-/** The parts of a range that are not in `taken`. */
-export function without(range: KeyRange, taken: KeyRange): readonly KeyRange[] {
-  if (!overlap(range, taken)) return [range];
-  const before = { from: range.from, to: taken.from };
-  const after = { from: taken.to, to: range.to };
-  return [before, ...(taken.to.length === 0 ? [] : [after])].filter((each) => !isEmpty(each));
+/** The parts of a range that are not in `removed`. */
+export function subtractRange(range: KeyRange, removed: KeyRange): readonly KeyRange[] {
+  if (!rangesOverlap(range, removed)) return [range];
+  const before = { from: range.from, to: removed.from };
+  const after = { from: removed.to, to: range.to };
+  return [before, ...(removed.to.length === 0 ? [] : [after])].filter((each) => !isEmpty(each));
 }

@@ -17,7 +17,7 @@ import {
 import type { Caller } from '../ports.js';
 import { isStatus, status, statusOf } from '../services/status.js';
 import { cacheCount, cachedCount } from './count-cache.js';
-import { inTurn } from './large-response-limiter.js';
+import { withLargeResponsePermit } from './large-response-limiter.js';
 import { isEmpty, type KeyRange, SMALLEST_KEY } from './ranges.js';
 
 export interface RangeResult {
@@ -33,25 +33,25 @@ type RangeQuery = KeyRange & Partial<Pick<ScanRequest, 'limit' | 'keysOnly' | 'c
 /** A request without its timeout, which is taken from the caller. */
 type Untimed<R> = R extends Request ? Omit<R, 'timeoutMs'> : never;
 type WithoutConsistency<R> = R extends object ? Omit<R, 'consistency'> : never;
-export type Success<Type> = Extract<Response | CommandResult, { type: Type }>;
+export type SuccessOf<Type> = Extract<Response | CommandResult, { type: Type }>;
 
 const SCAN_DEFAULTS = { limit: 0, keysOnly: false, countOnly: false, reverse: false };
 
 /** The response, or the result of the command in it. @throws StatusError when it is an error */
-export function successOf<Type>(response: Response, type: Type, token: TokenId): Success<Type> {
-  const answer = response.type === 'result' ? response.result : response;
-  if (answer.type === type) return answer as Success<Type>;
-  if (answer.type === 'error') throw statusOf(answer, token);
-  throw new Error(`unexpected response: expected "${String(type)}", got "${answer.type}"`);
+export function successOf<Type>(response: Response, type: Type, token: TokenId): SuccessOf<Type> {
+  const result = response.type === 'result' ? response.result : response;
+  if (result.type === type) return result as SuccessOf<Type>;
+  if (result.type === 'error') throw statusOf(result, token);
+  throw new Error(`unexpected response: expected "${String(type)}", got "${result.type}"`);
 }
 
 /** Sends a read. @throws StatusError */
 export async function read<Type extends Response['type']>(
-  { asker, token, timeoutMs }: Caller,
+  { replicaClient, token, timeoutMs }: Caller,
   request: Untimed<Request>,
   type: Type,
-): Promise<Success<Type>> {
-  return successOf(await asker.request({ timeoutMs, ...request }), type, token);
+): Promise<SuccessOf<Type>> {
+  return successOf(await replicaClient.request({ timeoutMs, ...request }), type, token);
 }
 
 /**
@@ -64,7 +64,7 @@ async function readAt<Type extends Response['type']>(
   request: WithoutConsistency<Untimed<Extract<Request, { type: 'get' | 'scan' }>>>,
   type: Type,
   consistency?: Consistency,
-): Promise<Success<Type>> {
+): Promise<SuccessOf<Type>> {
   if (consistency === undefined && request.revision !== 0) {
     try {
       return await read(caller, { ...request, consistency: 'stale' }, type);
@@ -81,18 +81,18 @@ async function readAt<Type extends Response['type']>(
  * specified.
  * @throws StatusError
  */
-export async function retryIfCompacted<Answer>(
+export async function retryIfCompacted<Result>(
   caller: Caller,
-  attempt: () => Promise<Answer>,
+  attempt: () => Promise<Result>,
   isFinal: (error: unknown) => boolean = () => false,
-): Promise<Answer> {
-  const endMs = performance.now() + caller.timeoutMs;
+): Promise<Result> {
+  const deadlineMs = performance.now() + caller.timeoutMs;
   for (;;) {
     try {
       return await attempt();
     } catch (error) {
       if (!isStatus(error, 'compacted') || isFinal(error)) throw error;
-      if (caller.isGone() || performance.now() >= endMs) throw status('timedOut');
+      if (caller.isDisconnected() || performance.now() >= deadlineMs) throw status('timedOut');
     }
   }
 }
@@ -118,7 +118,7 @@ export function readRevisionBounds(
   caller: Caller,
   key: Uint8Array,
   consistency: Consistency = 'linearizable',
-): Promise<Success<'history'>> {
+): Promise<SuccessOf<'history'>> {
   const start = { revision: 0, index: 0 };
   return read(caller, { type: 'history', consistency, ...rangeOfKey(key), start, limit: 1 }, 'history');
 }
@@ -129,7 +129,7 @@ export function readPage(
   query: RangeQuery,
   at: Revision | null,
   consistency?: Consistency,
-): Promise<Success<'page'>> {
+): Promise<SuccessOf<'page'>> {
   return readAt(caller, { type: 'scan', ...SCAN_DEFAULTS, ...query, revision: at ?? 0 }, 'page', consistency);
 }
 
@@ -149,7 +149,7 @@ export async function readRange(
     const { revision, entries, count, next } = page;
     // Revision 0 would mean the present state.
     if (next === null || revision === 0) return { entries, count, revision };
-    return inTurn(caller, () => readRest(caller, { ...SCAN_DEFAULTS, ...query }, page));
+    return withLargeResponsePermit(caller, () => readRest(caller, { ...SCAN_DEFAULTS, ...query }, page));
   };
   return at === null ? retryIfCompacted(caller, readAll) : readAll();
 }
@@ -158,26 +158,26 @@ export async function readRange(
 async function readRest(
   caller: Caller,
   query: Required<RangeQuery>,
-  first: Success<'page'>,
+  first: SuccessOf<'page'>,
 ): Promise<RangeResult> {
   const { from, to, countOnly, reverse } = query;
   const { revision } = first;
-  const { asker } = caller;
+  const { replicaClient } = caller;
   const entries: Entry[] = [...first.entries];
   const isPage = query.limit > 0 && !countOnly && !reverse;
-  const known = isPage ? cachedCount(asker, revision, query) : undefined;
+  const cachedTotal = isPage ? cachedCount(replicaClient, revision, query) : undefined;
   let { count } = first;
   let page = first;
   while (page.next !== null) {
-    if (known !== undefined && entries.length >= query.limit) {
-      count = known;
+    if (cachedTotal !== undefined && entries.length >= query.limit) {
+      count = cachedTotal;
       break;
     }
     const rest = reverse ? { from, to: page.next } : { from: page.next, to };
-    const left = query.limit === 0 ? 0 : query.limit - count;
+    const remaining = query.limit === 0 ? 0 : query.limit - count;
     // Once there are enough entries, the others are only counted.
-    const isCounted = countOnly || (query.limit > 0 && left <= 0);
-    const next = { ...query, ...rest, countOnly: isCounted, limit: isCounted ? 0 : left };
+    const isCounted = countOnly || (query.limit > 0 && remaining <= 0);
+    const next = { ...query, ...rest, countOnly: isCounted, limit: isCounted ? 0 : remaining };
     page = await readPage(caller, next, revision);
     for (const entry of page.entries) entries.push(entry);
     count += page.count;
@@ -185,7 +185,7 @@ async function readRest(
   const lastKey = entries.at(-1)?.key;
   // The next page begins with the first key that may come after this one.
   if (isPage && lastKey !== undefined && count > entries.length)
-    cacheCount(asker, revision, { from: rangeOfKey(lastKey).to, to }, count - entries.length);
+    cacheCount(replicaClient, revision, { from: rangeOfKey(lastKey).to, to }, count - entries.length);
   return { entries, count, revision };
 }
 
@@ -198,14 +198,14 @@ export async function countAfterPage(
 ): Promise<number> {
   const rest = { from: restFrom, to: range.to };
   const total =
-    cachedCount(caller.asker, revision, range) ??
+    cachedCount(caller.replicaClient, revision, range) ??
     count + (await readRange(caller, { ...rest, countOnly: true }, revision)).count;
-  cacheCount(caller.asker, revision, rest, total - count);
+  cacheCount(caller.replicaClient, revision, rest, total - count);
   return total;
 }
 
 /** The revision of the present state. Every token may read this key. */
-export async function presentRevision(caller: Caller, consistency?: Consistency): Promise<Revision> {
+export async function currentRevision(caller: Caller, consistency?: Consistency): Promise<Revision> {
   return (await readKey(caller, SMALLEST_KEY, null, consistency)).revision;
 }
 

@@ -14,7 +14,7 @@ import type {
 import type { Caller } from '../ports.js';
 import { etcdRevision } from '../services/id-mapping.js';
 import { filterAndSort, findRange, keyValue, rangeResponse } from './range.js';
-import { holds, isOneKey, type KeyRange, overlap, rangeOf } from './ranges.js';
+import { containsKey, isSingleKey, type KeyRange, rangesOverlap, rangeOf } from './ranges.js';
 import { type RangeResult, readKey, readRange } from './reads.js';
 
 /** The branches that were taken, also in nested transactions. */
@@ -41,14 +41,14 @@ export interface TxnOutcome {
   /** The number of keys that each deletion removed, in order. */
   readonly deleted: readonly number[];
   /** The results of operations that read a past revision. */
-  readonly past: ReadonlyMap<RangeRequest, RangeResult>;
+  readonly pastReads: ReadonlyMap<RangeRequest, RangeResult>;
 }
 
 export class TxnResponseBuilder {
   readonly #caller: Caller;
   readonly #outcome: TxnOutcome;
   /** The ranges changed by the operations before the current one, and by all operations. */
-  readonly #before: KeyRange[] = [];
+  readonly #earlierChanges: KeyRange[] = [];
   readonly #changes: readonly KeyRange[];
   #deletions = 0;
   /** True once an operation has changed something. */
@@ -60,37 +60,39 @@ export class TxnResponseBuilder {
     this.#changes = outcome.changed ? operationsOf(outcome.path).flatMap(changeOf) : [];
   }
 
-  async ofPath({ succeeded, steps }: TxnPath): Promise<TxnResponseDraft> {
+  async build({ succeeded, steps }: TxnPath): Promise<TxnResponseDraft> {
     const responses: DraftOf<typeof ResponseOp>[] = [];
     for (let i = 0; i < steps.length; ) {
       // Single-key reads run concurrently. Other reads may be large, so they run one at a time.
-      const next = steps.findIndex((step, at) => at >= i && !isQuick(step));
+      const next = steps.findIndex((step, at) => at >= i && !isSingleKeyStep(step));
       const end = next === i ? i + 1 : next < 0 ? steps.length : next;
-      responses.push(...(await Promise.all(steps.slice(i, end).map((step) => this.#ofStep(step)))));
+      responses.push(...(await Promise.all(steps.slice(i, end).map((step) => this.#buildStep(step)))));
       i = end;
     }
     return { header: {}, succeeded, responses };
   }
 
   /** Everything that depends on the preceding operations is captured before the first await. */
-  async #ofStep({ operation, inner }: TxnStep): Promise<DraftOf<typeof ResponseOp>> {
+  async #buildStep({ operation, inner }: TxnStep): Promise<DraftOf<typeof ResponseOp>> {
     const { request_range: range, request_put: put, request_delete_range: deletion } = operation;
-    if (inner !== undefined) return { response_txn: await this.ofPath(inner) };
+    if (inner !== undefined) return { response_txn: await this.build(inner) };
     if (range !== null) {
       const header = this.#header();
       return { response_range: { header, ...rangeResponse(await this.#find(range), range) } };
     }
     if (put !== null) {
-      this.#noteChange(operation);
+      this.#recordChange(operation);
       this.#hasChanged = true;
       const header = this.#header();
-      const { entry } = put.prev_kv ? await readKey(this.#caller, put.key, this.#at(true)) : { entry: null };
+      const { entry } = put.prev_kv
+        ? await readKey(this.#caller, put.key, this.#revisionAt(true))
+        : { entry: null };
       return { response_put: { header, prev_kv: entry && keyValue(entry) } };
     }
     const deleted = this.#outcome.deleted[this.#deletions] ?? 0;
     this.#deletions += 1;
     const prev = deleted > 0 && deletion?.prev_kv ? await this.#previousOf(deletion) : [];
-    this.#noteChange(operation);
+    this.#recordChange(operation);
     if (deleted > 0) this.#hasChanged = true;
     const header = this.#header();
     return { response_delete_range: { header, deleted, prev_kvs: prev.map((entry) => keyValue(entry)) } };
@@ -101,40 +103,40 @@ export class TxnResponseBuilder {
    * transaction.
    */
   #header(): { readonly revision: Revision } {
-    return { revision: etcdRevision(this.#at(!this.#hasChanged)) };
+    return { revision: etcdRevision(this.#revisionAt(!this.#hasChanged)) };
   }
 
-  #noteChange(operation: RequestOp): void {
-    if (this.#outcome.changed) this.#before.push(...changeOf(operation));
+  #recordChange(operation: RequestOp): void {
+    if (this.#outcome.changed) this.#earlierChanges.push(...changeOf(operation));
   }
 
   /** The revision after the transaction, or before it. */
-  #at(isBefore: boolean): Revision {
+  #revisionAt(isBefore: boolean): Revision {
     const { revision, changed } = this.#outcome;
     return isBefore && changed ? revision - 1 : revision;
   }
 
   /** The entries that a deletion removed, without those that an earlier one had removed. */
   async #previousOf(deletion: DeleteRangeRequest): Promise<readonly Entry[]> {
-    const { entries } = await readRange(this.#caller, rangeOf(deletion), this.#at(true));
+    const { entries } = await readRange(this.#caller, rangeOf(deletion), this.#revisionAt(true));
     return entries.filter((entry) => !this.#isChanged(entry));
   }
 
   /** True if an operation before the current one has changed this key. */
   #isChanged({ key }: Entry): boolean {
-    return this.#before.some((each) => holds(each, key));
+    return this.#earlierChanges.some((each) => containsKey(each, key));
   }
 
   /** Reads a range as it was between the operations before this one and those after it. */
   async #find(request: RangeRequest): Promise<RangeResult> {
-    const past = this.#outcome.past.get(request);
+    const past = this.#outcome.pastReads.get(request);
     if (past !== undefined) return past;
     const range = rangeOf(request);
-    const earlier = this.#before.some((each) => overlap(each, range));
-    const later = this.#changes.slice(this.#before.length).some((each) => overlap(each, range));
-    if (!earlier || !later) return findRange(this.#caller, request, this.#at(!earlier));
-    const before = await readRange(this.#caller, range, this.#at(true));
-    const after = await readRange(this.#caller, range, this.#at(false));
+    const earlier = this.#earlierChanges.some((each) => rangesOverlap(each, range));
+    const later = this.#changes.slice(this.#earlierChanges.length).some((each) => rangesOverlap(each, range));
+    if (!earlier || !later) return findRange(this.#caller, request, this.#revisionAt(!earlier));
+    const before = await readRange(this.#caller, range, this.#revisionAt(true));
+    const after = await readRange(this.#caller, range, this.#revisionAt(false));
     const entries = [
       ...before.entries.filter((entry) => !this.#isChanged(entry)),
       ...after.entries.filter((entry) => this.#isChanged(entry)),
@@ -148,10 +150,10 @@ export class TxnResponseBuilder {
   }
 }
 
-function isQuick({ operation, inner }: TxnStep): boolean {
+function isSingleKeyStep({ operation, inner }: TxnStep): boolean {
   const { request_range: range, request_delete_range: deletion } = operation;
   if (inner !== undefined || deletion?.prev_kv === true) return false;
-  return range === null || isOneKey(range);
+  return range === null || isSingleKey(range);
 }
 
 /** The operations that were executed, with nested transactions flattened. */

@@ -3,14 +3,14 @@ import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
 import type { PutRequest, RequestOp, TxnRequest } from '../codec/kv-messages.js';
 import { status } from '../services/status.js';
 import { checkRange } from './range.js';
-import { holds, type KeyRange, rangeOf } from './ranges.js';
+import { containsKey, type KeyRange, rangeOf } from './ranges.js';
 
 /** The maximum number of conditions, and of operations in each branch, including those of nested transactions. */
 const OPERATIONS_MAX = 128;
 /** The limit across all branches. Each put is checked against each deletion, which blocks the replica meanwhile. */
 const ALL_OPERATIONS_MAX = 4_096;
 
-interface Touched {
+interface WriteSet {
   /** Key strings, with one character per byte. */
   readonly puts: ReadonlySet<string>;
   readonly deletes: readonly KeyRange[];
@@ -20,8 +20,8 @@ interface Touched {
 export function checkTxn(txn: TxnRequest): void {
   checkOperations(txn, OPERATIONS_MAX);
   if (countOperations(txn) > ALL_OPERATIONS_MAX) throw status('tooManyOps');
-  touchedBy(txn.success);
-  touchedBy(txn.failure);
+  checkedWriteSetOf(txn.success);
+  checkedWriteSetOf(txn.failure);
 }
 
 /** @throws StatusError */
@@ -56,20 +56,22 @@ function countOperations({ success, failure }: TxnRequest): number {
  * What the operations put and delete, whichever branches are taken. No key may be put twice, or put and deleted.
  * Deletions may overlap.
  */
-function touchedBy(operations: readonly RequestOp[]): Touched {
-  const own = operations.flatMap(({ request_delete_range: each }) => (each === null ? [] : [rangeOf(each)]));
-  const deletes = [...own];
+function checkedWriteSetOf(operations: readonly RequestOp[]): WriteSet {
+  const ownDeletes = operations.flatMap(({ request_delete_range: each }) =>
+    each === null ? [] : [rangeOf(each)],
+  );
+  const deletes = [...ownDeletes];
   const puts = new Set<string>();
   const add = (key: string, allowed?: ReadonlySet<string>): void => {
     const bytes = Buffer.from(key, 'latin1');
-    if ((puts.has(key) && !allowed?.has(key)) || deletes.some((range) => holds(range, bytes)))
+    if ((puts.has(key) && !allowed?.has(key)) || deletes.some((range) => containsKey(range, bytes)))
       throw status('duplicateKey');
     puts.add(key);
   };
   for (const { request_txn: txn } of operations) {
     if (txn === null) continue;
-    const success = touchedBy(txn.success);
-    const failure = touchedBy(txn.failure);
+    const success = checkedWriteSetOf(txn.success);
+    const failure = checkedWriteSetOf(txn.failure);
     for (const key of success.puts) add(key);
     // Only one of the two branches is executed.
     for (const key of failure.puts) add(key, success.puts);

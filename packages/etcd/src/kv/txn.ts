@@ -9,7 +9,7 @@
  *     a past revision      become one command, conditional on nothing that was read having changed. Otherwise
  *                          it retries. So an unreadable revision is detected before anything is written.
  *
- * Below cluster version `ETCD_LEVEL`, a put that keeps the key's value or lease also takes the last path, and so
+ * Below cluster version `ETCD_COMPAT_VERSION`, a put that keeps the key's value or lease also takes the last path, and so
  * requires read permission.
  */
 import { type Consistency, rangeOfKey } from '@kvd/protocol';
@@ -19,10 +19,10 @@ import { status } from '../services/status.js';
 import { guardsOf } from './compares.js';
 import { ConditionEvaluator, RequestedRevisionCompacted } from './condition-evaluator.js';
 import { type KeyRange, rangeOf } from './ranges.js';
-import { checkReadable, presentRevision, retryIfCompacted } from './reads.js';
+import { checkReadable, currentRevision, retryIfCompacted } from './reads.js';
 import { operationsOf, type TxnOutcome, TxnResponseBuilder } from './txn-responses.js';
 import { checkTxn } from './txn-validation.js';
-import { readsToKeep, writesOf } from './txn-writes.js';
+import { mustReadBeforePut, writesOf } from './txn-writes.js';
 import { readAfterChange, transact } from './writes.js';
 
 export async function txn(caller: Caller, request: TxnRequest): Promise<TxnResponseDraft> {
@@ -30,10 +30,10 @@ export async function txn(caller: Caller, request: TxnRequest): Promise<TxnRespo
   // An attempt that has changed something never fails as compacted (`readAfterChange()`), so no change is applied
   // twice.
   const attempt = async (): Promise<TxnResponseDraft> => {
-    const done = isReadOnly(request) ? await readOnly(caller, request) : await write(caller, request);
-    const reading = new TxnResponseBuilder(caller, done).ofPath(done.path);
-    const answers = await (done.changed ? readAfterChange(reading) : reading);
-    return { ...answers, header: caller.headers.at(done.revision) };
+    const outcome = isReadOnly(request) ? await readOnly(caller, request) : await write(caller, request);
+    const reading = new TxnResponseBuilder(caller, outcome).build(outcome.path);
+    const responses = await (outcome.changed ? readAfterChange(reading) : reading);
+    return { ...responses, header: caller.headers.at(outcome.revision) };
   };
   return retryIfCompacted(caller, attempt, (error) => error instanceof RequestedRevisionCompacted);
 }
@@ -54,18 +54,26 @@ function consistencyOf({ success, failure }: TxnRequest): Consistency {
 
 async function readOnly(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
   const consistency = consistencyOf(request);
-  const revision = await presentRevision(caller, consistency);
+  const revision = await currentRevision(caller, consistency);
   const evaluator = new ConditionEvaluator(caller, revision, consistency);
   const path = await evaluator.pathOf(request);
-  return { path, revision, changed: false, deleted: [], past: evaluator.past };
+  return { path, revision, changed: false, deleted: [], pastReads: evaluator.pastReads };
 }
 
 async function write(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
   const operations = [...request.success, ...request.failure];
   await checkReadable(caller, rangesReturnedBy(operations));
-  const needsPlan = ({ request_txn: inner, request_put: put, request_range: range }: RequestOp): boolean =>
-    inner !== null || (put !== null && readsToKeep(caller, put)) || (range !== null && range.revision !== 0);
-  return operations.some(needsPlan) ? writeOptimistically(caller, request) : writeDirectly(caller, request);
+  const needsOptimisticPath = ({
+    request_txn: inner,
+    request_put: put,
+    request_range: range,
+  }: RequestOp): boolean =>
+    inner !== null ||
+    (put !== null && mustReadBeforePut(caller, put)) ||
+    (range !== null && range.revision !== 0);
+  return operations.some(needsOptimisticPath)
+    ? writeOptimistically(caller, request)
+    : writeDirectly(caller, request);
 }
 
 async function writeDirectly(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
@@ -77,20 +85,20 @@ async function writeDirectly(caller: Caller, request: TxnRequest): Promise<TxnOu
   return {
     path: { succeeded: result.succeeded, steps },
     revision: result.revision,
-    past: new Map(),
+    pastReads: new Map(),
     ...writes.outcomeOf(result.results),
   };
 }
 
 /** Retries the transaction until nothing that it read has changed in the meantime, or until the timeout. */
 async function writeOptimistically(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
-  const endMs = performance.now() + caller.timeoutMs;
-  while (performance.now() < endMs) {
-    const evaluator = new ConditionEvaluator(caller, await presentRevision(caller), 'linearizable');
+  const deadlineMs = performance.now() + caller.timeoutMs;
+  while (performance.now() < deadlineMs) {
+    const evaluator = new ConditionEvaluator(caller, await currentRevision(caller), 'linearizable');
     const path = await evaluator.pathOf(request);
-    const writes = writesOf(operationsOf(path), evaluator.kept);
+    const writes = writesOf(operationsOf(path), evaluator.preservedValues);
     // If a revision that was read is compacted first, this fails, and so does the next attempt when it reads it.
-    const revisions = [...evaluator.past.values()].map((found) => found.revision);
+    const revisions = [...evaluator.pastReads.values()].map((found) => found.revision);
     const preconditions = revisions.length > 0 ? { historyFrom: Math.min(...revisions) + 1 } : undefined;
     const { succeeded, revision, results } = await transact(
       caller,
@@ -99,7 +107,7 @@ async function writeOptimistically(caller: Caller, request: TxnRequest): Promise
       [],
       preconditions,
     );
-    if (succeeded) return { path, revision, past: evaluator.past, ...writes.outcomeOf(results) };
+    if (succeeded) return { path, revision, pastReads: evaluator.pastReads, ...writes.outcomeOf(results) };
   }
   throw status('timedOut');
 }

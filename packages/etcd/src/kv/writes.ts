@@ -5,7 +5,7 @@ import {
   encodeCommand,
   type GuardableCommand,
   type GuardedCommand,
-  GUARDS_LEVEL,
+  GUARDS_VERSION,
   type LeaseId,
   NO_ORIGIN,
   type Origin,
@@ -15,38 +15,42 @@ import {
 import type { Caller } from '../ports.js';
 import { status } from '../services/status.js';
 import type { Guards } from './compares.js';
-import { successOf, type Success } from './reads.js';
+import { successOf, type SuccessOf } from './reads.js';
 
 type WithOrigin = Extract<Command, { readonly origin: Origin }>;
 /** A mutation without its origin (session and sequence number). */
-export type Change = WithOrigin extends infer C ? (C extends WithOrigin ? Omit<C, 'origin'> : never) : never;
+export type EtcdMutation = WithOrigin extends infer C
+  ? C extends WithOrigin
+    ? Omit<C, 'origin'>
+    : never
+  : never;
 
 /**
  * Applies a mutation.
  * @throws StatusError; if its message is "request timed out", the mutation may have been applied
  */
-export async function change<Type extends CommandResult['type']>(
-  { asker, token, timeoutMs }: Caller,
-  command: Change,
+export async function mutate<Type extends CommandResult['type']>(
+  { replicaClient, token, timeoutMs }: Caller,
+  command: EtcdMutation,
   type: Type,
-): Promise<Success<Type>> {
-  const response = await asker.session.mutate(timeoutMs, (origin) =>
+): Promise<SuccessOf<Type>> {
+  const response = await replicaClient.session.mutate(timeoutMs, (origin) =>
     encodeCommand({ ...command, origin } as WithOrigin),
   );
   return successOf(response, type, token);
 }
 
 /** A mutation that may have preconditions, without its origin. */
-export type GuardableChange = Extract<Change, { readonly type: GuardableCommand['type'] }>;
+export type GuardableMutation = Extract<EtcdMutation, { readonly type: GuardableCommand['type'] }>;
 type Preconditions = Partial<Pick<GuardedCommand, 'historyFrom' | 'authRevision'>>;
 
 /** Until all members can apply guarded commands, preconditions are checked only before a command is sent. */
-export function hasGuards({ ports }: Caller): boolean {
-  return ports.replica.status().level >= GUARDS_LEVEL;
+export function supportsGuards({ ports }: Caller): boolean {
+  return ports.replica.status().level >= GUARDS_VERSION;
 }
 
 /** Wraps `command` so that it is applied only if the preconditions hold at its position in the log. */
-export function guarded(command: GuardableCommand, preconditions: Preconditions): Change {
+export function guarded(command: GuardableCommand, preconditions: Preconditions): EtcdMutation {
   return { type: 'guarded', historyFrom: 0, authRevision: 0, ...preconditions, command };
 }
 
@@ -55,14 +59,14 @@ export function guarded(command: GuardableCommand, preconditions: Preconditions)
  * granted one. Without guards, the revision is the one that this replica has reached afterward.
  * @throws StatusError
  */
-export async function changeAtRevision(
+export async function mutateAtRevision(
   caller: Caller,
-  command: GuardableChange,
+  command: GuardableMutation,
   preconditions: Preconditions = {},
 ): Promise<{ readonly revision: Revision; readonly lease: LeaseId }> {
-  if (hasGuards(caller))
-    return change(caller, guarded({ ...command, origin: NO_ORIGIN }, preconditions), 'applied');
-  const result = await change(caller, command, command.type === 'lease-grant' ? 'lease' : 'done');
+  if (supportsGuards(caller))
+    return mutate(caller, guarded({ ...command, origin: NO_ORIGIN }, preconditions), 'applied');
+  const result = await mutate(caller, command, command.type === 'lease-grant' ? 'lease' : 'done');
   return {
     revision: caller.ports.replica.status().revision,
     lease: result.type === 'lease' ? result.lease : 0,
@@ -76,17 +80,17 @@ export function transact(
   success: readonly TxnOperation[],
   failure: readonly TxnOperation[] = [],
   preconditions?: Preconditions,
-): Promise<Success<'txn'>> {
+): Promise<SuccessOf<'txn'>> {
   const txn = { type: 'txn', compares, success, failure, ...(ranges.length > 0 && { ranges }) } as const;
-  const isGuarded = preconditions !== undefined && hasGuards(caller);
-  return change(caller, isGuarded ? guarded({ ...txn, origin: NO_ORIGIN }, preconditions) : txn, 'txn');
+  const isGuarded = preconditions !== undefined && supportsGuards(caller);
+  return mutate(caller, isGuarded ? guarded({ ...txn, origin: NO_ORIGIN }, preconditions) : txn, 'txn');
 }
 
 /**
  * Reads the results of a mutation that has been applied. If that fails, for example because the history was compacted,
  * the error must not imply that nothing was applied.
  */
-export async function readAfterChange<Answer>(reading: Promise<Answer>): Promise<Answer> {
+export async function readAfterChange<Result>(reading: Promise<Result>): Promise<Result> {
   try {
     return await reading;
   } catch {
@@ -99,10 +103,14 @@ export async function readAfterChange<Answer>(reading: Promise<Answer>): Promise
  * @throws StatusError
  */
 export async function sendIdempotent<Type extends CommandResult['type']>(
-  { asker, token, timeoutMs }: Caller,
+  { replicaClient, token, timeoutMs }: Caller,
   command: Extract<Command, { type: 'compact' | 'lease-keep-alive' }>,
   type: Type,
-): Promise<Success<Type>> {
-  const response = await asker.request({ type: 'mutate', timeoutMs, command: encodeCommand(command) });
+): Promise<SuccessOf<Type>> {
+  const response = await replicaClient.request({
+    type: 'mutate',
+    timeoutMs,
+    command: encodeCommand(command),
+  });
   return successOf(response, type, token);
 }

@@ -12,7 +12,8 @@ import { CODE, isStatus, StatusError, statusOf } from '../services/status.js';
 const TIMEOUT_MS = 7_000;
 
 /** The metadata from a call's headers, for both gRPC and JSON. */
-interface CallMetadata extends Pick<Caller, 'needsLeader' | 'isGone' | 'whenGone' | 'hasRoom' | 'whenRoom'> {
+interface CallMetadata
+  extends Pick<Caller, 'requiresLeader' | 'isDisconnected' | 'onDisconnect' | 'isWritable' | 'whenWritable'> {
   /** Set by etcd's clients to the token that Authenticate returned. */
   readonly token?: string | undefined;
   readonly authorization: string | undefined;
@@ -61,7 +62,7 @@ export class CallAuthenticator {
   #markAuthenticated(socket: Socket, token: TokenId): void {
     if (this.#authenticated.get(socket) === token) return;
     this.#authenticated.set(socket, token);
-    this.#ports.onKnown(socket, token);
+    this.#ports.onAuthenticated(socket, token);
   }
 
   /**
@@ -69,12 +70,13 @@ export class CallAuthenticator {
    * @throws StatusError when the certificate of the connection is missing or not trusted
    */
   callerOf(socket: Socket, metadata: CallMetadata): Caller | Promise<Caller> {
-    const proof = this.#ports.proofOf(socket);
-    if (proof.refusal !== null) throw new StatusError(CODE.unauthenticated, proof.refusal, proof.refusal);
+    const identity = this.#ports.certificateIdentityOf(socket);
+    if (identity.refusal !== null)
+      throw new StatusError(CODE.unauthenticated, identity.refusal, identity.refusal);
     const login = this.#ports.logins.idOf(bareTokenOf(metadata));
     if (login instanceof Promise) return login.then((id) => this.#callerWith(id, socket, metadata));
     const presented = login ?? tokenIn(metadata);
-    return this.#callerWith(presented === NO_TOKEN ? proof.token : presented, socket, metadata);
+    return this.#callerWith(presented === NO_TOKEN ? identity.token : presented, socket, metadata);
   }
 
   #callerWith(token: TokenId, socket: Socket, metadata: CallMetadata): Caller {
@@ -82,15 +84,15 @@ export class CallAuthenticator {
       ports: this.#ports,
       headers: this.#headers,
       token,
-      asker: this.#ports.askerOf(token),
+      replicaClient: this.#ports.replicaClientOf(token),
       remoteAddress: socket.remoteAddress ?? '',
       connection: socket,
       timeoutMs: Math.min(metadata.timeoutMs ?? TIMEOUT_MS, TIMEOUT_MS),
-      needsLeader: metadata.needsLeader,
-      isGone: metadata.isGone,
-      whenGone: metadata.whenGone,
-      hasRoom: metadata.hasRoom,
-      whenRoom: metadata.whenRoom,
+      requiresLeader: metadata.requiresLeader,
+      isDisconnected: metadata.isDisconnected,
+      onDisconnect: metadata.onDisconnect,
+      isWritable: metadata.isWritable,
+      whenWritable: metadata.whenWritable,
     };
   }
 }

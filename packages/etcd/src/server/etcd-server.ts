@@ -17,12 +17,12 @@ import { CallAuthenticator } from './call-authenticator.js';
 import { GrpcServer } from './grpc-server.js';
 import { CallInterceptor } from './interceptor.js';
 import { JsonGateway } from './json-gateway.js';
-import { UPLOAD_LIMITS, type UploadLimits, Uploads } from './upload-limiter.js';
+import { UPLOAD_LIMITS, type UploadLimits, UploadLimiter } from './upload-limiter.js';
 
 const METHODS = [KV, LEASES, WATCHES, CLUSTER, MAINTENANCE, AUTH, LOCKS, HEALTH].flat();
 
 /** Matches a first line that is not an HTTP/1.1 request line. */
-const NO_REQUEST = /^[A-Z]+ [^\r\n]*(?<! HTTP\/1\.[01])\r?\n/;
+const INVALID_REQUEST_LINE = /^[A-Z]+ [^\r\n]*(?<! HTTP\/1\.[01])\r?\n/;
 /** The HTTP/2 connection preface begins with this (RFC 9113, 3.4). No other HTTP method does. */
 const PREFACE = 'PRI';
 /** The handshake of a WebSocket, which begins a connection (RFC 6455, 4.1). */
@@ -35,13 +35,13 @@ const FIRST_BYTES_MS = 10_000;
 
 export interface EtcdLimits extends UploadLimits, SlowReaderLimits {
   /** The interval between checks for stalled clients. */
-  readonly lookMs: number;
+  readonly checkIntervalMs: number;
 }
 
-export const LIMITS: EtcdLimits = { ...UPLOAD_LIMITS, ...SLOW_READER_LIMITS, lookMs: 5_000 };
+export const LIMITS: EtcdLimits = { ...UPLOAD_LIMITS, ...SLOW_READER_LIMITS, checkIntervalMs: 5_000 };
 
 /** The idle time after which TCP keepalive probes are sent. */
-const SILENCE_MS = 60_000;
+const KEEPALIVE_DELAY_MS = 60_000;
 
 export class EtcdServer {
   /** The owner of this object binds the port, and may handle TLS. */
@@ -52,24 +52,24 @@ export class EtcdServer {
   readonly #timer: NodeJS.Timeout;
 
   constructor(ports: EtcdPorts, limits: EtcdLimits = LIMITS) {
-    const supervisor = new CallInterceptor(ports);
-    const methods = METHODS.map((method) => supervisor.supervise(method));
-    const uploads = new Uploads(limits);
-    const context = { ports, methods, callers: new CallAuthenticator(ports), uploads };
+    const interceptor = new CallInterceptor(ports);
+    const methods = METHODS.map((method) => interceptor.intercept(method));
+    const uploads = new UploadLimiter(limits);
+    const context = { ports, methods, authenticator: new CallAuthenticator(ports), uploads };
     this.#grpc = new GrpcServer(context, limits);
-    this.#json = new JsonGateway(context, () => supervisor.metrics());
+    this.#json = new JsonGateway(context, () => interceptor.metrics());
     this.#timer = setInterval(() => {
       uploads.expire();
-      this.#grpc.cutStuck();
-    }, limits.lookMs).unref();
+      this.#grpc.closeStalled();
+    }, limits.checkIntervalMs).unref();
     this.server = createServer(
-      { noDelay: true, keepAlive: true, keepAliveInitialDelay: SILENCE_MS },
+      { noDelay: true, keepAlive: true, keepAliveInitialDelay: KEEPALIVE_DELAY_MS },
       (socket) => this.#serve(socket),
     );
   }
 
   /** Stops accepting connections and calls. gRPC clients then send their calls to another replica, without an error. */
-  retire(): void {
+  stopAccepting(): void {
     this.server.close();
     this.#grpc.close();
   }
@@ -99,10 +99,10 @@ export class EtcdServer {
     let first = '';
     const onData = (bytes: Buffer): void => {
       first += bytes.toString('latin1');
-      const kind = kindOf(first);
+      const kind = detectProtocol(first);
       // The first bytes may come one by one.
       if (kind === null) return;
-      if (kind === 'json' && NO_REQUEST.test(first)) {
+      if (kind === 'json' && INVALID_REQUEST_LINE.test(first)) {
         socket.destroy();
         return;
       }
@@ -119,7 +119,7 @@ export class EtcdServer {
 }
 
 /** Detects the protocol of a connection from its first bytes. Returns null if too few have arrived. */
-function kindOf(first: string): 'grpc' | 'json' | 'websocket' | null {
+function detectProtocol(first: string): 'grpc' | 'json' | 'websocket' | null {
   if (first.startsWith(PREFACE)) return 'grpc';
   if (PREFACE.startsWith(first) || GET.startsWith(first)) return null;
   if (!first.startsWith(GET)) return 'json';

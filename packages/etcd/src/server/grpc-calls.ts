@@ -15,7 +15,7 @@ import type {
 } from '../services/method.js';
 import { asStatus, CODE, StatusError } from '../services/status.js';
 import { logRefusal } from './call-authenticator.js';
-import { encodeMessage, FRAME_HEADER_BYTES, FrameReader, sealFrame } from './grpc-frames.js';
+import { encodeMessage, FRAME_HEADER_BYTES, GrpcFrameReader, writeFrameHeader } from './grpc-frames.js';
 import { GrowableBuffer } from './growable-buffer.js';
 import type { HealthEndpointResponse } from './health-endpoints.js';
 import type { UploadBudget, Upload } from './upload-limiter.js';
@@ -60,7 +60,7 @@ export class PendingAuthCall implements StreamHandler {
 
   onData(bytes: Buffer): number {
     this.#buffer.push(bytes);
-    this.#budget.hold(this.#upload, this.#buffer.length);
+    this.#budget.setBuffered(this.#upload, this.#buffer.length);
     return this.#buffer.length;
   }
 
@@ -80,19 +80,19 @@ export class PendingAuthCall implements StreamHandler {
     const bytes = this.#buffer.take();
     this.#budget.end(this.#upload);
     if (!stream.isRemoteEnded) handler.onPause?.();
-    if (bytes.length > 0) stream.keep(handler.onData(bytes, stream.isRemoteEnded));
+    if (bytes.length > 0) stream.setBufferedInput(handler.onData(bytes, stream.isRemoteEnded));
   }
 }
 
 /** Serves a plain HTTP request that is not a gRPC call. */
 export class PlainHttpCall implements StreamHandler {
   readonly #stream: Stream;
-  readonly #answer: HealthEndpointResponse;
+  readonly #response: HealthEndpointResponse;
   readonly #isHead: boolean;
 
-  constructor(stream: Stream, answer: HealthEndpointResponse, isHead: boolean) {
+  constructor(stream: Stream, response: HealthEndpointResponse, isHead: boolean) {
     this.#stream = stream;
-    this.#answer = answer;
+    this.#response = response;
     this.#isHead = isHead;
   }
 
@@ -101,7 +101,7 @@ export class PlainHttpCall implements StreamHandler {
   }
 
   onEnd(): undefined {
-    const { httpStatus, type, body } = this.#answer;
+    const { httpStatus, type, body } = this.#response;
     const headers = [
       [':status', String(httpStatus)],
       ['content-type', type],
@@ -119,7 +119,7 @@ export class SingleRequestCall implements StreamHandler {
   readonly #caller: Caller;
   readonly #budget: UploadBudget;
   readonly #fail: Fail;
-  readonly #frames: FrameReader;
+  readonly #frames: GrpcFrameReader;
   /** Null as long as the message has come in one piece. */
   #upload: Upload | null = null;
   #message: Buffer | null = null;
@@ -136,7 +136,7 @@ export class SingleRequestCall implements StreamHandler {
     this.#caller = caller;
     this.#budget = budget;
     this.#fail = fail;
-    this.#frames = new FrameReader(messageBytesMax(method));
+    this.#frames = new GrpcFrameReader(messageBytesMax(method));
   }
 
   onPause(): void {
@@ -151,12 +151,12 @@ export class SingleRequestCall implements StreamHandler {
     } catch (error) {
       this.#fail(error);
     }
-    const kept = this.#frames.waitingBytes + (this.#message?.length ?? 0);
+    const bufferedBytes = this.#frames.bufferedBytes + (this.#message?.length ?? 0);
     if (!isLast && !this.#stream.isClosed) {
       this.onPause();
-      if (this.#upload !== null) this.#budget.hold(this.#upload, kept);
+      if (this.#upload !== null) this.#budget.setBuffered(this.#upload, bufferedBytes);
     }
-    return kept;
+    return bufferedBytes;
   }
 
   onClosed(): void {
@@ -165,24 +165,24 @@ export class SingleRequestCall implements StreamHandler {
 
   onEnd(): Promise<void> | undefined {
     this.onClosed();
-    const answered = this.#answer().catch(this.#fail);
-    return this.#method.waits ? undefined : answered;
+    const responded = this.#respond().catch(this.#fail);
+    return this.#method.isBlocking ? undefined : responded;
   }
 
-  async #answer(): Promise<void> {
+  async #respond(): Promise<void> {
     const method = this.#method;
     if (this.#message === null) throw new StatusError(CODE.internal, 'the call has no request message');
     const request = method.request.decode(this.#message);
     if (method.kind === 'server-stream') {
-      const responses = method.answer(this.#caller, request)[Symbol.asyncIterator]();
+      const responses = method.handle(this.#caller, request)[Symbol.asyncIterator]();
       // The call counts as in flight only until its first response, so that a slow reader cannot hold up other calls.
       void this.#sendStream(await responses.next(), responses);
       return;
     }
-    const response = await method.answer(this.#caller, request);
+    const response = await method.handle(this.#caller, request);
     this.#stream.sendAll(
       HEADERS,
-      sealFrame(method.response.encode(response, FRAME_HEADER_BYTES)),
+      writeFrameHeader(method.response.encode(response, FRAME_HEADER_BYTES)),
       TRAILERS_OK,
     );
   }
@@ -193,7 +193,7 @@ export class SingleRequestCall implements StreamHandler {
     stream.sendHeaders(HEADERS, false);
     try {
       for (let next = first; next.done !== true; next = await rest.next()) {
-        stream.sendData(sealFrame(this.#method.response.encode(next.value, FRAME_HEADER_BYTES)));
+        stream.sendData(writeFrameHeader(this.#method.response.encode(next.value, FRAME_HEADER_BYTES)));
         await drained(stream);
         if (stream.isClosed) {
           await rest.return?.();
@@ -214,56 +214,57 @@ export class BidiStreamCall implements StreamHandler {
   readonly #stream: Stream;
   readonly #method: StreamMethod;
   readonly #budget: UploadBudget;
-  readonly #frames: FrameReader;
-  readonly #conversation: StreamListener<unknown>;
+  readonly #frames: GrpcFrameReader;
+  readonly #listener: StreamListener<unknown>;
   /** Data that arrived while the client was leaving its responses unread. */
-  readonly #unread = new GrowableBuffer();
-  #isEnded = false;
+  readonly #deferredInput = new GrowableBuffer();
+  #isRemoteEnded = false;
   /** The message that is incomplete, or is buffered because of backpressure. */
   #upload: Upload | null = null;
-  #isOver = false;
+  #isFinished = false;
 
   constructor(stream: Stream, method: StreamMethod, caller: Caller, budget: UploadBudget) {
     this.#stream = stream;
     this.#method = method;
     this.#budget = budget;
-    this.#frames = new FrameReader(messageBytesMax(method));
+    this.#frames = new GrpcFrameReader(messageBytesMax(method));
     stream.sendHeaders(HEADERS, false);
-    this.#conversation = method.open(caller, {
+    this.#listener = method.open(caller, {
       bufferedBytes: () => stream.bufferedBytes,
-      send: (response) => stream.sendData(sealFrame(method.response.encode(response, FRAME_HEADER_BYTES))),
+      send: (response) =>
+        stream.sendData(writeFrameHeader(method.response.encode(response, FRAME_HEADER_BYTES))),
       end: (error) => this.#end(error),
     });
-    if (stream.isClosed) this.#conversation.onClosed?.();
+    if (stream.isClosed) this.#listener.onClosed?.();
   }
 
   onData(bytes: Buffer): number {
-    if (this.#isOver) return 0;
-    const isFirst = this.#unread.length === 0;
-    if (isFirst && this.#stream.isRead) this.#read(bytes);
-    else this.#unread.push(bytes);
-    if (isFirst && this.#unread.length > 0) this.#stream.whenRead(() => this.#resume());
-    return this.#hold();
+    if (this.#isFinished) return 0;
+    const isFirst = this.#deferredInput.length === 0;
+    if (isFirst && this.#stream.isDrained) this.#read(bytes);
+    else this.#deferredInput.push(bytes);
+    if (isFirst && this.#deferredInput.length > 0) this.#stream.whenDrained(() => this.#resume());
+    return this.#updateBuffered();
   }
 
   onEnd(): undefined {
-    this.#isEnded = true;
-    if (this.#unread.length > 0) return;
+    this.#isRemoteEnded = true;
+    if (this.#deferredInput.length > 0) return;
     this.#endUpload();
-    this.#conversation.onEnd?.();
+    this.#listener.onEnd?.();
   }
 
   onClosed(): void {
-    this.#isOver = true;
+    this.#isFinished = true;
     this.#endUpload();
-    this.#conversation.onClosed?.();
+    this.#listener.onClosed?.();
   }
 
   #read(bytes: Buffer): void {
     try {
       const messages = this.#frames.push(bytes);
       if (messages.length > 0) this.#endUpload();
-      for (const message of messages) this.#conversation.onMessage(this.#method.request.decode(message));
+      for (const message of messages) this.#listener.onMessage(this.#method.request.decode(message));
     } catch (error) {
       this.#end(asStatus(error));
     }
@@ -271,28 +272,28 @@ export class BidiStreamCall implements StreamHandler {
 
   /** Resumes processing the buffered requests after the client has read its responses. */
   #resume(): void {
-    if (this.#isOver) return;
-    const all = this.#unread.take();
+    if (this.#isFinished) return;
+    const all = this.#deferredInput.take();
     let at = 0;
-    for (; at < all.length && this.#stream.isRead && !this.#isOver; at += SLICE_BYTES)
+    for (; at < all.length && this.#stream.isDrained && !this.#isFinished; at += SLICE_BYTES)
       this.#read(all.subarray(at, at + SLICE_BYTES));
-    if (this.#isOver) return;
+    if (this.#isFinished) return;
     if (at < all.length) {
-      this.#unread.push(all.subarray(at));
-      this.#stream.whenRead(() => this.#resume());
+      this.#deferredInput.push(all.subarray(at));
+      this.#stream.whenDrained(() => this.#resume());
     }
-    this.#stream.keep(this.#hold());
-    if (this.#isEnded) this.onEnd();
+    this.#stream.setBufferedInput(this.#updateBuffered());
+    if (this.#isRemoteEnded) this.onEnd();
   }
 
-  #hold(): number {
-    if (this.#isOver) return 0;
-    const bytes = this.#frames.waitingBytes + this.#unread.length;
+  #updateBuffered(): number {
+    if (this.#isFinished) return 0;
+    const bytes = this.#frames.bufferedBytes + this.#deferredInput.length;
     if (bytes > 0) {
       this.#upload ??= this.#budget.begin((reason) => this.#end(reason));
-      this.#budget.hold(this.#upload, bytes);
+      this.#budget.setBuffered(this.#upload, bytes);
     }
-    return this.#isOver ? 0 : bytes;
+    return this.#isFinished ? 0 : bytes;
   }
 
   #endUpload(): void {
@@ -302,9 +303,9 @@ export class BidiStreamCall implements StreamHandler {
 
   /** Ends the call. Anything that the client still sends is discarded. */
   #end(error: StatusError | null): void {
-    this.#isOver = true;
+    this.#isFinished = true;
     this.#frames.clear();
-    this.#unread.take();
+    this.#deferredInput.take();
     this.#endUpload();
     this.#stream.end(error === null ? TRAILERS_OK : trailersOf(error));
   }
@@ -314,7 +315,7 @@ export class BidiStreamCall implements StreamHandler {
 function drained(stream: Stream): Promise<void> {
   return new Promise((resolve) => {
     const cancel = stream.whenClosed(resolve);
-    stream.whenRead(() => {
+    stream.whenDrained(() => {
       cancel();
       resolve();
     });
@@ -322,12 +323,12 @@ function drained(stream: Stream): Promise<void> {
 }
 
 /** Names and tokens are short, and unauthenticated clients can send nothing else. */
-function messageBytesMax({ isForAll }: Method): number {
-  return isForAll ? UNAUTHENTICATED_BYTES_MAX : REQUEST_BYTES_MAX;
+function messageBytesMax({ allowsUnauthenticated }: Method): number {
+  return allowsUnauthenticated ? UNAUTHENTICATED_BYTES_MAX : REQUEST_BYTES_MAX;
 }
 
 /** Responds with only an error status (a trailers-only response). */
-export function refuse(stream: Stream, error: StatusError): void {
+export function sendErrorStatus(stream: Stream, error: StatusError): void {
   stream.sendHeaders(Buffer.concat([HEADERS, trailersOf(error)]), true);
 }
 

@@ -8,37 +8,37 @@ import { GrowableBuffer } from './growable-buffer.js';
 export const FRAME_HEADER_BYTES = 5;
 
 /** Fills in the frame header in front of a message. */
-export function sealFrame(frame: Buffer): Buffer {
+export function writeFrameHeader(frame: Buffer): Buffer {
   frame[0] = 0;
   frame.writeUInt32BE(frame.length - FRAME_HEADER_BYTES, 1);
   return frame;
 }
 
 /** Reassembles the messages of one call from its data chunks. */
-export class FrameReader {
+export class GrpcFrameReader {
   readonly #bytesMax: number;
   /** The buffered incomplete message. Null until something has had to be buffered. */
-  #waiting: GrowableBuffer | null = null;
+  #partial: GrowableBuffer | null = null;
   /** How many bytes are needed to complete the next message. */
-  #wantedBytes = 0;
+  #neededBytes = 0;
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax;
   }
 
-  get waitingBytes(): number {
-    return this.#waiting?.length ?? 0;
+  get bufferedBytes(): number {
+    return this.#partial?.length ?? 0;
   }
 
   /** Returns the messages that are complete with these bytes. @throws StatusError */
   push(bytes: Buffer): readonly Buffer[] {
     let all = bytes;
-    if (this.#waiting !== null && this.#waiting.length > 0) {
-      this.#waiting.push(bytes);
-      if (this.#waiting.length < this.#wantedBytes) return [];
-      all = this.#waiting.take();
+    if (this.#partial !== null && this.#partial.length > 0) {
+      this.#partial.push(bytes);
+      if (this.#partial.length < this.#neededBytes) return [];
+      all = this.#partial.take();
     }
-    this.#wantedBytes = 0;
+    this.#neededBytes = 0;
     const messages: Buffer[] = [];
     let at = 0;
     while (all.length - at >= FRAME_HEADER_BYTES) {
@@ -48,18 +48,18 @@ export class FrameReader {
         throw new StatusError(CODE.unimplemented, 'kvd: compressed messages are not supported');
       const end = at + FRAME_HEADER_BYTES + length;
       if (end > all.length) {
-        this.#wantedBytes = end - at;
+        this.#neededBytes = end - at;
         break;
       }
       messages.push(all.subarray(at + FRAME_HEADER_BYTES, end));
       at = end;
     }
-    if (at < all.length) (this.#waiting ??= new GrowableBuffer()).push(all.subarray(at));
+    if (at < all.length) (this.#partial ??= new GrowableBuffer()).push(all.subarray(at));
     return messages;
   }
 
   clear(): void {
-    this.#waiting?.take();
+    this.#partial?.take();
   }
 }
 

@@ -10,17 +10,23 @@ import type { Caller, EtcdPorts } from '../ports.js';
 import type { Method } from '../services/method.js';
 import { asStatus, CODE, StatusError } from '../services/status.js';
 import { type CallAuthenticator, logRefusal } from './call-authenticator.js';
-import { PlainHttpCall, SingleRequestCall, refuse, PendingAuthCall, BidiStreamCall } from './grpc-calls.js';
+import {
+  PlainHttpCall,
+  SingleRequestCall,
+  sendErrorStatus,
+  PendingAuthCall,
+  BidiStreamCall,
+} from './grpc-calls.js';
 import { readTimeout } from './grpc-frames.js';
 import { healthEndpointResponse } from './health-endpoints.js';
-import type { Uploads } from './upload-limiter.js';
+import type { UploadLimiter } from './upload-limiter.js';
 
 /** The dependencies shared by this server and the JSON gateway. */
 export interface EtcdServerContext {
   readonly ports: EtcdPorts;
   readonly methods: readonly Method[];
-  readonly callers: CallAuthenticator;
-  readonly uploads: Uploads;
+  readonly authenticator: CallAuthenticator;
+  readonly uploads: UploadLimiter;
 }
 
 export class GrpcServer {
@@ -52,50 +58,55 @@ export class GrpcServer {
   }
 
   /** Closes stalled connections. Must be called periodically. */
-  cutStuck(): void {
-    for (const connection of this.#connections) connection.cutIfStuck();
+  closeStalled(): void {
+    for (const connection of this.#connections) connection.closeIfStalled();
   }
 
   #onStream(connection: Http2Connection, socket: Socket, stream: Stream, headers: HeaderMap): void {
-    const { ports, callers, uploads } = this.#context;
+    const { ports, authenticator, uploads } = this.#context;
     const path = headers.get(':path') ?? '';
     const fail = (error: unknown): void => {
       const refusal = asStatus(error);
       logRefusal(ports, socket, path, refusal);
-      refuse(stream, refusal);
+      sendErrorStatus(stream, refusal);
     };
     try {
       const method = this.#methods.get(path);
-      const state = method === undefined ? healthEndpointResponse(path, ports) : null;
-      if (state !== null) {
-        stream.handler = new PlainHttpCall(stream, state, headers.get(':method') === 'HEAD');
+      const healthResponse = method === undefined ? healthEndpointResponse(path, ports) : null;
+      if (healthResponse !== null) {
+        stream.handler = new PlainHttpCall(stream, healthResponse, headers.get(':method') === 'HEAD');
         return;
       }
       if (method === undefined) throw new StatusError(CODE.unimplemented, `unknown method ${path}`);
-      const found = callers.callerOf(socket, {
+      const resolvedCaller = authenticator.callerOf(socket, {
         token: headers.get('token'),
         authorization: headers.get('authorization'),
         timeoutMs: readTimeout(headers.get('grpc-timeout')),
-        needsLeader: headers.get('hasleader') === 'true',
-        isGone: () => stream.isClosed,
-        whenGone: (callback) => stream.whenClosed(callback),
-        hasRoom: () => stream.hasRoom,
-        whenRoom: (callback) => stream.whenRoom(callback),
+        requiresLeader: headers.get('hasleader') === 'true',
+        isDisconnected: () => stream.isClosed,
+        onDisconnect: (callback) => stream.whenClosed(callback),
+        isWritable: () => stream.isWritable,
+        whenWritable: (callback) => stream.whenWritable(callback),
       });
-      const budget = method.isForAll ? uploads.strangers : uploads.known;
+      const budget = method.allowsUnauthenticated ? uploads.unauthenticated : uploads.authenticated;
       const begin = (caller: Caller): StreamHandler => {
-        if (!method.isForAll) connection.know();
+        if (!method.allowsUnauthenticated) connection.markAuthenticated();
         return method.kind === 'stream'
           ? new BidiStreamCall(stream, method, caller, budget)
           : new SingleRequestCall(stream, method, caller, budget, fail);
       };
       const authorize = (caller: Caller) =>
-        method.isForAll ? null : callers.refusalOf(socket, caller.token);
-      const refusal = found instanceof Promise ? found.then(authorize, asStatus) : authorize(found);
+        method.allowsUnauthenticated ? null : authenticator.refusalOf(socket, caller.token);
+      const refusal =
+        resolvedCaller instanceof Promise
+          ? resolvedCaller.then(authorize, asStatus)
+          : authorize(resolvedCaller);
       stream.handler =
         refusal === null
-          ? begin(found as Caller)
-          : new PendingAuthCall(stream, uploads.strangers, refusal, fail, async () => begin(await found));
+          ? begin(resolvedCaller as Caller)
+          : new PendingAuthCall(stream, uploads.unauthenticated, refusal, fail, async () =>
+              begin(await resolvedCaller),
+            );
     } catch (error) {
       fail(error);
     }

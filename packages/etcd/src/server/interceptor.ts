@@ -14,7 +14,7 @@ const LEADER_CHECK_MS = 250;
 const GRPC_TYPES = { unary: 'unary', 'server-stream': 'server_stream', stream: 'bidi_stream' } as const;
 
 /** The call counters of one method. */
-interface Counts {
+interface CallCounts {
   readonly labels: string;
   started: number;
   /** By the status code. */
@@ -23,16 +23,16 @@ interface Counts {
 
 export class CallInterceptor {
   readonly #ports: EtcdPorts;
-  readonly #counts: Counts[] = [];
+  readonly #counts: CallCounts[] = [];
   /** One function for each stream that requires a leader, which ends that stream. */
-  readonly #ends = new Set<(error: StatusError) => void>();
+  readonly #leaderRequiringStreams = new Set<(error: StatusError) => void>();
   #isCheckScheduled = false;
 
   constructor(ports: EtcdPorts) {
     this.#ports = ports;
   }
 
-  supervise(method: Method): Method {
+  intercept(method: Method): Method {
     const [service, name] = method.name.split('/');
     const labels = `grpc_method="${name}",grpc_service="${service}",grpc_type="${GRPC_TYPES[method.kind]}"`;
     const counts = { labels, started: 0, ended: {} };
@@ -43,7 +43,7 @@ export class CallInterceptor {
       case 'server-stream':
         return {
           ...method,
-          answer: (caller, request) => this.#serverStream(method, counts, caller, request),
+          handle: (caller, request) => this.#serverStream(method, counts, caller, request),
         };
       case 'stream':
         return this.#stream(method, counts);
@@ -57,8 +57,8 @@ export class CallInterceptor {
     );
     const ended = this.#counts.flatMap(({ labels, ended }) =>
       Object.entries(CODE).map(([name, code]) => {
-        const spelt = name.replace(/^ok|^./, (first) => first.toUpperCase());
-        return `grpc_server_handled_total{grpc_code="${spelt}",${labels}} ${ended[code] ?? 0}\n`;
+        const codeName = name.replace(/^ok|^./, (first) => first.toUpperCase());
+        return `grpc_server_handled_total{grpc_code="${codeName}",${labels}} ${ended[code] ?? 0}\n`;
       }),
     );
     return `${await this.#ports.metrics()}
@@ -82,19 +82,20 @@ ${ended.join('')}`;
       this.#isCheckScheduled = false;
       const nowMs = performance.now();
       const lastLeaderSeenMs = this.#hasLeader ? nowMs : leaderSeenMs;
-      if (nowMs - lastLeaderSeenMs > LEADERLESS_MS) for (const end of this.#ends) end(status('noLeader'));
-      if (this.#ends.size > 0) this.#scheduleLeaderCheck(lastLeaderSeenMs);
+      if (nowMs - lastLeaderSeenMs > LEADERLESS_MS)
+        for (const end of this.#leaderRequiringStreams) end(status('noLeader'));
+      if (this.#leaderRequiringStreams.size > 0) this.#scheduleLeaderCheck(lastLeaderSeenMs);
     }, LEADER_CHECK_MS).unref();
   }
 
-  #unary(method: UnaryMethod, counts: Counts): UnaryMethod {
+  #unary(method: UnaryMethod, counts: CallCounts): UnaryMethod {
     return {
       ...method,
-      answer: async (caller, request) => {
+      handle: async (caller, request) => {
         counts.started += 1;
         try {
-          if (caller.needsLeader && !this.#hasLeader) throw status('noLeader');
-          const response: { header?: object } = (await method.answer(caller, request)) ?? {};
+          if (caller.requiresLeader && !this.#hasLeader) throw status('noLeader');
+          const response: { header?: object } = (await method.handle(caller, request)) ?? {};
           response.header ??= caller.headers.now();
           countEnd(counts, CODE.ok);
           return response;
@@ -109,7 +110,7 @@ ${ended.join('')}`;
 
   async *#serverStream(
     method: ServerStreamMethod,
-    counts: Counts,
+    counts: CallCounts,
     caller: Caller,
     request: unknown,
   ): AsyncGenerator<unknown> {
@@ -117,8 +118,8 @@ ${ended.join('')}`;
     // The code remains canceled if the client disconnects before the last response.
     let code: number = CODE.canceled;
     try {
-      if (caller.needsLeader && !this.#hasLeader) throw status('noLeader');
-      yield* method.answer(caller, request);
+      if (caller.requiresLeader && !this.#hasLeader) throw status('noLeader');
+      yield* method.handle(caller, request);
       code = CODE.ok;
     } catch (thrown) {
       const error = asStatus(thrown, caller.token);
@@ -129,33 +130,33 @@ ${ended.join('')}`;
     }
   }
 
-  #stream(method: StreamMethod, counts: Counts): StreamMethod {
+  #stream(method: StreamMethod, counts: CallCounts): StreamMethod {
     return {
       ...method,
-      open: (caller, answers) => {
+      open: (caller, responses) => {
         counts.started += 1;
         let code: number = CODE.canceled;
         const end = (error: StatusError | null): void => {
           code = error?.code ?? CODE.ok;
-          this.#ends.delete(end);
+          this.#leaderRequiringStreams.delete(end);
           if (error !== null) logRefusal(this.#ports, caller, `/${method.name}`, error);
-          answers.end(error);
+          responses.end(error);
         };
-        const isRefused = caller.needsLeader && !this.#hasLeader;
-        const conversation = isRefused ? null : method.open(caller, { ...answers, end });
+        const isRefused = caller.requiresLeader && !this.#hasLeader;
+        const listener = isRefused ? null : method.open(caller, { ...responses, end });
         // Deferred, because the conversation has not been returned to the server yet.
         if (isRefused) queueMicrotask(() => end(status('noLeader')));
-        else if (caller.needsLeader) {
-          this.#ends.add(end);
+        else if (caller.requiresLeader) {
+          this.#leaderRequiringStreams.add(end);
           this.#scheduleLeaderCheck(performance.now());
         }
         return {
-          onMessage: (request) => conversation?.onMessage(request),
-          onEnd: () => conversation?.onEnd?.(),
+          onMessage: (request) => listener?.onMessage(request),
+          onEnd: () => listener?.onEnd?.(),
           onClosed: () => {
-            this.#ends.delete(end);
+            this.#leaderRequiringStreams.delete(end);
             countEnd(counts, code);
-            conversation?.onClosed?.();
+            listener?.onClosed?.();
           },
         };
       },
@@ -163,6 +164,6 @@ ${ended.join('')}`;
   }
 }
 
-function countEnd({ ended }: Counts, code: number): void {
+function countEnd({ ended }: CallCounts, code: number): void {
   ended[code] = (ended[code] ?? 0) + 1;
 }

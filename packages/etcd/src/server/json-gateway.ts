@@ -43,7 +43,7 @@ const TIMEOUTS = {
 const UNREAD_MS = 30_000;
 
 /** The path prefixes used by older clients, which etcd serves as well. */
-const OLD_PATH = /^\/v3(beta)?\/(kv\/(?=lease\/(revoke|timetolive|leases)$))?/;
+const LEGACY_PATH = /^\/v3(beta)?\/(kv\/(?=lease\/(revoke|timetolive|leases)$))?/;
 /**
  * The form in which etcd's gateway accepts a token from web pages, which cannot set other WebSocket headers: `Bearer,
  * TOKEN`.
@@ -56,8 +56,8 @@ export class JsonGateway {
    * Handles connections that begin with a WebSocket upgrade request. The other server ignores upgrade requests, such as
    * those for HTTP/2.
    */
-  readonly #handshakes: Server;
-  readonly #sockets = new WebSocketServer({
+  readonly #upgradeServer: Server;
+  readonly #webSocketServer = new WebSocketServer({
     noServer: true,
     clientTracking: false,
     maxPayload: JSON_BYTES_MAX,
@@ -69,7 +69,7 @@ export class JsonGateway {
   constructor(
     context: EtcdServerContext,
     metrics: () => Promise<string>,
-    times: Partial<typeof TIMEOUTS> = TIMEOUTS,
+    timeouts: Partial<typeof TIMEOUTS> = TIMEOUTS,
   ) {
     this.#methods = new Map(
       context.methods.flatMap((method) =>
@@ -81,28 +81,30 @@ export class JsonGateway {
     const handle = (request: IncomingMessage, response: ServerResponse): void => {
       this.#handle(request, response).catch((error: unknown) => this.#fail(response, error));
     };
-    this.#server = createServer(times, handle);
-    this.#handshakes = createServer(times, handle);
-    this.#handshakes.on('upgrade', (request, socket, head) => void this.#upgrade(request, socket, head));
+    this.#server = createServer(timeouts, handle);
+    this.#upgradeServer = createServer(timeouts, handle);
+    this.#upgradeServer.on('upgrade', (request, socket, head) => void this.#upgrade(request, socket, head));
     // These servers have no ports of their own. Without this event they would never check for time-outs.
     this.#server.emit('listening');
-    this.#handshakes.emit('listening');
+    this.#upgradeServer.emit('listening');
   }
 
   /** Takes over a connection, with TLS or without. */
   serve(socket: Socket, offersWebSocket = false): void {
-    (offersWebSocket ? this.#handshakes : this.#server).emit('connection', socket);
+    (offersWebSocket ? this.#upgradeServer : this.#server).emit('connection', socket);
   }
 
   async #handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { ports, uploads } = this.#context;
     const { socket } = request;
     response.setTimeout(UNREAD_MS, () => closeIfUnread(socket));
-    if (!this.#isAdmitted(request, response)) return;
+    if (!this.#passesOriginCheck(request, response)) return;
     const path = pathOf(request);
-    const state = healthEndpointResponse(path, ports);
-    if (state !== null) {
-      response.writeHead(state.httpStatus, { 'Content-Type': state.type }).end(state.body);
+    const healthResponse = healthEndpointResponse(path, ports);
+    if (healthResponse !== null) {
+      response
+        .writeHead(healthResponse.httpStatus, { 'Content-Type': healthResponse.type })
+        .end(healthResponse.body);
       return;
     }
     if (path === '/metrics') {
@@ -113,13 +115,13 @@ export class JsonGateway {
     }
     const method = this.#methodAt(path);
     if (request.method !== 'POST') throw new StatusError(CODE.unimplemented, `${path} accepts only POST`);
-    const caller = await this.#callerOf(request, response, method.isForAll);
-    const messages = method.isForAll
-      ? await readMessages(request, uploads.strangers, UNAUTHENTICATED_BYTES_MAX)
-      : await readMessages(request, uploads.known, JSON_BYTES_MAX);
+    const caller = await this.#callerOf(request, response, method.allowsUnauthenticated);
+    const messages = method.allowsUnauthenticated
+      ? await readMessages(request, uploads.unauthenticated, UNAUTHENTICATED_BYTES_MAX)
+      : await readMessages(request, uploads.authenticated, JSON_BYTES_MAX);
     if (method.kind === 'stream') return serveHttpStream(response, method, messages, caller);
-    const answer = await method.answer(caller, fromJson(method.request, messages[0] ?? {}));
-    send(response, 200, toJson(method.response, answer));
+    const result = await method.handle(caller, fromJson(method.request, messages[0] ?? {}));
+    send(response, 200, toJson(method.response, result));
   }
 
   async #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): Promise<void> {
@@ -129,15 +131,20 @@ export class JsonGateway {
     response.assignSocket(request.socket);
     response.once('finish', () => socket.end());
     try {
-      if (!this.#isAdmitted(request, response)) return;
+      if (!this.#passesOriginCheck(request, response)) return;
       const path = pathOf(request);
       const method = this.#methodAt(path);
       if (method.kind === 'unary') throw new StatusError(CODE.unimplemented, `${path} accepts only POST`);
       const token = TOKEN_AS_PROTOCOL.exec(request.headers['sec-websocket-protocol'] ?? '')?.[1];
-      const caller = await this.#callerOf(request, socket, method.isForAll, token && `Bearer ${token}`);
+      const caller = await this.#callerOf(
+        request,
+        socket,
+        method.allowsUnauthenticated,
+        token && `Bearer ${token}`,
+      );
       if (socket.destroyed) return;
       response.detachSocket(request.socket);
-      this.#sockets.handleUpgrade(request, socket, head, (opened) => {
+      this.#webSocketServer.handleUpgrade(request, socket, head, (opened) => {
         request.socket.setTimeout(UNREAD_MS, () => closeIfUnread(request.socket));
         serveWebSocketStream(opened, method, caller);
       });
@@ -148,7 +155,7 @@ export class JsonGateway {
 
   /** @throws StatusError */
   #methodAt(path: string): UnaryMethod | StreamMethod {
-    const method = this.#methods.get(path.replace(OLD_PATH, '/v3/'));
+    const method = this.#methods.get(path.replace(LEGACY_PATH, '/v3/'));
     if (method === undefined) throw new StatusError(CODE.notFound, `no such path: ${path}`);
     return method;
   }
@@ -160,24 +167,24 @@ export class JsonGateway {
   async #callerOf(
     { socket, headers }: IncomingMessage,
     channel: Duplex | ServerResponse,
-    isForAll = false,
+    allowsUnauthenticated = false,
     authorization = headers.authorization,
   ): Promise<Caller> {
-    const { callers } = this.#context;
-    const caller = await callers.callerOf(socket, {
+    const { authenticator } = this.#context;
+    const caller = await authenticator.callerOf(socket, {
       authorization,
-      needsLeader: headers['grpc-metadata-hasleader'] === 'true',
-      isGone: () => channel.destroyed,
-      whenGone: (callback) => {
+      requiresLeader: headers['grpc-metadata-hasleader'] === 'true',
+      isDisconnected: () => channel.destroyed,
+      onDisconnect: (callback) => {
         if (channel.destroyed) callback();
         else channel.once('close', callback);
         return () => void channel.off('close', callback);
       },
       // HTTP/1.1 has only one response at a time.
-      hasRoom: () => true,
-      whenRoom: (callback) => callback(),
+      isWritable: () => true,
+      whenWritable: (callback) => callback(),
     });
-    const refusal = isForAll ? null : await callers.refusalOf(socket, caller.token);
+    const refusal = allowsUnauthenticated ? null : await authenticator.refusalOf(socket, caller.token);
     if (refusal !== null) throw refusal;
     return caller;
   }
@@ -186,9 +193,9 @@ export class JsonGateway {
    * Runs the origin check.
    * @throws StatusError with kvd's own message, which explains what to do
    */
-  #isAdmitted(request: IncomingMessage, response: ServerResponse): boolean {
+  #passesOriginCheck(request: IncomingMessage, response: ServerResponse): boolean {
     try {
-      return this.#context.ports.admits(request, response);
+      return this.#context.ports.checkOrigin(request, response);
     } catch (error) {
       if (error instanceof KvdError)
         throw new StatusError(CODE.permissionDenied, error.message, error.message);
@@ -228,14 +235,14 @@ async function readMessages(
   bytesMax: number,
 ): Promise<readonly unknown[]> {
   const buffer = new GrowableBuffer();
-  let giveUp: (reason: StatusError) => void = () => undefined;
-  const upload = budget.begin((reason) => giveUp(reason));
+  let abort: (reason: StatusError) => void = () => undefined;
+  const upload = budget.begin((reason) => abort(reason));
   try {
     await new Promise<void>((resolve, reject) => {
-      giveUp = reject;
+      abort = reject;
       request.on('data', (part: Buffer) => {
         buffer.push(part);
-        budget.hold(upload, buffer.length);
+        budget.setBuffered(upload, buffer.length);
         if (buffer.length > bytesMax) reject(status('tooLarge'));
       });
       request.once('end', resolve);
@@ -255,12 +262,12 @@ function serveHttpStream(
   caller: Caller,
 ): void {
   const requests = messages.map((message) => fromJson(method.request, message));
-  const conversation = method.open(caller, {
+  const listener = method.open(caller, {
     bufferedBytes: () => response.writableLength,
-    send: (answer) => {
+    send: (result) => {
       if (response.destroyed || response.writableEnded) return;
       if (!response.headersSent) response.writeHead(200, { 'Content-Type': 'application/json' });
-      response.write(`${streamResponse(method, answer)}\n`);
+      response.write(`${streamResponse(method, result)}\n`);
     },
     end: (error) => {
       if (response.destroyed || response.writableEnded) return;
@@ -269,7 +276,7 @@ function serveHttpStream(
       else send(response, httpStatusOf(error), errorJson(error));
     },
   });
-  response.once('close', () => conversation.onClosed?.());
-  for (const request of requests) conversation.onMessage(request);
-  conversation.onEnd?.();
+  response.once('close', () => listener.onClosed?.());
+  for (const request of requests) listener.onMessage(request);
+  listener.onEnd?.();
 }

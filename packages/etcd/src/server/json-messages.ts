@@ -33,8 +33,8 @@ export function errorJson({ code, message }: StatusError): object {
 }
 
 /** Formats one response of a streaming call. */
-export function streamResponse(method: StreamMethod, answer: unknown): string {
-  return JSON.stringify({ result: toJson(method.response, answer) });
+export function streamResponse(method: StreamMethod, response: unknown): string {
+  return JSON.stringify({ result: toJson(method.response, response) });
 }
 
 /** Formats the final message of a streaming call that fails after it has started. */

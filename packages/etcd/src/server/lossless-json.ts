@@ -2,7 +2,7 @@
 
 /** Finds numbers that may be too long. Most texts have none, and go to JSON.parse() as they are. */
 const LONG_NUMBER = /[\s:[,]-?\d{16}/;
-const TEXTS_AND_NUMBERS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/gs;
+const STRINGS_AND_NUMBERS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/gs;
 /** No field has more digits, and converting a million of them takes seconds. */
 const LONG_INTEGER = /^-?[1-9]\d{15,19}$/;
 /** Marks a number that was quoted as a string to get it through `JSON.parse()`. */
@@ -11,10 +11,10 @@ const MARKED = /^\0-?\d{1,20}$/;
 
 /** @throws SyntaxError */
 export function parseExactJson(text: string): unknown {
-  // Parsed first in any case: on a string that is never closed, TEXTS_AND_NUMBERS takes quadratic time.
+  // Parsed first in any case: on a string that is never closed, STRINGS_AND_NUMBERS takes quadratic time.
   const json: unknown = JSON.parse(text);
   if (!LONG_NUMBER.test(text)) return json;
-  const marked = text.replace(TEXTS_AND_NUMBERS, (each) =>
+  const marked = text.replace(STRINGS_AND_NUMBERS, (each) =>
     LONG_INTEGER.test(each) ? `"${MARK}${each}"` : each,
   );
   return withBigints(JSON.parse(marked));

@@ -10,18 +10,18 @@ import { CODE, status, StatusError } from '../services/status.js';
 const MIB = 1024 * 1024;
 
 export interface UploadLimits {
-  readonly knownBytes: number;
-  readonly strangerBytes: number;
+  readonly authenticatedBytes: number;
+  readonly unauthenticatedBytes: number;
   /** The maximum number of in-flight requests from unauthenticated clients. One more aborts the oldest. */
-  readonly strangersMax: number;
-  readonly wholeMs: number;
+  readonly unauthenticatedMax: number;
+  readonly timeoutMs: number;
 }
 
 export const UPLOAD_LIMITS: UploadLimits = {
-  knownBytes: 48 * MIB,
-  strangerBytes: 16 * MIB,
-  strangersMax: 1_024,
-  wholeMs: 60_000,
+  authenticatedBytes: 48 * MIB,
+  unauthenticatedBytes: 16 * MIB,
+  unauthenticatedMax: 1_024,
+  timeoutMs: 60_000,
 };
 
 /** Aborts a request for this reason. It is called at most once. */
@@ -29,9 +29,9 @@ type AbortUpload = (reason: StatusError) => void;
 
 export class Upload {
   bytes = 0;
-  readonly begunMs = performance.now();
+  readonly startedMs = performance.now();
 
-  constructor(readonly giveUp: AbortUpload) {}
+  constructor(readonly abort: AbortUpload) {}
 }
 
 export class UploadBudget {
@@ -46,11 +46,11 @@ export class UploadBudget {
     this.#uploadsMax = uploadsMax;
   }
 
-  begin(giveUp: AbortUpload): Upload {
+  begin(abort: AbortUpload): Upload {
     const [oldest] = this.#uploads;
     if (oldest !== undefined && this.#uploads.size >= this.#uploadsMax)
       this.#abort(oldest, status('tooManyRequests'));
-    const upload = new Upload(giveUp);
+    const upload = new Upload(abort);
     this.#uploads.add(upload);
     return upload;
   }
@@ -59,7 +59,7 @@ export class UploadBudget {
    * Records how many bytes of the upload are now buffered. If the total exceeds the budget, the oldest uploads are
    * aborted.
    */
-  hold(upload: Upload, bytes: number): void {
+  setBuffered(upload: Upload, bytes: number): void {
     if (!this.#uploads.has(upload)) return;
     this.#bytes += bytes - upload.bytes;
     upload.bytes = bytes;
@@ -77,7 +77,7 @@ export class UploadBudget {
   /** Aborts the uploads that began before this time. */
   expire(beforeMs: number): void {
     for (const oldest of this.#uploads) {
-      if (oldest.begunMs >= beforeMs) return;
+      if (oldest.startedMs >= beforeMs) return;
       this.#abort(
         oldest,
         new StatusError(CODE.deadlineExceeded, 'kvd: timed out receiving the request message'),
@@ -87,25 +87,30 @@ export class UploadBudget {
 
   #abort(upload: Upload, reason: StatusError): void {
     this.end(upload);
-    upload.giveUp(reason);
+    upload.abort(reason);
   }
 }
 
-export class Uploads {
-  readonly known: UploadBudget;
-  readonly strangers: UploadBudget;
+export class UploadLimiter {
+  readonly authenticated: UploadBudget;
+  readonly unauthenticated: UploadBudget;
   readonly #timeoutMs: number;
 
-  constructor({ knownBytes, strangerBytes, strangersMax, wholeMs }: UploadLimits = UPLOAD_LIMITS) {
-    this.known = new UploadBudget(knownBytes);
-    this.strangers = new UploadBudget(strangerBytes, strangersMax);
-    this.#timeoutMs = wholeMs;
+  constructor({
+    authenticatedBytes,
+    unauthenticatedBytes,
+    unauthenticatedMax,
+    timeoutMs,
+  }: UploadLimits = UPLOAD_LIMITS) {
+    this.authenticated = new UploadBudget(authenticatedBytes);
+    this.unauthenticated = new UploadBudget(unauthenticatedBytes, unauthenticatedMax);
+    this.#timeoutMs = timeoutMs;
   }
 
   /** Aborts the uploads that have timed out. Must be called periodically. */
   expire(): void {
     const beforeMs = performance.now() - this.#timeoutMs;
-    this.known.expire(beforeMs);
-    this.strangers.expire(beforeMs);
+    this.authenticated.expire(beforeMs);
+    this.unauthenticated.expire(beforeMs);
   }
 }

@@ -18,15 +18,15 @@ export function serveWebSocketStream(socket: WebSocket, method: StreamMethod, ca
   const onSent = (): void => {
     if (socket.isPaused && socket.bufferedAmount <= UNREAD_BYTES_MAX / 2) socket.resume();
   };
-  const conversation = method.open(caller, {
+  const listener = method.open(caller, {
     bufferedBytes: () => socket.bufferedAmount,
-    send: (answer) => socket.send(streamResponse(method, answer), onSent),
+    send: (response) => socket.send(streamResponse(method, response), onSent),
     end,
   });
   socket.on('message', (data: Buffer) => {
     try {
       for (const message of messagesIn(data.toString()))
-        conversation.onMessage(fromJson(method.request, message));
+        listener.onMessage(fromJson(method.request, message));
     } catch (error) {
       end(asStatus(error, caller.token));
     }
@@ -34,5 +34,5 @@ export function serveWebSocketStream(socket: WebSocket, method: StreamMethod, ca
   });
   // The socket then closes by itself.
   socket.on('error', () => undefined);
-  socket.once('close', () => conversation.onClosed?.());
+  socket.once('close', () => listener.onClosed?.());
 }

@@ -1,6 +1,6 @@
 /** The checks and requests that the Cluster and Maintenance services share. */
 import type { MemberChange, MembersReport } from '@kvd/protocol';
-import { presentRevision, read } from '../kv/reads.js';
+import { currentRevision, read } from '../kv/reads.js';
 import type { Caller } from '../ports.js';
 import { statusOf } from './status.js';
 
@@ -23,5 +23,5 @@ export async function requestMembers(caller: Caller, change: MemberChange | null
 
 /** Waits until this replica has applied what was acknowledged before the call. @throws StatusError */
 export async function catchUp(caller: Caller): Promise<void> {
-  await presentRevision(caller);
+  await currentRevision(caller);
 }

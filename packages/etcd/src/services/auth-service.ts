@@ -9,7 +9,7 @@ import {
   type AuthReport,
   certificateIdOf,
   hasSecret,
-  NO_EXTENDED_RIGHTS,
+  NO_EXTENDED_PERMISSIONS,
   type RangeAccess,
   type RangeGrant,
   type ReportedToken,
@@ -25,14 +25,14 @@ import {
   type DraftOf,
   message,
   messages,
-  oneOf,
+  enumeration,
   string,
   strings,
-  whole,
+  safeInteger,
 } from '../codec/message.js';
 import { isEmpty, type KeyRange, NO_BYTES, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
 import { read } from '../kv/reads.js';
-import { changeAtRevision, type GuardableChange } from '../kv/writes.js';
+import { mutateAtRevision, type GuardableMutation } from '../kv/writes.js';
 import { HeaderOnlyResponse, Empty, response } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { allowUnauthenticated, unary } from './method.js';
@@ -40,10 +40,10 @@ import { CODE, isStatus, status, StatusError, type StatusName } from './status.j
 
 const ROOT_USER = 'root';
 const NO_PASSWORD = `the user ${ROOT_USER} has no password, and client certificates are unavailable without TLS`;
-const NO_RIGHTS = { admin: false, grants: [], endsMs: 0, rate: 0 };
+const NO_PERMISSIONS = { admin: false, grants: [], endsMs: 0, rate: 0 };
 /** etcd's numeric permission types are the indices of this list. */
 const ACCESS: readonly RangeAccess[] = ['read', 'write-only', 'write'];
-const ALL = { permType: ACCESS.indexOf('write'), key: NO_BYTES, range_end: SMALLEST_KEY };
+const ROOT_PERMISSION = { permType: ACCESS.indexOf('write'), key: NO_BYTES, range_end: SMALLEST_KEY };
 
 const name = string(1);
 const ByName = define({ name });
@@ -51,15 +51,15 @@ const ByRole = define({ role: string(1) });
 const Login = define({ name, password: string(2) });
 const Roles = response({ roles: strings(2) });
 const KEYS = { key: bytes(2), range_end: bytes(3) };
-const Permission = define({ permType: oneOf(1, ['READ', 'WRITE', 'READWRITE']), ...KEYS });
+const Permission = define({ permType: enumeration(1, ['READ', 'WRITE', 'READWRITE']), ...KEYS });
 
 export const AUTH = [
   unary('etcdserverpb.Auth/AuthEnable', '/v3/auth/enable', Empty, HeaderOnlyResponse, async (caller) => {
     const { ports } = caller;
-    const { enabled } = await readRights(caller, true);
-    const reason = enabled ? null : await ports.whyRightsAreWorthless();
+    const { enabled } = await readAuthReport(caller, true);
+    const reason = enabled ? null : await ports.authIneffectiveReason();
     if (reason !== null) throw new StatusError(CODE.failedPrecondition, reason);
-    return changeRights(caller, { type: 'auth-resume' }, (report) => {
+    return changeAuth(caller, { type: 'auth-resume' }, (report) => {
       const root = userIn(report, ROOT_USER);
       if (root === undefined) return 'rootUserNotFound';
       if (!root.rights.admin && !hasRole(root, ROOT_ROLE)) return 'rootRoleNotFound';
@@ -68,17 +68,17 @@ export const AUTH = [
     });
   }),
   unary('etcdserverpb.Auth/AuthDisable', '/v3/auth/disable', Empty, HeaderOnlyResponse, (caller) =>
-    changeRights(caller, { type: 'auth-disable' }, () => null),
+    changeAuth(caller, { type: 'auth-disable' }, () => null),
   ),
   allowUnauthenticated(
     unary(
       'etcdserverpb.Auth/AuthStatus',
       '/v3/auth/status',
       Empty,
-      response({ enabled: bool(2), authRevision: whole(3) }),
+      response({ enabled: bool(2), authRevision: safeInteger(3) }),
       async (caller) => {
         // After this linearizable read, the local state has caught up with the leader's.
-        const { enabled } = await readRights(caller, false);
+        const { enabled } = await readAuthReport(caller, false);
         return { enabled, authRevision: authRevisionOf(caller) };
       },
     ),
@@ -90,13 +90,16 @@ export const AUTH = [
       Login,
       response({ token: string(2) }),
       async (caller, { name, password }) => {
-        const { askerOf, logins } = caller.ports;
+        const { replicaClientOf, logins } = caller.ports;
         const isToken = password.startsWith(TOKEN_PREFIX);
         const id = isToken ? tokenIdOf(password) : caller.token;
-        const report = await readRights({ ...caller, token: id, asker: askerOf(id) }, false);
+        const report = await readAuthReport(
+          { ...caller, token: id, replicaClient: replicaClientOf(id) },
+          false,
+        );
         if (!report.enabled) throw status('authNotEnabled');
-        const isOwn = isToken && name !== '' && report.name === name;
-        const token = isOwn ? password : await logins.logIn(name, password, caller);
+        const isOwnToken = isToken && name !== '' && report.name === name;
+        const token = isOwnToken ? password : await logins.logIn(name, password, caller);
         // The user may have typed a secret as the name.
         const user = name.startsWith(TOKEN_PREFIX)
           ? 'this name'
@@ -116,19 +119,26 @@ export const AUTH = [
       if (name === '') throw status('userEmpty');
       const isNew: AuthChangeCheck = (report) => (userIn(report, name) ? 'userExists' : null);
       // Checked before the password is hashed, because that takes long.
-      await checkRights(caller, isNew);
+      await checkAuthChange(caller, isNew);
       const password = options?.no_password ? null : await caller.ports.logins.newPassword(text, caller);
       // The user has no secret until `kvctl token rotate` creates one.
       const token = certificateIdOf(name);
-      return changeRights(
+      return changeAuth(
         caller,
-        { type: 'token-create', name, token, rights: NO_RIGHTS, more: NO_EXTENDED_RIGHTS, password },
+        {
+          type: 'token-create',
+          name,
+          token,
+          rights: NO_PERMISSIONS,
+          more: NO_EXTENDED_PERMISSIONS,
+          password,
+        },
         isNew,
       );
     },
   ),
   unary('etcdserverpb.Auth/UserGet', '/v3/auth/user/get', ByName, Roles, async (caller, { name }) => {
-    const user = await ownOrAny(caller, userIn, name);
+    const user = await findOwnOrAsAdmin(caller, userIn, name);
     if (user === undefined) throw status('userNotFound');
     return { roles: user.more?.roles };
   }),
@@ -138,7 +148,7 @@ export const AUTH = [
     Empty,
     response({ users: strings(2) }),
     async (caller) => {
-      const { tokens } = await readRights(caller, true);
+      const { tokens } = await readAuthReport(caller, true);
       return { users: tokens.map(({ name }) => name) };
     },
   ),
@@ -148,8 +158,8 @@ export const AUTH = [
     ByName,
     HeaderOnlyResponse,
     (caller, { name }) =>
-      changeRights(caller, { type: 'token-revoke', name }, (report) =>
-        report.enabled && name === ROOT_USER ? 'invalidAuthMgmt' : noUser(report, name),
+      changeAuth(caller, { type: 'token-revoke', name }, (report) =>
+        report.enabled && name === ROOT_USER ? 'invalidAuthMgmt' : missingUserStatus(report, name),
       ),
   ),
   unary(
@@ -158,10 +168,10 @@ export const AUTH = [
     Login,
     HeaderOnlyResponse,
     async (caller, { name, password: text }) => {
-      const exists: AuthChangeCheck = (report) => noUser(report, name);
-      await checkRights(caller, exists);
+      const exists: AuthChangeCheck = (report) => missingUserStatus(report, name);
+      await checkAuthChange(caller, exists);
       const password = await caller.ports.logins.newPassword(text, caller);
-      return changeRights(caller, { type: 'token-password', name, password }, exists);
+      return changeAuth(caller, { type: 'token-password', name, password }, exists);
     },
   ),
   unary(
@@ -170,10 +180,11 @@ export const AUTH = [
     define({ user: string(1), role: string(2) }),
     HeaderOnlyResponse,
     (caller, { user: name, role }) =>
-      changeRights(
+      changeAuth(
         caller,
         { type: 'token-role', name, role, given: true },
-        (report) => noUser(report, name) ?? (role === ROOT_ROLE ? null : noRole(report, role)),
+        (report) =>
+          missingUserStatus(report, name) ?? (role === ROOT_ROLE ? null : missingRoleStatus(report, role)),
       ),
   ),
   unary(
@@ -182,9 +193,11 @@ export const AUTH = [
     define({ name, role: string(2) }),
     HeaderOnlyResponse,
     (caller, { name, role }) =>
-      changeRights(caller, { type: 'token-role', name, role, given: false }, (report) => {
+      changeAuth(caller, { type: 'token-role', name, role, given: false }, (report) => {
         if (report.enabled && name === ROOT_USER && role === ROOT_ROLE) return 'invalidAuthMgmt';
-        return noUser(report, name) ?? (hasRole(userIn(report, name), role) ? null : 'roleNotGranted');
+        return (
+          missingUserStatus(report, name) ?? (hasRole(userIn(report, name), role) ? null : 'roleNotGranted')
+        );
       }),
   ),
 
@@ -195,7 +208,7 @@ export const AUTH = [
     HeaderOnlyResponse,
     (caller, { name: role }) => {
       if (role === '') throw status('roleEmpty');
-      return changeRights(caller, { type: 'role-create', role }, (report) =>
+      return changeAuth(caller, { type: 'role-create', role }, (report) =>
         roleIn(report, role) ? 'roleExists' : null,
       );
     },
@@ -206,13 +219,13 @@ export const AUTH = [
     ByRole,
     response({ perm: messages(2, Permission) }),
     async (caller, { role: name }) => {
-      const role = await ownOrAny(caller, roleIn, name);
+      const role = await findOwnOrAsAdmin(caller, roleIn, name);
       if (role === undefined) throw status('roleNotFound');
-      return { perm: name === ROOT_ROLE ? [ALL] : role.ranges.map(permissionOf) };
+      return { perm: name === ROOT_ROLE ? [ROOT_PERMISSION] : role.ranges.map(permissionOf) };
     },
   ),
   unary('etcdserverpb.Auth/RoleList', '/v3/auth/role/list', Empty, Roles, async (caller) => {
-    const { roles } = await readRights(caller, true);
+    const { roles } = await readAuthReport(caller, true);
     return { roles: roles?.map(({ name }) => name) };
   }),
   unary(
@@ -221,8 +234,8 @@ export const AUTH = [
     ByRole,
     HeaderOnlyResponse,
     (caller, { role }) =>
-      changeRights(caller, { type: 'role-delete', role }, (report) =>
-        report.enabled && role === ROOT_ROLE ? 'invalidAuthMgmt' : noRole(report, role),
+      changeAuth(caller, { type: 'role-delete', role }, (report) =>
+        report.enabled && role === ROOT_ROLE ? 'invalidAuthMgmt' : missingRoleStatus(report, role),
       ),
   ),
   unary(
@@ -235,10 +248,10 @@ export const AUTH = [
       const access = ACCESS[perm.permType];
       const range = grantRangeOf(perm);
       if (access === undefined || isEmpty(range)) throw status('invalidAuthMgmt');
-      return changeRights(
+      return changeAuth(
         caller,
         { type: 'role-grant', role, grant: { access, ...range }, given: true },
-        (report) => noRole(report, role),
+        (report) => missingRoleStatus(report, role),
       );
     },
   ),
@@ -251,11 +264,12 @@ export const AUTH = [
       const { from, to } = grantRangeOf(keys);
       const isSame = (other: KeyRange): boolean =>
         Buffer.compare(from, other.from) === 0 && Buffer.compare(to, other.to) === 0;
-      return changeRights(
+      return changeAuth(
         caller,
         { type: 'role-grant', role, grant: { access: 'read', from, to }, given: false },
         (report) =>
-          noRole(report, role) ?? (roleIn(report, role)?.ranges.some(isSame) ? null : 'permissionNotGranted'),
+          missingRoleStatus(report, role) ??
+          (roleIn(report, role)?.ranges.some(isSame) ? null : 'permissionNotGranted'),
       );
     },
   ),
@@ -268,22 +282,22 @@ export const AUTH = [
 type AuthChangeCheck = (report: AuthReport) => StatusName | null;
 
 /** All tokens and roles if `list` is true, which only admins may see; else those of the caller. */
-async function readRights(caller: Caller, list: boolean): Promise<AuthReport> {
+async function readAuthReport(caller: Caller, list: boolean): Promise<AuthReport> {
   return (await read(caller, { type: 'auth', consistency: 'linearizable', list }, 'auth')).report;
 }
 
 /** Every user may read their own user record and roles. Only admins may read those of others. */
-async function ownOrAny<Found>(
+async function findOwnOrAsAdmin<Found>(
   caller: Caller,
   find: (report: AuthReport, name: string) => Found,
   name: string,
 ): Promise<Found> {
-  return find(await readRights(caller, false), name) ?? find(await readRights(caller, true), name);
+  return find(await readAuthReport(caller, false), name) ?? find(await readAuthReport(caller, true), name);
 }
 
 /** @throws StatusError */
-async function checkRights(caller: Caller, check: AuthChangeCheck): Promise<void> {
-  const refusal = check(await readRights(caller, true));
+async function checkAuthChange(caller: Caller, check: AuthChangeCheck): Promise<void> {
+  const refusal = check(await readAuthReport(caller, true));
   if (refusal !== null) throw status(refusal);
 }
 
@@ -294,12 +308,12 @@ async function checkRights(caller: Caller, check: AuthChangeCheck): Promise<void
  * Apply performs the same checks, except those about the user root, which has no special meaning in kvd. A change that
  * depends on those checks is applied only if nothing has changed since the read, and is otherwise checked again.
  */
-async function changeRights(
+async function changeAuth(
   caller: Caller,
-  command: GuardableChange,
+  command: GuardableMutation,
   check: AuthChangeCheck,
 ): Promise<DraftOf<typeof HeaderOnlyResponse>> {
-  const endMs = performance.now() + caller.timeoutMs;
+  const deadlineMs = performance.now() + caller.timeoutMs;
   const concernsRoot =
     command.type === 'auth-resume' ||
     (command.type === 'token-revoke' && command.name === ROOT_USER) ||
@@ -307,22 +321,23 @@ async function changeRights(
   for (;;) {
     // Taken before the read: if it still holds at apply, the read has seen exactly that state.
     const authRevision = concernsRoot ? authRevisionOf(caller) : 0;
-    await checkRights(caller, check);
+    await checkAuthChange(caller, check);
     try {
-      const { revision } = await changeAtRevision(caller, command, { authRevision });
+      const { revision } = await mutateAtRevision(caller, command, { authRevision });
       return { header: caller.headers.at(revision) };
     } catch (error) {
       // After a timeout the change may have been applied, and the check would trip over its effect.
       if (!(error instanceof StatusError) || isStatus(error, 'timedOut')) throw error;
-      await checkRights(caller, check);
-      if (!concernsRoot || authRevision === authRevisionOf(caller) || performance.now() >= endMs) throw error;
+      await checkAuthChange(caller, check);
+      if (!concernsRoot || authRevision === authRevisionOf(caller) || performance.now() >= deadlineMs)
+        throw error;
     }
   }
 }
 
 /** Counts the changes of users and roles that this replica has applied, from 1. */
 function authRevisionOf({ ports }: Caller): number {
-  return 1 + ports.rightsChanges();
+  return 1 + ports.authChangeCount();
 }
 
 function userIn({ tokens }: AuthReport, name: string): ReportedToken | undefined {
@@ -333,11 +348,11 @@ function roleIn({ roles }: AuthReport, name: string): Role | undefined {
   return roles?.find((role) => role.name === name);
 }
 
-function noUser(report: AuthReport, name: string): StatusName | null {
+function missingUserStatus(report: AuthReport, name: string): StatusName | null {
   return userIn(report, name) ? null : 'userNotFound';
 }
 
-function noRole(report: AuthReport, name: string): StatusName | null {
+function missingRoleStatus(report: AuthReport, name: string): StatusName | null {
   return roleIn(report, name) ? null : 'roleNotFound';
 }
 
@@ -357,10 +372,10 @@ function grantRangeOf(keys: Parameters<typeof rangeOf>[0]): KeyRange {
 }
 
 function permissionOf({ access, from, to }: RangeGrant): DraftOf<typeof Permission> {
-  const isOne = Buffer.concat([from, SMALLEST_KEY]).equals(to);
+  const isSingleKey = Buffer.concat([from, SMALLEST_KEY]).equals(to);
   return {
     permType: ACCESS.indexOf(access),
     key: from.length === 0 ? SMALLEST_KEY : from,
-    ...(!isOne && { range_end: to.length === 0 ? SMALLEST_KEY : to }),
+    ...(!isSingleKey && { range_end: to.length === 0 ? SMALLEST_KEY : to }),
   };
 }

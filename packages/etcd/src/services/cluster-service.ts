@@ -58,7 +58,7 @@ export const CLUSTER = [
       if (report.members.some(matchesPeerUrl)) throw status('peerUrlExists');
       const replicaId = report.waiting.find(matchesPeerUrl)?.id;
       if (replicaId === undefined)
-        throw new StatusError(CODE.failedPrecondition, howToAdd(addresses, report));
+        throw new StatusError(CODE.failedPrecondition, memberAddInstructions(addresses, report));
       const added = await requestMembers(caller, {
         type: 'add',
         replicaId,
@@ -79,8 +79,8 @@ export const CLUSTER = [
       const { id, address } = await memberOf(caller, ID);
       const addresses = peerURLs.map(addressIn);
       if (addresses.includes(address)) return { members: membersOf(caller) };
-      const instead = `start replica ${id} again, on its directory, with --advertise ${addresses[0] ?? 'HOST:PORT'}`;
-      throw new StatusError(CODE.failedPrecondition, `a replica advertises its own address: ${instead}`);
+      const advice = `start replica ${id} again, on its directory, with --advertise ${addresses[0] ?? 'HOST:PORT'}`;
+      throw new StatusError(CODE.failedPrecondition, `a replica advertises its own address: ${advice}`);
     },
   ),
   unary(
@@ -113,13 +113,16 @@ function addressIn(url: string): string {
   return url.replace(/^\w+:\/\/|\/+$/g, '');
 }
 
-function howToAdd([address = 'HOST:PORT']: readonly string[], { members, waiting }: MembersReport): string {
-  const none = `no replica at ${address} is waiting to be added`;
+function memberAddInstructions(
+  [address = 'HOST:PORT']: readonly string[],
+  { members, waiting }: MembersReport,
+): string {
+  const problem = `no replica at ${address} is waiting to be added`;
   const [other] = waiting;
   if (other !== undefined)
-    return `${none}, but replica ${other.id} is waiting at ${other.address}: kvctl member add ${other.id}`;
+    return `${problem}, but replica ${other.id} is waiting at ${other.address}: kvctl member add ${other.id}`;
   const contacts = members.map((member) => member.address).join(',');
-  return `${none}: start it with an unused ID, kvd --id ID --join ${contacts} --listen ${address} --data DIRECTORY, and then repeat this, or: kvctl member add ID`;
+  return `${problem}: start it with an unused ID, kvd --id ID --join ${contacts} --listen ${address} --data DIRECTORY, and then repeat this, or: kvctl member add ID`;
 }
 
 function membersOf(

@@ -18,7 +18,7 @@ export const ETCD_VERSION = '3.6.0';
 type HeaderDraft = DraftOf<typeof ResponseHeader>;
 
 /** The leader's term is looked up this often. */
-const FRESH_MS = 100;
+const CACHE_TTL_MS = 100;
 
 /**
  * A new etcd is at revision 1, a new kvd at 0, and some clients reject 0. So all revisions are one higher in the etcd
@@ -53,7 +53,7 @@ export function termOf(ballot: string): number {
 /** Builds response headers, which identify the responding cluster and member, and the revision. */
 export class ResponseHeaders {
   readonly #replica: Pick<ReplicaApi, 'status'>;
-  #lookedUpMs = Number.NEGATIVE_INFINITY;
+  #cachedAtMs = Number.NEGATIVE_INFINITY;
   #cached: HeaderDraft = {};
 
   constructor(replica: Pick<ReplicaApi, 'status'>) {
@@ -63,8 +63,8 @@ export class ResponseHeaders {
   /** The header of a response served at this kvd revision. */
   at(revision: Revision): HeaderDraft {
     const nowMs = performance.now();
-    if (nowMs - this.#lookedUpMs > FRESH_MS) {
-      this.#lookedUpMs = nowMs;
+    if (nowMs - this.#cachedAtMs > CACHE_TTL_MS) {
+      this.#cachedAtMs = nowMs;
       const { clusterId, id, ballot } = this.#replica.status();
       // Only 48 bits, because larger numbers are slow to encode.
       const cluster_id = createHash('sha256').update(clusterId).digest().readUIntBE(0, 6);

@@ -13,15 +13,15 @@ import {
   TxnRequest,
   TxnResponse,
 } from '../codec/kv-messages.js';
-import { define, type DraftOf, whole } from '../codec/message.js';
+import { define, type DraftOf, safeInteger } from '../codec/message.js';
 import { rangeStream } from '../kv/range-stream.js';
 import { keyValue, range } from '../kv/range.js';
-import { isEmpty, isOneKey, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
-import { checkReadable, presentRevision, readKey, readRange, readRevisionBounds } from '../kv/reads.js';
+import { isEmpty, isSingleKey, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
+import { checkReadable, currentRevision, readKey, readRange, readRevisionBounds } from '../kv/reads.js';
 import { checkPut } from '../kv/txn-validation.js';
-import { keepsSomething } from '../kv/txn-writes.js';
+import { preservesValueOrLease } from '../kv/txn-writes.js';
 import { txn } from '../kv/txn.js';
-import { change, guarded, hasGuards, readAfterChange, sendIdempotent, transact } from '../kv/writes.js';
+import { mutate, guarded, supportsGuards, readAfterChange, sendIdempotent, transact } from '../kv/writes.js';
 import type { Caller } from '../ports.js';
 import { kvdRevision, leaseNumberOf } from './id-mapping.js';
 import { serverStream, unary } from './method.js';
@@ -49,7 +49,7 @@ export const KV = [
   unary(
     'etcdserverpb.KV/Compact',
     '/v3/kv/compaction',
-    define({ revision: whole(1) }),
+    define({ revision: safeInteger(1) }),
     HeaderOnlyResponse,
     async (caller, { revision }) => ({
       header: caller.headers.at(await compact(caller, kvdRevision(revision))),
@@ -63,19 +63,19 @@ export const KV = [
  */
 async function compact(caller: Caller, revision: Revision): Promise<Revision> {
   const command = { type: 'compact', revision } as const;
-  if (revision > 0 && hasGuards(caller))
-    return (await change(caller, guarded(command, { historyFrom: revision }), 'applied')).revision;
-  const present = await readRevisionBounds(caller, SMALLEST_KEY);
-  if (revision > present.revision) throw status('futureRevision');
-  if (revision > present.compactRevision) await sendIdempotent(caller, command, 'done');
+  if (revision > 0 && supportsGuards(caller))
+    return (await mutate(caller, guarded(command, { historyFrom: revision }), 'applied')).revision;
+  const bounds = await readRevisionBounds(caller, SMALLEST_KEY);
+  if (revision > bounds.revision) throw status('futureRevision');
+  if (revision > bounds.compactRevision) await sendIdempotent(caller, command, 'done');
   // A new etcd can be compacted up to its first revision, where there is nothing to compact.
-  else if (present.compactRevision > 0) throw status('compacted');
-  return present.revision;
+  else if (bounds.compactRevision > 0) throw status('compacted');
+  return bounds.revision;
 }
 
 export async function put(caller: Caller, request: PutRequest): Promise<DraftOf<typeof PutResponse>> {
   checkPut(request);
-  if (keepsSomething(request)) {
+  if (preservesValueOrLease(request)) {
     const success = [{ ...RequestOp.defaults(), request_put: request }];
     const { header, responses } = await txn(caller, { compare: [], success, failure: [] });
     return { header, prev_kv: responses?.[0]?.response_put?.prev_kv };
@@ -83,7 +83,7 @@ export async function put(caller: Caller, request: PutRequest): Promise<DraftOf<
   const { key, value, lease } = request;
   if (request.prev_kv) await checkReadable(caller, [rangeOfKey(key)]);
   const { revision } = await (lease === 0
-    ? change(caller, { type: 'put', key, value }, 'put')
+    ? mutate(caller, { type: 'put', key, value }, 'put')
     : transact(caller, { compares: [] }, [{ type: 'put', key, value, lease: leaseNumberOf(lease) }]));
   const header = caller.headers.at(revision);
   if (!request.prev_kv) return { header };
@@ -96,11 +96,11 @@ export async function deleteRange(
   request: DeleteRangeRequest,
 ): Promise<DraftOf<typeof DeleteRangeResponse>> {
   const keys = rangeOf(request);
-  if (isEmpty(keys)) return { header: caller.headers.at(await presentRevision(caller)) };
+  if (isEmpty(keys)) return { header: caller.headers.at(await currentRevision(caller)) };
   if (request.prev_kv) await checkReadable(caller, [keys]);
-  const { revision, deleted } = await change(
+  const { revision, deleted } = await mutate(
     caller,
-    isOneKey(request) ? { type: 'delete', key: request.key } : { type: 'delete-range', ...keys },
+    isSingleKey(request) ? { type: 'delete', key: request.key } : { type: 'delete-range', ...keys },
     'deleted',
   );
   const header = caller.headers.at(revision);

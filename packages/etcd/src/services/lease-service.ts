@@ -1,8 +1,8 @@
 /** etcd's Lease service (etcdserverpb/rpc.proto). TTLs are in seconds in this API. */
 import { type Lease, type LeaseId, LEASE_TTL_MS_MAX, rangeOfKey } from '@kvd/protocol';
-import { bool, define, type Int64, int64, repeatedBytes, messages, whole } from '../codec/message.js';
+import { bool, define, type Int64, int64, repeatedBytes, messages, safeInteger } from '../codec/message.js';
 import { checkReadable, read } from '../kv/reads.js';
-import { change, changeAtRevision, sendIdempotent } from '../kv/writes.js';
+import { mutate, mutateAtRevision, sendIdempotent } from '../kv/writes.js';
 import { ById, HeaderOnlyResponse, Empty, response } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { leaseIdOf, leaseNumberOf } from './id-mapping.js';
@@ -13,20 +13,24 @@ const SECOND_MS = 1_000;
 /** etcd's minimum lease TTL. */
 const TTL_SECONDS_MIN = 2;
 
-const LEASE = { ID: int64(2), TTL: whole(3) };
+const LEASE = { ID: int64(2), TTL: safeInteger(3) };
 const LeaseResponse = response(LEASE);
 
 export const LEASES = [
   unary(
     'etcdserverpb.Lease/LeaseGrant',
     '/v3/lease/grant',
-    define({ TTL: whole(1), ID: int64(2) }),
+    define({ TTL: safeInteger(1), ID: int64(2) }),
     LeaseResponse,
     async (caller, { ID, TTL }) => {
       const ttlMs = Math.max(TTL, TTL_SECONDS_MIN) * SECOND_MS;
       if (ttlMs > LEASE_TTL_MS_MAX) throw status('leaseTtlTooLarge');
-      const chosen = ID === 0 ? {} : { id: BigInt(ID) };
-      const { lease, revision } = await changeAtRevision(caller, { type: 'lease-grant', ttlMs, ...chosen });
+      const explicitId = ID === 0 ? {} : { id: BigInt(ID) };
+      const { lease, revision } = await mutateAtRevision(caller, {
+        type: 'lease-grant',
+        ttlMs,
+        ...explicitId,
+      });
       return { header: caller.headers.at(revision), ID: ID === 0 ? lease : ID, TTL: ttlMs / SECOND_MS };
     },
   ),
@@ -36,7 +40,7 @@ export const LEASES = [
     ById,
     HeaderOnlyResponse,
     async (caller, { ID }) => {
-      const { revision } = await change(
+      const { revision } = await mutate(
         caller,
         { type: 'lease-revoke', lease: leaseNumberOf(ID) },
         'deleted',
@@ -50,20 +54,20 @@ export const LEASES = [
     '/v3/lease/keepalive',
     ById,
     LeaseResponse,
-    (caller, answers) => {
-      let last = Promise.resolve();
+    (caller, responses) => {
+      let previousResponse = Promise.resolve();
       return {
         onMessage({ ID }) {
           // Take the header now: by a later revision, the lease may have expired.
           const header = caller.headers.now();
-          const left = renew(caller, ID);
-          last = last.then(async () => {
-            const TTL = await left;
-            if (TTL instanceof StatusError) answers.end(TTL);
-            else answers.send({ header, ID, TTL });
+          const renewal = renew(caller, ID);
+          previousResponse = previousResponse.then(async () => {
+            const TTL = await renewal;
+            if (TTL instanceof StatusError) responses.end(TTL);
+            else responses.send({ header, ID, TTL });
           });
         },
-        onEnd: () => void last.then(() => answers.end(null)),
+        onEnd: () => void previousResponse.then(() => responses.end(null)),
       };
     },
   ),
@@ -71,7 +75,7 @@ export const LEASES = [
     'etcdserverpb.Lease/LeaseTimeToLive',
     '/v3/lease/timetolive',
     define({ ID: int64(1), keys: bool(2) }),
-    response({ ...LEASE, grantedTTL: whole(4), keys: repeatedBytes(5) }),
+    response({ ...LEASE, grantedTTL: safeInteger(4), keys: repeatedBytes(5) }),
     async (caller, { ID, keys: wantsKeys }) => {
       // For id 0, kvd would return all leases.
       const [lease] = ID > 0 ? await leasesFrom(caller, leaseNumberOf(ID), 0) : [];

@@ -16,16 +16,16 @@ import {
   int64,
   message,
   type MessageOf,
-  whole,
+  safeInteger,
 } from '../codec/message.js';
 import { keyValue } from '../kv/range.js';
 import { type KeyRange, NO_BYTES } from '../kv/ranges.js';
 import { readRange } from '../kv/reads.js';
-import { change, transact } from '../kv/writes.js';
+import { mutate, transact } from '../kv/writes.js';
 import { HeaderOnlyResponse, KeyValue, response } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { etcdRevision, kvdRevision, leaseNumberOf } from './id-mapping.js';
-import { type ResponseStream, stream, unary, waiting } from './method.js';
+import { type ResponseStream, stream, unary, blocking } from './method.js';
 import { asStatus, CODE, status, StatusError } from './status.js';
 
 /** The lease TTL for a contender that specifies no lease, as in etcd. */
@@ -35,19 +35,19 @@ const RETRY_MS = 100;
 const WATCH_ID = 1;
 
 const LOCK = { name: bytes(1), lease: int64(2) };
-const LeaderKey = define({ name: bytes(1), key: bytes(2), rev: whole(3), lease: int64(4) });
+const LeaderKey = define({ name: bytes(1), key: bytes(2), rev: safeInteger(3), lease: int64(4) });
 const LeaderRequest = define({ name: bytes(1) });
 const LeaderResponse = response({ kv: message(2, KeyValue) });
 
 export const LOCKS = [
-  waiting(
+  blocking(
     unary(
       'v3lockpb.Lock/Lock',
       '/v3/lock/lock',
       define(LOCK),
       response({ key: bytes(2) }),
       async (caller, { name, lease }) => {
-        const contender = await enter(caller, name, lease, NO_BYTES);
+        const contender = await joinQueue(caller, name, lease, NO_BYTES);
         return {
           header: caller.headers.at(await waitUntilHolder(caller, name, contender)),
           key: contender.key,
@@ -61,18 +61,18 @@ export const LOCKS = [
     define({ key: bytes(1) }),
     HeaderOnlyResponse,
     async (caller, { key }) => {
-      const { revision } = await change(caller, { type: 'delete', key }, 'deleted');
+      const { revision } = await mutate(caller, { type: 'delete', key }, 'deleted');
       return { header: caller.headers.at(revision) };
     },
   ),
-  waiting(
+  blocking(
     unary(
       'v3electionpb.Election/Campaign',
       '/v3/election/campaign',
       define({ ...LOCK, value: bytes(3) }),
       response({ leader: message(2, LeaderKey) }),
       async (caller, { name, lease: requestedLease, value }) => {
-        const contender = await enter(caller, name, requestedLease, value);
+        const contender = await joinQueue(caller, name, requestedLease, value);
         const { key, createRevision, lease, revision } = contender;
         await waitUntilHolder(caller, name, contender);
         return {
@@ -88,7 +88,7 @@ export const LOCKS = [
     define({ leader: message(1, LeaderKey), value: bytes(2) }),
     HeaderOnlyResponse,
     async (caller, { leader, value }) => {
-      const revision = await announce(caller, contenderOf(leader), value);
+      const revision = await proclaim(caller, contenderOf(leader), value);
       if (revision === null) throw new StatusError(CODE.unknown, 'election: not leader');
       return { header: caller.headers.at(revision) };
     },
@@ -109,10 +109,10 @@ export const LOCKS = [
     '/v3/election/observe',
     LeaderRequest,
     LeaderResponse,
-    (caller, answers) => ({
+    (caller, responses) => ({
       onMessage: ({ name }) =>
-        void observe(caller, name, answers).catch((error: unknown) =>
-          answers.end(asStatus(error, caller.token)),
+        void observe(caller, name, responses).catch((error: unknown) =>
+          responses.end(asStatus(error, caller.token)),
         ),
     }),
   ),
@@ -122,7 +122,7 @@ export const LOCKS = [
     define({ leader: message(1, LeaderKey) }),
     HeaderOnlyResponse,
     async (caller, { leader }) => ({
-      header: caller.headers.at(await leave(caller, contenderOf(leader))),
+      header: caller.headers.at(await leaveQueue(caller, contenderOf(leader))),
     }),
   ),
 ];
@@ -140,7 +140,7 @@ function contenderOf(leader: MessageOf<typeof LeaderKey> | null): Contender {
 }
 
 /** The keys of all contenders. */
-function rangeOfAll(name: Uint8Array): KeyRange {
+function contendersRangeOf(name: Uint8Array): KeyRange {
   const from = Buffer.concat([name, SLASH]);
   return { from, to: prefixEnd(from) };
 }
@@ -149,7 +149,7 @@ function rangeOfAll(name: Uint8Array): KeyRange {
  * Joins the wait queue with a new key, or finds the key with which this lease joined earlier. Also returns the
  * revision.
  */
-async function enter(
+async function joinQueue(
   caller: Caller,
   name: Uint8Array,
   requestedLease: Int64,
@@ -157,7 +157,7 @@ async function enter(
 ): Promise<Contender & { readonly revision: Revision }> {
   const lease =
     requestedLease === 0
-      ? (await change(caller, { type: 'lease-grant', ttlMs: LEASE_MS }, 'lease')).lease
+      ? (await mutate(caller, { type: 'lease-grant', ttlMs: LEASE_MS }, 'lease')).lease
       : requestedLease;
   const key = Buffer.concat([name, SLASH, Buffer.from(lease.toString(16))]);
   const {
@@ -169,10 +169,10 @@ async function enter(
     [{ type: 'put', key, value, lease: leaseNumberOf(lease) }],
     [{ type: 'get', key }],
   );
-  const present = result?.type === 'entry' ? result.entry : null;
-  const contender = { key, createRevision: present?.createRevision ?? revision, lease, revision };
-  if (present === null || Buffer.compare(present.value, value) === 0) return contender;
-  return { ...contender, revision: (await announce(caller, contender, value)) ?? revision };
+  const existing = result?.type === 'entry' ? result.entry : null;
+  const contender = { key, createRevision: existing?.createRevision ?? revision, lease, revision };
+  if (existing === null || Buffer.compare(existing.value, value) === 0) return contender;
+  return { ...contender, revision: (await proclaim(caller, contender, value)) ?? revision };
 }
 
 /**
@@ -190,20 +190,20 @@ function ifKeyUnchanged(
 }
 
 /** Updates the value of a contender. Returns the revision, or null if the contender is no longer in the queue. */
-async function announce(caller: Caller, contender: Contender, value: Uint8Array): Promise<Revision | null> {
+async function proclaim(caller: Caller, contender: Contender, value: Uint8Array): Promise<Revision | null> {
   const { key, createRevision, lease } = contender;
   // The condition would hold for a key that is absent.
   if (createRevision === 0) return null;
-  const done = await ifKeyUnchanged(caller, contender, {
+  const result = await ifKeyUnchanged(caller, contender, {
     type: 'put',
     key,
     value,
     lease: leaseNumberOf(lease),
   });
-  return done.succeeded ? done.revision : null;
+  return result.succeeded ? result.revision : null;
 }
 
-async function leave(caller: Caller, contender: Contender): Promise<Revision> {
+async function leaveQueue(caller: Caller, contender: Contender): Promise<Revision> {
   return (await ifKeyUnchanged(caller, contender, { type: 'delete', key: contender.key })).revision;
 }
 
@@ -214,15 +214,15 @@ async function leave(caller: Caller, contender: Contender): Promise<Revision> {
 async function waitUntilHolder(caller: Caller, name: Uint8Array, contender: Contender): Promise<Revision> {
   for (;;) {
     const [entries, revision] = await contenders(caller, name);
-    const own = entries.find(({ key }) => contender.key.equals(key));
-    if (own?.createRevision !== contender.createRevision) throw status('sessionExpired');
-    const before = entries.findLast(({ createRevision }) => createRevision < contender.createRevision);
-    if (caller.isGone()) {
-      await leave(caller, contender);
+    const ownEntry = entries.find(({ key }) => contender.key.equals(key));
+    if (ownEntry?.createRevision !== contender.createRevision) throw status('sessionExpired');
+    const predecessor = entries.findLast(({ createRevision }) => createRevision < contender.createRevision);
+    if (caller.isDisconnected()) {
+      await leaveQueue(caller, contender);
       throw status('canceled');
     }
-    if (before === undefined) return revision;
-    await nextChange(caller, rangeOfKey(before.key), revision);
+    if (predecessor === undefined) return revision;
+    await nextChange(caller, rangeOfKey(predecessor.key), revision);
   }
 }
 
@@ -230,36 +230,36 @@ async function waitUntilHolder(caller: Caller, name: Uint8Array, contender: Cont
 async function observe(
   caller: Caller,
   name: Uint8Array,
-  answers: ResponseStream<DraftOf<typeof LeaderResponse>>,
+  responses: ResponseStream<DraftOf<typeof LeaderResponse>>,
 ): Promise<void> {
   let lastSentRevision = 0;
-  while (!caller.isGone()) {
+  while (!caller.isDisconnected()) {
     const [[first], revision] = await contenders(caller, name);
     if (first !== undefined && first.modRevision !== lastSentRevision)
-      answers.send({ header: caller.headers.at(revision), kv: keyValue(first) });
+      responses.send({ header: caller.headers.at(revision), kv: keyValue(first) });
     lastSentRevision = first?.modRevision ?? 0;
-    await nextChange(caller, rangeOfAll(name), revision);
+    await nextChange(caller, contendersRangeOf(name), revision);
   }
 }
 
 /** All contenders, the holder first, and the revision that was read. */
 async function contenders(caller: Caller, name: Uint8Array): Promise<[readonly Entry[], Revision]> {
-  const { entries, revision } = await readRange(caller, rangeOfAll(name), null);
+  const { entries, revision } = await readRange(caller, contendersRangeOf(name), null);
   return [entries.toSorted((a, b) => a.createRevision - b.createRevision), revision];
 }
 
 /** Waits until something changes in the range after a revision, the watch ends, or the client is gone. */
 function nextChange(
-  { ports, token, remoteAddress, whenGone }: Caller,
+  { ports, token, remoteAddress, onDisconnect }: Caller,
   range: KeyRange,
   revision: Revision,
 ): Promise<void> {
   return new Promise((resolve) => {
-    let isOver = false;
+    let isSettled = false;
     let unwatch = (): void => undefined;
     const end = (waitMs: number): void => {
-      isOver = true;
-      ports.replica.forgetWatches(sink);
+      isSettled = true;
+      ports.replica.dropWatches(sink);
       unwatch();
       setTimeout(resolve, waitMs);
     };
@@ -267,7 +267,7 @@ function nextChange(
       token,
       bufferedBytes: 0,
       staysWithoutLeader: true,
-      tell: (_, { type }) => {
+      notify: (_, { type }) => {
         // Wait before retrying, because a watch that ended would end again immediately.
         if (type === 'events' || type === 'ended') end(type === 'ended' ? RETRY_MS : 0);
       },
@@ -276,7 +276,7 @@ function nextChange(
     ports.onWatch(token, remoteAddress, request);
     ports.replica.watch(sink, WATCH_ID, request);
     // The client may wait a long time and through many changes, so the callback has to be unregistered each time.
-    unwatch = whenGone(() => end(0));
-    if (isOver) unwatch();
+    unwatch = onDisconnect(() => end(0));
+    if (isSettled) unwatch();
   });
 }

@@ -11,13 +11,13 @@ import {
   int64,
   message,
   messages,
-  oneOf,
-  short,
+  enumeration,
+  int32,
   string,
   strings,
-  whole,
+  safeInteger,
 } from '../codec/message.js';
-import { inTurn } from '../kv/large-response-limiter.js';
+import { withLargeResponsePermit } from '../kv/large-response-limiter.js';
 import type { Caller, KeysHash } from '../ports.js';
 import { catchUp, checkAdmin, requestMembers } from './admin-requests.js';
 import { ETCD_VERSION, etcdRevision, kvdRevision, termOf } from './id-mapping.js';
@@ -33,23 +33,23 @@ const NEVER_COMPACTED = -1;
 
 const StatusResponse = response({
   version: string(2),
-  dbSize: whole(3),
+  dbSize: safeInteger(3),
   leader: int64(4),
-  raftIndex: whole(5),
-  raftTerm: whole(6),
-  raftAppliedIndex: whole(7),
+  raftIndex: safeInteger(5),
+  raftTerm: safeInteger(6),
+  raftAppliedIndex: safeInteger(7),
   errors: strings(8),
-  dbSizeInUse: whole(9),
+  dbSizeInUse: safeInteger(9),
   isLearner: bool(10),
   storageVersion: string(11),
-  dbSizeQuota: whole(12),
+  dbSizeQuota: safeInteger(12),
   downgradeInfo: message(13, Empty),
 });
-export const HashKVRequest = define({ revision: whole(1) });
+export const HashKVRequest = define({ revision: safeInteger(1) });
 export const HashKVResponse = response({
-  hash: short(2),
-  compact_revision: whole(3),
-  hash_revision: whole(4),
+  hash: int32(2),
+  compact_revision: safeInteger(3),
+  hash_revision: safeInteger(4),
 });
 
 export const MAINTENANCE = [
@@ -70,7 +70,7 @@ export const MAINTENANCE = [
       isLearner: members.find((member) => member.id === id)?.role === 'learner',
       errors: [
         ...(ready ? [] : [status('noLeader').message]),
-        ...ports.fullMembers().map((member) => `memberID:${member} alarm:NOSPACE`),
+        ...ports.membersWithFullDisk().map((member) => `memberID:${member} alarm:NOSPACE`),
       ],
       downgradeInfo: {},
     };
@@ -78,7 +78,7 @@ export const MAINTENANCE = [
   unary(
     'etcdserverpb.Maintenance/MoveLeader',
     '/v3/maintenance/transfer-leadership',
-    define({ targetID: whole(1) }),
+    define({ targetID: safeInteger(1) }),
     HeaderOnlyResponse,
     async (caller, { targetID: replicaId }) => {
       const { id, leader, members } = caller.ports.replica.status();
@@ -92,15 +92,15 @@ export const MAINTENANCE = [
     'etcdserverpb.Maintenance/Alarm',
     '/v3/maintenance/alarm',
     define({
-      action: oneOf(1, ['GET', 'ACTIVATE', 'DEACTIVATE']),
+      action: enumeration(1, ['GET', 'ACTIVATE', 'DEACTIVATE']),
       memberID: int64(2),
-      alarm: oneOf(3, ALARMS),
+      alarm: enumeration(3, ALARMS),
     }),
-    response({ alarms: messages(2, define({ memberID: int64(1), alarm: oneOf(2, ALARMS) })) }),
+    response({ alarms: messages(2, define({ memberID: int64(1), alarm: enumeration(2, ALARMS) })) }),
     (caller, { action, alarm }) => {
       // An alarm clears automatically when space is available again. It cannot be raised or cleared manually.
       if (action !== GET_ALARMS) return checkAdmin(caller);
-      const full = alarm === NONE || alarm === NOSPACE ? caller.ports.fullMembers() : [];
+      const full = alarm === NONE || alarm === NOSPACE ? caller.ports.membersWithFullDisk() : [];
       return { alarms: full.map((memberID) => ({ memberID, alarm: NOSPACE })) };
     },
   ),
@@ -110,7 +110,7 @@ export const MAINTENANCE = [
     'etcdserverpb.Maintenance/Hash',
     '/v3/maintenance/hash',
     Empty,
-    response({ hash: short(2) }),
+    response({ hash: int32(2) }),
     async (caller) => {
       const { hash, revision } = await hashKeys(caller, null);
       return { header: caller.headers.at(revision), hash: crc32(hash) };
@@ -147,9 +147,9 @@ export const MAINTENANCE = [
 ];
 
 /** Defines a call that has no meaning in kvd. Its error message names the alternative. */
-function unsupported(name: string, path: string, instead: string): Method {
+function unsupported(name: string, path: string, alternative: string): Method {
   return unary(name, path, Empty, Empty, () => {
-    throw new StatusError(CODE.unimplemented, `not supported by kvd: ${instead}`);
+    throw new StatusError(CODE.unimplemented, `not supported by kvd: ${alternative}`);
   });
 }
 
@@ -157,12 +157,14 @@ function unsupported(name: string, path: string, instead: string): Method {
 async function hashKeys(caller: Caller, revision: Revision | null): Promise<KeysHash> {
   const { ports } = caller;
   await checkAdmin(caller);
-  const { role, revision: reached } = ports.replica.status();
+  const { role, revision: appliedRevision } = ports.replica.status();
   if (role === 'witness')
     throw new StatusError(CODE.failedPrecondition, 'a witness has no keys to hash: use another member');
   if (revision === null) return ports.hashKeys(null, () => true);
   // A follower may not have applied the revision yet.
-  if (revision > reached) await catchUp(caller);
-  const endMs = performance.now() + caller.timeoutMs;
-  return inTurn(caller, () => ports.hashKeys(revision, () => !caller.isGone() && performance.now() < endMs));
+  if (revision > appliedRevision) await catchUp(caller);
+  const deadlineMs = performance.now() + caller.timeoutMs;
+  return withLargeResponsePermit(caller, () =>
+    ports.hashKeys(revision, () => !caller.isDisconnected() && performance.now() < deadlineMs),
+  );
 }

@@ -32,37 +32,37 @@ interface MethodDescriptor {
   readonly request: Message<unknown, unknown>;
   readonly response: Message<unknown, unknown>;
   /** True if unauthenticated clients may call it when authentication is enabled. */
-  readonly isForAll?: boolean;
+  readonly allowsUnauthenticated?: boolean;
   /** True if the call may wait for other clients, as for a lock. */
-  readonly waits?: boolean;
+  readonly isBlocking?: boolean;
 }
 
 export interface UnaryMethod extends MethodDescriptor {
   readonly kind: 'unary';
-  answer(caller: Caller, request: unknown): unknown;
+  handle(caller: Caller, request: unknown): unknown;
 }
 
 export interface StreamMethod extends MethodDescriptor {
   readonly kind: 'stream';
-  open(caller: Caller, answers: ResponseStream<unknown>): StreamListener<unknown>;
+  open(caller: Caller, responses: ResponseStream<unknown>): StreamListener<unknown>;
 }
 
 export interface ServerStreamMethod extends MethodDescriptor {
   readonly kind: 'server-stream';
-  answer(caller: Caller, request: unknown): AsyncIterable<unknown>;
+  handle(caller: Caller, request: unknown): AsyncIterable<unknown>;
 }
 
 export type Method = UnaryMethod | StreamMethod | ServerStreamMethod;
 
-/** Defines a unary call. Unless `answer` returns a header, one with the current revision is added. */
+/** Defines a unary call. Unless `handle` returns a header, one with the current revision is added. */
 export function unary<Request, Response>(
   name: string,
   path: string,
   request: Message<Request, unknown>,
   response: Message<unknown, Response>,
-  answer: (caller: Caller, request: Request) => NoInfer<Response | Promise<Response | void>>,
+  handle: (caller: Caller, request: Request) => NoInfer<Response | Promise<Response | void>>,
 ): Method {
-  return { kind: 'unary', name, path, request, response, answer };
+  return { kind: 'unary', name, path, request, response, handle };
 }
 
 export function stream<Request, Response>(
@@ -70,28 +70,28 @@ export function stream<Request, Response>(
   path: string,
   request: Message<Request, unknown>,
   response: Message<unknown, Response>,
-  open: (caller: Caller, answers: ResponseStream<Response>) => StreamListener<Request>,
+  open: (caller: Caller, responses: ResponseStream<Response>) => StreamListener<Request>,
 ): Method {
   return { kind: 'stream', name, path, request, response, open };
 }
 
 /**
- * Defines a server-streaming call, available over gRPC only. The server pulls the next response from `answer` when the
+ * Defines a server-streaming call, available over gRPC only. The server pulls the next response from `handle` when the
  * client has read most of the earlier ones.
  */
 export function serverStream<Request, Response>(
   name: string,
   request: Message<Request, unknown>,
   response: Message<unknown, Response>,
-  answer: (caller: Caller, request: Request) => AsyncIterable<NoInfer<Response>>,
+  handle: (caller: Caller, request: Request) => AsyncIterable<NoInfer<Response>>,
 ): Method {
-  return { kind: 'server-stream', name, path: '', request, response, answer };
+  return { kind: 'server-stream', name, path: '', request, response, handle };
 }
 
-export function waiting(method: Method): Method {
-  return { ...method, waits: true };
+export function blocking(method: Method): Method {
+  return { ...method, isBlocking: true };
 }
 
 export function allowUnauthenticated(method: Method): Method {
-  return { ...method, isForAll: true };
+  return { ...method, allowsUnauthenticated: true };
 }

@@ -96,7 +96,7 @@ export function isStatus(error: unknown, name: StatusName): boolean {
  * The etcd errors that correspond to kvd's error codes. For other codes, kvd's message is passed to the client
  * unchanged.
  */
-const NAMES: Partial<Readonly<Record<ErrorCode, StatusName>>> = {
+const STATUS_BY_ERROR_CODE: Partial<Readonly<Record<ErrorCode, StatusName>>> = {
   KVD_COMPACTED: 'compacted',
   KVD_FUTURE_REVISION: 'futureRevision',
   KVD_NOT_FOUND: 'keyNotFound',
@@ -125,7 +125,7 @@ export function statusOf({ code, message }: Pick<KvdError, 'code' | 'message'>, 
   if (isOverQuota({ code, message })) return new StatusError(CODE.resourceExhausted, message, message);
   const refusal = code === 'KVD_UNAUTHENTICATED' || code === 'KVD_FORBIDDEN' ? message : null;
   if (code === 'KVD_UNAUTHENTICATED' && token === NO_TOKEN) return status('userEmpty', refusal);
-  const name = NAMES[code];
+  const name = STATUS_BY_ERROR_CODE[code];
   if (name !== undefined) return status(name, refusal);
   return new StatusError(code === 'KVD_BAD_REQUEST' ? CODE.invalidArgument : CODE.unknown, message);
 }

@@ -5,7 +5,7 @@
  */
 import type { Entry, KvEvent, Revision } from '@kvd/protocol';
 import type { WatchCreateRequest } from '../codec/kv-messages.js';
-import { isOneKey, rangeOf } from '../kv/ranges.js';
+import { isSingleKey, rangeOf } from '../kv/ranges.js';
 import { checkReadable, readKey } from '../kv/reads.js';
 import type { Caller, KeyChange } from '../ports.js';
 import { status } from './status.js';
@@ -43,7 +43,7 @@ async function inferChanges(
   request: WatchCreateRequest,
   revision: Revision,
 ): Promise<readonly KeyChange[]> {
-  if (!isOneKey(request)) throw status('compacted');
+  if (!isSingleKey(request)) throw status('compacted');
   const { key, modRevision, version } = await existingEntry(caller, request.key, revision);
   return modRevision === revision ? [{ type: 'put', key, hadPrevious: version > 1 }] : [];
 }

@@ -18,7 +18,7 @@ import type { Caller } from '../ports.js';
 import { kvdRevision } from './id-mapping.js';
 import { type ResponseStream, type StreamListener, stream } from './method.js';
 import { status } from './status.js';
-import { Watch, type WatchResponseBody } from './watch.js';
+import { EtcdWatch, type WatchResponseBody } from './watch.js';
 
 type Response = DraftOf<typeof WatchResponse>;
 
@@ -29,24 +29,24 @@ const NO_WATCH = -1;
 /** The interval for checking whether the watches have caught up, while a progress request is pending. */
 const PROGRESS_MS = 10;
 
-class WatchStream implements StreamListener<WatchRequest>, WatchSink {
+class EtcdWatchStream implements StreamListener<WatchRequest>, WatchSink {
   readonly token: TokenId;
   readonly staysWithoutLeader = true;
   readonly #responses: ResponseStream<Response>;
   readonly #caller: Caller;
   /** The watches by the ids that the client gave them. */
-  readonly #watches = new Map<number, Watch>();
+  readonly #watches = new Map<number, EtcdWatch>();
   /** The watches by the internal ids used with the replica. */
-  readonly #byInternalId = new Map<number, Watch>();
+  readonly #byInternalId = new Map<number, EtcdWatch>();
   #lastInternalId = 0;
   #nextId = 0;
-  #isOver = false;
+  #isClosed = false;
   /** The timer that runs while a progress request is pending and one of the watches is behind. */
-  #progress: NodeJS.Timeout | undefined;
+  #progressTimer: NodeJS.Timeout | undefined;
 
-  constructor(caller: Caller, answers: ResponseStream<Response>) {
+  constructor(caller: Caller, responses: ResponseStream<Response>) {
     this.token = caller.token;
-    this.#responses = answers;
+    this.#responses = responses;
     this.#caller = caller;
   }
 
@@ -61,15 +61,15 @@ class WatchStream implements StreamListener<WatchRequest>, WatchSink {
   }
 
   onClosed(): void {
-    this.#isOver = true;
-    this.#caller.ports.replica.forgetWatches(this);
+    this.#isClosed = true;
+    this.#caller.ports.replica.dropWatches(this);
   }
 
-  tell(inner: number, message: KvdMessage): void {
+  notify(internalId: number, message: KvdMessage): void {
     const isForbidden = message.type === 'ended' && message.code === 'KVD_FORBIDDEN';
     if (isForbidden)
       this.#caller.ports.onRefused(this.#caller.remoteAddress, `/${WATCH}`, message.message, true);
-    this.#byInternalId.get(inner)?.onMessage(message);
+    this.#byInternalId.get(internalId)?.onMessage(message);
   }
 
   #create(request: WatchCreateRequest): void {
@@ -85,13 +85,13 @@ class WatchStream implements StreamListener<WatchRequest>, WatchSink {
       });
       return;
     }
-    const id = request.watch_id === 0 ? this.#freeId() : request.watch_id;
-    const watch = new Watch(id, normalized, this.#caller, {
+    const id = request.watch_id === 0 ? this.#allocateId() : request.watch_id;
+    const watch = new EtcdWatch(id, normalized, this.#caller, {
       open: (fromRevision) =>
         this.#open(watch, { ...rangeOf(normalized), fromRevision, previous: request.prev_kv }),
-      answer: (answer) => this.#respond(answer),
-      giveUp: () => {
-        if (this.#isOver) return;
+      respond: (body) => this.#respond(body),
+      abortStream: () => {
+        if (this.#isClosed) return;
         this.onClosed();
         this.#responses.end(status('stopped'));
       },
@@ -100,7 +100,7 @@ class WatchStream implements StreamListener<WatchRequest>, WatchSink {
     this.#watches.set(id, watch);
     if (request.start_revision !== 0) watch.begin(Math.max(1, kvdRevision(request.start_revision)));
     else if (this.#caller.ports.replica.status().leader !== 0) watch.begin(0);
-    else watch.beginHere();
+    else watch.beginAtLocalRevision();
   }
 
   /** Returns the reason for rejecting a watch, in etcd's wording, or null. */
@@ -112,26 +112,26 @@ class WatchStream implements StreamListener<WatchRequest>, WatchSink {
       : null;
   }
 
-  #freeId(): number {
+  #allocateId(): number {
     while (this.#watches.has(this.#nextId)) this.#nextId += 1;
     this.#nextId += 1;
     return this.#nextId - 1;
   }
 
-  #open(watch: Watch, request: KvdRequest): void {
-    if (this.#isOver) return;
-    this.#byInternalId.delete(watch.inner);
+  #open(watch: EtcdWatch, request: KvdRequest): void {
+    if (this.#isClosed) return;
+    this.#byInternalId.delete(watch.internalId);
     this.#lastInternalId += 1;
-    watch.inner = this.#lastInternalId;
-    this.#byInternalId.set(watch.inner, watch);
+    watch.internalId = this.#lastInternalId;
+    this.#byInternalId.set(watch.internalId, watch);
     this.#caller.ports.onWatch(this.token, this.#caller.remoteAddress, request);
-    this.#caller.ports.replica.watch(this, watch.inner, request);
+    this.#caller.ports.replica.watch(this, watch.internalId, request);
   }
 
-  #respond({ revision, ...answer }: WatchResponseBody): void {
-    if (this.#isOver) return;
+  #respond({ revision, ...body }: WatchResponseBody): void {
+    if (this.#isClosed) return;
     const { headers } = this.#caller;
-    this.#responses.send({ header: revision === null ? headers.now() : headers.at(revision), ...answer });
+    this.#responses.send({ header: revision === null ? headers.now() : headers.at(revision), ...body });
   }
 
   #cancel(id: number): void {
@@ -139,13 +139,13 @@ class WatchStream implements StreamListener<WatchRequest>, WatchSink {
     if (watch === undefined) return;
     watch.cancel();
     this.#forget(id, watch);
-    this.#caller.ports.replica.unwatch(this, watch.inner);
+    this.#caller.ports.replica.unwatch(this, watch.internalId);
     this.#respond({ revision: null, watch_id: id, canceled: true });
   }
 
-  #forget(id: number, watch: Watch): void {
+  #forget(id: number, watch: EtcdWatch): void {
     this.#watches.delete(id);
-    this.#byInternalId.delete(watch.inner);
+    this.#byInternalId.delete(watch.internalId);
   }
 
   /**
@@ -154,13 +154,13 @@ class WatchStream implements StreamListener<WatchRequest>, WatchSink {
    */
   #sendProgress(): void {
     const watches = [...this.#watches.values()];
-    const isWhole = watches.every((watch) => watch.isWhole);
-    const revision = isWhole ? this.#caller.ports.replica.watchedThrough(this) : null;
-    clearTimeout(this.#progress);
+    const isFlushed = watches.every((watch) => watch.isFlushed);
+    const revision = isFlushed ? this.#caller.ports.replica.deliveredThrough(this) : null;
+    clearTimeout(this.#progressTimer);
     if (revision !== null && watches.every((watch) => watch.hasStartedBy(revision)))
       this.#respond({ revision, watch_id: NO_WATCH });
     // The replica sends no notification when a watch catches up without events, so poll.
-    else if (!this.#isOver) this.#progress = setTimeout(() => this.#sendProgress(), PROGRESS_MS);
+    else if (!this.#isClosed) this.#progressTimer = setTimeout(() => this.#sendProgress(), PROGRESS_MS);
   }
 }
 
@@ -170,6 +170,6 @@ export const WATCHES = [
     '/v3/watch',
     WatchRequest,
     WatchResponse,
-    (caller, answers) => new WatchStream(caller, answers),
+    (caller, responses) => new EtcdWatchStream(caller, responses),
   ),
 ];

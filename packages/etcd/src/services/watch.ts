@@ -22,16 +22,16 @@ export interface WatchResponseBody extends Omit<DraftOf<typeof WatchResponse>, '
 export interface WatchOwner {
   /** Subscribes to the replica's events from this revision on. 0 means from now on. */
   open(fromRevision: Revision): void;
-  answer(answer: WatchResponseBody): void;
+  respond(body: WatchResponseBody): void;
   /** Ends the stream because this replica cannot continue, though another one can. */
-  giveUp(): void;
+  abortStream(): void;
   /** The watch is over. */
   close(): void;
 }
 
-export class Watch {
+export class EtcdWatch {
   /** The internal id of the watch at the replica. */
-  inner = 0;
+  internalId = 0;
   readonly #id: number;
   readonly #request: WatchCreateRequest;
   readonly #caller: Caller;
@@ -41,10 +41,10 @@ export class Watch {
   /** True while the watch is registered with the replica. */
   #isOpen = false;
   /** True once the watch has been canceled, by the client or by the server. */
-  #isOver = false;
+  #isCanceled = false;
   /** The buffered events of a revision that has not arrived completely yet, and that revision. */
-  #held: EventDraft[] = [];
-  #heldRevision: Revision = 0;
+  #bufferedEvents: EventDraft[] = [];
+  #bufferedRevision: Revision = 0;
   /** True if a fragment has been sent and the last fragment of its revision has not. */
   #isFragmenting = false;
 
@@ -56,15 +56,15 @@ export class Watch {
   }
 
   /** True if everything that has arrived has been sent. */
-  get isWhole(): boolean {
-    return this.#isOpen && this.#held.length === 0 && !this.#isFragmenting;
+  get isFlushed(): boolean {
+    return this.#isOpen && this.#bufferedEvents.length === 0 && !this.#isFragmenting;
   }
 
   /**
    * True if the client requested revision 1. In etcd that is the empty store, which counts as compacted as soon as
    * anything is.
    */
-  get #isFromTheStart(): boolean {
+  get #startsAtRevisionOne(): boolean {
     return this.#request.start_revision === 1 && this.#fromRevision === 1;
   }
 
@@ -82,14 +82,14 @@ export class Watch {
   }
 
   /** Begins after the revision that this replica has reached, as etcd always does. */
-  beginHere(): void {
+  beginAtLocalRevision(): void {
     this.begin(this.#caller.ports.replica.status().revision + 1);
   }
 
   /** Cancels the watch at the client's request, which may arrive before the watch has started. */
   cancel(): void {
     this.#sendCreated(null);
-    this.#isOver = true;
+    this.#isCanceled = true;
   }
 
   onMessage(message: WatchMessage): void {
@@ -110,25 +110,26 @@ export class Watch {
   #sendCreated(revision: Revision | null): void {
     if (this.#isCreated) return;
     this.#isCreated = true;
-    this.#owner.answer({ revision, watch_id: this.#id, created: true });
+    this.#owner.respond({ revision, watch_id: this.#id, created: true });
   }
 
   /** A revision is sent in one response, unless the client accepts fragments. */
   #onEvents({ events, revision, more }: WatchMessageOf<'events'>): void {
     const { filters, fragment } = this.#request;
     for (const event of events)
-      if (!filters.includes(event.type === 'put' ? EVENT.put : EVENT.delete)) this.#held.push(eventOf(event));
-    this.#heldRevision = revision;
+      if (!filters.includes(event.type === 'put' ? EVENT.put : EVENT.delete))
+        this.#bufferedEvents.push(eventOf(event));
+    this.#bufferedRevision = revision;
     if (!more || fragment) this.#flush(more);
   }
 
   #flush(more: boolean): void {
     // Clients put fragments together until the last one, which may be empty after the filters.
-    if (this.#held.length === 0 && (more || !this.#isFragmenting)) return;
-    const events = this.#held;
-    this.#held = [];
+    if (this.#bufferedEvents.length === 0 && (more || !this.#isFragmenting)) return;
+    const events = this.#bufferedEvents;
+    this.#bufferedEvents = [];
     this.#isFragmenting = more;
-    this.#owner.answer({ revision: this.#heldRevision, watch_id: this.#id, events, fragment: more });
+    this.#owner.respond({ revision: this.#bufferedRevision, watch_id: this.#id, events, fragment: more });
   }
 
   /**
@@ -136,12 +137,12 @@ export class Watch {
    * complete.
    */
   #onProgress({ revision, behind }: WatchMessageOf<'progress'>): void {
-    if (this.#held.length > 0 || this.#isFragmenting) {
-      if (revision >= this.#heldRevision) this.#flush(false);
+    if (this.#bufferedEvents.length > 0 || this.#isFragmenting) {
+      if (revision >= this.#bufferedRevision) this.#flush(false);
     } else if (this.#request.progress_notify && !behind) {
       // For a watch that starts in the future, the replica names a revision that it has not reached.
-      const reached = this.#caller.ports.replica.status().revision;
-      if (revision <= reached) this.#owner.answer({ revision, watch_id: this.#id });
+      const appliedRevision = this.#caller.ports.replica.status().revision;
+      if (revision <= appliedRevision) this.#owner.respond({ revision, watch_id: this.#id });
     }
   }
 
@@ -151,7 +152,7 @@ export class Watch {
     this.#isOpen = false;
     switch (code) {
       case 'KVD_COMPACTED':
-        if (isFirst && resumeRevision === this.#fromRevision + 1 && !this.#isFromTheStart)
+        if (isFirst && resumeRevision === this.#fromRevision + 1 && !this.#startsAtRevisionOne)
           return void this.#beginWithCompacted();
         return this.#sendCompacted(resumeRevision - 1);
       case 'KVD_FORBIDDEN':
@@ -161,8 +162,8 @@ export class Watch {
         return this.#sendCanceled(statusOf(ending, this.#caller.token).message);
       default:
         // There was no leader to determine the current revision, so start from the local one.
-        if (isFirst && this.#fromRevision === 0) return this.beginHere();
-        return this.#owner.giveUp();
+        if (isFirst && this.#fromRevision === 0) return this.beginAtLocalRevision();
+        return this.#owner.abortStream();
     }
   }
 
@@ -171,16 +172,16 @@ export class Watch {
     const revision = this.#fromRevision;
     try {
       const events = await replayCompactRevision(this.#caller, this.#request, revision);
-      if (this.#isOver) return;
+      if (this.#isCanceled) return;
       this.#sendCreated(null);
       this.#onEvents({ type: 'events', previous: revision - 1, revision, more: false, events });
       this.begin(revision + 1);
     } catch (error) {
-      if (this.#isOver) return;
+      if (this.#isCanceled) return;
       // Clients retry at the reported revision, so it has to be the next one: this one would be rejected again.
       if (isStatus(error, 'compacted')) this.#sendCompacted(revision + 1);
       else if (error instanceof StatusError && error.refusal !== null) this.#sendCanceled(error.message);
-      else this.#owner.giveUp();
+      else this.#owner.abortStream();
     }
   }
 
@@ -189,19 +190,19 @@ export class Watch {
     this.#sendCreated(null);
     this.#end();
     const compact_revision = etcdRevision(oldest);
-    this.#owner.answer({ revision: null, watch_id: this.#id, canceled: true, compact_revision });
+    this.#owner.respond({ revision: null, watch_id: this.#id, canceled: true, compact_revision });
   }
 
   #end(): void {
-    this.#isOver = true;
+    this.#isCanceled = true;
     this.#owner.close();
   }
 
   #sendCanceled(cancel_reason: string): void {
     this.#end();
-    const answer = { revision: null, canceled: true, cancel_reason } as const;
-    if (this.#isCreated) this.#owner.answer({ ...answer, watch_id: this.#id });
-    else this.#owner.answer({ ...answer, watch_id: -1, created: true });
+    const body = { revision: null, canceled: true, cancel_reason } as const;
+    if (this.#isCreated) this.#owner.respond({ ...body, watch_id: this.#id });
+    else this.#owner.respond({ ...body, watch_id: -1, created: true });
   }
 }
 

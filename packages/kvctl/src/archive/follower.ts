@@ -13,18 +13,18 @@ import type {
 } from '@kvd/recovery';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fetchBytes } from '../backup/fetch-bytes.js';
-import type { Store } from '../backup/with-recovery.js';
-import { reasonOf, refused, unavailable } from '../errors.js';
+import type { RecoveryModule } from '../backup/with-recovery.js';
+import { fsErrorReason, refused, unavailable } from '../errors.js';
 import type { ClusterAccess } from '../replicas.js';
 import { LogWriter } from './log-writer.js';
 import type { ArchiveMetrics } from './metrics-port.js';
-import { type Source, Sources } from './sources.js';
+import { type Source, SourceSelector } from './sources.js';
 
 /**
  * Idle timeout. If a replica sends nothing for this long, not even a `complete` item, the follower switches to another
  * replica.
  */
-const SILENT_MS = 20_000;
+const IDLE_TIMEOUT_MS = 20_000;
 const RETRY_MS = 1_000;
 const MAINTENANCE_INTERVAL_MS = 60_000;
 /**
@@ -35,26 +35,26 @@ const GAP_TIMEOUT_MS = 20_000;
 /** A log of this size is replayed within a minute or two. */
 const LOG_BYTES_MIN = 128 * 1024 * 1024;
 /** Interval between attempts to take a base snapshot. */
-const BASE_PAUSE_MS = 30_000;
+const BASE_RETRY_MS = 30_000;
 /** How often to check whether the archived log has reached a new base snapshot. */
 const BASE_POLL_MS = 100;
 
-const OLD = 'the replica runs a kvd release older than 0.3.0, which does not support archiving';
+const RELEASE_TOO_OLD = 'the replica runs a kvd release older than 0.3.0, which does not support archiving';
 
-export type ReportArchiveEvent = (event: string, fields: JsonFields, words: string) => Promise<void>;
+export type ReportArchiveEvent = (event: string, fields: JsonFields, message: string) => Promise<void>;
 
 export interface FollowerOptions extends ClusterAccess {
   readonly signal: AbortSignal;
-  readonly tell: ReportArchiveEvent;
+  readonly report: ReportArchiveEvent;
   /** Retention period: recovery points older than this may be deleted. */
   readonly keepMs: number;
 }
 
 export class ArchiveFollower {
-  readonly #store: Store;
-  readonly #folder: ArchiveDirectory;
+  readonly #recovery: RecoveryModule;
+  readonly #directory: ArchiveDirectory;
   readonly #options: FollowerOptions;
-  readonly #sources: Sources;
+  readonly #sources: SourceSelector;
   readonly #log: LogWriter;
   /** The latest base snapshot of the current stretch (a range of the log without gaps). */
   #base: BaseBackup | null;
@@ -62,49 +62,56 @@ export class ArchiveFollower {
   /** The earliest time for the next attempt to take a base snapshot. */
   #nextBaseMs = 0;
   #clusterId: string;
-  #trouble = '';
+  #lastWaitReason = '';
   /** True if the `following` event has been reported since the last failure. */
   #isFollowing = false;
   #gaps = 0;
-  #cutSinceMs: number | null = null;
+  #truncatedSinceMs: number | null = null;
   /** The time since which the current stretch has had no base snapshot, and so nothing to restore. */
-  #withoutBaseMs = Date.now();
-  #keepingUp: Promise<void> | null = null;
-  #keptUpMs = Number.NEGATIVE_INFINITY;
+  #withoutBaseSinceMs = Date.now();
+  #maintenance: Promise<void> | null = null;
+  #lastMaintenanceMs = Number.NEGATIVE_INFINITY;
 
   private constructor(
-    store: Store,
-    folder: ArchiveDirectory,
+    recovery: RecoveryModule,
+    directory: ArchiveDirectory,
     options: FollowerOptions,
     clusterId: string,
     stretch: RecoveryWindow | null,
     progress: ArchiveProgress | null,
   ) {
-    this.#store = store;
-    this.#folder = folder;
+    this.#recovery = recovery;
+    this.#directory = directory;
     this.#options = options;
-    this.#sources = new Sources(options);
+    this.#sources = new SourceSelector(options);
     this.#clusterId = clusterId;
-    this.#log = new LogWriter(store, folder, stretch, progress);
+    this.#log = new LogWriter(recovery, directory, stretch, progress);
     this.#base = stretch?.bases.at(-1) ?? null;
   }
 
   /** Reads the current state of the archive. The caller must hold the lock. */
   static async open(
-    store: Store,
-    folder: ArchiveDirectory,
+    recovery: RecoveryModule,
+    directory: ArchiveDirectory,
     options: FollowerOptions,
   ): Promise<ArchiveFollower> {
-    await folder.tidy();
-    const clusterId = (await folder.clusterId()) ?? '';
-    const last = clusterId === '' ? undefined : (await store.readArchive(folder)).stretches.at(-1);
-    return new ArchiveFollower(store, folder, options, clusterId, last ?? null, await folder.progress());
+    await directory.removeUnfinished();
+    const clusterId = (await directory.clusterId()) ?? '';
+    const last = clusterId === '' ? undefined : (await recovery.readArchive(directory)).windows.at(-1);
+    return new ArchiveFollower(
+      recovery,
+      directory,
+      options,
+      clusterId,
+      last ?? null,
+      await directory.readProgress(),
+    );
   }
 
-  get facts(): ArchiveMetrics {
+  get metrics(): ArchiveMetrics {
     const { progress } = this.#log;
     const last = this.#base;
-    const newestMs = last === null ? this.#withoutBaseMs : (progress?.completeMs ?? last.wallMs);
+    const newestMs = last === null ? this.#withoutBaseSinceMs : (progress?.completeMs ?? last.wallMs);
     return {
       behindMs: Math.max(0, Date.now() - newestMs),
       revision: progress?.revision ?? 0,
@@ -120,53 +127,55 @@ export class ArchiveFollower {
   async run(): Promise<void> {
     const { signal } = this.#options;
     while (!signal.aborted) {
-      const found = await this.#sources.find(this.#log.next, this.#clusterId);
+      const selection = await this.#sources.find(this.#log.nextSlot, this.#clusterId);
       if (signal.aborted) break;
-      if (found.type === 'nobody') await this.#wait(found.reason);
+      if (selection.type === 'nobody') await this.#wait(selection.reason);
       else {
-        await this.#checkCluster(found.source);
-        if (found.type === 'cut') {
-          this.#cutSinceMs ??= performance.now();
-          if (found.missing.length > 0 && performance.now() - this.#cutSinceMs < GAP_TIMEOUT_MS) {
-            await this.#wait(`only ${found.missing.join(', ')} may still have slot ${this.#log.next}`);
+        await this.#checkCluster(selection.source);
+        if (selection.type === 'cut') {
+          this.#truncatedSinceMs ??= performance.now();
+          if (selection.missing.length > 0 && performance.now() - this.#truncatedSinceMs < GAP_TIMEOUT_MS) {
+            await this.#wait(
+              `only ${selection.missing.join(', ')} may still have slot ${this.#log.nextSlot}`,
+            );
             continue;
           }
-          await this.#leaveGap(found.missing);
+          await this.#recordGap(selection.missing);
         }
-        this.#cutSinceMs = null;
-        await this.#follow(found.source);
+        this.#truncatedSinceMs = null;
+        await this.#follow(selection.source);
       }
     }
-    await this.#keepingUp;
-    await this.#log.save();
+    await this.#maintenance;
+    await this.#log.flush();
   }
 
   async #checkCluster({ address, clusterId }: Source): Promise<void> {
     if (this.#clusterId === '') {
-      await this.#folder.found(clusterId);
+      await this.#directory.initialize(clusterId);
       this.#clusterId = clusterId;
     }
     if (this.#clusterId !== clusterId)
       throw refused(
-        `${this.#folder.path} is an archive of cluster ${this.#clusterId}, but ${address} belongs to ${clusterId}: use another directory`,
+        `${this.#directory.path} is an archive of cluster ${this.#clusterId}, but ${address} belongs to ${clusterId}: use another directory`,
       );
   }
 
   /**
    * Records a gap in the log. `silent` lists the replicas that did not respond and may still have the missing slots.
    */
-  async #leaveGap(silent: readonly string[]): Promise<void> {
-    const { next } = this.#log;
-    this.#log.next = null;
+  async #recordGap(silent: readonly string[]): Promise<void> {
+    const { nextSlot } = this.#log;
+    this.#log.nextSlot = null;
     this.#gaps += 1;
-    this.#withoutBaseMs = Date.now();
+    this.#withoutBaseSinceMs = Date.now();
     this.#forgetBase();
-    const who =
+    const cause =
       silent.length === 0
-        ? `no replica has slot ${next} any more`
-        : `the reachable replicas no longer have slot ${next}, and ${silent.join(', ')} did not respond for ${GAP_TIMEOUT_MS / 1_000} s`;
-    const words = `GAP: ${who}. Changes from there to the next base snapshot cannot be restored`;
-    await this.#options.tell('gap', { slot: next, silent }, words);
+        ? `no replica has slot ${nextSlot} any more`
+        : `the reachable replicas no longer have slot ${nextSlot}, and ${silent.join(', ')} did not respond for ${GAP_TIMEOUT_MS / 1_000} s`;
+    const message = `GAP: ${cause}. Changes from there to the next base snapshot cannot be restored`;
+    await this.#options.report('gap', { slot: nextSlot, silent }, message);
   }
 
   /** Streams the log of a replica until the stream ends or the replica appears to be partitioned. */
@@ -174,18 +183,18 @@ export class ArchiveFollower {
     const { timeoutMs, tls, signal } = this.#options;
     const silent = new AbortController();
     const onSilence = (): void =>
-      silent.abort(new Error(`no contact with the other replicas for ${SILENT_MS} ms`));
-    const timer = setTimeout(onSilence, SILENT_MS);
-    const { next } = this.#log;
-    const target = `/v1/log?reader=${await this.#folder.name()}${next === null ? '' : `&from=${next}`}`;
+      silent.abort(new Error(`no contact with the other replicas for ${IDLE_TIMEOUT_MS} ms`));
+    const timer = setTimeout(onSilence, IDLE_TIMEOUT_MS);
+    const { nextSlot } = this.#log;
+    const target = `/v1/log?reader=${await this.#directory.name()}${nextSlot === null ? '' : `&from=${nextSlot}`}`;
     const options = { timeoutMs, tls, signal: AbortSignal.any([signal, silent.signal]) };
-    const decoder = new this.#store.LogDecoder();
+    const decoder = new this.#recovery.LogDecoder();
     let version = '';
     try {
       for await (const bytes of fetchBytes(source.address, target, options)) {
         timer.refresh();
         for (const read of decoder.push(bytes)) {
-          await this.#log.take(read);
+          await this.#log.consume(read);
           if (read.item.type === 'origin') version = read.item.version;
           if (read.item.type === 'complete') await this.#onComplete(source, version);
         }
@@ -194,12 +203,14 @@ export class ArchiveFollower {
     } catch (error) {
       if (signal.aborted) return;
       // Buffered entries stay in memory. Nothing more is read until the disk has free space.
-      if (isDiskError(error)) return await this.#wait(`${this.#folder.path}: ${reasonOf(error)}`);
-      this.#sources.failed(source.address);
+      if (isDiskError(error)) return await this.#wait(`${this.#directory.path}: ${fsErrorReason(error)}`);
+      this.#sources.recordFailure(source.address);
       // Flush now: the cluster may be lost, and this process may be next.
-      await this.#log.save().catch(() => undefined);
-      const isOld = error instanceof KvdError && error.code === 'KVD_NOT_FOUND';
-      const why = isOld ? OLD : reasonOf(silent.signal.aborted ? silent.signal.reason : error);
+      await this.#log.flush().catch(() => undefined);
+      const isReleaseTooOld = error instanceof KvdError && error.code === 'KVD_NOT_FOUND';
+      const why = isReleaseTooOld
+        ? RELEASE_TOO_OLD
+        : fsErrorReason(silent.signal.aborted ? silent.signal.reason : error);
       await this.#wait(why.startsWith(source.address) ? why : `${source.address}: ${why}`);
     } finally {
       clearTimeout(timer);
@@ -211,35 +222,39 @@ export class ArchiveFollower {
       const { address } = source;
       const { revision = 0 } = this.#log.progress ?? {};
       const from = revision === 0 ? '' : ` from revision ${revision}`;
-      await this.#options.tell('following', { address, revision }, `following ${address}${from}`);
+      await this.#options.report('following', { address, revision }, `following ${address}${from}`);
     }
     this.#isFollowing = true;
-    this.#trouble = '';
-    const why = whyNewBase(this.#base, version, this.#log.bytes);
+    this.#lastWaitReason = '';
+    const why = newBaseReason(this.#base, version, this.#log.bytes);
     if (why !== '' && !this.#isTakingBase && performance.now() >= this.#nextBaseMs)
       void this.#takeBase(source, why);
-    if (this.#keepingUp === null && performance.now() - this.#keptUpMs >= MAINTENANCE_INTERVAL_MS)
-      this.#keepingUp = this.#keepUp();
+    if (this.#maintenance === null && performance.now() - this.#lastMaintenanceMs >= MAINTENANCE_INTERVAL_MS)
+      this.#maintenance = this.#maintain();
   }
 
-  async #keepUp(): Promise<void> {
-    const { keepMs, tell } = this.#options;
+  async #maintain(): Promise<void> {
+    const { keepMs, report } = this.#options;
     try {
       const { savedThrough } = this.#log;
-      const slot = await this.#store.maintainArchive(this.#folder, keepMs);
+      const slot = await this.#recovery.maintainArchive(this.#directory, keepMs);
       if (slot < savedThrough && this.#base !== null) {
         this.#forgetBase();
-        await tell(
+        await report(
           'missing',
           { slot },
           `archive files are missing after slot ${slot}: a new base snapshot is needed`,
         );
       }
     } catch (error) {
-      await tell('trouble', { reason: reasonOf(error) }, `archive maintenance failed: ${reasonOf(error)}`);
+      await report(
+        'trouble',
+        { reason: fsErrorReason(error) },
+        `archive maintenance failed: ${fsErrorReason(error)}`,
+      );
     }
-    this.#keptUpMs = performance.now();
-    this.#keepingUp = null;
+    this.#lastMaintenanceMs = performance.now();
+    this.#maintenance = null;
   }
 
   #forgetBase(): void {
@@ -249,13 +264,13 @@ export class ArchiveFollower {
 
   /** Takes a new base snapshot while log streaming continues. */
   async #takeBase({ address }: Source, why: string): Promise<void> {
-    const { signal, tell } = this.#options;
-    const [store, log] = [this.#store, this.#log];
+    const { signal, report } = this.#options;
+    const [recovery, log] = [this.#recovery, this.#log];
     this.#isTakingBase = true;
-    const decoder = new store.BackupDecoder();
+    const decoder = new recovery.BackupDecoder();
     let file: ArchiveFile | undefined;
     try {
-      file = await this.#folder.begin('base');
+      file = await this.#directory.createFile('base');
       for await (const bytes of fetchBytes(address, '/v1/snapshot?archive=true', this.#options)) {
         decoder.push(bytes);
         await file.write(bytes);
@@ -263,31 +278,33 @@ export class ArchiveFollower {
       const { appliedThrough: slot } = decoder.finish().header.head;
       // Wait until the archived log reaches the snapshot. A snapshot beyond the end of the log would look like a gap.
       while (log.savedThrough < slot) await sleep(BASE_POLL_MS, undefined, { signal });
-      if (slot + 1 < log.first) throw unavailable('the log restarted after a gap in the meantime');
-      const name = store.baseName(slot);
+      if (slot + 1 < log.firstSlot) throw unavailable('the log restarted after a gap in the meantime');
+      const name = recovery.baseName(slot);
       await file.commit(name);
-      this.#base = await store.readBase(this.#folder, { name, slot });
+      this.#base = await recovery.readBase(this.#directory, { name, slot });
       log.bytes = 0;
       const { revision, bytes } = this.#base;
-      await tell(
+      await report(
         'base',
         { slot, revision, bytes, why },
         `new base snapshot at revision ${revision}, ${bytes} bytes: ${why}`,
       );
     } catch (error) {
-      await file?.drop().catch(() => undefined);
-      const reason = isDiskError(error) ? `${this.#folder.path}: ${reasonOf(error)}` : reasonOf(error);
-      if (!signal.aborted) await tell('no-base', { reason }, `cannot take a base snapshot: ${reason}`);
+      await file?.discard().catch(() => undefined);
+      const reason = isDiskError(error)
+        ? `${this.#directory.path}: ${fsErrorReason(error)}`
+        : fsErrorReason(error);
+      if (!signal.aborted) await report('no-base', { reason }, `cannot take a base snapshot: ${reason}`);
     } finally {
       this.#isTakingBase = false;
-      this.#nextBaseMs = performance.now() + BASE_PAUSE_MS;
+      this.#nextBaseMs = performance.now() + BASE_RETRY_MS;
     }
   }
 
   async #wait(reason: string): Promise<void> {
-    const { signal, tell } = this.#options;
-    if (reason !== this.#trouble) await tell('waiting', { reason }, `waiting: ${reason}`);
-    this.#trouble = reason;
+    const { signal, report } = this.#options;
+    if (reason !== this.#lastWaitReason) await report('waiting', { reason }, `waiting: ${reason}`);
+    this.#lastWaitReason = reason;
     this.#isFollowing = false;
     await sleep(RETRY_MS, undefined, { signal }).catch(() => undefined);
   }
@@ -302,7 +319,7 @@ function isDiskError(error: unknown): boolean {
  * Returns the reason that a new base snapshot is needed, or '' if none is. `version` is the replica's version;
  * `logBytes` is the size of the log since the last snapshot.
  */
-function whyNewBase(last: BaseBackup | null, version: string, logBytes: number): string {
+function newBaseReason(last: BaseBackup | null, version: string, logBytes: number): string {
   if (last === null) return 'the archived log starts here';
   // A release with a bug fix may compute a different state from the same log.
   if (last.version !== version) return `the kvd version changed from ${last.version} to ${version}`;

@@ -6,7 +6,7 @@ import type {
   RecoveryWindow,
   SegmentBuilder,
 } from '@kvd/recovery';
-import type { Store } from '../backup/with-recovery.js';
+import type { RecoveryModule } from '../backup/with-recovery.js';
 
 /** How often a part is written. This bounds how much of the latest changes can be missing from the archive. */
 const PART_MS = 3_000;
@@ -16,9 +16,9 @@ const PART_BYTES = 16 * 1024 * 1024;
 
 export class LogWriter {
   /** The next expected slot. Null if any slot is acceptable because a new stretch begins. */
-  next: number | null;
+  nextSlot: number | null;
   /** The first slot of the current stretch. */
-  first: number;
+  firstSlot: number;
   /** The last slot written to the archive's disk. */
   savedThrough = 0;
   /** Everything chosen up to this point is on the archive's disk. */
@@ -28,60 +28,60 @@ export class LogWriter {
   #part: SegmentBuilder | null = null;
   #partSinceMs = 0;
   /** True if the state hash after the last entry is known. */
-  #isMarked = false;
+  #hasStateHash = false;
   #completeMs = 0;
   #revision = 0;
 
   constructor(
-    private readonly store: Store,
-    private readonly folder: ArchiveDirectory,
+    private readonly recovery: RecoveryModule,
+    private readonly directory: ArchiveDirectory,
     /** The last stretch of the archive, or null for a new archive. */
     stretch: RecoveryWindow | null,
     progress: ArchiveProgress | null,
   ) {
-    this.next = stretch === null ? null : stretch.lastSlot + 1;
+    this.nextSlot = stretch === null ? null : stretch.lastSlot + 1;
     this.savedThrough = stretch?.lastSlot ?? 0;
     const base = stretch?.bases.at(-1)?.slot ?? 0;
-    this.first = stretch?.parts[0]?.first ?? base + 1;
-    const since = stretch?.parts.filter(({ last }) => last > base) ?? [];
+    this.firstSlot = stretch?.segments[0]?.first ?? base + 1;
+    const since = stretch?.segments.filter(({ last }) => last > base) ?? [];
     this.bytes = since.reduce((sum, { bytes }) => sum + bytes, 0);
     this.progress = progress;
   }
 
   /** Consumes one item of a replica's log stream. Resolves when the writer is ready for more (backpressure). */
-  async take(read: DecodedLogItem): Promise<void> {
-    const { item } = read;
+  async consume(decoded: DecodedLogItem): Promise<void> {
+    const { item } = decoded;
     switch (item.type) {
       case 'origin':
-        await this.save();
-        this.#part = new this.store.SegmentBuilder(read.bytes);
-        if (this.next === null) {
-          this.next = item.firstSlot;
-          this.first = item.firstSlot;
+        await this.flush();
+        this.#part = new this.recovery.SegmentBuilder(decoded.bytes);
+        if (this.nextSlot === null) {
+          this.nextSlot = item.firstSlot;
+          this.firstSlot = item.firstSlot;
           this.savedThrough = item.firstSlot - 1;
         }
-        if (item.firstSlot !== this.next)
-          throw new Error(`requested slot ${this.next}, but the stream starts at ${item.firstSlot}`);
+        if (item.firstSlot !== this.nextSlot)
+          throw new Error(`requested slot ${this.nextSlot}, but the stream starts at ${item.firstSlot}`);
         return;
       case 'entry':
-        if (item.slot !== this.next) throw new Error(`expected slot ${this.next}, got ${item.slot}`);
+        if (item.slot !== this.nextSlot) throw new Error(`expected slot ${this.nextSlot}, got ${item.slot}`);
         if (this.#part?.isEmpty === true) this.#partSinceMs = performance.now();
-        this.#part?.add(read);
-        this.#isMarked = false;
-        this.next += 1;
-        if ((this.#part?.bytes ?? 0) >= PART_BYTES) await this.save();
+        this.#part?.add(decoded);
+        this.#hasStateHash = false;
+        this.nextSlot += 1;
+        if ((this.#part?.bytes ?? 0) >= PART_BYTES) await this.flush();
         return;
       case 'state':
         this.#revision = item.revision;
-        this.#part?.add(read);
-        this.#isMarked = true;
-        if (performance.now() - this.#partSinceMs >= PART_MS) await this.save();
+        this.#part?.add(decoded);
+        this.#hasStateHash = true;
+        if (performance.now() - this.#partSinceMs >= PART_MS) await this.flush();
         return;
       case 'complete':
         this.#completeMs = Date.now() - item.agoMs;
-        if (this.#part?.isEmpty === true) await this.#note();
-        else if (performance.now() - this.#partSinceMs >= (this.#isMarked ? PART_MS : PART_MS_MAX))
-          await this.save();
+        if (this.#part?.isEmpty === true) await this.#recordProgress();
+        else if (performance.now() - this.#partSinceMs >= (this.#hasStateHash ? PART_MS : PART_MS_MAX))
+          await this.flush();
         return;
       case 'end':
         throw new Error('unexpected end-of-file marker in the log stream');
@@ -89,19 +89,19 @@ export class LogWriter {
   }
 
   /** Flushes the buffered entries. */
-  async save(): Promise<void> {
+  async flush(): Promise<void> {
     const part = this.#part;
     if (part === null || part.isEmpty) return;
-    await part.write(this.folder, this.#completeMs);
+    await part.write(this.directory, this.#completeMs);
     this.#part = part.next();
     this.savedThrough = part.last;
     this.bytes += part.bytes;
-    await this.#note();
+    await this.#recordProgress();
   }
 
-  async #note(): Promise<void> {
+  async #recordProgress(): Promise<void> {
     if (this.#completeMs === 0) return;
     this.progress = { completeMs: this.#completeMs, revision: this.#revision, slot: this.savedThrough };
-    await this.folder.noteProgress(this.progress);
+    await this.directory.writeProgress(this.progress);
   }
 }

@@ -1,7 +1,7 @@
 /** Serves the archive's Prometheus metrics at GET /metrics on a dedicated port. */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
-import { reasonOf, usage } from '../errors.js';
+import { fsErrorReason, usage } from '../errors.js';
 
 export interface ArchiveMetrics {
   /** Archive lag: the age of the newest point in time that can be restored. */
@@ -22,31 +22,31 @@ export interface HostPort {
  * Parses `HOST:PORT`, or `PORT` for the loopback interface.
  * @throws CliError usage
  */
-export function parseMetricsAddress(given: string): HostPort {
-  const [, host = '127.0.0.1', digits = ''] = /^(?:\[?([^\s/[\]]+)\]?:)?(\d{1,5})$/.exec(given) ?? [];
+export function parseMetricsAddress(text: string): HostPort {
+  const [, host = '127.0.0.1', digits = ''] = /^(?:\[?([^\s/[\]]+)\]?:)?(\d{1,5})$/.exec(text) ?? [];
   const port = Number(digits);
   if (port >= 1 && port <= 65_535) return { host, port };
-  throw usage(`--metrics: expected PORT or HOST:PORT, got '${given}'`);
+  throw usage(`--metrics: expected PORT or HOST:PORT, got '${text}'`);
 }
 
 /**
  * Returns a function that closes the listener.
  * @throws CliError usage if the port cannot be bound
  */
-export async function serveMetrics(where: HostPort, read: () => ArchiveMetrics): Promise<() => void> {
+export async function serveMetrics(address: HostPort, read: () => ArchiveMetrics): Promise<() => void> {
   const server = createServer((request, response) => {
     request.resume();
     const isMetricsPath = request.url?.split('?', 1)[0] === '/metrics';
     response.writeHead(isMetricsPath ? 200 : 404, {
       'Content-Type': 'text/plain; version=0.0.4; charset=utf-8',
     });
-    response.end(isMetricsPath ? textOf(read()) : 'metrics are at /metrics\n');
+    response.end(isMetricsPath ? metricsText(read()) : 'metrics are at /metrics\n');
   });
   try {
-    server.listen(where);
+    server.listen(address);
     await once(server, 'listening');
   } catch (error) {
-    throw usage(`--metrics: cannot listen on ${where.host}:${where.port}: ${reasonOf(error)}`);
+    throw usage(`--metrics: cannot listen on ${address.host}:${address.port}: ${fsErrorReason(error)}`);
   }
   return () => {
     server.close();
@@ -54,7 +54,7 @@ export async function serveMetrics(where: HostPort, read: () => ArchiveMetrics):
   };
 }
 
-function textOf({ behindMs, revision, gaps, baseMs }: ArchiveMetrics): string {
+function metricsText({ behindMs, revision, gaps, baseMs }: ArchiveMetrics): string {
   const lines = [
     ['behind_seconds', 'gauge', 'Age of the latest point in time that can be restored', behindMs / 1_000],
     ['revision', 'gauge', 'The last revision in the archive', revision],

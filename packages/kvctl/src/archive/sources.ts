@@ -25,9 +25,9 @@ export type SourceSelection =
 /** A replica that failed is ranked last for this long. */
 const FAILURE_PENALTY_MS = 30_000;
 /** Tolerated lag: a few slots are always in flight. */
-const BEHIND_SLOTS = 1_000;
+const LAG_TOLERANCE_SLOTS = 1_000;
 
-export class Sources {
+export class SourceSelector {
   readonly #options: ClusterAccess;
   /** The last known members. They are contacted when none of the endpoints responds. */
   #members: readonly string[] = [];
@@ -37,7 +37,7 @@ export class Sources {
     this.#options = options;
   }
 
-  failed(address: string): void {
+  recordFailure(address: string): void {
     this.#failedMs.set(address, performance.now());
   }
 
@@ -47,25 +47,27 @@ export class Sources {
    */
   async find(slot: number | null, clusterId: string): Promise<SourceSelection> {
     const { endpoints, timeoutMs, tls } = this.#options;
-    const asked = [...new Set([...endpoints, ...this.#members])];
-    const reports = await fetchReplicaReports(asked, timeoutMs, Math.min(timeoutMs, 1_000), tls);
+    const addresses = [...new Set([...endpoints, ...this.#members])];
+    const reports = await fetchReplicaReports(addresses, timeoutMs, Math.min(timeoutMs, 1_000), tls);
     const reachable = reports.filter((report) => report.reachable);
     if (reachable.length > 0) this.#members = reports.map(({ address }) => address);
     const withState = reachable.filter(hasState);
-    const own = withState.filter((report) => clusterId === '' || textOf(report, 'clusterId') === clusterId);
-    const newest = Math.max(0, ...own.map((report) => numberOf(report, 'chosenThrough')));
+    const sameCluster = withState.filter(
+      (report) => clusterId === '' || textOf(report, 'clusterId') === clusterId,
+    );
+    const newest = Math.max(0, ...sameCluster.map((report) => numberOf(report, 'chosenThrough')));
     const rankOf = (report: ReplicaReport): number => this.#rank(report, newest);
-    const usable = (own.length > 0 ? own : withState).sort((a, b) => rankOf(a) - rankOf(b));
+    const usable = (sameCluster.length > 0 ? sameCluster : withState).sort((a, b) => rankOf(a) - rankOf(b));
     // A removed or lagging replica may not have truncated the slot only because it never had it.
     const reaches = (report: ReplicaReport): boolean =>
       slot === null || numberOf(report, 'chosenThrough') >= Math.min(slot, newest);
-    const whole = usable.filter(
+    const withSlot = usable.filter(
       (report) => slot === null || (firstSlotOf(report) <= slot && reaches(report)),
     );
-    const best = whole[0] ?? usable[0];
+    const best = withSlot[0] ?? usable[0];
     if (best === undefined) return { type: 'nobody', reason: reasonOf(reports) };
     const source = { address: best.address, clusterId: textOf(best, 'clusterId') };
-    if (whole.length > 0) return { type: 'source', source };
+    if (withSlot.length > 0) return { type: 'source', source };
     const missing = reports.filter((report) => !report.reachable).map(({ address }) => address);
     return { type: 'cut', source, missing };
   }
@@ -73,7 +75,7 @@ export class Sources {
   #rank(report: ReplicaReport, newest: number): number {
     const failedMs = this.#failedMs.get(report.address) ?? Number.NEGATIVE_INFINITY;
     const hasFailedRecently = performance.now() - failedMs < FAILURE_PENALTY_MS;
-    const isBehind = numberOf(report, 'chosenThrough') < newest - BEHIND_SLOTS;
+    const isBehind = numberOf(report, 'chosenThrough') < newest - LAG_TOLERANCE_SLOTS;
     const isReady = report.status['ready'] === true && !isBehind;
     return (hasFailedRecently ? 4 : 0) + (isReady ? 0 : 2) + (textOf(report, 'role') === 'leader' ? 1 : 0);
   }

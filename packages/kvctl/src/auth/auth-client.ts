@@ -4,9 +4,9 @@
  */
 import {
   type JsonFields,
-  OWNER_REQUEST_FILE,
-  type OwnerResponse,
-  type OwnerRequest,
+  ADMIN_RECOVERY_FILE,
+  type AdminRecoveryResponse,
+  type AdminRecoveryRequest,
   TOKEN_PREFIX,
   tokenHeaders,
   type TokenId,
@@ -14,10 +14,10 @@ import {
 import { randomBytes, randomUUID } from 'node:crypto';
 import { chownSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { reasonOf, refused, unavailable, usage } from '../errors.js';
+import { fsErrorReason, refused, unavailable, usage } from '../errors.js';
 import { fieldsIn, parseObject } from '../http.js';
 import { requestCluster, type ClusterAccess } from '../replicas.js';
-import { until } from '../stop.js';
+import { pollUntil } from '../stop.js';
 
 export function newToken(): string {
   return `${TOKEN_PREFIX}${randomBytes(32).toString('base64url')}`;
@@ -48,19 +48,19 @@ export function fetchAuthStatus(access: ClusterAccess, list = false, token = '')
  * @throws CliError usage, refused, unavailable
  */
 export async function recoverAdmin(dataDirectory: string, id: TokenId, timeoutMs: number): Promise<void> {
-  const file = path.join(dataDirectory, OWNER_REQUEST_FILE);
+  const file = path.join(dataDirectory, ADMIN_RECOVERY_FILE);
   try {
     const { uid, gid } = statSync(path.join(dataDirectory, 'identity.json'));
-    writeFileSync(file, JSON.stringify({ id } satisfies OwnerRequest), { mode: 0o600 });
+    writeFileSync(file, JSON.stringify({ id } satisfies AdminRecoveryRequest), { mode: 0o600 });
     // kvd may run as a user other than root.
     if (process.getuid?.() === 0) chownSync(file, uid, gid);
   } catch (error) {
-    throw usage(`${dataDirectory} is not the data directory of a replica: ${reasonOf(error)}`);
+    throw usage(`${dataDirectory} is not the data directory of a replica: ${fsErrorReason(error)}`);
   }
   // kvd writes its response into the file. An incomplete response parses as having no fields.
-  const answer = (): Partial<OwnerResponse> => fieldsIn(readFileSync(file, 'utf8'));
-  await until(timeoutMs, () => answer().refused !== undefined);
-  const reason = answer().refused;
+  const readResponse = (): Partial<AdminRecoveryResponse> => fieldsIn(readFileSync(file, 'utf8'));
+  await pollUntil(timeoutMs, () => readResponse().refused !== undefined);
+  const reason = readResponse().refused;
   rmSync(file, { force: true });
   if (reason === undefined)
     throw unavailable(

@@ -3,23 +3,23 @@
  * every user of the machine could read in the process list.
  */
 import { readFileSync } from 'node:fs';
-import { reasonOf, usage } from '../errors.js';
+import { fsErrorReason, usage } from '../errors.js';
 
 let currentToken = process.env.KVCTL_TOKEN?.trim() ?? '';
 
 /** @throws CliError usage: the file cannot be read, or is empty */
-export function takeTokenFrom(file: string): void {
+export function loadTokenFrom(file: string): void {
   let text: string;
   try {
     text = readFileSync(file, 'utf8').trim();
   } catch (error) {
-    throw usage(`--token-file: ${file}: ${reasonOf(error)}`);
+    throw usage(`--token-file: ${file}: ${fsErrorReason(error)}`);
   }
   if (!/^\S+$/.test(text)) throw usage(`--token-file: ${file} does not contain a token`);
   currentToken = text;
 }
 
 /** Returns the token, or an empty string if there is none. */
-export function ownToken(): string {
+export function getToken(): string {
   return currentToken;
 }

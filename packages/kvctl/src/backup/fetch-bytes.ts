@@ -1,10 +1,10 @@
 /** Streams a backup (GET /v1/snapshot) or the log (GET /v1/log) from a replica. */
 import { KvdError, type TlsDialler } from '@kvd/client';
-import { errorMessage, readErrorJson, whyNoKvd } from '@kvd/protocol';
+import { errorMessage, readErrorJson, describeWrongEndpoint } from '@kvd/protocol';
 import { once } from 'node:events';
 import type { IncomingMessage } from 'node:http';
 import { unavailable } from '../errors.js';
-import { bodyOf, fieldsIn, notKvd, openRequest } from '../http.js';
+import { bodyOf, fieldsIn, notKvdMessage, openRequest } from '../http.js';
 
 export interface FetchOptions {
   /** Time for the replica to catch up with the cluster. */
@@ -19,8 +19,8 @@ export interface FetchOptions {
  * The response may take this many times `timeoutMs` to start: the replica queries the leader, catches up, and waits for
  * its disk.
  */
-const BEGIN_FACTOR = 3;
-const BEGIN_GRACE_MS = 1_000;
+const RESPONSE_TIMEOUT_FACTOR = 3;
+const RESPONSE_GRACE_MS = 1_000;
 /** The transfer fails when the replica sends nothing for this long. */
 const STALL_MS = 30_000;
 const BYTES_TYPE = 'application/octet-stream';
@@ -34,32 +34,35 @@ export async function* fetchBytes(
   target: string,
   { timeoutMs, signal, tls }: FetchOptions,
 ): AsyncGenerator<Buffer> {
-  const beginMs = BEGIN_FACTOR * timeoutMs + BEGIN_GRACE_MS;
+  const responseTimeoutMs = RESPONSE_TIMEOUT_FACTOR * timeoutMs + RESPONSE_GRACE_MS;
   const request = openRequest(address, target, tls, {
     headers: { 'Kvd-Timeout-Ms': timeoutMs },
     signal,
-    timeout: beginMs,
+    timeout: responseTimeoutMs,
   });
-  let begun = false;
+  let hasResponse = false;
   let hasBytes = false;
   request.on('timeout', () => {
     request.destroy(
-      new Error(begun ? `no data received for ${STALL_MS} ms` : `no response within ${beginMs} ms`),
+      new Error(
+        hasResponse ? `no data received for ${STALL_MS} ms` : `no response within ${responseTimeoutMs} ms`,
+      ),
     );
   });
   request.end();
   try {
     const [response] = (await once(request, 'response')) as [IncomingMessage];
-    begun = true;
+    hasResponse = true;
     request.setTimeout(STALL_MS);
     if (response.statusCode !== 200) throw await refusalOf(response, address);
-    if (response.headers['content-type'] !== BYTES_TYPE) throw new Error(notKvd({ status: 200 }));
+    if (response.headers['content-type'] !== BYTES_TYPE) throw new Error(notKvdMessage({ status: 200 }));
     hasBytes = true;
     for await (const bytes of response) yield bytes as Buffer;
   } catch (error) {
     if (signal.aborted || error instanceof KvdError) throw error;
-    const why = error instanceof Error ? (whyNoKvd(error) ?? errorMessage(error)) : String(error);
-    throw unavailable(`${address}: ${hasBytes ? 'transfer interrupted: ' : ''}${why}`);
+    const reason =
+      error instanceof Error ? (describeWrongEndpoint(error) ?? errorMessage(error)) : String(error);
+    throw unavailable(`${address}: ${hasBytes ? 'transfer interrupted: ' : ''}${reason}`);
   } finally {
     request.destroy();
   }
@@ -69,5 +72,5 @@ async function refusalOf(response: IncomingMessage, address: string): Promise<Er
   const error = readErrorJson(fieldsIn(await bodyOf(response).catch(() => '')));
   if (error !== null) return new KvdError(error.code, `${address}: ${error.message}`, 'not-done');
   // The server is not kvd, or is too old to serve snapshots.
-  return new Error(notKvd({ status: response.statusCode ?? 0 }));
+  return new Error(notKvdMessage({ status: response.statusCode ?? 0 }));
 }

@@ -1,6 +1,6 @@
 /** The output that `kvctl snapshot restore` and `kvctl archive restore` share. */
 import type { JsonFields } from '@kvd/protocol';
-import type { SeededCluster } from '@kvd/recovery';
+import type { BootstrappedCluster } from '@kvd/recovery';
 import type { Context } from '../context.js';
 
 /**
@@ -9,7 +9,7 @@ import type { Context } from '../context.js';
  */
 export function printRestored(
   { out }: Context,
-  cluster: SeededCluster,
+  cluster: BootstrappedCluster,
   fields: JsonFields,
   lines: readonly string[],
 ): Promise<void> {

@@ -4,7 +4,7 @@
  */
 import { bytesField, type JsonFields, operationId } from '@kvd/protocol';
 import type { DescribedCommand, PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from '@kvd/recovery';
-import { counted, printable } from '../io/bytes.js';
+import { pluralWithoutCommas, printable } from '../io/bytes.js';
 import { timeOf } from '../io/entries.js';
 import { tableOf } from '../io/fitted-table.js';
 import { skipOptions, skippedJson, skippedText } from './skipped-commands.js';
@@ -18,7 +18,7 @@ export function planText(plan: RecoveryPlan): string {
   const parts = [
     `cluster ${plan.clusterId || 'unknown'}`,
     directoriesTable(plan),
-    ...damages(plan),
+    ...damageLines(plan),
     ...quorumText(plan),
     chosenText(plan),
     ...slotsTable(plan),
@@ -37,17 +37,17 @@ export function missingText(plan: RecoveryPlan): string[] {
   else if (outOfReach !== null)
     lines.push(
       `LOST: slots ${outOfReach.first} to ${outOfReach.last} were chosen, and no survivor has their values.`,
-      ...moreToSalvage(plan),
+      ...salvageHints(plan),
     );
   if (unseen !== null) {
     const bound = unseen.last === null ? 'and later, with no known upper bound' : `to ${unseen.last}`;
     const count = countOf(unseen);
-    const why =
+    const reason =
       voters === null
         ? 'no surviving replica knows the membership'
         : `a write needs ${voters.quorum} votes, and ${voters.lost} voters are lost`;
     lines.push(
-      `MAY BE LOST: acknowledged writes in slots ${unseen.first} ${bound}${count === null ? '' : ` (${count} slots at most)`}: ${why}.`,
+      `MAY BE LOST: acknowledged writes in slots ${unseen.first} ${bound}${count === null ? '' : ` (${count} slots at most)`}: ${reason}.`,
     );
     if (salvaged === null)
       lines.push(
@@ -63,7 +63,7 @@ export function missingText(plan: RecoveryPlan): string[] {
 }
 
 /** An intact state is preferred to a damaged one, even if it is older. Explains how to salvage the damaged one. */
-function moreToSalvage({ directories, recovered }: RecoveryPlan): string[] {
+function salvageHints({ directories, recovered }: RecoveryPlan): string[] {
   if (recovered === null) return [];
   return directories
     .filter(({ stateDamage }) => stateDamage !== null)
@@ -75,15 +75,17 @@ function salvagedText(
   { outOfReach }: RecoveryPlan,
   { directory, keys, keysBefore, lost, lostKeys }: NonNullable<RecoveryPlan['salvaged']>,
 ): string[] {
-  const of = keysBefore === null ? '' : ` of ${keysBefore}`;
+  const total = keysBefore === null ? '' : ` of ${keysBefore}`;
   const lines = [
-    `SALVAGED: no intact state is left. In the damaged state in ${directory}, ${keys}${of} keys are intact and are kept.`,
+    `SALVAGED: no intact state is left. In the damaged state in ${directory}, ${keys}${total} keys are intact and are kept.`,
   ];
   if (lost > 0) {
     const shown = lostKeys.slice(0, LOST_KEYS_SHOWN).map(printable).join(' ');
-    const more =
+    const remainder =
       lost > LOST_KEYS_SHOWN ? ` … and ${lost - LOST_KEYS_SHOWN} more; -o json lists up to 1000` : '';
-    lines.push(`LOST, among the keys whose names are known: ${counted(lost, 'key')}: ${shown}${more}`);
+    lines.push(
+      `LOST, among the keys whose names are known: ${pluralWithoutCommas(lost, 'key')}: ${shown}${remainder}`,
+    );
   }
   lines.push(
     'MAY BE LOST: keys whose names are also lost. Other keys may have an older value, and deleted keys may reappear.',
@@ -127,7 +129,7 @@ function directoriesTable({ directories }: RecoveryPlan): string {
   return tableOf(head, rows).toString();
 }
 
-function damages({ directories }: RecoveryPlan): string[] {
+function damageLines({ directories }: RecoveryPlan): string[] {
   return directories.flatMap(({ directory, incarnation, logDamage, stateDamage, stateMended }) =>
     [
       `incarnation ${incarnation ?? 'unknown'}`,
@@ -143,31 +145,31 @@ function quorumText({ voters }: RecoveryPlan): string[] {
   if (voters === null) return ['no surviving replica knows the membership'];
   const { members, quorum, lost } = voters;
   const lostIds = members.filter(({ survived }) => !survived).map(({ replicaId }) => replicaId);
-  const who = lost === 0 ? '' : `: ${lostIds.join(', ')}`;
-  return [`${members.length} voters, ${quorum} must accept; ${lost} lost${who}`];
+  const suffix = lost === 0 ? '' : `: ${lostIds.join(', ')}`;
+  return [`${members.length} voters, ${quorum} must accept; ${lost} lost${suffix}`];
 }
 
 function chosenText({ knownThrough, provenThrough, knownWallMs, startFrom }: RecoveryPlan): string {
   const time = knownWallMs === null ? '' : ` (${timeOf(knownWallMs)})`;
-  const more = provenThrough > knownThrough ? `, proven through ${provenThrough}` : '';
-  const who =
+  const remainder = provenThrough > knownThrough ? `, proven through ${provenThrough}` : '';
+  const suffix =
     startFrom === null
       ? ''
       : `; replica ${startFrom.replicaId ?? '?'} is the most up to date: ${startFrom.directory}`;
-  return `known chosen through slot ${knownThrough}${time}${more}${who}`;
+  return `known chosen through slot ${knownThrough}${time}${remainder}${suffix}`;
 }
 
 function slotsTable({ slots }: RecoveryPlan): string[] {
   if (slots.length === 0) return ['no survivor has accepted anything above that slot'];
   const head = ['slot', 'verdict', 'kept', 'another value', 'ballot', 'held by', 'revisions', 'time', 'what'];
   const table = tableOf(head, slots.slice(0, SLOTS_SHOWN).map(slotCells));
-  const more = slots.length - SLOTS_SHOWN;
-  return [table.toString(), ...(more > 0 ? [`… and ${more} more slots; -o json lists all`] : [])];
+  const remainder = slots.length - SLOTS_SHOWN;
+  return [table.toString(), ...(remainder > 0 ? [`… and ${remainder} more slots; -o json lists all`] : [])];
 }
 
 function slotCells(planned: PlannedSlot): string[] {
   const { slot, verdict, kept, unseen, acknowledged, ballot, holders, quorum, revisions, value } = planned;
-  const what = value === null ? '' : value.type === 'batch' ? commandsText(value.commands) : value.type;
+  const contents = value === null ? '' : value.type === 'batch' ? commandsText(value.commands) : value.type;
   return [
     String(slot),
     acknowledged ? verdict : `${verdict}, never acknowledged`,
@@ -177,26 +179,26 @@ function slotCells(planned: PlannedSlot): string[] {
     ballot === null ? '-' : `${holders.join(',') || 'no voter'} (quorum ${quorum})`,
     revisions === null ? '-' : revisions[0] === revisions[1] ? 'none' : `${revisions[0] + 1}-${revisions[1]}`,
     timeOf(value?.wallMs) ?? '',
-    what,
+    contents,
   ];
 }
 
 function commandsText(commands: readonly DescribedCommand[]): string {
   const shown = commands.slice(0, COMMANDS_SHOWN).map((command) => {
     const { type, session, sequence, keys } = command;
-    const by = sequence === 0 ? '' : ` [${operationId(session, sequence)}]`;
-    return `${type} ${keys.map(printable).join(' ')}${by}`;
+    const operation = sequence === 0 ? '' : ` [${operationId(session, sequence)}]`;
+    return `${type} ${keys.map(printable).join(' ')}${operation}`;
   });
-  const more = commands.length - shown.length;
-  return [...shown, ...(more > 0 ? [`… and ${more} more`] : [])].join('\n');
+  const remainder = commands.length - shown.length;
+  return [...shown, ...(remainder > 0 ? [`… and ${remainder} more`] : [])].join('\n');
 }
 
 function recoveredText({ recovered, salvaged, nothingLost, skipped }: RecoveryPlan): string[] {
   if (recovered === null) return [];
   const { base, baseSlot, slot, revision, stateHash, contentHash } = recovered;
-  const begin = base === null ? 'the logs alone' : `the state of ${base} at slot ${baseSlot}`;
+  const origin = base === null ? 'the logs alone' : `the state of ${base} at slot ${baseSlot}`;
   const from =
-    salvaged === null ? `${begin}, and the logs through slot ${slot}` : `the intact part of ${begin}`;
+    salvaged === null ? `${origin}, and the logs through slot ${slot}` : `the intact part of ${origin}`;
   const flag = nothingLost ? '' : `${skipOptions(skipped)} --accept-loss`;
   return [
     `recovered: ${from}: revision ${revision}, state ${stateHash}, contents ${contentHash}`,
@@ -242,8 +244,8 @@ function rangeJson(range: SlotRange | null): JsonFields | null {
 
 function directoryJson(planned: PlannedDirectory): JsonFields {
   const { directory, replicaId, state, ...rest } = planned;
-  const nothing = { appliedThrough: null, revision: null, stateHash: null, contentHash: null, keys: null };
-  return { directory, replica: replicaId, ...rest, ...(state ?? nothing) };
+  const noState = { appliedThrough: null, revision: null, stateHash: null, contentHash: null, keys: null };
+  return { directory, replica: replicaId, ...rest, ...(state ?? noState) };
 }
 
 function salvagedJson({ salvaged }: RecoveryPlan): JsonFields | null {

@@ -29,9 +29,9 @@ export function skipOptions(skipped: readonly SkippedCommand[]): string {
 export function skippedText(skipped: readonly SkippedCommand[]): string[] {
   const lines = skipped.slice(0, SKIPPED_SHOWN).map((each) => {
     const { command, failure, isRequested } = each;
-    const what = command === null ? 'the advance of the cluster clock' : loggedCommandText(command);
-    const why = failure === null ? '' : `: ${applyErrorText({ ...failure })}`;
-    return `${isRequested ? 'SKIPPED' : 'CANNOT BE APPLIED'}: ${nameOf(each)} (${what})${why}`;
+    const description = command === null ? 'the advance of the cluster clock' : loggedCommandText(command);
+    const reason = failure === null ? '' : `: ${applyErrorText({ ...failure })}`;
+    return `${isRequested ? 'SKIPPED' : 'CANNOT BE APPLIED'}: ${nameOf(each)} (${description})${reason}`;
   });
   if (skipped.length > SKIPPED_SHOWN)
     lines.push(`… and ${skipped.length - SKIPPED_SHOWN} more; -o json lists all`);

@@ -22,7 +22,7 @@ import {
 } from '@peculiar/x509';
 import { createHash, createPublicKey, type KeyObject, webcrypto, X509Certificate } from 'node:crypto';
 import { refused } from '../errors.js';
-import { DAY_MS, endOf } from './certificate-info.js';
+import { DAY_MS, expiryOf } from './certificate-info.js';
 import type { Host } from './names.js';
 
 const CA_DAYS = 3_650;
@@ -56,14 +56,14 @@ export interface CertificateLifetime {
   readonly days: number;
 }
 
-export class Authority {
+export class CertificateAuthority {
   private constructor(
     readonly certificate: X509Certificate,
     private readonly signer: Signer,
   ) {}
 
   /** Creates the CA for `key`. Its name is derived from the key, so a lost CA certificate can be recreated. */
-  static async create(key: KeyObject, nowMs: number): Promise<Authority> {
+  static async create(key: KeyObject, nowMs: number): Promise<CertificateAuthority> {
     const publicKey = createPublicKey(key);
     const id = createHash('sha256').update(spkiOf(publicKey)).digest('hex').slice(0, 8);
     const subject = [{ CN: [`kvd CA ${id}`] }];
@@ -74,23 +74,23 @@ export class Authority {
     const signer = await signerOf(key);
     const untilMs = nowMs + CA_DAYS * DAY_MS;
     const issuer = { subject, publicKey };
-    return new Authority(
+    return new CertificateAuthority(
       await sign(signer, issuer, { subject, publicKey, extensions, nowMs, untilMs }),
       signer,
     );
   }
 
   /** @throws CliError refused when kvctl cannot sign with `key` */
-  static async open(certificate: X509Certificate, key: KeyObject): Promise<Authority> {
-    return new Authority(certificate, await signerOf(key));
+  static async open(certificate: X509Certificate, key: KeyObject): Promise<CertificateAuthority> {
+    return new CertificateAuthority(certificate, await signerOf(key));
   }
 
-  get endMs(): number {
-    return endOf(this.certificate);
+  get expiresAtMs(): number {
+    return expiryOf(this.certificate);
   }
 
   isDueForRenewal(nowMs: number): boolean {
-    return this.endMs - nowMs < CA_RENEWAL_MS;
+    return this.expiresAtMs - nowMs < CA_RENEWAL_MS;
   }
 
   /** False for an intermediate CA, whose certificate must be renewed by the CA that signed it. */
@@ -103,46 +103,50 @@ export class Authority {
   }
 
   /** Returns this CA with a certificate that expires later. */
-  async renewed(nowMs: number): Promise<Authority> {
+  async renewed(nowMs: number): Promise<CertificateAuthority> {
     const { certificate, signer } = this;
-    return new Authority(
-      await this.#signAgain(certificate, certificate.publicKey, nowMs, nowMs + CA_DAYS * DAY_MS),
+    return new CertificateAuthority(
+      await this.#resign(certificate, certificate.publicKey, nowMs, nowMs + CA_DAYS * DAY_MS),
       signer,
     );
   }
 
   /**
    * A host certificate is valid for both server and client authentication, because replicas connect to each other.
-   * `also` lists alternative names of the host.
+   * `altNames` lists alternative names of the host.
    */
   issueForHost(
     host: Host,
-    also: readonly Host[],
+    altNames: readonly Host[],
     publicKey: KeyObject,
-    life: CertificateLifetime,
+    lifetime: CertificateLifetime,
   ): Promise<X509Certificate> {
-    const names = [host, ...also.filter(({ name }) => name !== host.name)];
+    const names = [host, ...altNames.filter(({ name }) => name !== host.name)];
     const usages = [ExtendedKeyUsage.serverAuth, ExtendedKeyUsage.clientAuth];
     const sans = names.map(({ type, name }) => ({ type, value: name }));
-    return this.#issue(host.name, sans, usages, publicKey, life);
+    return this.#issue(host.name, sans, usages, publicKey, lifetime);
   }
 
   /**
    * The certificate names no host and is valid for client authentication only, so its holder cannot impersonate a
    * replica.
    */
-  issueForClient(client: string, publicKey: KeyObject, life: CertificateLifetime): Promise<X509Certificate> {
+  issueForClient(
+    client: string,
+    publicKey: KeyObject,
+    lifetime: CertificateLifetime,
+  ): Promise<X509Certificate> {
     const names: JsonGeneralNames = [{ type: 'url', value: `urn:kvd:client:${client}` }];
-    return this.#issue(client, names, [ExtendedKeyUsage.clientAuth], publicKey, life);
+    return this.#issue(client, names, [ExtendedKeyUsage.clientAuth], publicKey, lifetime);
   }
 
   /** Reissues `old` for the same names with a later expiry. */
-  issueAgain(
+  reissue(
     old: X509Certificate,
     publicKey: KeyObject,
-    life: CertificateLifetime,
+    lifetime: CertificateLifetime,
   ): Promise<X509Certificate> {
-    return this.#signAgain(old, publicKey, life.nowMs, this.#endOfLife(life));
+    return this.#resign(old, publicKey, lifetime.nowMs, this.#expiryOf(lifetime));
   }
 
   #issue(
@@ -150,7 +154,7 @@ export class Authority {
     names: JsonGeneralNames,
     usages: ExtendedKeyUsage[],
     publicKey: KeyObject,
-    life: CertificateLifetime,
+    lifetime: CertificateLifetime,
   ): Promise<X509Certificate> {
     return sign(this.signer, this.#issuer, {
       // A common name is limited to 64 characters. A longer host name appears in full only in the subjectAltName, which
@@ -163,12 +167,12 @@ export class Authority {
         new ExtendedKeyUsageExtension(usages),
         new SubjectAlternativeNameExtension(names),
       ],
-      nowMs: life.nowMs,
-      untilMs: this.#endOfLife(life),
+      nowMs: lifetime.nowMs,
+      untilMs: this.#expiryOf(lifetime),
     });
   }
 
-  #signAgain(
+  #resign(
     old: X509Certificate,
     publicKey: KeyObject,
     nowMs: number,
@@ -187,8 +191,8 @@ export class Authority {
     return { subject: new Parsed(raw).subjectName, publicKey };
   }
 
-  #endOfLife({ nowMs, days }: CertificateLifetime): number {
-    return Math.min(nowMs + days * DAY_MS, this.endMs);
+  #expiryOf({ nowMs, days }: CertificateLifetime): number {
+    return Math.min(nowMs + days * DAY_MS, this.expiresAtMs);
   }
 }
 
@@ -197,7 +201,7 @@ interface Issuer {
   readonly publicKey: KeyObject;
 }
 
-interface Contents extends Issuer {
+interface CertificateContents extends Issuer {
   /** Excludes the key identifier extensions. */
   readonly extensions: readonly Extension[];
   readonly nowMs: number;
@@ -212,9 +216,9 @@ function isForClientsOnly(extensions: readonly Extension[]): boolean {
 async function sign(
   { key, algorithm }: Signer,
   issuer: Issuer,
-  { subject, publicKey, extensions, nowMs, untilMs }: Contents,
+  { subject, publicKey, extensions, nowMs, untilMs }: CertificateContents,
 ): Promise<X509Certificate> {
-  const made = await X509CertificateGenerator.create({
+  const generated = await X509CertificateGenerator.create({
     subject,
     issuer: issuer.subject,
     publicKey: spkiOf(publicKey),
@@ -228,7 +232,7 @@ async function sign(
       await AuthorityKeyIdentifierExtension.create(spkiOf(issuer.publicKey)),
     ],
   });
-  return new X509Certificate(Buffer.from(made.rawData));
+  return new X509Certificate(Buffer.from(generated.rawData));
 }
 
 async function signerOf(key: KeyObject): Promise<Signer> {

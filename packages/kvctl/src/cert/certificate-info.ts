@@ -1,9 +1,9 @@
 /** Describes the contents of a certificate as text and as JSON. */
-import { commonNameIn, isForServers, namesIn } from '@kvd/protocol';
+import { commonNameIn, isForServers, parseAltNames } from '@kvd/protocol';
 import type { X509Certificate } from 'node:crypto';
 import { isIPv6 } from 'node:net';
 import { HOUR_MS } from '../cli/option-kinds.js';
-import { counted } from '../io/bytes.js';
+import { pluralWithoutCommas } from '../io/bytes.js';
 import { shortIPv6 } from './names.js';
 
 export const DAY_MS = 86_400_000;
@@ -28,11 +28,11 @@ export interface CertificateInfo {
 
 export function certificateInfoOf(certificate: X509Certificate, nowMs: number): CertificateInfo {
   const beginMs = Date.parse(certificate.validFrom);
-  const endMs = endOf(certificate);
+  const endMs = expiryOf(certificate);
   return {
     kind: certificate.ca ? 'ca' : isForServers(certificate) ? 'host' : 'client',
     subject: nameIn(certificate.subject),
-    names: namesIn(certificate.subjectAltName).map((name) => (isIPv6(name) ? shortIPv6(name) : name)),
+    names: parseAltNames(certificate.subjectAltName).map((name) => (isIPv6(name) ? shortIPv6(name) : name)),
     issuer: nameIn(certificate.issuer),
     notBefore: new Date(beginMs).toISOString(),
     notAfter: new Date(endMs).toISOString(),
@@ -44,26 +44,26 @@ export function certificateInfoOf(certificate: X509Certificate, nowMs: number): 
 }
 
 /** Expiry time of a certificate, in ms since 1970. */
-export function endOf({ validTo }: X509Certificate): number {
+export function expiryOf({ validTo }: X509Certificate): number {
   return Date.parse(validTo);
 }
 
 /** Formats the subject of a certificate, as in 'host a, 127.0.0.1'. */
-export function ownerText({ kind, subject, names }: CertificateInfo): string {
+export function subjectText({ kind, subject, names }: CertificateInfo): string {
   if (kind === 'ca') return `CA ${subject}`;
   return `${kind} ${kind === 'host' && names.length > 0 ? names.join(', ') : subject}`;
 }
 
 /** Formats the expiry of a certificate, as in '2027-01-31 09:30 UTC, 41 days left'. */
-export function endText({ notBefore, notAfter, valid }: CertificateInfo, nowMs: number): string {
+export function expiryText({ notBefore, notAfter, valid }: CertificateInfo, nowMs: number): string {
   const leftMs = Date.parse(notAfter) - nowMs;
-  const what =
+  const validity =
     leftMs <= 0
       ? `expired ${spanText(-leftMs)} ago`
       : valid
         ? `${spanText(leftMs)} left`
         : `not valid before ${timeText(notBefore)}`;
-  return `${timeText(notAfter)}, ${what}`;
+  return `${timeText(notAfter)}, ${validity}`;
 }
 
 function timeText(iso: string): string {
@@ -72,8 +72,8 @@ function timeText(iso: string): string {
 
 function spanText(ms: number): string {
   return ms < 2 * DAY_MS
-    ? counted(Math.floor(ms / HOUR_MS), 'hour')
-    : counted(Math.floor(ms / DAY_MS), 'day');
+    ? pluralWithoutCommas(Math.floor(ms / HOUR_MS), 'hour')
+    : pluralWithoutCommas(Math.floor(ms / DAY_MS), 'day');
 }
 
 function nameIn(distinguishedName = ''): string {

@@ -6,9 +6,9 @@ import { certificatesIn } from '@kvd/protocol';
 import { createPrivateKey, generateKeyPairSync, type KeyObject, X509Certificate } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
-import { reasonOf, refused } from '../errors.js';
+import { fsErrorReason, refused } from '../errors.js';
 import { AtomicFileWriter } from '../io/files.js';
-import type { Authority } from './authority.js';
+import type { CertificateAuthority } from './authority.js';
 
 /** The name of the CA's own files. */
 export const CA = 'ca';
@@ -16,21 +16,21 @@ const KEY_MODE = 0o600;
 const CERTIFICATE_MODE = 0o644;
 
 /** Imported lazily, because the X.509 library is slow to load. */
-const signing = () => import('./authority.js');
+const loadAuthority = () => import('./authority.js');
 
 export class CertificateFiles {
   constructor(readonly dir: string) {}
 
   /** Creates a CA. Reuses the key if a crash left one behind. */
-  async createAuthority(nowMs: number): Promise<Authority> {
+  async createAuthority(nowMs: number): Promise<CertificateAuthority> {
     const key = this.readKey(CA) ?? (await this.createKey(CA, false));
-    const authority = await (await signing()).Authority.create(key, nowMs);
+    const authority = await (await loadAuthority()).CertificateAuthority.create(key, nowMs);
     await this.createCertificate(CA, authority.certificate, false);
     return authority;
   }
 
   /** @throws CliError refused if the CA certificate or its key is missing */
-  async openAuthority(): Promise<Authority> {
+  async openAuthority(): Promise<CertificateAuthority> {
     const file = this.certificateFile(CA);
     if (!this.hasCertificate(CA)) throw refused(`${this.dir} has no CA: there is no ca.pem`);
     const certificate = this.readCertificate(CA);
@@ -38,7 +38,7 @@ export class CertificateFiles {
     const key = this.readKey(CA);
     if (key === null) throw refused(`${this.keyFile(CA)} is missing, and without it the CA cannot sign`);
     if (!certificate.checkPrivateKey(key)) throw refused(`${this.keyFile(CA)} is not the key of ${file}`);
-    return (await signing()).Authority.open(certificate, key);
+    return (await loadAuthority()).CertificateAuthority.open(certificate, key);
   }
 
   certificateFile(name: string): string {
@@ -65,7 +65,7 @@ export class CertificateFiles {
         .filter((name) => name !== CA)
         .sort();
     } catch (error) {
-      throw refused(`cannot read the directory ${this.dir}: ${reasonOf(error)}`);
+      throw refused(`cannot read the directory ${this.dir}: ${fsErrorReason(error)}`);
     }
   }
 
@@ -129,6 +129,6 @@ function read(file: string): string {
   try {
     return readFileSync(file, 'latin1');
   } catch (error) {
-    throw refused(`cannot read ${file}: ${reasonOf(error)}`);
+    throw refused(`cannot read ${file}: ${fsErrorReason(error)}`);
   }
 }

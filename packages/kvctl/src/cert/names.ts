@@ -16,22 +16,22 @@ const LABEL = /^[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$/;
 /** Limited by the common name of a certificate (RFC 5280, ub-common-name). */
 const CLIENT = /^[a-z0-9_][a-z0-9._@+-]{0,63}$/i;
 /** The wildcard (unspecified) addresses. */
-const ANY = ['0.0.0.0', '::'];
+const WILDCARD_ADDRESSES = ['0.0.0.0', '::'];
 
 /** @throws CliError usage that says what is wrong with the host */
-export function parseHost(option: string, given: string): Host {
-  const bad = (why: string) => usage(`${option}: '${given}' ${why}`);
-  const typed = given.replace(/^\[(.+)\]$/, '$1');
+export function parseHost(option: string, text: string): Host {
+  const invalid = (reason: string) => usage(`${option}: '${text}' ${reason}`);
+  const typed = text.replace(/^\[(.+)\]$/, '$1');
   if (isIP(typed) !== 0) {
-    if (typed.includes('%')) throw bad('has an IPv6 zone, which a certificate cannot contain');
+    if (typed.includes('%')) throw invalid('has an IPv6 zone, which a certificate cannot contain');
     const name = isIPv6(typed) ? shortIPv6(typed) : typed;
-    if (ANY.includes(name))
-      throw bad('is a wildcard listen address; specify the address at which others reach the host');
+    if (WILDCARD_ADDRESSES.includes(name))
+      throw invalid('is a wildcard listen address; specify the address at which others reach the host');
     return { typed, type: 'ip', name };
   }
   if (typed.includes('*'))
-    throw bad('has a wildcard; a certificate identifies one replica, so list each host');
-  if (/:\d+$/.test(typed)) throw bad('has a port; a certificate is for all ports of a host');
+    throw invalid('has a wildcard; a certificate identifies one replica, so list each host');
+  if (/:\d+$/.test(typed)) throw invalid('has a port; a certificate is for all ports of a host');
   const name = domainToASCII(typed);
   const labels = name.split('.');
   const isName =
@@ -39,15 +39,15 @@ export function parseHost(option: string, given: string): Host {
     labels.every((label) => LABEL.test(label)) &&
     !/^\d+$/.test(labels.at(-1) ?? '') &&
     !/[/\\%]/.test(typed);
-  if (!isName) throw bad('is not a valid host name or IP address');
+  if (!isName) throw invalid('is not a valid host name or IP address');
   return { typed, type: 'dns', name };
 }
 
 /** @throws CliError usage if the name is not valid both as a file name and as a certificate name */
-export function parseClient(option: string, given: string): string {
-  if (CLIENT.test(given)) return given;
+export function parseClient(option: string, text: string): string {
+  if (CLIENT.test(text)) return text;
   throw usage(
-    `${option}: '${given}' is not a name of up to 64 letters (a to z), digits and . _ @ + - that begins with a letter or a digit`,
+    `${option}: '${text}' is not a name of up to 64 letters (a to z), digits and . _ @ + - that begins with a letter or a digit`,
   );
 }
 

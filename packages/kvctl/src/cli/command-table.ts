@@ -10,11 +10,11 @@ import type { OptionKind } from './option-kinds.js';
 
 export type { OptionKind };
 
-type Kinds = Readonly<Record<string, OptionKind<unknown>>>;
+type OptionKinds = Readonly<Record<string, OptionKind<unknown>>>;
 
 type Camel<S> = S extends `${infer A}-${infer B}` ? `${A}${Capitalize<Camel<B>>}` : S;
 /** The parsed arguments of a command, by camel-case name: keepLease for --keep-lease. */
-export type Args<K extends Kinds> = {
+export type Args<K extends OptionKinds> = {
   readonly [N in keyof K as Camel<N>]: K[N] extends OptionKind<infer T> ? T : never;
 };
 
@@ -27,28 +27,28 @@ export interface CommandExtras {
   readonly kvdFlags: readonly string[] | undefined;
 }
 
-interface Row<K extends Kinds, A = Args<K>> {
+interface CommandRow<K extends OptionKinds, A = Args<K>> {
   /** The one-line description in --help. */
-  readonly about: string;
+  readonly summary: string;
   /** The global options that have an effect, in any form of the command. */
-  readonly uses: readonly GlobalOption[];
+  readonly globalOptions: readonly GlobalOption[];
   /**
    * For commands where the effective options depend on the operands: returns the form that was typed and the global
    * options it uses.
    */
   readonly form?: (args: A) => readonly [string, readonly GlobalOption[]];
   /** The options, and the operands that appear in the usage string. */
-  readonly has?: K;
+  readonly options?: K;
   /** Text that --help prints after the options. */
-  readonly more?: string;
+  readonly epilogue?: string;
   /** Marks the command that its group runs when no subcommand is given. */
   readonly isDefault?: true;
   /** Returning no exit code means success. */
-  readonly run: (context: Context, args: A, parts: CommandExtras) => Promise<ExitCode | void>;
+  readonly run: (context: Context, args: A, extras: CommandExtras) => Promise<ExitCode | void>;
 }
 
 /** A row with its argument types erased. */
-export type AnyCommandRow = Row<Kinds, object>;
+export type AnyCommandRow = CommandRow<OptionKinds, object>;
 
 /** Runs a command of kvctl from its words. */
 export type RunCommand = (
@@ -60,7 +60,7 @@ export type RunCommand = (
 /** Rows keyed by usage string, such as `put <key> <value>`. */
 export type CommandRows = Readonly<Record<string, AnyCommandRow>>;
 
-export function command<K extends Kinds>(row: Row<K>): AnyCommandRow {
+export function command<K extends OptionKinds>(row: CommandRow<K>): AnyCommandRow {
   return row as unknown as AnyCommandRow;
 }
 
@@ -68,7 +68,7 @@ export function command<K extends Kinds>(row: Row<K>): AnyCommandRow {
 type ArgsOf<F> = F extends (context: Context, args: infer A) => Promise<ExitCode> ? A : never;
 
 /** Returns a handler that imports a slow-loading module on demand and calls its function `name`. */
-export function late<M, F extends keyof M>(load: () => Promise<M>, name: F) {
+export function lazy<M, F extends keyof M>(load: () => Promise<M>, name: F) {
   return async (context: Context, args: ArgsOf<M[F]>): Promise<ExitCode> => {
     const run = (await load())[name] as (context: Context, args: unknown) => Promise<ExitCode>;
     return run(context, args);
@@ -90,32 +90,32 @@ export function defineRows(
   const define = (to: Argv<GlobalArgs>, words: string, row: AnyCommandRow): void => {
     to.command(
       row.isDefault ? [words, '$0'] : words,
-      row.about,
+      row.summary,
       (y) => {
-        for (const [name, kind] of Object.entries(row.has ?? {})) {
+        for (const [name, kind] of Object.entries(row.options ?? {})) {
           if (isOperand(words, name)) y.positional(name, kind.yargs(name) as object);
           else y.option(name, kind.yargs(`--${name}`));
         }
-        if (Object.values(row.has ?? {}).some(({ isList }) => isList))
+        if (Object.values(row.options ?? {}).some(({ isList }) => isList))
           y.parserConfiguration({ 'duplicate-arguments-array': true });
-        return y.epilogue(row.more ?? '');
+        return y.epilogue(row.epilogue ?? '');
       },
       (args) => run(row, args),
     );
   };
-  const begun = new Set<string>();
+  const definedGroups = new Set<string>();
   for (const [words, row] of Object.entries(rows)) {
     const [group = ''] = words.split(' ', 1);
-    const about = groups[group];
-    if (about === undefined) define(cli, words, row);
-    if (about === undefined || begun.has(group)) continue;
-    begun.add(group);
+    const summary = groups[group];
+    if (summary === undefined) define(cli, words, row);
+    if (summary === undefined || definedGroups.has(group)) continue;
+    definedGroups.add(group);
     const members = Object.entries(rows).filter(([each]) => each.startsWith(`${group} `));
-    cli.command(group, about, (y) => {
+    cli.command(group, summary, (y) => {
       y.demandCommand(1, `missing subcommand: kvctl ${group} --help lists them`);
       // An option shared by all subcommands becomes an option of the group.
-      for (const [name, kind] of Object.entries(row.has ?? {}))
-        if (members.every(([each, { has }]) => has?.[name] === kind && !isOperand(each, name)))
+      for (const [name, kind] of Object.entries(row.options ?? {}))
+        if (members.every(([each, { options }]) => options?.[name] === kind && !isOperand(each, name)))
           y.option(name, kind.yargs(`--${name}`));
       for (const [each, member] of members) define(y, each.slice(group.length + 1), member);
     });
@@ -126,5 +126,5 @@ const isOperand = (words: string, name: string): boolean =>
   new RegExp(`[<[]${name}(\\.\\.)?[>\\]]`).test(words);
 
 /** The name of an argument as it is typed: keep-lease for keepLease. */
-export const dashed = (name: string): string =>
+export const toKebabCase = (name: string): string =>
   name.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);

@@ -7,77 +7,77 @@
  * 2. Describe it in docs/KVCTL.md.
  * 3. Add rows for its options to test/options.test.ts, which fails without them.
  */
-import { ARCHIVE } from '../commands/archive.js';
-import { ACCESS } from '../commands/auth.js';
-import { CERT } from '../commands/cert.js';
-import { CHAOS } from '../commands/chaos.js';
-import { CLUSTER } from '../commands/cluster.js';
-import { HISTORY } from '../commands/history.js';
+import { ARCHIVE_COMMANDS } from '../commands/archive.js';
+import { AUTH_COMMANDS } from '../commands/auth.js';
+import { CERT_COMMANDS } from '../commands/cert.js';
+import { CHAOS_COMMANDS } from '../commands/chaos.js';
+import { CLUSTER_COMMANDS } from '../commands/cluster.js';
+import { HISTORY_COMMANDS } from '../commands/history.js';
 import { KEY_COMMANDS } from '../commands/kv.js';
-import { LOAD } from '../commands/load.js';
-import { LEASES } from '../commands/lease.js';
-import { LOCKS } from '../commands/lock.js';
-import { RECOVERY } from '../commands/recover.js';
-import { SCRIPTS } from '../commands/run.js';
-import { SNAPSHOT } from '../commands/snapshot.js';
-import { JOURNAL } from '../commands/journal.js';
-import { WATCH } from '../commands/watch.js';
+import { LOAD_COMMANDS } from '../commands/load.js';
+import { LEASE_COMMANDS } from '../commands/lease.js';
+import { LOCK_COMMANDS } from '../commands/lock.js';
+import { RECOVER_COMMANDS } from '../commands/recover.js';
+import { SCRIPT_COMMANDS } from '../commands/run.js';
+import { SNAPSHOT_COMMANDS } from '../commands/snapshot.js';
+import { JOURNAL_COMMANDS } from '../commands/journal.js';
+import { WATCH_COMMANDS } from '../commands/watch.js';
 import { readVersion } from '../paths.js';
-import { COMPLETION, ownShell, SHELL_NAMES } from './completion-scripts.js';
-import { CONNECTS } from './define/globals.js';
-import { MEMBER } from './define/member.js';
-import { QUEUE } from './define/queue.js';
-import { TRIALS } from './define/test-commands.js';
+import { COMPLETION, userShell, SHELL_NAMES } from './completion-scripts.js';
+import { CONNECTION_OPTIONS } from './define/globals.js';
+import { MEMBER_COMMANDS } from './define/member.js';
+import { QUEUE_COMMANDS } from './define/queue.js';
+import { TEST_COMMANDS } from './define/test-commands.js';
 import { oneOf } from './option-kinds.js';
 import { type AnyCommandRow, command, commandName, type CommandRows } from './command-table.js';
 
 export const COMMANDS: CommandRows = {
   ...KEY_COMMANDS,
-  ...WATCH,
-  ...LEASES,
-  ...LOCKS,
-  ...HISTORY,
-  ...JOURNAL,
-  ...QUEUE,
-  ...SCRIPTS,
-  ...LOAD,
+  ...WATCH_COMMANDS,
+  ...LEASE_COMMANDS,
+  ...LOCK_COMMANDS,
+  ...HISTORY_COMMANDS,
+  ...JOURNAL_COMMANDS,
+  ...QUEUE_COMMANDS,
+  ...SCRIPT_COMMANDS,
+  ...LOAD_COMMANDS,
   status: command({
-    about: 'show the status of every replica',
-    uses: CONNECTS,
-    more: 'Exits with 3 when no leader can be reached.',
+    summary: 'show the status of every replica',
+    globalOptions: CONNECTION_OPTIONS,
+    epilogue: 'Exits with 3 when no leader can be reached.',
     run: async (context) => (await import('../commands/status.js')).status(context),
   }),
-  ...MEMBER,
-  ...SNAPSHOT,
-  ...ARCHIVE,
-  ...CERT,
-  ...ACCESS,
-  ...CHAOS,
-  ...CLUSTER,
-  ...TRIALS,
-  ...RECOVERY,
+  ...MEMBER_COMMANDS,
+  ...SNAPSHOT_COMMANDS,
+  ...ARCHIVE_COMMANDS,
+  ...CERT_COMMANDS,
+  ...AUTH_COMMANDS,
+  ...CHAOS_COMMANDS,
+  ...CLUSTER_COMMANDS,
+  ...TEST_COMMANDS,
+  ...RECOVER_COMMANDS,
   version: command({
-    about: 'show the version',
-    uses: [],
-    more: 'kvctl status shows the versions of the replicas.',
+    summary: 'show the version',
+    globalOptions: [],
+    epilogue: 'kvctl status shows the versions of the replicas.',
     run: async ({ out }) => {
       const version = readVersion();
       await out.result({ version }, version);
     },
   }),
   'completion [shell]': command({
-    about: 'print a completion script for the shell',
-    uses: [],
-    has: {
+    summary: 'print a completion script for the shell',
+    globalOptions: [],
+    options: {
       shell: oneOf<(typeof SHELL_NAMES)[number] | ''>(
         SHELL_NAMES,
         `one of ${SHELL_NAMES.join(', ')} [$SHELL]`,
         {},
       ),
     },
-    more: 'A comment at the top of the script explains how to install it.',
+    epilogue: 'A comment at the top of the script explains how to install it.',
     run: async ({ out }, { shell }) => {
-      await out.write(COMPLETION[shell || ownShell()]);
+      await out.write(COMPLETION[shell || userShell()]);
     },
   }),
 };

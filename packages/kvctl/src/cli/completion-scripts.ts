@@ -39,6 +39,6 @@ export type ShellName = keyof typeof COMPLETION;
 export const SHELL_NAMES = Object.keys(COMPLETION) as ShellName[];
 
 /** The shell to complete for when none is named: the user's own. */
-export function ownShell({ SHELL = '' }: NodeJS.ProcessEnv = process.env): ShellName {
+export function userShell({ SHELL = '' }: NodeJS.ProcessEnv = process.env): ShellName {
   return SHELL_NAMES.find((name) => SHELL.endsWith(`/${name}`)) ?? 'bash';
 }

@@ -13,7 +13,9 @@ import { COMMAND_NAMES } from './commands.js';
 const COMPLETIONS_MAX = 50;
 const SLASH = 0x2f;
 /** Commands whose first operand is a key or a prefix. */
-const WITH_KEY = 'get put del delete scan count cas add watch log blame dump restore-keys'.split(' ');
+const KEY_COMMAND_NAMES = 'get put del delete scan count cas add watch log blame dump restore-keys'.split(
+  ' ',
+);
 /** Options whose value is a key or a prefix. */
 const KEY_OPTIONS = ['--prefix', '--key', '--from', '--to'];
 const VALUE_OPTION =
@@ -22,7 +24,7 @@ const VALUE_OPTION =
 /** True when the next word is a key. `words` begins with the command. */
 export function isBeforeKey(words: readonly string[]): boolean {
   const [command = '', ...rest] = words;
-  if (!WITH_KEY.includes(command.toLowerCase())) return false;
+  if (!KEY_COMMAND_NAMES.includes(command.toLowerCase())) return false;
   if (KEY_OPTIONS.includes(rest.at(-1) ?? '')) return true;
   if (VALUE_OPTION.test(rest.at(-1) ?? '')) return false;
   return rest.every((word, index) => word.startsWith('-') || VALUE_OPTION.test(rest[index - 1] ?? ''));
@@ -56,7 +58,7 @@ export async function completeKeys(client: KvdClient, typed: string, encoding: E
 
 /** Operation names, in upper case as in scripts. */
 export const OPERATION_NAMES = [...OPERATIONS.keys(), 'DEL'];
-const OWN_NAMES = ['COUNT', 'STATUS', 'HELP', 'EXIT', 'QUIT'];
+const BUILTIN_NAMES = ['COUNT', 'STATUS', 'HELP', 'EXIT', 'QUIT'];
 /** Commands that only make sense outside of the shell. */
 export const NOT_IN_SHELL = ['shell', 'completion'];
 /** Matches the last word of a line, including its quotes. The final quote may be unterminated. */
@@ -71,7 +73,7 @@ export async function completeLine(
   const [typed = ''] = LAST_WORD.exec(line) ?? [];
   const words = wordsOf(line.slice(0, line.length - typed.length));
   if (words === null) return [[], typed];
-  if (words.length === 0) return [namesLike(typed), typed];
+  if (words.length === 0) return [namesStartingWith(typed), typed];
   if (words.length === 1) {
     const group = `${words[0]?.toLowerCase()} `;
     const names = COMMAND_NAMES.filter((name) => name.startsWith(`${group}${typed}`));
@@ -95,19 +97,19 @@ function wordsOf(text: string): string[] | null {
 
 /** Quotes a key in the style that `typed` uses. The quote is left open if more may follow. */
 function quotedLike(typed: string, key: string): string {
-  const isWhole = !key.endsWith('/');
-  if (typed.startsWith('"')) return `"${key.replaceAll(/["\\$`]/g, '\\$&')}${isWhole ? '"' : ''}`;
-  if (typed.startsWith("'")) return `'${key}${isWhole ? "'" : ''}`;
+  const isComplete = !key.endsWith('/');
+  if (typed.startsWith('"')) return `"${key.replaceAll(/["\\$`]/g, '\\$&')}${isComplete ? '"' : ''}`;
+  if (typed.startsWith("'")) return `'${key}${isComplete ? "'" : ''}`;
   return key.replaceAll(/[\s'"\\]|^[#{[$]/g, '\\$&');
 }
 
 /** Returns the names that begin with `typed`, in the same case. */
-function namesLike(typed: string): string[] {
+function namesStartingWith(typed: string): string[] {
   const commands = COMMAND_NAMES.map((name) => name.split(' ')[0] ?? '').filter(
     (name) => !NOT_IN_SHELL.includes(name),
   );
   const isLower = typed !== '' && typed === typed.toLowerCase();
-  const names = [...OPERATION_NAMES, ...OWN_NAMES].map((name) => (isLower ? name.toLowerCase() : name));
+  const names = [...OPERATION_NAMES, ...BUILTIN_NAMES].map((name) => (isLower ? name.toLowerCase() : name));
   const isKnown = (name: string): boolean => names.some((own) => own.toUpperCase() === name.toUpperCase());
   return [...names, ...new Set(commands.filter((name) => !isKnown(name)))].filter((name) =>
     name.toUpperCase().startsWith(typed.toUpperCase()),

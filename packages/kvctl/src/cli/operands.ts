@@ -5,18 +5,25 @@
 import type { Arguments } from 'yargs';
 import { usage } from '../errors.js';
 import { commandNamed } from './commands.js';
-import { VALUED } from './define/globals.js';
+import { VALUE_OPTIONS } from './define/globals.js';
 import { commandLength, unknownOption } from './usage-errors.js';
 
 /** The escape prefix of shielded words. No process argument can contain this character. */
-const SHIELD = '\0';
+const ESCAPE = '\0';
 /** The program to run is packed into one word with this prefix. Its arguments are joined by SHIELD. */
-const PROGRAM = SHIELD + SHIELD;
+const PROGRAM = ESCAPE + ESCAPE;
 /** Options common to all commands that take the next word as their value. */
-const WITH_VALUE = ['-e', '-o', '--output', '--dir', '--token-file', ...VALUED.map((name) => `--${name}`)];
+const WITH_VALUE = [
+  '-e',
+  '-o',
+  '--output',
+  '--dir',
+  '--token-file',
+  ...VALUE_OPTIONS.map((name) => `--${name}`),
+];
 
 /** How many operands a command takes before the program that it runs; undefined when it runs none. */
-function takesProgram(command: string): number | undefined {
+function operandsBeforeProgram(command: string): number | undefined {
   const [words = ''] = commandNamed(command) ?? [];
   return words.endsWith(' [program]') ? (words.match(/[<[]/g)?.length ?? 0) - 1 : undefined;
 }
@@ -29,9 +36,9 @@ const OPTION = /^--?[a-z][\w-]*(=|$)/i;
 const SEVERAL_LETTERS = /^-[^-=][^=]/;
 
 /** True for a command that changes nothing, even when it fails. */
-export function isRead(argv: readonly string[]): boolean {
-  const { uses = [] } = commandNamed(commandOf(argv).words.join(' '))?.[1] ?? {};
-  return uses.includes('consistency') && !uses.includes('principal');
+export function isReadOnlyCommand(argv: readonly string[]): boolean {
+  const { globalOptions = [] } = commandNamed(commandOf(argv).words.join(' '))?.[1] ?? {};
+  return globalOptions.includes('consistency') && !globalOptions.includes('principal');
 }
 
 /**
@@ -47,31 +54,31 @@ export function splitFlags(
 }
 
 /**
- * Escapes every word that cannot be an option, and all words after '--'. unshield() restores them for the command. A
+ * Escapes every word that cannot be an option, and all words after '--'. unescapeOperands() restores them for the command. A
  * program to run is packed into one word.
  *
  * @throws CliError usage for a single-dash word that is not an option
  */
-export function shield(argv: readonly string[]): string[] {
+export function escapeOperands(argv: readonly string[]): string[] {
   const end = argv.indexOf('--');
   const before = end < 0 ? argv : argv.slice(0, end);
   const after = end < 0 ? [] : argv.slice(end + 1);
   const command = commandOf(before);
-  const takes = takesProgram(command.words.join(' '));
-  const isProgram = takes !== undefined && after.length > 0;
-  if (takes !== undefined && end < 0) refuseProgram(before, command, takes);
+  const operandCount = operandsBeforeProgram(command.words.join(' '));
+  const isProgram = operandCount !== undefined && after.length > 0;
+  if (operandCount !== undefined && end < 0) rejectMissingSeparator(before, command, operandCount);
   return [
     ...before.flatMap((word, index) => {
       // yargs would treat a trailing 'help' as a command. Here it is a value.
-      if (word === 'help' && index >= command.end) return SHIELD + word;
+      if (word === 'help' && index >= command.end) return ESCAPE + word;
       if (!word.startsWith('-')) return word;
       const [, name, value] = ATTACHED.exec(word) ?? [];
       if (name !== undefined && value !== undefined) return [name, value];
-      if (!OPTION.test(word)) return SHIELD + word;
+      if (!OPTION.test(word)) return ESCAPE + word;
       if (SEVERAL_LETTERS.test(word)) throw usage(unknownOption(word, command.words.join(' ')));
       return word;
     }),
-    ...(isProgram ? [PROGRAM + after.join(SHIELD)] : after.map((word) => SHIELD + word)),
+    ...(isProgram ? [PROGRAM + after.join(ESCAPE)] : after.map((word) => ESCAPE + word)),
   ];
 }
 
@@ -79,19 +86,25 @@ export function shield(argv: readonly string[]): string[] {
  * Explains that -- is missing before a program. Otherwise the error would be about an option of that program.
  * @throws CliError usage
  */
-function refuseProgram(words: readonly string[], { words: name, end }: CommandWords, takes: number): void {
-  const has = Object.entries(commandNamed(name.join(' '))?.[1].has ?? {});
-  const own = has.flatMap(([option, kind]) => (kind.yargs('').type === 'boolean' ? [] : [`--${option}`]));
-  const valued = [...WITH_VALUE, ...own];
+function rejectMissingSeparator(
+  words: readonly string[],
+  { words: name, end }: CommandWords,
+  operandCount: number,
+): void {
+  const options = Object.entries(commandNamed(name.join(' '))?.[1].options ?? {});
+  const commandOptions = options.flatMap(([option, kind]) =>
+    kind.yargs('').type === 'boolean' ? [] : [`--${option}`],
+  );
+  const valued = [...WITH_VALUE, ...commandOptions];
   const operands = words.flatMap((word, index) =>
     index < end || word.startsWith('-') || valued.includes(words[index - 1] ?? '') ? [] : [index],
   );
-  const program = operands[takes];
+  const program = operands[operandCount];
   // A misspelled option is not the start of a program. It is reported as an unknown option later.
   if (program === undefined || words.slice(end, program).some((word) => SEVERAL_LETTERS.test(word))) return;
   const typed = words.map((word) => (/^[\w./:=,@%+-]+$/.test(word) ? word : `'${word}'`));
-  const right = ['kvctl', ...typed.slice(0, program), '--', ...typed.slice(program)].join(' ');
-  throw usage(`the program to run must follow --: ${right}`);
+  const corrected = ['kvctl', ...typed.slice(0, program), '--', ...typed.slice(program)].join(' ');
+  throw usage(`the program to run must follow --: ${corrected}`);
 }
 
 interface CommandWords {
@@ -112,13 +125,15 @@ export function commandOf(words: readonly string[]): CommandWords {
  * Moves the program to run into the `program` argument. If an operand was omitted, yargs has assigned the program to an
  * earlier positional.
  */
-export function takeProgram(args: Arguments): void {
-  if (takesProgram(args._.join(' ')) === undefined) return;
+export function extractProgram(args: Arguments): void {
+  if (operandsBeforeProgram(args._.join(' ')) === undefined) return;
   const name = POSITIONALS.find((each) => String(args[each]).startsWith(PROGRAM));
   if (name !== 'program' && typeof args['program'] === 'string')
-    throw usage(`unexpected argument '${plainText(args['program'])}'; the program to run must follow --`);
+    throw usage(
+      `unexpected argument '${unescapeMessage(args['program'])}'; the program to run must follow --`,
+    );
   if (name === 'name') throw usage('the name is missing before --');
-  const words = name === undefined ? [] : String(args[name]).slice(PROGRAM.length).split(SHIELD);
+  const words = name === undefined ? [] : String(args[name]).slice(PROGRAM.length).split(ESCAPE);
   if (name !== undefined) delete args[name];
   args['program'] = words;
 }
@@ -126,23 +141,23 @@ export function takeProgram(args: Arguments): void {
 const POSITIONALS = ['key', 'name', 'value', 'program'];
 
 /** Restores the arguments as they were typed. */
-export function unshield(args: Arguments): void {
-  for (const [name, value] of Object.entries(args)) args[name] = unshielded(value);
+export function unescapeOperands(args: Arguments): void {
+  for (const [name, value] of Object.entries(args)) args[name] = unescaped(value);
 }
 
-function unshielded(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(unshielded);
-  return typeof value === 'string' && value.startsWith(SHIELD) ? value.slice(SHIELD.length) : value;
+function unescaped(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(unescaped);
+  return typeof value === 'string' && value.startsWith(ESCAPE) ? value.slice(ESCAPE.length) : value;
 }
 
 /** Restores shielded words in a message. */
-export function plainText(text: string): string {
-  return text.replace(/(^|[\s'"])\0+/g, '$1').replaceAll(SHIELD, ' ');
+export function unescapeMessage(text: string): string {
+  return text.replace(/(^|[\s'"])\0+/g, '$1').replaceAll(ESCAPE, ' ');
 }
 
 /** The first word that looks like an option and is not `known`. */
-export function findUnknown(shielded: readonly string[], known: readonly string[]): string | undefined {
-  return shielded.find((word) => {
+export function findUnknown(escapedWords: readonly string[], known: readonly string[]): string | undefined {
+  return escapedWords.find((word) => {
     const [, no = '', name = ''] = /^--?(no-)?([^=]+)/.exec(word) ?? [];
     return name !== '' && !known.includes(name) && !known.includes(no + name);
   });

@@ -26,7 +26,7 @@ export const text = (describe: string): OptionKind<string> =>
   kind({ type: 'string', demandOption: true, requiresArg: true, describe });
 
 /** An optional string. */
-export const maybe = (describe: string): OptionKind<string | undefined> =>
+export const optionalText = (describe: string): OptionKind<string | undefined> =>
   kind({ type: 'string', requiresArg: true, describe });
 
 /** One of a list of choices. Required unless `options` override that. */
@@ -46,31 +46,31 @@ export function read<T>(
       requiresArg: true,
       describe,
       // The last of several values wins, even in commands whose parser keeps all values.
-      coerce: (given: unknown) =>
-        given === undefined ? undefined : read(String(Array.isArray(given) ? given.at(-1) : given), name),
+      coerce: (input: unknown) =>
+        input === undefined ? undefined : read(String(Array.isArray(input) ? input.at(-1) : input), name),
     }),
   };
 }
 
 /** Like read(), but defaults to `fallback`, or is required if there is none. */
-export function readOr<T>(
+export function parsedOr<T>(
   describe: string,
   fallback: string | undefined,
   reader: (text: string, name: string) => T,
 ): OptionKind<T> {
   const { yargs } = read(describe, reader);
-  const given = fallback === undefined ? { demandOption: true } : { default: fallback };
-  return { yargs: (name) => ({ ...yargs(name), ...given }) };
+  const input = fallback === undefined ? { demandOption: true } : { default: fallback };
+  return { yargs: (name) => ({ ...yargs(name), ...input }) };
 }
 
 /** A repeatable option. `words` is the number of words in one value. */
-export const several = (describe: string, words = 1): OptionKind<readonly string[]> => ({
+export const repeatable = (describe: string, words = 1): OptionKind<readonly string[]> => ({
   yargs: () => ({ type: 'string', array: true, nargs: words, default: [], describe }),
   isList: true,
 });
 
 /** One or more operands. */
-export const many = (describe: string): OptionKind<readonly string[]> => ({
+export const variadic = (describe: string): OptionKind<readonly string[]> => ({
   yargs: () => ({ type: 'string', array: true, demandOption: true, describe }),
   isList: true,
 });
@@ -79,11 +79,11 @@ export const NUMBER_MAX = Number.MAX_SAFE_INTEGER;
 
 /** An optional integer. */
 export const number = (describe: string, min = 1, max = NUMBER_MAX): OptionKind<number | undefined> =>
-  read(describe, (text, name) => wholeNumber(name, text, min, max));
+  read(describe, (text, name) => parseInteger(name, text, min, max));
 
 /** An integer that defaults to `fallback`. */
-export const numberOr = (describe: string, fallback: number, min: number, max: number): OptionKind<number> =>
-  readOr(describe, String(fallback), (text, name) => wholeNumber(name, text, min, max));
+export const integerOr = (describe: string, fallback: number, min: number, max: number): OptionKind<number> =>
+  parsedOr(describe, String(fallback), (text, name) => parseInteger(name, text, min, max));
 
 /** An optional number from 0 to 1. */
 export const fraction = (describe: string): OptionKind<number | undefined> =>
@@ -94,7 +94,7 @@ export const fraction = (describe: string): OptionKind<number | undefined> =>
   });
 
 /** An optional lease id. */
-export const lease = (describe: string): OptionKind<number | undefined> => read(describe, leaseOf);
+export const lease = (describe: string): OptionKind<number | undefined> => read(describe, parseLeaseId);
 
 /** The words after --. run-cli.ts converts them to a list before the command receives them. */
 export const program = kind<readonly string[]>({
@@ -104,28 +104,31 @@ export const program = kind<readonly string[]>({
 });
 
 /** Parses seconds, possibly fractional, into ms. */
-export function secondsAsMs(name: string, given: string, minMs: number, maxMs: number): number {
-  const ms = /^\d+(\.\d+)?$/.test(given) ? Math.round(Number(given) * 1_000) : Number.NaN;
+export function secondsAsMs(name: string, input: string, minMs: number, maxMs: number): number {
+  const ms = /^\d+(\.\d+)?$/.test(input) ? Math.round(Number(input) * 1_000) : Number.NaN;
   if (ms >= minMs && ms <= maxMs) return ms;
-  throw usage(`${name}: '${given}' is not a number of seconds from ${minMs / 1_000} to ${maxMs / 1_000}`);
+  throw usage(`${name}: '${input}' is not a number of seconds from ${minMs / 1_000} to ${maxMs / 1_000}`);
 }
 
-export function wholeNumber(name: string, given: unknown, min: number, max: number): number {
-  const value = /^\d+$/.test(String(given)) ? Number(given) : Number.NaN;
+export function parseInteger(name: string, input: unknown, min: number, max: number): number {
+  const value = /^\d+$/.test(String(input)) ? Number(input) : Number.NaN;
   if (value >= min && value <= max) return value;
-  throw usage(`${name}: '${String(given)}' is not an integer from ${min} to ${max}`);
+  throw usage(`${name}: '${String(input)}' is not an integer from ${min} to ${max}`);
 }
 
-export function leaseOf(given: string, name: string): number {
-  const lease = parseLease(given);
-  if (lease === null) throw usage(`${name}: '${given}' is not a valid lease id`);
+export function parseLeaseId(input: string, name: string): number {
+  const lease = parseLease(input);
+  if (lease === null) throw usage(`${name}: '${input}' is not a valid lease id`);
   return lease;
 }
 
 /** @param instead the revision option that conflicts with this one */
-export const at = (describe: string, instead = 'revision'): OptionKind<number | undefined> => {
+export const timeOption = (
+  describe: string,
+  conflictingOption = 'revision',
+): OptionKind<number | undefined> => {
   const { yargs } = read(describe, parseTimeOption);
-  return { yargs: (name) => ({ ...yargs(name), conflicts: instead }) };
+  return { yargs: (name) => ({ ...yargs(name), conflicts: conflictingOption }) };
 };
 
 export const scratch = read(
@@ -133,33 +136,33 @@ export const scratch = read(
   parseScratchDirectory,
 );
 
-function parseTimeOption(given: string, name: string): number {
-  const ms = parseTime(given);
-  if (ms === null) throw usage(`${name}: expected a time such as 2026-01-31T12:00:00Z, got '${given}'`);
+function parseTimeOption(input: string, name: string): number {
+  const ms = parseTime(input);
+  if (ms === null) throw usage(`${name}: expected a time such as 2026-01-31T12:00:00Z, got '${input}'`);
   return ms;
 }
 
-function parseScratchDirectory(given: string): string {
-  if (statSync(given, { throwIfNoEntry: false })?.isDirectory() === true) return given;
-  throw usage(`--scratch: no such directory: ${given}`);
+function parseScratchDirectory(input: string): string {
+  if (statSync(input, { throwIfNoEntry: false })?.isDirectory() === true) return input;
+  throw usage(`--scratch: no such directory: ${input}`);
 }
 
 /** Parses a lease TTL in seconds into ms. */
-export const ttlOf = (given: string, name = '--ttl'): number =>
-  secondsAsMs(name, given, LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX);
+export const parseTtl = (input: string, name = '--ttl'): number =>
+  secondsAsMs(name, input, LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX);
 
 const SIZE_UNITS = ['', 'k', 'M', 'G', 'T'];
 
 /** Parses a size in bytes, such as 500, 1.5GB or 64KiB. */
-export function sizeOf(given: string, name: string): number {
-  const [, count, unit = '', binary] = /^(\d+(?:\.\d+)?) ?(?:([kmgt])(i)?)?b?$/i.exec(given) ?? [];
+export function parseSize(input: string, name: string): number {
+  const [, count, unit = '', binary] = /^(\d+(?:\.\d+)?) ?(?:([kmgt])(i)?)?b?$/i.exec(input) ?? [];
   const power = SIZE_UNITS.findIndex((each) => each.toLowerCase() === unit.toLowerCase());
   const bytes = Math.round(Number(count) * (binary ? 1024 : 1000) ** power);
   if (bytes >= 1 && bytes <= NUMBER_MAX) return bytes;
-  throw usage(`${name}: expected a size such as 500, 64KiB or 1.5GB, got '${given}'`);
+  throw usage(`${name}: expected a size such as 500, 64KiB or 1.5GB, got '${input}'`);
 }
 
-/** Formats a human-readable size that sizeOf() can parse. */
+/** Formats a human-readable size that parseSize() can parse. */
 export function sizeText(bytes: number): string {
   const power = Math.max(
     0,
@@ -173,7 +176,7 @@ export const HOURS_MAX = 1_000_000;
 const UNITS_MS: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: HOUR_MS, d: 24 * HOUR_MS };
 
 /** Parses a duration such as 30d into ms. Returns 0 if it is invalid. */
-export function parseSpanMs(given: string): number {
-  const [, count = '', unit = ''] = /^(\d{1,6})([smhd])$/.exec(given) ?? [];
+export function parseDurationMs(input: string): number {
+  const [, count = '', unit = ''] = /^(\d{1,6})([smhd])$/.exec(input) ?? [];
   return Number(count) * (UNITS_MS[unit] ?? 0);
 }

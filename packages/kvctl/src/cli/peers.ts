@@ -1,14 +1,14 @@
 /** Parses the options of commands that create a new cluster. Members use the syntax of kvd --peers. */
 import { ADDRESS_BYTES_MAX, MEMBERS_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
-import type { SeedMember } from '@kvd/recovery';
+import type { BootstrapMember } from '@kvd/recovery';
 import { usage } from '../errors.js';
-import { number, readOr, text } from './option-kinds.js';
+import { number, parsedOr, text } from './option-kinds.js';
 
 export const REPLICA_ID_MAX = 2 ** 31 - 1;
 const ENTRY = /^(\d{1,10})=([^\s,/=]+):(\d{1,5})$/;
 
 /** Returns the members sorted by id. @throws CliError usage that names the wrong entry */
-export function parseMembers(text: string): SeedMember[] {
+export function parseMembers(text: string): BootstrapMember[] {
   const members = text.split(',').map((part) => parseMember(part.trim()));
   if (members.length > MEMBERS_MAX) throw usage(`--peers: at most ${MEMBERS_MAX} members are allowed`);
   for (const [i, { replicaId, address }] of members.entries()) {
@@ -23,7 +23,7 @@ export function parseMembers(text: string): SeedMember[] {
   return members.sort((a, b) => a.replicaId - b.replicaId);
 }
 
-function parseMember(part: string): SeedMember {
+function parseMember(part: string): BootstrapMember {
   const isWitness = part.endsWith(WITNESS_SUFFIX);
   const match = ENTRY.exec(isWitness ? part.slice(0, -WITNESS_SUFFIX.length) : part);
   const [, id = '', host = '', port = ''] = match ?? [];
@@ -45,7 +45,7 @@ const REVISION_STEP_MAX = 2 ** 52;
 
 export const NEW_CLUSTER = {
   data: text('create replica-1, replica-2, … in this new or empty directory (required)'),
-  peers: readOr(
+  peers: parsedOr(
     'the members, ID=HOST:PORT,…; a witness ends in /witness (required)',
     undefined,
     parseMembers,

@@ -5,10 +5,24 @@ import { EXIT, type ExitCode, usage } from '../errors.js';
 import { readVersion } from '../paths.js';
 import { COMMANDS, GROUPS } from './commands.js';
 import { completeKeys, isBeforeKey } from './completion.js';
-import { defineGlobals, GLOBALS } from './define/globals.js';
-import { commandOf, findUnknown, plainText, shield, splitFlags, takeProgram, unshield } from './operands.js';
-import { type AnyCommandRow, dashed, defineRows, type RunRow } from './command-table.js';
-import { helpAmidWords, rejectUnusedOptions, unknownOption, usageMessage, usedBy } from './usage-errors.js';
+import { defineGlobals, GLOBAL_OPTIONS } from './define/globals.js';
+import {
+  commandOf,
+  findUnknown,
+  unescapeMessage,
+  escapeOperands,
+  splitFlags,
+  extractProgram,
+  unescapeOperands,
+} from './operands.js';
+import { type AnyCommandRow, toKebabCase, defineRows, type RunRow } from './command-table.js';
+import {
+  helpAmongOperandsError,
+  rejectUnusedOptions,
+  unknownOption,
+  usageMessage,
+  globalOptionsOf,
+} from './usage-errors.js';
 
 const HELP_COLUMNS_MAX = 80;
 /** The first argument that a completion script passes. */
@@ -16,7 +30,7 @@ const COMPLETE = '--get-yargs-completions';
 /** How long tab completion waits for the cluster. */
 const COMPLETION_MS = 1_000;
 
-type ContextOf = (args: GlobalArgs) => Context;
+type ContextFactory = (args: GlobalArgs) => Context;
 
 /**
  * Runs the command in `argv` and returns the exit code of kvctl.
@@ -26,18 +40,18 @@ type ContextOf = (args: GlobalArgs) => Context;
  */
 export async function runCli(
   argv: readonly string[],
-  contextOf: ContextOf = (args) => new Context(args),
+  contextOf: ContextFactory = (args) => new Context(args),
   inherited: readonly string[] = [],
 ): Promise<ExitCode> {
   if (argv[0] === COMPLETE) return complete(argv, contextOf);
-  const [own, kvdFlags] = splitFlags(argv);
-  const words = shield(own);
+  const [kvctlArgs, kvdFlags] = splitFlags(argv);
+  const words = escapeOperands(kvctlArgs);
   let exitCode: ExitCode = EXIT.done;
   const cli = makeCli(words, async (row, args) => {
     keepLast(args, row);
-    takeProgram(args);
+    extractProgram(args);
     rejectUnusedOptions(words, args, row);
-    unshield(args);
+    unescapeOperands(args);
     const context = contextOf(args);
     try {
       exitCode = (await row.run(context, args, { shell, kvdFlags })) ?? EXIT.done;
@@ -50,7 +64,7 @@ export async function runCli(
     help = output;
   });
   if (help === '') return exitCode;
-  const refusal = helpAmidWords(args._.map(String));
+  const refusal = helpAmongOperandsError(args._.map(String));
   if (refusal !== null) {
     if (args['help'] === true && args.output !== 'json') process.stderr.write(`${help}\n\n`);
     throw usage(refusal);
@@ -60,13 +74,13 @@ export async function runCli(
 }
 
 /** Prints the completions of the last word: keys from the cluster, or else the suggestions of yargs. */
-async function complete(argv: readonly string[], contextOf: ContextOf): Promise<ExitCode> {
+async function complete(argv: readonly string[], contextOf: ContextFactory): Promise<ExitCode> {
   const words = argv.slice(2);
   const keys = await keysFor(words, contextOf).catch(() => []);
   // yargs would treat bare dashes as an operand or the separator. Here they begin an option.
-  const asked = argv.with(-1, argv.at(-1)?.replace(/^--?$/, '$&_') ?? '');
+  const completionArgs = argv.with(-1, argv.at(-1)?.replace(/^--?$/, '$&_') ?? '');
   if (keys.length > 0) process.stdout.write(`${keys.join('\n')}\n`);
-  else await makeCli(words, async () => undefined).parseAsync(asked);
+  else await makeCli(words, async () => undefined).parseAsync(completionArgs);
   return EXIT.done;
 }
 
@@ -74,17 +88,17 @@ async function complete(argv: readonly string[], contextOf: ContextOf): Promise<
  * Returns the keys that complete the last word. Empty if that word is not a key.
  * @throws if the cluster does not respond
  */
-async function keysFor(words: readonly string[], contextOf: ContextOf): Promise<readonly string[]> {
+async function keysFor(words: readonly string[], contextOf: ContextFactory): Promise<readonly string[]> {
   const typed = words.at(-1) ?? '';
   const { end } = commandOf(words);
   if (typed.startsWith('-') || !isBeforeKey(words.slice(end - 1, -1))) return [];
   // Parse only the global options, which give the endpoints and the key encoding.
-  const given = await defineGlobals(yargs(words.slice(0, -1)), GLOBALS)
+  const globalArgs = await defineGlobals(yargs(words.slice(0, -1)), GLOBAL_OPTIONS)
     .help(false)
     .version(false)
     .fail(false)
     .parseAsync();
-  const context = contextOf({ ...given, timeout: COMPLETION_MS, consistency: 'stale' });
+  const context = contextOf({ ...globalArgs, timeout: COMPLETION_MS, consistency: 'stale' });
   return context.withClient((client) => completeKeys(client, typed, context.encoding));
 }
 
@@ -93,7 +107,7 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
   /** The command and its operands, once yargs has seen them. Some errors come before that. */
   let { words } = commandOf(argv);
   const name = words.join(' ');
-  const cli = defineGlobals(withPlainHelp(yargs().locale('en')), usedBy(name))
+  const cli = defineGlobals(withPlainHelp(yargs().locale('en')), globalOptionsOf(name))
     .scriptName('kvctl')
     .usage('$0 COMMAND [OPTIONS]\n\nReads and changes the keys of a kvd cluster, and runs clusters.')
     .parserConfiguration({
@@ -118,19 +132,19 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
         'KVCTL_PRINCIPAL, KVCTL_HISTORY. See docs/KVCTL.md.',
     )
     .middleware(({ _: typed }) => {
-      if (typed.length > 0) words = typed.map((word) => plainText(String(word)));
+      if (typed.length > 0) words = typed.map((word) => unescapeMessage(String(word)));
     }, true)
     .fail((message: string | null, error: Error | undefined) => {
       // Errors thrown by a command arrive unchanged; option errors arrive as yargs errors.
       if (error !== undefined && error.name !== 'YError') throw error;
-      const said = plainText(message ?? error?.message ?? '');
+      const yargsMessage = unescapeMessage(message ?? error?.message ?? '');
       const known: string[] = cli.parsed ? Object.keys(cli.parsed.aliases) : [];
-      const unknown = /^(Unknown argument|Not enough non-option)/.test(said)
+      const unknown = /^(Unknown argument|Not enough non-option)/.test(yargsMessage)
         ? findUnknown(argv, known)
         : undefined;
       throw usage(
         unknown === undefined
-          ? usageMessage(said, words)
+          ? usageMessage(yargsMessage, words)
           : unknownOption(
               unknown,
               name,
@@ -143,9 +157,9 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
 }
 
 /** Where the parser has collected all values, keeps only the last one of each argument that is not a list. */
-function keepLast(args: Arguments, { has = {} }: AnyCommandRow): void {
+function keepLast(args: Arguments, { options = {} }: AnyCommandRow): void {
   for (const [name, value] of Object.entries(args)) {
-    const kind = has[dashed(name)];
+    const kind = options[toKebabCase(name)];
     // The result of a custom coerce function is left as it is.
     if (Array.isArray(value) && name !== '_' && !kind?.isList && kind?.yargs('').coerce === undefined)
       args[name] = value.at(-1);

@@ -5,15 +5,15 @@
  * user expects one. A setting, such as --endpoints, is accepted with any command, because an alias or script may add it
  * everywhere. --output applies to every command, since it also sets the format of errors. Pure.
  */
-import { nearest } from '@kvd/protocol';
+import { closestName } from '@kvd/protocol';
 import type { Arguments } from 'yargs';
 import { usage } from '../errors.js';
 import { COMMAND_NAMES, commandNamed, COMMANDS, GROUPS } from './commands.js';
-import { type GlobalOption, GLOBALS, TLS } from './define/globals.js';
+import { type GlobalOption, GLOBAL_OPTIONS, TLS_OPTIONS } from './define/globals.js';
 import { type AnyCommandRow, commandName } from './command-table.js';
 
 /** Names that other tools use, and the command that kvctl has for each. */
-const OTHER_NAMES: Readonly<Record<string, string>> = {
+const COMMAND_SYNONYMS: Readonly<Record<string, string>> = {
   set: 'put',
   delete: 'del',
   remove: 'del',
@@ -44,12 +44,12 @@ const WORD_SHOWN_MAX = 40;
 export function unknownOption(word: string, command: string, known: readonly string[] = []): string {
   const shown = word.length > WORD_SHOWN_MAX ? `${word.slice(0, WORD_SHOWN_MAX)}…` : word;
   const [, name = ''] = /^--?([^=]+)/.exec(word) ?? [];
-  const meant = name.length > 1 ? nearest(name, known) : undefined;
-  if (meant !== undefined) return `unknown option ${shown}; did you mean --${meant}?`;
+  const suggestion = name.length > 1 ? closestName(name, known) : undefined;
+  if (suggestion !== undefined) return `unknown option ${shown}; did you mean --${suggestion}?`;
   const isCommand = COMMAND_NAMES.includes(command);
   const dashes = /^-[a-z]{3,}$/i.test(word) ? '; long options have two dashes' : '';
   const help = `unknown option ${shown}${dashes}; kvctl ${isCommand ? `${command} ` : ''}--help lists them`;
-  if (!isCommand || !usedBy(command).includes('hex')) return help;
+  if (!isCommand || !globalOptionsOf(command).includes('hex')) return help;
   const example = command === 'put' ? 'put k' : command;
   return `${help}; a key or value that begins with a dash must follow --: kvctl ${example} -- ${shown}`;
 }
@@ -64,8 +64,9 @@ function unknownCommand(words: readonly string[]): string {
   const known = COMMAND_NAMES.filter((name) => name.startsWith(group)).map((name) =>
     group === '' ? (name.split(' ')[0] ?? '') : name,
   );
-  const near = nearest(typed, [...new Set(known), ...Object.keys(OTHER_NAMES)]);
-  if (near !== undefined) return `unknown command ${typed}; did you mean kvctl ${OTHER_NAMES[near] ?? near}?`;
+  const suggestion = closestName(typed, [...new Set(known), ...Object.keys(COMMAND_SYNONYMS)]);
+  if (suggestion !== undefined)
+    return `unknown command ${typed}; did you mean kvctl ${COMMAND_SYNONYMS[suggestion] ?? suggestion}?`;
   return `unknown command ${typed}; kvctl ${group}--help lists the commands`;
 }
 
@@ -74,9 +75,9 @@ function unknownCommand(words: readonly string[]): string {
  * value happens to be --help assume that its command succeeded. Returns null if the command takes neither keys nor
  * values, since only help can be meant then.
  */
-export function helpAmidWords(words: readonly string[]): string | null {
+export function helpAmongOperandsError(words: readonly string[]): string | null {
   const command = words.slice(0, commandLength(words)).join(' ');
-  if (words.length <= commandLength(words) || !usedBy(command).includes('hex')) return null;
+  if (words.length <= commandLength(words) || !globalOptionsOf(command).includes('hex')) return null;
   return 'nothing was done: a key or value named --help, -h or --version must follow --: kvctl put k -- --help';
 }
 
@@ -120,7 +121,7 @@ function missingOperand(command: string, given: number): string {
   return `${words.match(/<[^>]+>/g)?.[given] ?? 'an argument'} is missing: kvctl ${words}; see kvctl ${command} --help`;
 }
 
-const WHY_NOT: Readonly<Record<GlobalOption, string>> = {
+const UNUSED_OPTION_REASONS: Readonly<Record<GlobalOption, string>> = {
   endpoints: 'does not connect to a cluster',
   'tls-ca': 'does not connect to a cluster',
   'tls-cert': 'does not connect to a cluster',
@@ -133,7 +134,7 @@ const WHY_NOT: Readonly<Record<GlobalOption, string>> = {
   base64: 'takes no keys or values',
 };
 
-const SETTINGS: readonly GlobalOption[] = ['endpoints', ...TLS, 'timeout', 'principal'];
+const SETTINGS: readonly GlobalOption[] = ['endpoints', ...TLS_OPTIONS, 'timeout', 'principal'];
 
 /**
  * True when an option is accepted by a command that does not use it. --endpoints is not accepted by `kvctl
@@ -144,23 +145,23 @@ export function mayBeUnused(name: GlobalOption, command: string): boolean {
 }
 
 /** The options that a command uses in any of its forms. A group uses those of its commands, an unknown command all. */
-export function usedBy(command: string): readonly GlobalOption[] {
+export function globalOptionsOf(command: string): readonly GlobalOption[] {
   const rows = Object.entries(COMMANDS).filter(([words]) =>
     `${commandName(words)} `.startsWith(`${command} `),
   );
   return rows.length === 0
-    ? GLOBALS
-    : GLOBALS.filter((name) => rows.some(([, { uses }]) => uses.includes(name)));
+    ? GLOBAL_OPTIONS
+    : GLOBAL_OPTIONS.filter((name) => rows.some(([, { globalOptions }]) => globalOptions.includes(name)));
 }
 
 /** The global options among the typed words, in the order of GLOBALS. */
-export function typedAmong(words: readonly string[]): readonly GlobalOption[] {
+export function globalOptionsIn(words: readonly string[]): readonly GlobalOption[] {
   const typed = new Set(
     words.map((word) =>
       /^-e(=|$)/.test(word) ? 'endpoints' : /^--?(?:no-)?([a-z0-9-]+)(=|$)/.exec(word)?.[1],
     ),
   );
-  return GLOBALS.filter((name) => typed.has(name));
+  return GLOBAL_OPTIONS.filter((name) => typed.has(name));
 }
 
 /**
@@ -170,10 +171,12 @@ export function typedAmong(words: readonly string[]): readonly GlobalOption[] {
  */
 export function rejectUnusedOptions(words: readonly string[], args: Arguments, row: AnyCommandRow): void {
   const command = args._.join(' ');
-  const [form, used] = row.form?.(args) ?? ['', row.uses];
-  const idle = typedAmong(words).find((name) => !used.includes(name) && !mayBeUnused(name, command));
-  if (idle === undefined) return;
+  const [form, used] = row.form?.(args) ?? ['', row.globalOptions];
+  const unused = globalOptionsIn(words).find((name) => !used.includes(name) && !mayBeUnused(name, command));
+  if (unused === undefined) return;
   // Only kvctl cluster refuses --endpoints.
-  const instead = idle === 'endpoints' ? '; use --dir to select the cluster' : '';
-  throw usage(`--${idle} has no effect: kvctl ${`${command} ${form}`.trim()} ${WHY_NOT[idle]}${instead}`);
+  const hint = unused === 'endpoints' ? '; use --dir to select the cluster' : '';
+  throw usage(
+    `--${unused} has no effect: kvctl ${`${command} ${form}`.trim()} ${UNUSED_OPTION_REASONS[unused]}${hint}`,
+  );
 }

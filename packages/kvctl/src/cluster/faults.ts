@@ -7,7 +7,7 @@ import { refused, unavailable, usage } from '../errors.js';
 import { fieldsIn, httpCall } from '../http.js';
 import { clusterCommand } from '../paths.js';
 import { leaderOf } from '../replicas.js';
-import { until } from '../stop.js';
+import { pollUntil } from '../stop.js';
 import type { LocalCluster, ReplicaProcess } from './local-cluster.js';
 
 const TIMEOUT_MS = 5_000;
@@ -15,7 +15,7 @@ const TIMEOUT_MS = 5_000;
 /** An election usually takes less than a second. */
 const ELECTION_MS = 10_000;
 
-export type WhichReplica = number | 'leader';
+export type ReplicaSelector = number | 'leader';
 
 /**
  * @param former set for a command that undoes another, as `reconnect` undoes `cut-off`. `leader` then means the former
@@ -24,18 +24,18 @@ export type WhichReplica = number | 'leader';
  */
 export async function findReplica(
   cluster: LocalCluster,
-  which: WhichReplica,
-  former?: ReplicaProcess['state'],
+  selector: ReplicaSelector,
+  formerState?: ReplicaProcess['state'],
 ): Promise<number> {
-  if (which !== 'leader') return cluster.check(which);
-  if (former !== undefined) {
-    const ids = cluster.idsOf(former);
-    if (ids[0] === undefined) throw refused(`no replica is ${former}`);
-    if (ids.length > 1) throw refused(`specify a replica id: replicas ${ids.join(', ')} are ${former}`);
+  if (selector !== 'leader') return cluster.checkReplicaId(selector);
+  if (formerState !== undefined) {
+    const ids = cluster.idsOf(formerState);
+    if (ids[0] === undefined) throw refused(`no replica is ${formerState}`);
+    if (ids.length > 1) throw refused(`specify a replica id: replicas ${ids.join(', ')} are ${formerState}`);
     return ids[0];
   }
   let leader = 0;
-  await until(ELECTION_MS, async () => {
+  await pollUntil(ELECTION_MS, async () => {
     if (cluster.idsOf('running').length === 0)
       throw refused(`no replica is running in ${cluster.dir}: ${clusterCommand('up', cluster.dir)}`);
     leader = leaderOf(await cluster.reports());
@@ -66,7 +66,7 @@ export async function applyFaultAction(
     case 'cut-off':
     case 'reconnect':
       await fault({ cutOff: action === 'cut-off' });
-      return cluster.noteCutOff(id, action === 'cut-off');
+      return cluster.recordPartition(id, action === 'cut-off');
     case 'kill-role':
       return fault({ kill: String(role) });
     case 'restore-role':

@@ -4,7 +4,7 @@
  */
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { describeError, reasonOf, refused, usage } from '../errors.js';
+import { describeError, fsErrorReason, refused, usage } from '../errors.js';
 import { makeDirectory } from '../io/files.js';
 
 /** A replica that was added after the cluster was created. */
@@ -69,7 +69,7 @@ export function readLayout(dir: string): Layout | null {
     text = readFileSync(file, 'utf8');
   } catch (error) {
     if (describeError(error).code === 'ENOENT') return null;
-    throw refused(`cannot read ${file}: ${reasonOf(error)}`);
+    throw refused(`cannot read ${file}: ${fsErrorReason(error)}`);
   }
   const layout = parseLayout(text);
   if (layout === null) throw refused(`${file} is damaged: it does not describe a cluster`);
@@ -87,7 +87,7 @@ export function writeLayout(dir: string, layout: Layout): void {
     writeFileSync(`${file}.new`, `${JSON.stringify(layout, null, 2)}\n`);
     renameSync(`${file}.new`, file);
   } catch (error) {
-    throw refused(`cannot write ${file}: ${reasonOf(error)}`);
+    throw refused(`cannot write ${file}: ${fsErrorReason(error)}`);
   }
 }
 
@@ -95,28 +95,28 @@ export function writeLayout(dir: string, layout: Layout): void {
  * Returns the layout to start with.
  * @throws CliError usage if the requested options conflict with the existing layout
  */
-export function decideLayout(dir: string, present: Layout | null, requested: LayoutOptions): Layout {
-  if (present !== null && requested.replicas !== undefined && requested.replicas !== present.replicas) {
+export function decideLayout(dir: string, existing: Layout | null, requested: LayoutOptions): Layout {
+  if (existing !== null && requested.replicas !== undefined && requested.replicas !== existing.replicas) {
     throw usage(
-      `${dir} holds a cluster of ${present.replicas} replicas, not ${requested.replicas}: omit --replicas, ` +
+      `${dir} holds a cluster of ${existing.replicas} replicas, not ${requested.replicas}: omit --replicas, ` +
         'or choose another --dir, or remove this one',
     );
   }
-  const replicas = present?.replicas ?? requested.replicas ?? 5;
-  const port = requested.port ?? present?.port ?? 15_000;
+  const replicas = existing?.replicas ?? requested.replicas ?? 5;
+  const port = requested.port ?? existing?.port ?? 15_000;
   if (!Number.isSafeInteger(replicas) || replicas < 1 || replicas > REPLICAS_MAX) {
     throw usage(`--replicas: ${replicas} is not a number from 1 to ${REPLICAS_MAX}`);
   }
   if (!Number.isSafeInteger(port) || port < 1 || port + replicas - 1 > 65_535) {
     throw usage(`--port: ${port} is out of range for ${replicas} replicas`);
   }
-  const flags = requested.flags ?? present?.flags ?? [];
-  const joined = present?.joined ?? [];
-  if (present?.secure === true && requested.secure === false)
+  const flags = requested.flags ?? existing?.flags ?? [];
+  const joined = existing?.joined ?? [];
+  if (existing?.secure === true && requested.secure === false)
     throw usage(`${dir} holds a cluster with TLS and tokens: omit --secure`);
-  const secure = requested.secure ?? present?.secure ?? false;
-  const etcd = requested.etcd ?? present?.etcd ?? 0;
-  const sampleLoaded = present?.sampleLoaded ?? false;
+  const secure = requested.secure ?? existing?.secure ?? false;
+  const etcd = requested.etcd ?? existing?.etcd ?? 0;
+  const sampleLoaded = existing?.sampleLoaded ?? false;
   return { version: 1, replicas, joined, port, flags, secure, etcd, sampleLoaded };
 }
 

@@ -8,13 +8,13 @@ import { asTyped, clusterCommand, dataDir } from '../paths.js';
 import { leaderOf, type ReplicaReport } from '../replicas.js';
 import type { ReplicaProcess } from './local-cluster.js';
 
-export interface Snapshot {
+export interface ClusterSnapshot {
   readonly processes: readonly ReplicaProcess[];
   readonly reports: readonly ReplicaReport[];
 }
 
 /** Describes the differences between two snapshots, one per line. Pure. */
-export function changes(before: Snapshot, now: Snapshot, dir = dataDir): string[] {
+export function describeChanges(before: ClusterSnapshot, now: ClusterSnapshot, dir = dataDir): string[] {
   const lines: string[] = [];
   for (const replica of now.processes) {
     const old = before.processes.find((candidate) => candidate.id === replica.id);
@@ -33,7 +33,7 @@ export function changes(before: Snapshot, now: Snapshot, dir = dataDir): string[
 }
 
 export class LiveView {
-  private last: Snapshot | null = null;
+  private last: ClusterSnapshot | null = null;
   private drawnLines = 0;
 
   constructor(
@@ -41,32 +41,32 @@ export class LiveView {
     private readonly dir = dataDir,
   ) {}
 
-  show(now: Snapshot): void {
-    const lines = this.last === null ? [] : changes(this.last, now, this.dir);
+  show(now: ClusterSnapshot): void {
+    const lines = this.last === null ? [] : describeChanges(this.last, now, this.dir);
     this.last = now;
     if (this.stdout.isTTY) this.draw(lines, now);
     else for (const line of lines) this.stdout.write(`${asTyped(line)}\n`);
   }
 
   /** Prints a line above the table, where it stays. */
-  say(line: string): void {
+  print(line: string): void {
     this.erase();
     this.stdout.write(`${line}\n`);
   }
 
-  private draw(lines: readonly string[], now: Snapshot): void {
+  private draw(lines: readonly string[], now: ClusterSnapshot): void {
     const table = statusTable(rows(now)).split('\n');
     const width = this.stdout.columns || 80;
     // Truncate lines, because erase() assumes that none wraps.
-    const cut = table.map((line) =>
+    const truncated = table.map((line) =>
       stripVTControlCharacters(line).length > width ? line.slice(0, width) : line,
     );
     this.erase();
     for (const line of lines) this.stdout.write(`${clock()} ${asTyped(line)}\n`);
     this.stdout.write(
-      `${cut.join('\n')}\nCtrl-C stops the cluster; ${asTyped(clusterCommand('kill N', this.dir))} kills a replica\n`,
+      `${truncated.join('\n')}\nCtrl-C stops the cluster; ${asTyped(clusterCommand('kill N', this.dir))} kills a replica\n`,
     );
-    this.drawnLines = cut.length + 1;
+    this.drawnLines = truncated.length + 1;
   }
 
   private erase(): void {
@@ -76,7 +76,7 @@ export class LiveView {
 }
 
 /** A report for every replica, even for those that do not run. */
-function rows(now: Snapshot): ReplicaReport[] {
+function rows(now: ClusterSnapshot): ReplicaReport[] {
   return now.processes.map(
     ({ id, address, state }) =>
       now.reports.find((report) => report.id === id) ?? {

@@ -21,7 +21,7 @@ import { type HttpCallResponse, httpCall, HttpError, parseObject } from '../http
 import { makeDirectory } from '../io/files.js';
 import { kvdBin } from '../paths.js';
 import { fetchReplicaReports, type ReplicaReport } from '../replicas.js';
-import { until } from '../stop.js';
+import { pollUntil } from '../stop.js';
 import { HOST, type JoinedReplica, type Layout, readLayout, writeLayout } from './layout.js';
 import { readProcessFile, removeProcessFile, writeProcessFile } from './process-file.js';
 import { Secrets } from './secrets.js';
@@ -41,7 +41,7 @@ export interface ReadyWait {
    * If false, the timeout starts only once the replica listens. Before that it verifies its disk, which takes longer
    * with more data.
    */
-  readonly isWithStart: boolean;
+  readonly includesStartup: boolean;
 }
 
 type Signal = 'SIGKILL' | 'SIGSTOP' | 'SIGCONT' | 'SIGTERM';
@@ -53,7 +53,7 @@ const CATCH_UP_MS = 5_000;
 const POLL_MS = 50;
 const PROBE_MS = 1_000;
 /** A replica usually learns from the next heartbeat that authentication is enabled. */
-const TOKENS_MS = 15_000;
+const AUTH_ENABLED_TIMEOUT_MS = 15_000;
 /** kvd exits within 5 s of SIGTERM. This leaves a margin for a busy machine. */
 const STOP_MS = 10_000;
 const LOG_TAIL_LINES = 3;
@@ -96,16 +96,16 @@ export class LocalCluster {
    * Enables authentication if the cluster is configured as secure. Resolves when no replica accepts unauthenticated
    * clients any more.
    */
-  async secure(): Promise<void> {
+  async enableAuth(): Promise<void> {
     const { secrets } = this;
     if (secrets === null) return;
-    await secrets.turnOn(this.addresses, this.pathOf(this.ids[0] ?? 1));
-    await Promise.all(this.idsOf('running').map((id) => this.waitForTokens(id)));
+    await secrets.enableAuth(this.addresses, this.pathOf(this.ids[0] ?? 1));
+    await Promise.all(this.idsOf('running').map((id) => this.waitForAuth(id)));
   }
 
   /** A follower learns slightly later than the leader that authentication is enabled. */
-  private async waitForTokens(id: number): Promise<void> {
-    const isDone = await until(TOKENS_MS, async () => {
+  private async waitForAuth(id: number): Promise<void> {
+    const isDone = await pollUntil(AUTH_ENABLED_TIMEOUT_MS, async () => {
       if (this.processOf(id).state !== 'running') return true;
       const { role, needsToken } = await this.status(id).catch((): JsonFields => ({}));
       // A witness, or a replica that is still founding, has no state in which this would be recorded.
@@ -158,7 +158,7 @@ export class LocalCluster {
   }
 
   /** Records whether a replica is partitioned from the others. The record is valid only while its process runs. */
-  noteCutOff(id: number, isCutOff: boolean): void {
+  recordPartition(id: number, isCutOff: boolean): void {
     const { pid } = this.processOf(id);
     if (isCutOff && pid !== null) writeProcessFile(this.pathOf(id, '.cut'), pid);
     else removeProcessFile(this.pathOf(id, '.cut'));
@@ -191,7 +191,7 @@ export class LocalCluster {
   }
 
   /** @throws CliError usage when there is no such replica */
-  check(id: number): number {
+  checkReplicaId(id: number): number {
     if (this.ids.includes(id)) return id;
     const removed = this.isRemoved(id) ? ': it was removed from the cluster' : '';
     throw usage(`there is no replica ${id}${removed}; this cluster has replicas ${this.ids.join(', ')}`);
@@ -220,42 +220,46 @@ export class LocalCluster {
    * Resolves when the replica serves requests.
    * @throws CliError if it exits or times out
    */
-  async waitReady(id: number, { timeoutMs, isWithStart }: ReadyWait, signal?: AbortSignal): Promise<void> {
+  async waitReady(
+    id: number,
+    { timeoutMs, includesStartup }: ReadyWait,
+    signal?: AbortSignal,
+  ): Promise<void> {
     let deadlineMs = performance.now() + timeoutMs;
-    let why = 'no response yet';
+    let reason = 'no response yet';
     let catchUpDeadlineMs = Number.POSITIVE_INFINITY;
     while (!signal?.aborted) {
-      if (this.isStopped(id)) throw await this.endedError(id);
+      if (this.isStopped(id)) throw await this.exitError(id);
       try {
-        const answer = await this.ask(id, '/readyz');
+        const response = await this.httpGet(id, '/readyz');
         const { role, clusterId, starting, ready } = await this.status(id);
         // Until a replica has the founding configuration, the cluster cannot tolerate the loss of any member.
-        if (answer.status === 200 && role !== 'founding') return;
+        if (response.status === 200 && role !== 'founding') return;
         // It responds, but is lagging or has no vote. With --readmit manual, that may need an operator.
         if (ready === true && role !== 'founding')
           catchUpDeadlineMs = Math.min(catchUpDeadlineMs, performance.now() + CATCH_UP_MS);
         if (performance.now() > catchUpDeadlineMs) return;
         // A joining replica serves no requests until it is a member, and a witness has no state to query.
-        const knows = (role === 'learner' || role === 'witness') && clusterId !== '';
-        if (knows && this.joinedOf(id) !== undefined) return;
-        if (!isWithStart && starting === true) deadlineMs = performance.now() + timeoutMs;
-        why = answer.status === 200 ? 'the cluster is being bootstrapped' : answer.body.trim();
+        const knowsCluster = (role === 'learner' || role === 'witness') && clusterId !== '';
+        if (knowsCluster && this.joinedOf(id) !== undefined) return;
+        if (!includesStartup && starting === true) deadlineMs = performance.now() + timeoutMs;
+        reason = response.status === 200 ? 'the cluster is being bootstrapped' : response.body.trim();
       } catch (error) {
-        why = error instanceof Error ? error.message : String(error);
-        if (!isWithStart && error instanceof HttpError && error.isRefused)
+        reason = error instanceof Error ? error.message : String(error);
+        if (!includesStartup && error instanceof HttpError && error.isRefused)
           deadlineMs = performance.now() + timeoutMs;
       }
       if (performance.now() > deadlineMs)
-        throw unavailable(`replica ${id} is running, but is not ready: ${why}`);
+        throw unavailable(`replica ${id} is running, but is not ready: ${reason}`);
       await sleep(POLL_MS);
     }
   }
 
   private async status(id: number): Promise<JsonFields> {
-    return parseObject((await this.ask(id, '/v1/status')).body);
+    return parseObject((await this.httpGet(id, '/v1/status')).body);
   }
 
-  private ask(id: number, target: string): Promise<HttpCallResponse> {
+  private httpGet(id: number, target: string): Promise<HttpCallResponse> {
     // Send no token: a replica that is not yet a member cannot verify one, and reports its role to unauthenticated
     // clients.
     const how = { tls: this.tls, headers: { authorization: '' } };
@@ -285,7 +289,7 @@ export class LocalCluster {
   /** Kills the replica (kill -9) and waits until it is gone. */
   async kill(id: number): Promise<void> {
     this.signal(id, 'SIGKILL');
-    await this.waitGone(id);
+    await this.waitForExit(id);
   }
 
   /** Stops the replica if it is running. Returns false if it did not exit and had to be killed. */
@@ -293,9 +297,9 @@ export class LocalCluster {
     this.trySignal(id, 'SIGTERM');
     // A paused process gets SIGTERM only when it continues.
     this.trySignal(id, 'SIGCONT');
-    if (await this.waitGone(id)) return true;
+    if (await this.waitForExit(id)) return true;
     this.trySignal(id, 'SIGKILL');
-    await this.waitGone(id);
+    await this.waitForExit(id);
     return false;
   }
 
@@ -317,11 +321,12 @@ export class LocalCluster {
 
   private spawn(id: number): void {
     makeDirectory(this.dir);
-    const more = this.joinedOf(id) === undefined ? this.layout.flags : withoutFounding(this.layout.flags);
-    const own = ['--id', String(id), ...this.wayIn(id), '--data', this.pathOf(id)];
+    const extraFlags =
+      this.joinedOf(id) === undefined ? this.layout.flags : withoutFounding(this.layout.flags);
+    const identityFlags = ['--id', String(id), ...this.peerFlags(id), '--data', this.pathOf(id)];
     const { etcd } = this.layout;
     const etcdFlags = etcd === 0 ? [] : ['--etcd', `${HOST}:${etcd + id - 1}`];
-    const flags = [...own, ...(this.secrets?.kvdFlags ?? []), ...etcdFlags, ...more];
+    const flags = [...identityFlags, ...(this.secrets?.kvdFlags ?? []), ...etcdFlags, ...extraFlags];
     const log = openSync(this.pathOf(id, '.log'), 'a');
     try {
       const child = spawn(process.execPath, [kvdBin, ...flags], {
@@ -339,7 +344,7 @@ export class LocalCluster {
   }
 
   /** The flags by which a replica finds its peers. */
-  private wayIn(id: number): string[] {
+  private peerFlags(id: number): string[] {
     const joined = this.joinedOf(id);
     if (joined === undefined) {
       return ['--peers', this.founders.map((peer) => `${peer}=${this.addressOf(peer)}`).join(',')];
@@ -352,25 +357,25 @@ export class LocalCluster {
   private async checkPort(id: number): Promise<void> {
     if (!this.isStopped(id)) throw refused(`replica ${id} is already running`);
     const port = this.layout.port + id - 1;
-    const isTaken = async (): Promise<boolean> => {
-      const error = await whyNotFree(port);
+    const isInUse = async (): Promise<boolean> => {
+      const error = await listenError(port);
       if (error === null || error.code === 'EADDRINUSE') return error !== null;
       throw refused(
         `replica ${id}: port ${port} cannot be used: ${error.message}; choose another with --port`,
       );
     };
-    if (!(await until(PORT_FREE_MS, async () => !(await isTaken()), POLL_MS / 5)))
+    if (!(await pollUntil(PORT_FREE_MS, async () => !(await isInUse()), POLL_MS / 5)))
       throw refused(`replica ${id}: port ${port} is in use by another program; choose another with --port`);
   }
 
-  private async waitGone(id: number): Promise<boolean> {
-    const isGone = await until(STOP_MS, () => this.isStopped(id), POLL_MS / 5);
-    if (isGone) removeProcessFile(this.pathOf(id, '.pid'));
-    return isGone;
+  private async waitForExit(id: number): Promise<boolean> {
+    const hasExited = await pollUntil(STOP_MS, () => this.isStopped(id), POLL_MS / 5);
+    if (hasExited) removeProcessFile(this.pathOf(id, '.pid'));
+    return hasExited;
   }
 
   /** A usage error of kvd is reported as a usage error of kvctl, because the flags came from the user. */
-  private async endedError(id: number): Promise<CliError> {
+  private async exitError(id: number): Promise<CliError> {
     const child = this.children.get(id);
     // Node.js reports the exit code a moment after the process has ended.
     if (child?.exitCode === null && child.signalCode === null)
@@ -414,7 +419,7 @@ function withoutFounding(flags: readonly string[]): string[] {
 }
 
 /** Returns why the port cannot be used, or null. */
-function whyNotFree(port: number): Promise<NodeJS.ErrnoException | null> {
+function listenError(port: number): Promise<NodeJS.ErrnoException | null> {
   return new Promise((resolve) => {
     const server = createServer();
     server.once('error', resolve);

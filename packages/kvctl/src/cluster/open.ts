@@ -19,20 +19,20 @@ export function openForStart(dir: string, requested: LayoutOptions): LocalCluste
   const before = found && new LocalCluster(full, found);
   // The replicas have no data if the first start failed or the data was removed. In that case any option may be
   // changed, and those that are not given keep their values.
-  const present = before?.hasData() ? found : null;
-  const layout = decideLayout(full, present, { ...found, ...defined(requested) });
-  if (before !== null && present !== null && !before.isDown) {
+  const existing = before?.hasData() ? found : null;
+  const layout = decideLayout(full, existing, { ...found, ...defined(requested) });
+  if (before !== null && existing !== null && !before.isDown) {
     const running = before.idsOf('running', 'paused', 'cut-off');
     const areAllUp = running.length === before.ids.length;
-    const isUp = (how: string): CliError =>
+    const runningError = (how: string): CliError =>
       refused(`the cluster in ${full} is up ${how} stop it with: ${clusterCommand('down', dir)}`);
-    if (layout.port !== present.port)
-      throw isUp(`at port ${present.port} (replicas ${running.join(', ')}): to change its port`);
-    if (areAllUp && layout.etcd !== present.etcd) throw isUp('with different etcd ports:');
-    if (layout.secure !== present.secure) throw isUp('without TLS:');
-    if (areAllUp && !isDeepStrictEqual(layout.flags, present.flags))
-      throw isUp(
-        `${present.flags.length === 0 ? 'without flags' : `with ${present.flags.join(' ')}`}: to change them`,
+    if (layout.port !== existing.port)
+      throw runningError(`at port ${existing.port} (replicas ${running.join(', ')}): to change its port`);
+    if (areAllUp && layout.etcd !== existing.etcd) throw runningError('with different etcd ports:');
+    if (layout.secure !== existing.secure) throw runningError('without TLS:');
+    if (areAllUp && !isDeepStrictEqual(layout.flags, existing.flags))
+      throw runningError(
+        `${existing.flags.length === 0 ? 'without flags' : `with ${existing.flags.join(' ')}`}: to change them`,
       );
   }
   writeLayout(full, layout);

@@ -46,11 +46,11 @@ export function removeProcessFile(file: string): void {
  * Locks the directory for this process. Returns a function that releases it.
  * @throws CliError refused while another `npm start` holds it
  */
-export function takeOwnership(dir: string): () => void {
+export function lockClusterDirectory(dir: string): () => void {
   const file = path.join(dir, 'start.pid');
-  const owner = readProcessFile(file);
-  if (owner !== null && owner.pid !== process.pid) {
-    throw refused(`the cluster in ${dir} is already up: npm start is running as process ${owner.pid}`);
+  const holder = readProcessFile(file);
+  if (holder !== null && holder.pid !== process.pid) {
+    throw refused(`the cluster in ${dir} is already up: npm start is running as process ${holder.pid}`);
   }
   writeProcessFile(file, process.pid);
   return () => removeProcessFile(file);

@@ -7,14 +7,14 @@ import type { ReplicaHealth } from '@kvd/health';
 import { httpCall, objectsIn, parseObject } from '../http.js';
 import type { ReplicaReport } from '../replicas.js';
 
-export interface Processes {
+export interface ProcessStates {
   /** The directory that `kvctl cluster` uses for this cluster. Empty if unknown. */
   readonly directory: string;
   /** Process states by replica id. */
   readonly states: ReadonlyMap<number, NonNullable<ReplicaHealth['process']>>;
 }
 
-export const UNKNOWN_PROCESSES: Processes = { directory: '', states: new Map() };
+export const UNKNOWN_PROCESSES: ProcessStates = { directory: '', states: new Map() };
 
 const STATES = ['running', 'stopped', 'paused', 'cut-off'] as const;
 
@@ -26,7 +26,7 @@ export async function fetchProcessStates(
   reports: readonly ReplicaReport[],
   timeoutMs: number,
   tls: TlsDialler | null,
-): Promise<Processes> {
+): Promise<ProcessStates> {
   const localReplica = reports.find(({ status }) => status['local'] === true);
   if (localReplica === undefined || reports.every(({ reachable }) => reachable)) return UNKNOWN_PROCESSES;
   try {

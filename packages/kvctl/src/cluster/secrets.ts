@@ -13,7 +13,7 @@ import path from 'node:path';
 import { CA, CertificateFiles } from '../cert/files.js';
 import { parseHost } from '../cert/names.js';
 import { makeDirectory } from '../io/files.js';
-import { ownToken, takeTokenFrom } from '../auth/current-token.js';
+import { getToken, loadTokenFrom } from '../auth/current-token.js';
 import { fetchAuthStatus, changeAuth, newToken, recoverAdmin } from '../auth/auth-client.js';
 import { HOST } from './layout.js';
 
@@ -54,26 +54,29 @@ export class Secrets {
     const nowMs = Date.now();
     const authority = await this.#files.createAuthority(nowMs);
     const key = this.#files.readKey(HOST) ?? (await this.#files.createKey(HOST, false));
-    const also = [parseHost('--also', 'localhost')];
+    const altNames = [parseHost('--also', 'localhost')];
     const host = parseHost('--hosts', HOST);
-    const certificate = await authority.issueForHost(host, also, createPublicKey(key), { nowMs, days: DAYS });
+    const certificate = await authority.issueForHost(host, altNames, createPublicKey(key), {
+      nowMs,
+      days: DAYS,
+    });
     await this.#files.createCertificate(HOST, certificate, false);
   }
 
   /** Makes this process authenticate with the admin token, unless it was given another one. */
   useToken(): void {
-    if (ownToken() === '' && existsSync(this.tokenFile)) takeTokenFrom(this.tokenFile);
+    if (getToken() === '' && existsSync(this.tokenFile)) loadTokenFrom(this.tokenFile);
   }
 
   /** Enables authentication if it is disabled. The token file is written first, so that the token cannot be lost. */
-  async turnOn(endpoints: readonly string[], dataDirectory: string): Promise<void> {
+  async enableAuth(endpoints: readonly string[], dataDirectory: string): Promise<void> {
     if (!existsSync(this.tokenFile)) writeFileSync(this.tokenFile, `${newToken()}\n`, { mode: 0o600 });
     this.useToken();
-    const reach = { endpoints, timeoutMs: TIMEOUT_MS, tls: this.tls };
-    const { enabled, name } = await fetchAuthStatus(reach);
+    const access = { endpoints, timeoutMs: TIMEOUT_MS, tls: this.tls };
+    const { enabled, name } = await fetchAuthStatus(access);
     if (enabled === true && name !== undefined) return;
     const id = tokenIdOf(readFileSync(this.tokenFile, 'utf8').trim());
     if (enabled === true) await recoverAdmin(dataDirectory, id, TIMEOUT_MS);
-    else await changeAuth(reach, { enable: { name: 'admin', id } });
+    else await changeAuth(access, { enable: { name: 'admin', id } });
   }
 }

@@ -3,19 +3,19 @@
  * id is sent, so the secret appears nowhere but on stdout.
  */
 import { type JsonFields, prefixEnd, TOKEN_RATE_MAX, tokenIdOf, type TokenStorageUsage } from '@kvd/protocol';
-import { CONNECTS } from '../cli/define/globals.js';
+import { CONNECTION_OPTIONS } from '../cli/define/globals.js';
 import {
   flag,
   type OptionKind,
-  maybe,
+  optionalText,
   NUMBER_MAX,
   read,
-  several,
-  sizeOf,
+  repeatable,
+  parseSize,
   sizeText,
-  parseSpanMs,
+  parseDurationMs,
   text,
-  wholeNumber,
+  parseInteger,
 } from '../cli/option-kinds.js';
 import { type Args, command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
@@ -29,48 +29,48 @@ const RECOVER_MS = 15_000;
 /** A rate limit or quota of a token. `none` removes it. */
 const limit = (
   describe: string,
-  reader: (given: string, flag: string) => number,
+  reader: (input: string, flag: string) => number,
 ): OptionKind<number | undefined> =>
-  read(`${describe}; or none`, (given, flag) => (given === 'none' ? 0 : reader(given, flag)));
+  read(`${describe}; or none`, (input, flag) => (input === 'none' ? 0 : reader(input, flag)));
 
 const name = text('the name of the token, which the history shows');
-const rights = {
+const tokenOptions = {
   name,
-  read: several("grant read access to this prefix; '' is every key"),
-  write: several('grant read and write access to this prefix'),
-  'write-only': several('grant write-only access to this prefix'),
-  range: several(
+  read: repeatable("grant read access to this prefix; '' is every key"),
+  write: repeatable('grant read and write access to this prefix'),
+  'write-only': repeatable('grant write-only access to this prefix'),
+  range: repeatable(
     "grant access to a key range: read, write or write-only, the first key, and the exclusive end ('' for none)",
     3,
   ),
-  role: several(
+  role: repeatable(
     'grant the permissions of this role, as created by etcdctl role; kvd-backup may take backups',
   ),
   admin: flag('grant all permissions'),
-  ttl: maybe('expire the token after this duration, such as 90d'),
-  rate: limit('rate limit in requests per second', (given, flag) =>
-    wholeNumber(flag, given, 1, TOKEN_RATE_MAX),
+  ttl: optionalText('expire the token after this duration, such as 90d'),
+  rate: limit('rate limit in requests per second', (input, flag) =>
+    parseInteger(flag, input, 1, TOKEN_RATE_MAX),
   ),
-  'rate-bytes': limit('rate limit in bytes written per second, such as 5MB', sizeOf),
-  'max-keys': limit('quota on the number of keys', (given, flag) => wholeNumber(flag, given, 1, NUMBER_MAX)),
-  'max-bytes': limit('quota on the size of keys and values, such as 1GB', sizeOf),
+  'rate-bytes': limit('rate limit in bytes written per second, such as 5MB', parseSize),
+  'max-keys': limit('quota on the number of keys', (input, flag) => parseInteger(flag, input, 1, NUMBER_MAX)),
+  'max-bytes': limit('quota on the size of keys and values, such as 1GB', parseSize),
 };
 
-export const ACCESS: CommandRows = {
+export const AUTH_COMMANDS: CommandRows = {
   'auth enable': command({
-    about: 'enable authentication and print an admin token',
-    uses: CONNECTS,
+    summary: 'enable authentication and print an admin token',
+    globalOptions: CONNECTION_OPTIONS,
     run: async (context) => {
       await issueToken(context, 'admin', (id) => ({ enable: { name: 'admin', id } }));
-      context.out.advise(
+      context.out.hint(
         'kvctl: authentication is enabled. Save this token: it has all permissions, and is not shown again',
       );
     },
   }),
 
   'auth disable': command({
-    about: 'disable authentication; tokens are kept',
-    uses: CONNECTS,
+    summary: 'disable authentication; tokens are kept',
+    globalOptions: CONNECTION_OPTIONS,
     run: async (context) => {
       await changeAuth(context, { disable: true });
       await context.out.result(
@@ -81,9 +81,9 @@ export const ACCESS: CommandRows = {
   }),
 
   'auth recover': command({
-    about: "reset the admin token through a replica's data directory",
-    uses: ['timeout'],
-    has: { data: text('the data directory of a replica that runs on this machine') },
+    summary: "reset the admin token through a replica's data directory",
+    globalOptions: ['timeout'],
+    options: { data: text('the data directory of a replica that runs on this machine') },
     run: async (context, { data }) => {
       const token = newToken();
       await recoverAdmin(data, tokenIdOf(token), context.args.timeout ?? RECOVER_MS);
@@ -92,25 +92,25 @@ export const ACCESS: CommandRows = {
   }),
 
   'auth status': command({
-    about: "show whether authentication is enabled, and the token's name",
-    uses: CONNECTS,
+    summary: "show whether authentication is enabled, and the token's name",
+    globalOptions: CONNECTION_OPTIONS,
     run: async (context) => {
       const status = await fetchAuthStatus(context);
-      const who =
+      const identity =
         typeof status['name'] === 'string'
           ? `, and this token is ${status['name']}${limitsText(status)}`
           : '';
       await context.out.result(
         status,
-        `authentication is ${status['enabled'] === true ? 'enabled' : 'disabled'}${who}`,
+        `authentication is ${status['enabled'] === true ? 'enabled' : 'disabled'}${identity}`,
       );
     },
   }),
 
   'token create <name>': command({
-    about: 'create a token and print it once',
-    uses: CONNECTS,
-    has: rights,
+    summary: 'create a token and print it once',
+    globalOptions: CONNECTION_OPTIONS,
+    options: tokenOptions,
     run: async (context, args) => {
       const create = { ...permissionsIn(args), ...limitsIn(args) };
       await issueToken(context, args.name, (id) => ({ create: { ...create, id } }));
@@ -118,9 +118,9 @@ export const ACCESS: CommandRows = {
   }),
 
   'token update <name>': command({
-    about: "replace a token's permissions, or change its limits; the secret is kept",
-    uses: CONNECTS,
-    has: rights,
+    summary: "replace a token's permissions, or change its limits; the secret is kept",
+    globalOptions: CONNECTION_OPTIONS,
+    options: tokenOptions,
     // The expiry and limits are kept unless they are given. The permissions are kept if only limits are given.
     run: async (context, args) => {
       const limits = limitsIn(args);
@@ -128,14 +128,14 @@ export const ACCESS: CommandRows = {
       const keepsPermissions =
         !hasPermissions(args) && (rate ?? rateBytes ?? maxKeys ?? maxBytes) !== undefined;
       await changeAuth(context, { update: { ...(!keepsPermissions && permissionsIn(args)), ...limits } });
-      const said = keepsPermissions ? 'new limits; its permissions are unchanged' : 'new permissions';
-      await context.out.result({ name: args.name, updated: true }, `${args.name} has ${said}`);
+      const summary = keepsPermissions ? 'new limits; its permissions are unchanged' : 'new permissions';
+      await context.out.result({ name: args.name, updated: true }, `${args.name} has ${summary}`);
     },
   }),
 
   'token list': command({
-    about: 'list the tokens, without their secrets',
-    uses: CONNECTS,
+    summary: 'list the tokens, without their secrets',
+    globalOptions: CONNECTION_OPTIONS,
     run: async (context) => {
       for (const token of objectsIn((await fetchAuthStatus(context, true)).tokens))
         await context.out.result(token, tokenText(token));
@@ -143,16 +143,16 @@ export const ACCESS: CommandRows = {
   }),
 
   'token rotate <name>': command({
-    about: "replace a token's secret and print it once",
-    uses: CONNECTS,
-    has: { name },
+    summary: "replace a token's secret and print it once",
+    globalOptions: CONNECTION_OPTIONS,
+    options: { name },
     run: (context, { name }) => issueToken(context, name, (id) => ({ rotate: { name, id } })),
   }),
 
   'token revoke <name>': command({
-    about: 'revoke a token immediately on all replicas',
-    uses: CONNECTS,
-    has: { name },
+    summary: 'revoke a token immediately on all replicas',
+    globalOptions: CONNECTION_OPTIONS,
+    options: { name },
     run: async (context, { name }) => {
       await changeAuth(context, { revoke: name });
       await context.out.result({ name, revoked: true }, `revoked ${name}`);
@@ -161,7 +161,7 @@ export const ACCESS: CommandRows = {
 };
 
 /** The permissions of the token, in the format of /v1/auth. */
-function permissionsIn(args: Args<typeof rights>): JsonFields {
+function permissionsIn(args: Args<typeof tokenOptions>): JsonFields {
   const { write, writeOnly, range, role, admin } = args;
   const ranges: object[] = writeOnly.map((from) => ({
     access: 'write-only',
@@ -187,15 +187,15 @@ function permissionsIn(args: Args<typeof rights>): JsonFields {
   };
 }
 
-function hasPermissions(args: Args<typeof rights>): boolean {
+function hasPermissions(args: Args<typeof tokenOptions>): boolean {
   return args.admin || [args.read, args.write, args.writeOnly, args.range, args.role].flat().length > 0;
 }
 
 /** The name and limits of the token, in the format of /v1/auth. */
-function limitsIn({ name, ttl, rate, rateBytes, maxKeys, maxBytes }: Args<typeof rights>): JsonFields {
-  if (ttl !== undefined && parseSpanMs(ttl) === 0)
+function limitsIn({ name, ttl, rate, rateBytes, maxKeys, maxBytes }: Args<typeof tokenOptions>): JsonFields {
+  if (ttl !== undefined && parseDurationMs(ttl) === 0)
     throw usage(`--ttl: expected a duration such as 90d, 12h, 30m or 60s, got '${ttl}'`);
-  return { name, ends: ttl && Date.now() + parseSpanMs(ttl), rate, rateBytes, maxKeys, maxBytes };
+  return { name, ends: ttl && Date.now() + parseDurationMs(ttl), rate, rateBytes, maxKeys, maxBytes };
 }
 
 /** Generates a token and prints it only after the cluster has stored it. */
@@ -206,8 +206,8 @@ async function issueToken(context: Context, name: string, body: (id: string) => 
   } catch (error) {
     // The change may have been applied although its response was lost. In that case this is the only copy of the
     // secret.
-    const asked = await fetchAuthStatus(context, false, token).catch(() => null);
-    if (asked?.['name'] !== name) throw error;
+    const status = await fetchAuthStatus(context, false, token).catch(() => null);
+    if (status?.['name'] !== name) throw error;
   }
   await context.out.result({ name, token }, token);
 }
@@ -220,14 +220,14 @@ function tokenText(token: JsonFields): string {
     range['to'] === ''
       ? `from ${shown(range, 'from')} on`
       : `${shown(range, 'from')} to ${shown(range, 'to')}`;
-  const may = [
+  const permissions = [
     ...(admin === true ? ['admin'] : []),
     ...objectsIn(grants).map((grant) => `${String(grant['access'])} ${shown(grant, 'prefix')}`),
     ...objectsIn(ranges).map((range) => `${String(range['access'])} ${rangeText(range)}`),
   ];
-  const having = Array.isArray(roles) ? `  roles ${roles.join(', ')}` : '';
-  const end = typeof ends === 'string' ? `  until ${ends}` : '';
-  return `${String(name)}  ${may.join(', ')}${having}${password === true ? '  password' : ''}${end}${limitsText(token)}${heldText(held)}`;
+  const rolesText = Array.isArray(roles) ? `  roles ${roles.join(', ')}` : '';
+  const expiry = typeof ends === 'string' ? `  until ${ends}` : '';
+  return `${String(name)}  ${permissions.join(', ')}${rolesText}${password === true ? '  password' : ''}${expiry}${limitsText(token)}${sharedUsageText(held)}`;
 }
 
 /** Formats the token's usage against its limits. Empty if it has neither keys nor limits. */
@@ -247,7 +247,7 @@ function limitsText(token: JsonFields): string {
  * Formats the token's use of the memory that all tokens share. Empty if it uses none, or if older replicas do not
  * report it.
  */
-function heldText(held: unknown): string {
+function sharedUsageText(held: unknown): string {
   const { sessions = 0, leases = 0, idempotencyKeys = 0 } = (held ?? {}) as Readonly<Record<string, number>>;
   const counts = { sessions, leases, 'Idempotency-Keys': idempotencyKeys };
   const parts = Object.entries(counts).flatMap(([what, count]) => (count > 0 ? [`${count} ${what}`] : []));

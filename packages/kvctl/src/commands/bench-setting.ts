@@ -2,7 +2,7 @@
 import { VALUE_BYTES_MAX, WATCHES_PER_CONNECTION_MAX } from '@kvd/protocol';
 import { usage } from '../errors.js';
 import { workloadOf } from '@kvd/bench';
-import { type BenchSetting, STAMP_BYTES, type Workload, type WorkloadName } from '@kvd/bench/load';
+import { type BenchSettings, TIMESTAMP_BYTES, type Workload, type WorkloadName } from '@kvd/bench/load';
 
 export const DURATION_MS = 10_000;
 const IN_FLIGHT = { closed: 64, open: 1_024 };
@@ -10,7 +10,7 @@ const IN_FLIGHT = { closed: 64, open: 1_024 };
  * The bytes of keys and values that a connection may have in flight or queued, less an allowance for the keys
  * (@kvd/client, ConnectOptions).
  */
-const WRITTEN_BYTES_MAX = 64 * 1024 * 1024;
+const IN_FLIGHT_BYTES_MAX = 64 * 1024 * 1024;
 
 /** The options from the command line. Undefined: not given. */
 export interface BenchArgs {
@@ -30,7 +30,7 @@ export interface BenchArgs {
 }
 
 /** @throws CliError usage if options conflict */
-export function toSetting(args: BenchArgs): BenchSetting {
+export function toBenchSetting(args: BenchArgs): BenchSettings {
   const { connections, keys, rate } = args;
   const workload = workloadOf(args.workload, args.reads);
   const inFlight =
@@ -46,12 +46,12 @@ export function toSetting(args: BenchArgs): BenchSetting {
       `--in-flight is the total across all connections: ${inFlight} leaves some of the ${connections} idle`,
     );
   if (args.workload === 'txn' && keys < 2) throw usage('--keys: the txn workload needs at least 2');
-  if (watchers > 0 && valueBytes < STAMP_BYTES)
-    throw usage(`--value-size: the watch workload needs ${STAMP_BYTES} bytes for a timestamp`);
+  if (watchers > 0 && valueBytes < TIMESTAMP_BYTES)
+    throw usage(`--value-size: the watch workload needs ${TIMESTAMP_BYTES} bytes for a timestamp`);
   if (watchers > connections * WATCHES_PER_CONNECTION_MAX)
     throw usage(`--watchers: at most ${WATCHES_PER_CONNECTION_MAX} per connection`);
   if (valueBytes > VALUE_BYTES_MAX) throw usage(`--value-size: at most ${VALUE_BYTES_MAX} bytes`);
-  checkWritten(workload, Math.ceil(inFlight / connections), valueBytes);
+  checkInFlightBytes(workload, Math.ceil(inFlight / connections), valueBytes);
   return {
     workload,
     rate: rate ?? null,
@@ -69,10 +69,10 @@ export function toSetting(args: BenchArgs): BenchSetting {
 }
 
 /** The client rejects requests beyond the capacity of a connection, so the run would measure only rejections. */
-function checkWritten({ mix }: Workload, inFlight: number, valueBytes: number): void {
+function checkInFlightBytes({ mix }: Workload, inFlight: number, valueBytes: number): void {
   const values = mix.txn === undefined ? 1 : 2;
   const writes = Object.keys(mix).some((kind) => kind !== 'get' && kind !== 'scan');
-  if (!writes || inFlight * values * valueBytes <= WRITTEN_BYTES_MAX) return;
-  const most = Math.floor(WRITTEN_BYTES_MAX / (values * valueBytes));
-  throw usage(`--in-flight: with values of ${valueBytes} bytes at most ${most} for each connection`);
+  if (!writes || inFlight * values * valueBytes <= IN_FLIGHT_BYTES_MAX) return;
+  const inFlightMax = Math.floor(IN_FLIGHT_BYTES_MAX / (values * valueBytes));
+  throw usage(`--in-flight: with values of ${valueBytes} bytes at most ${inFlightMax} for each connection`);
 }

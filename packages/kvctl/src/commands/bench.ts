@@ -3,20 +3,20 @@
  * them afterwards.
  */
 import type { KvdClient } from '@kvd/client';
-import { TrialSetupError } from '@kvd/bench';
-import { Bench, benchFields, benchText, type Target } from '@kvd/bench/load';
+import { RunSetupError } from '@kvd/bench';
+import { Bench, benchFields, benchText, type BenchTarget } from '@kvd/bench/load';
 import type { Context } from '../context.js';
 import { describeError, EXIT, type ExitCode, unavailable } from '../errors.js';
 import { fetchReplicaReports, textOf } from '../replicas.js';
-import { Stop } from '../stop.js';
-import { type BenchArgs, toSetting } from './bench-setting.js';
+import { StopHandler } from '../stop.js';
+import { type BenchArgs, toBenchSetting } from './bench-setting.js';
 
 /** Exits with 1 when no operation succeeded. When it is interrupted, it reports what it has measured. */
 export async function bench(context: Context, args: BenchArgs): Promise<ExitCode> {
-  const setting = toSetting(args);
-  const stop = new Stop(context.stop);
+  const setting = toBenchSetting(args);
+  const stop = new StopHandler(context.stop);
   const clients = await connectAll(context, setting.connections).catch((error: unknown) => {
-    stop.end();
+    stop.dispose();
     throw error;
   });
   const run = new Bench(setting, clients, stop.signal);
@@ -26,8 +26,8 @@ export async function bench(context: Context, args: BenchArgs): Promise<ExitCode
   } = run;
   let exitCode: ExitCode | undefined;
   try {
-    await run.load();
-    if (stop.by !== null) context.out.note('kvctl: interrupted before anything was measured');
+    await run.loadKeys();
+    if (stop.receivedSignal !== null) context.out.log('kvctl: interrupted before anything was measured');
     else {
       const target = await targetOf(context);
       const measured = await run.measure(context.timeoutMs);
@@ -36,27 +36,27 @@ export async function bench(context: Context, args: BenchArgs): Promise<ExitCode
         target,
         consistency: context.consistency,
         prefix,
-        interrupted: stop.by !== null,
+        interrupted: stop.receivedSignal !== null,
       };
       await context.out.result(benchFields(setting, facts, meter), benchText(setting, facts, meter));
     }
-    if (stop.by !== null) exitCode = stop.exitCode;
+    if (stop.receivedSignal !== null) exitCode = stop.exitCode;
   } catch (error) {
-    throw error instanceof TrialSetupError ? unavailable(error.message) : error;
+    throw error instanceof RunSetupError ? unavailable(error.message) : error;
   } finally {
     // From here on Ctrl-C ends kvctl at once.
-    stop.end();
+    stop.dispose();
     if (!setting.keep)
-      await run.remove().catch((error: unknown) => {
+      await run.removeKeys().catch((error: unknown) => {
         const { code, message } = describeError(error);
-        context.out.note(
+        context.out.log(
           `kvctl: not all keys were removed (${code}: ${message}); remove them with: kvctl del --prefix ${prefix}`,
         );
         exitCode = EXIT.unavailable;
       });
     await Promise.all(clients.map((client) => client.close()));
   }
-  return exitCode ?? (meter.figures().count > 0 ? EXIT.done : EXIT.negative);
+  return exitCode ?? (meter.stats().count > 0 ? EXIT.done : EXIT.negative);
 }
 
 async function connectAll(context: Context, count: number): Promise<readonly KvdClient[]> {
@@ -68,7 +68,7 @@ async function connectAll(context: Context, count: number): Promise<readonly Kvd
   throw failed.reason;
 }
 
-async function targetOf({ endpoints, timeoutMs, stragglersMs, tls }: Context): Promise<Target> {
+async function targetOf({ endpoints, timeoutMs, stragglersMs, tls }: Context): Promise<BenchTarget> {
   const reports = await fetchReplicaReports(endpoints, timeoutMs, stragglersMs, tls);
   const reachable = reports.filter((report) => report.reachable);
   return {

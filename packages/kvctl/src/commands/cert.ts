@@ -2,16 +2,16 @@
  * `kvctl cert`: creates and renews the certificates in a CA directory, and shows the certificate of a file or a
  * replica.
  */
-import { certificatesIn, namesHost } from '@kvd/protocol';
+import { certificatesIn, matchesHost } from '@kvd/protocol';
 import { createPublicKey, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { connect as connectTls } from 'node:tls';
-import { endText, certificateInfoOf, ownerText } from '../cert/certificate-info.js';
+import { expiryText, certificateInfoOf, subjectText } from '../cert/certificate-info.js';
 import { CA, CertificateFiles } from '../cert/files.js';
 import { parseClient, parseHost } from '../cert/names.js';
-import { flag, numberOr, text } from '../cli/option-kinds.js';
+import { flag, integerOr, text } from '../cli/option-kinds.js';
 import { command, type OptionKind, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
 import { CliError, EXIT, refused, unavailable, usage } from '../errors.js';
@@ -26,7 +26,7 @@ const FILE_BYTES_MAX = 1024 * 1024;
 const ADDRESS = /^(?:https:\/\/)?([^/]+:\d{1,5})\/?$/;
 
 const dir = text('the directory of the CA (required)');
-const days = numberOr(`validity period in days, at most ${DAYS_MAX} [${DAYS_MAX}]`, DAYS_MAX, 1, DAYS_MAX);
+const days = integerOr(`validity period in days, at most ${DAYS_MAX} [${DAYS_MAX}]`, DAYS_MAX, 1, DAYS_MAX);
 
 /** A repeatable option with comma-separated names. */
 const names = <T>(
@@ -37,18 +37,18 @@ const names = <T>(
   yargs: (option) => ({
     requiresArg: true,
     describe,
-    coerce: (given?: string | readonly string[]) =>
-      given === undefined
+    coerce: (input?: string | readonly string[]) =>
+      input === undefined
         ? undefined
-        : [given].flat().flatMap((each) => each.split(',').map((name) => parse(option, name.trim()))),
+        : [input].flat().flatMap((each) => each.split(',').map((name) => parse(option, name.trim()))),
   }),
 });
 
-export const CERT: CommandRows = {
+export const CERT_COMMANDS: CommandRows = {
   'cert create': command({
-    about: 'issue certificates, creating the CA if needed',
-    uses: [],
-    has: {
+    summary: 'issue certificates, creating the CA if needed',
+    globalOptions: [],
+    options: {
       dir,
       hosts: names('issue a certificate for each of these replica hosts, such as a,b,127.0.0.1', parseHost),
       also: names('additional names for every host, such as localhost,127.0.0.1', parseHost),
@@ -60,109 +60,109 @@ export const CERT: CommandRows = {
     run: async ({ out }, { dir, days, overwrite, hosts = [], also = [], client = [] }) => {
       if (hosts.length + client.length === 0) throw usage('specify --hosts a,b,127.0.0.1 or --client NAME');
       if (hosts.length === 0 && also.length > 0) throw usage('--also has no effect: there are no --hosts');
-      const owners = [...hosts.map(({ typed }) => typed), ...client];
-      checkFileNames(owners);
+      const subjects = [...hosts.map(({ typed }) => typed), ...client];
+      checkFileNames(subjects);
       const files = new CertificateFiles(dir);
-      const present = overwrite ? [] : owners.filter((name) => files.hasCertificate(name));
-      const there = present.map((name) => files.certificateFile(name)).join(', ');
-      if (present.length === owners.length)
-        throw refused(`already present: ${there}; use --overwrite to replace`);
+      const existing = overwrite ? [] : subjects.filter((name) => files.hasCertificate(name));
+      const existingFiles = existing.map((name) => files.certificateFile(name)).join(', ');
+      if (existing.length === subjects.length)
+        throw refused(`already present: ${existingFiles}; use --overwrite to replace`);
       makeDirectory(dir);
-      const life = { nowMs: Date.now(), days };
+      const lifetime = { nowMs: Date.now(), days };
       const isNew = !files.hasCertificate(CA);
-      const authority = await (isNew ? files.createAuthority(life.nowMs) : files.openAuthority());
-      if (authority.endMs <= life.nowMs)
+      const authority = await (isNew ? files.createAuthority(lifetime.nowMs) : files.openAuthority());
+      if (authority.expiresAtMs <= lifetime.nowMs)
         throw refused(`the CA in ${dir} has expired; kvctl cert renew --dir ${dir} renews it`);
-      const print = certificatePrinter(out, files, life.nowMs);
+      const print = certificatePrinter(out, files, lifetime.nowMs);
       await print(CA, isNew);
-      for (const [index, name] of owners.entries()) {
-        const isMissing = !present.includes(name);
+      for (const [index, name] of subjects.entries()) {
+        const isMissing = !existing.includes(name);
         if (isMissing) {
           const key = createPublicKey(
             (overwrite ? null : files.readKey(name)) ?? (await files.createKey(name, overwrite)),
           );
           const host = hosts[index];
           const certificate = await (host
-            ? authority.issueForHost(host, also, key, life)
-            : authority.issueForClient(name, key, life));
+            ? authority.issueForHost(host, also, key, lifetime)
+            : authority.issueForClient(name, key, lifetime));
           await files.createCertificate(name, certificate, overwrite);
         }
         await print(name, isMissing);
       }
-      if (there !== '') out.advise(`left unchanged: ${there}`);
-      out.advise('Each replica needs ca.pem and its own two files, each client at least ca.pem.');
-      out.advise(`Keep ${files.keyFile(CA)} secret and off those machines: it can issue certificates.`);
-      if (authority.isDueForRenewal(life.nowMs))
-        out.advise(`The CA expires within two years. kvctl cert renew --dir ${dir} renews it, too.`);
+      if (existingFiles !== '') out.hint(`left unchanged: ${existingFiles}`);
+      out.hint('Each replica needs ca.pem and its own two files, each client at least ca.pem.');
+      out.hint(`Keep ${files.keyFile(CA)} secret and off those machines: it can issue certificates.`);
+      if (authority.isDueForRenewal(lifetime.nowMs))
+        out.hint(`The CA expires within two years. kvctl cert renew --dir ${dir} renews it, too.`);
     },
   }),
 
   'cert renew': command({
-    about: 'renew all certificates of a CA',
-    uses: [],
-    has: { dir, days },
+    summary: 'renew all certificates of a CA',
+    globalOptions: [],
+    options: { dir, days },
     // Keys are kept, so each certificate file can be replaced atomically and on its own.
     run: async ({ out }, { dir, days }) => {
       const files = new CertificateFiles(dir);
-      const owners = files.names();
+      const subjects = files.names();
       const nowMs = Date.now();
       const old = await files.openAuthority();
       const isDue = old.isDueForRenewal(nowMs);
       const isRenewed = isDue && old.isSelfSigned;
       const authority = isRenewed ? await old.renewed(nowMs) : old;
-      if (authority.endMs <= nowMs)
+      if (authority.expiresAtMs <= nowMs)
         throw refused(`the CA in ${dir} has expired, and must be renewed by the CA that issued it`);
       const print = certificatePrinter(out, files, nowMs);
       if (isRenewed) await files.replaceCertificate(CA, authority.certificate);
       await print(CA, isRenewed);
-      for (const name of owners) {
+      for (const name of subjects) {
         const certificate = files.readCertificate(name);
         if (certificate === null || !old.hasIssued(certificate)) {
-          out.advise(`skipped, because it was not issued by this CA: ${files.certificateFile(name)}`);
+          out.hint(`skipped, because it was not issued by this CA: ${files.certificateFile(name)}`);
           continue;
         }
         const key = files.readKey(name);
         const publicKey = key === null ? certificate.publicKey : createPublicKey(key);
         await files.replaceCertificate(
           name,
-          await authority.issueAgain(certificate, publicKey, { nowMs, days }),
+          await authority.reissue(certificate, publicKey, { nowMs, days }),
         );
         await print(name, true);
       }
-      out.advise('Replace the files where they are used. The keys are the same, and kvd needs no restart.');
+      out.hint('Replace the files where they are used. The keys are the same, and kvd needs no restart.');
       if (isRenewed)
-        out.advise(
-          `The CA was also renewed: give all replicas and clients the new ca.pem. Expiry of the old one: ${endText(certificateInfoOf(old.certificate, nowMs), nowMs)}.`,
+        out.hint(
+          `The CA was also renewed: give all replicas and clients the new ca.pem. Expiry of the old one: ${expiryText(certificateInfoOf(old.certificate, nowMs), nowMs)}.`,
         );
       else if (isDue)
-        out.advise('The CA expires within two years, and must be renewed by the CA that issued it.');
+        out.hint('The CA expires within two years, and must be renewed by the CA that issued it.');
     },
   }),
 
   'cert show <certificate>': command({
-    about: "show a certificate's subject, issuer and expiry",
-    uses: ['timeout'],
-    has: { certificate: text('a file, or HOST:PORT of a replica; - reads it from stdin') },
-    more: 'Exits with 1 when the certificate has expired, or is not valid yet.',
+    summary: "show a certificate's subject, issuer and expiry",
+    globalOptions: ['timeout'],
+    options: { certificate: text('a file, or HOST:PORT of a replica; - reads it from stdin') },
+    epilogue: 'Exits with 1 when the certificate has expired, or is not valid yet.',
     run: async (context, { certificate }) => {
       const [, address] = (!existsSync(certificate) && ADDRESS.exec(certificate)) || [];
-      const shown =
+      const certificates =
         address === undefined ? await fromFile(certificate) : [await fromReplica(address, context)];
       const nowMs = Date.now();
       let areValid = true;
-      for (const [index, each] of shown.entries()) {
-        const facts = certificateInfoOf(each, nowMs);
-        areValid &&= facts.valid;
-        const isNamed = address && namesHost(each, hostOf(address));
+      for (const [index, each] of certificates.entries()) {
+        const info = certificateInfoOf(each, nowMs);
+        areValid &&= info.valid;
+        const isNamed = address && matchesHost(each, hostOf(address));
         const lines = [
-          `subject  ${ownerText(facts)}`,
-          `issuer   ${facts.issuer}`,
-          `expires  ${endText(facts, nowMs)}`,
+          `subject  ${subjectText(info)}`,
+          `issuer   ${info.issuer}`,
+          `expires  ${expiryText(info, nowMs)}`,
         ];
         if (index > 0) lines.unshift('');
         if (isNamed === false)
           lines.push(`note     clients reject it at ${address}, because it is not valid for that host`);
-        await context.out.result({ address, ...facts, namesHost: isNamed }, lines.join('\n'));
+        await context.out.result({ address, ...info, namesHost: isNamed }, lines.join('\n'));
       }
       return areValid ? EXIT.done : EXIT.negative;
     },
@@ -170,9 +170,9 @@ export const CERT: CommandRows = {
 };
 
 /** @throws CliError usage if two subjects would have the same file names */
-function checkFileNames(owners: readonly string[]): void {
+function checkFileNames(subjects: readonly string[]): void {
   const seen = new Set<string>();
-  for (const name of owners) {
+  for (const name of subjects) {
     // Some file systems are case-insensitive.
     const file = name.toLowerCase();
     if (file === CA) throw usage(`'${name}' would overwrite the files of the CA; choose another name`);
@@ -186,11 +186,11 @@ function certificatePrinter(out: Output, files: CertificateFiles, nowMs: number)
   return async (name: string, written: boolean): Promise<void> => {
     const certificate = files.readCertificate(name);
     if (certificate === null) return;
-    const facts = certificateInfoOf(certificate, nowMs);
+    const info = certificateInfoOf(certificate, nowMs);
     const file = files.certificateFile(name);
     await out.result(
-      { file, written, ...facts },
-      `${file}: ${ownerText(facts)}, until ${endText(facts, nowMs)}`,
+      { file, written, ...info },
+      `${file}: ${subjectText(info)}, until ${expiryText(info, nowMs)}`,
     );
   };
 }
@@ -226,11 +226,11 @@ async function fromReplica(address: string, { timeoutMs }: Context): Promise<X50
     return certificate;
   } catch (error) {
     if (signal.aborted) throw unavailable(`${address} did not respond within ${timeoutMs} ms`);
-    if (!isConnected) throw unavailable(`${address}: ${whyNot(error as Error)}`);
+    if (!isConnected) throw unavailable(`${address}: ${connectErrorReason(error as Error)}`);
     throw new CliError(
       EXIT.negative,
       'KVCTL_NO_CERTIFICATE',
-      `${address} presented no certificate: ${whyNone(error as Error)}`,
+      `${address} presented no certificate: ${noCertificateReason(error as Error)}`,
     );
   } finally {
     socket.destroy();
@@ -238,14 +238,14 @@ async function fromReplica(address: string, { timeoutMs }: Context): Promise<X50
 }
 
 /** Explains why a port that accepts connections presented no certificate. */
-function whyNone({ code, message, reason }: NodeJS.ErrnoException & { reason?: string }): string {
-  const why = reason ?? message;
-  if (code === 'ECONNRESET' || /wrong version number|packet length/i.test(why))
+function noCertificateReason({ code, message, reason }: NodeJS.ErrnoException & { reason?: string }): string {
+  const detail = reason ?? message;
+  if (code === 'ECONNRESET' || /wrong version number|packet length/i.test(detail))
     return 'it does not speak TLS';
-  return / alert /.test(why) ? `it refused the connection (${why})` : why;
+  return / alert /.test(detail) ? `it refused the connection (${detail})` : detail;
 }
 
-function whyNot({ code, message }: NodeJS.ErrnoException): string {
+function connectErrorReason({ code, message }: NodeJS.ErrnoException): string {
   if (code === 'ECONNREFUSED') return 'nothing is listening there';
   return code === 'ENOTFOUND' ? 'there is no such host' : message;
 }

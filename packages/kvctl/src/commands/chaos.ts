@@ -1,6 +1,6 @@
 /** `kvctl chaos`: shows and changes the fault injection settings of running replicas. */
-import { CONNECTS } from '../cli/define/globals.js';
-import { flag, fraction, HOUR_MS, maybe, number } from '../cli/option-kinds.js';
+import { CONNECTION_OPTIONS } from '../cli/define/globals.js';
+import { flag, fraction, HOUR_MS, optionalText, number } from '../cli/option-kinds.js';
 import { REPLICA_ID_MAX } from '../cli/peers.js';
 import { command, type OptionKind, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
@@ -12,34 +12,34 @@ export const ROLES = ['acceptor', 'learner', 'proposer'] as const;
 
 const replica = (describe: string): OptionKind<number | undefined> => number(describe, 1, REPLICA_ID_MAX);
 
-export const CHAOS: CommandRows = {
+export const CHAOS_COMMANDS: CommandRows = {
   'chaos show': command({
-    about: 'show the fault injection settings',
-    uses: CONNECTS,
+    summary: 'show the fault injection settings',
+    globalOptions: CONNECTION_OPTIONS,
     isDefault: true,
-    has: { replica: replica('show only this replica [all replicas]') },
+    options: { replica: replica('show only this replica [all replicas]') },
     run: async (context, { replica: id }) => {
       const reports = id === undefined ? await context.replicas() : [await replicaOf(context, id)];
       for (const report of reports) {
         if (report.reachable) await printSettings(context, report, 'GET');
-        else context.out.note(`kvctl: replica ${report.id || report.address}: ${report.error}`);
+        else context.out.log(`kvctl: replica ${report.id || report.address}: ${report.error}`);
       }
       return reports.some((report) => report.reachable) ? EXIT.done : EXIT.unavailable;
     },
   }),
 
   'chaos set': command({
-    about: "change a replica's fault injection settings",
-    uses: CONNECTS,
-    has: {
+    summary: "change a replica's fault injection settings",
+    globalOptions: CONNECTION_OPTIONS,
+    options: {
       replica: replica('change this replica (required)'),
       'fail-rate': fraction('probability of a failure in each interval, 0 to 1'),
       'interval-ms': number('length of an interval in ms', 10, HOUR_MS),
       'down-ms': number('keep a role down for this many ms', 1, HOUR_MS),
-      roles: maybe('choose which roles fail: a list of acceptor, learner, proposer'),
+      roles: optionalText('choose which roles fail: a list of acceptor, learner, proposer'),
       off: flag('stop the failures'),
     },
-    more: 'Settings that are not given stay as they are.',
+    epilogue: 'Settings that are not given stay as they are.',
     run: async (context, { replica: id, off, failRate, intervalMs, downMs, roles: typed }) => {
       if (id === undefined) throw usage('chaos set needs --replica N, one replica at a time');
       if (off && failRate !== undefined) throw usage('--off and --fail-rate are mutually exclusive');
@@ -58,9 +58,9 @@ export const CHAOS: CommandRows = {
   }),
 
   'chaos campaign': command({
-    about: 'make a replica start an election now',
-    uses: CONNECTS,
-    has: { replica: replica('choose the replica (required)') },
+    summary: 'make a replica start an election now',
+    globalOptions: CONNECTION_OPTIONS,
+    options: { replica: replica('choose the replica (required)') },
     run: async (context, { replica: id }) => {
       if (id === undefined) throw usage('chaos campaign needs --replica N');
       await call(context, await replicaOf(context, id), 'POST', '/v1/chaos/campaign');
@@ -78,11 +78,11 @@ async function replicaOf(context: Context, id: number): Promise<ReplicaReport> {
   const report = reports.find((candidate) => candidate.id === id);
   if (report?.reachable) return report;
   if (report !== undefined) throw unavailable(`replica ${id}: ${report.error}`);
-  const silent = reports
+  const unreachable = reports
     .filter(({ reachable }) => !reachable)
     .map(({ address, error }) => `${address}: ${error}`);
-  const why = silent.length === 0 ? '' : ` (${silent.join('; ')})`;
-  throw unavailable(`no replica ${id} is known at ${context.endpoints.join(', ')}${why}`);
+  const details = unreachable.length === 0 ? '' : ` (${unreachable.join('; ')})`;
+  throw unavailable(`no replica ${id} is known at ${context.endpoints.join(', ')}${details}`);
 }
 
 /** Returns the response body. */
@@ -112,9 +112,9 @@ async function printSettings(
 ): Promise<void> {
   const settings = parseObject(await call(context, report, method, '/v1/chaos', change));
   const { failRate, intervalMs, downMs, roles } = settings;
-  const words = `fail-rate ${String(failRate)}, interval ${String(intervalMs)} ms, down ${String(downMs)} ms, roles ${String(roles)}`;
+  const summary = `fail-rate ${String(failRate)}, interval ${String(intervalMs)} ms, down ${String(downMs)} ms, roles ${String(roles)}`;
   await context.out.result(
     { id: report.id, ...settings },
-    `replica ${report.id}: ${failRate === 0 ? 'off' : words}`,
+    `replica ${report.id}: ${failRate === 0 ? 'off' : summary}`,
   );
 }

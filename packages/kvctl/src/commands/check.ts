@@ -13,11 +13,11 @@ import {
   jsonReport,
   textReport,
 } from '@kvd/checker';
-import { JsonError, parseJson, whyNoUtf8 } from '@kvd/protocol';
+import { JsonError, parseJson, describeInvalidUtf8 } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import { writeFile } from 'node:fs/promises';
 import type { Context } from '../context.js';
-import { CliError, EXIT, type ExitCode, reasonOf, usage } from '../errors.js';
+import { CliError, EXIT, type ExitCode, fsErrorReason, usage } from '../errors.js';
 import { nameOf, openText, readLines } from '../io/input.js';
 
 /** A scan is one line, however many entries it has. */
@@ -53,12 +53,12 @@ async function checkFile({
     const parser = new HistoryParser(format);
     for await (const { line, bytes } of readLines(openText(file), LINE_BYTES_MAX)) {
       // Different bytes that are not UTF-8 would decode to the same text.
-      if (!isUtf8(bytes)) throw new HistoryError('HISTORY_MALFORMED', whyNoUtf8(bytes), line);
+      if (!isUtf8(bytes)) throw new HistoryError('HISTORY_MALFORMED', describeInvalidUtf8(bytes), line);
       const text = bytes.toString('utf8');
       try {
         parser.add(text, line);
       } catch (error) {
-        throw whyNoJson(error, text, line);
+        throw withJsonErrorDetail(error, text, line);
       }
     }
     const history = parser.finish();
@@ -71,15 +71,15 @@ async function checkFile({
 }
 
 /** Adds the parser's reason when the checker reports that a line is not JSON. */
-function whyNoJson(error: unknown, text: string, line: number): unknown {
+function withJsonErrorDetail(error: unknown, text: string, line: number): unknown {
   if (!(error instanceof HistoryError) || !error.message.endsWith('not JSON')) return error;
   try {
     parseJson(text);
     return error;
   } catch (cause) {
     if (!(cause instanceof JsonError)) return error;
-    const why = `not JSON with one operation per line: column ${cause.column}: ${cause.why}`;
-    return new HistoryError(error.code, why, line);
+    const message = `not JSON with one operation per line: column ${cause.column}: ${cause.why}`;
+    return new HistoryError(error.code, message, line);
   }
 }
 
@@ -87,6 +87,6 @@ async function writeReport(file: string, html: string): Promise<void> {
   try {
     await writeFile(file, html);
   } catch (error) {
-    throw usage(`cannot write ${file}: ${reasonOf(error)}`);
+    throw usage(`cannot write ${file}: ${fsErrorReason(error)}`);
   }
 }

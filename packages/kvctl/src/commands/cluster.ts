@@ -1,8 +1,8 @@
 /** `kvctl cluster`: manages a local cluster, whose processes outlive the command. */
-import { flag, number, oneOf, readOr, wholeNumber } from '../cli/option-kinds.js';
+import { flag, number, oneOf, parsedOr, parseInteger } from '../cli/option-kinds.js';
 import { REPLICA_ID_MAX } from '../cli/peers.js';
 import { type AnyCommandRow, command, type OptionKind, type CommandRows } from '../cli/command-table.js';
-import { findReplica, applyFaultAction, type WhichReplica } from '../cluster/faults.js';
+import { findReplica, applyFaultAction, type ReplicaSelector } from '../cluster/faults.js';
 import { etcdPortOf } from '../cluster/layout.js';
 import type { LocalCluster, ReplicaProcess } from '../cluster/local-cluster.js';
 import { openExisting, openForStart } from '../cluster/open.js';
@@ -11,7 +11,7 @@ import { EXIT, refused, unavailable, usage } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';
 import { clusterCommand, dataDir, dataDirShown } from '../paths.js';
 import { textOf } from '../replicas.js';
-import { until } from '../stop.js';
+import { pollUntil } from '../stop.js';
 import { ROLES } from './chaos.js';
 
 /** Time allowed for the cluster to become ready: the processes start, verify their directories, and elect a leader. */
@@ -27,10 +27,10 @@ const dir: OptionKind<string> = {
     requiresArg: true,
   }),
 };
-const replica = readOr('the id of the replica, or leader', undefined, (given): WhichReplica => {
-  if (given === 'leader') return given;
-  if (/^\d+$/.test(given)) return wholeNumber('replica', given, 1, REPLICA_ID_MAX);
-  throw usage(`invalid replica '${given}': expected its id, or leader`);
+const replica = parsedOr('the id of the replica, or leader', undefined, (input): ReplicaSelector => {
+  if (input === 'leader') return input;
+  if (/^\d+$/.test(input)) return parseInteger('replica', input, 1, REPLICA_ID_MAX);
+  throw usage(`invalid replica '${input}': expected its id, or leader`);
 });
 const role = oneOf(ROLES, `one of ${ROLES.join(', ')}`);
 
@@ -43,21 +43,21 @@ const STATE_BEFORE: Readonly<Record<string, ReplicaProcess['state']>> = {
 const STATE_AFTER: typeof STATE_BEFORE = { pause: 'paused', resume: 'running' };
 
 /** Builds the table row of a command that applies `action` to one replica. */
-const onReplica = (
+const replicaCommand = (
   action: string,
-  about: string,
-  more?: Readonly<Record<string, OptionKind<unknown>>>,
+  summary: string,
+  extraOptions?: Readonly<Record<string, OptionKind<unknown>>>,
 ): AnyCommandRow =>
   command({
-    about,
-    uses: [],
-    has: { dir, replica, ...more },
+    summary,
+    globalOptions: [],
+    options: { dir, replica, ...extraOptions },
     run: async (context, args) => {
       const cluster = openExisting(args.dir);
       const id = await findReplica(cluster, args.replica, STATE_BEFORE[action]);
       await applyFaultAction(cluster, id, action, args);
       if (action === 'wipe')
-        context.out.note(
+        context.out.log(
           `replica ${id} has lost its disk; start it with: ${clusterCommand(`restart ${id}`, args.dir)}`,
         );
       // A signal may not have arrived yet.
@@ -65,11 +65,11 @@ const onReplica = (
     },
   });
 
-export const CLUSTER: CommandRows = {
+export const CLUSTER_COMMANDS: CommandRows = {
   'cluster up': command({
-    about: 'start the replicas that are down',
-    uses: ['timeout'],
-    has: {
+    summary: 'start the replicas that are down',
+    globalOptions: ['timeout'],
+    options: {
       dir,
       replicas: number('create this many replicas, 1 to 9, at the first start [5]', 1, 9),
       port: number('port of replica 1; the others use the following ports [15000]', 1, 65_535),
@@ -86,7 +86,7 @@ export const CLUSTER: CommandRows = {
         }),
       },
     },
-    more: 'Options after -- are passed to every kvd, now and at later starts.',
+    epilogue: 'Options after -- are passed to every kvd, now and at later starts.',
     run: async (context, { dir, replicas, port, secure, etcd }, { kvdFlags: flags }) => {
       const cluster = openForStart(dir, { replicas, port, secure, etcd: etcdPortOf(etcd), flags });
       const stopped = cluster.idsOf('stopped');
@@ -96,37 +96,35 @@ export const CLUSTER: CommandRows = {
           throw refused(
             `replica ${paused} is paused: resume it with: ${clusterCommand(`resume ${paused}`, dir)}`,
           );
-        context.out.note(`the cluster in ${cluster.dir} is already up`);
+        context.out.log(`the cluster in ${cluster.dir} is already up`);
         for (const each of cluster.processes()) await printProcess(context, each);
         return;
       }
       await start(context, cluster, stopped);
-      await cluster.secure();
+      await cluster.enableAuth();
       for (const id of stopped) await printProcess(context, cluster.processOf(id));
       if (cluster.secrets !== null)
-        context.out.advise(
-          `TLS and authentication are enabled; run kvctl with ${cluster.secrets.kvctlFlags}`,
-        );
+        context.out.hint(`TLS and authentication are enabled; run kvctl with ${cluster.secrets.kvctlFlags}`);
     },
   }),
 
   'cluster down': command({
-    about: 'stop the cluster',
-    uses: [],
-    has: { dir },
+    summary: 'stop the cluster',
+    globalOptions: [],
+    options: { dir },
     run: async (context, { dir }) => {
       const cluster = openExisting(dir);
       for (const id of await cluster.stopAll())
-        context.out.note(`kvctl: replica ${id} did not exit after SIGTERM and was killed`);
+        context.out.log(`kvctl: replica ${id} did not exit after SIGTERM and was killed`);
       for (const each of cluster.processes()) await printProcess(context, each);
     },
   }),
 
   'cluster status': command({
-    about: 'show the processes of the cluster',
-    uses: ['timeout'],
-    has: { dir },
-    more: 'Exits with 1 when a replica is not running.',
+    summary: 'show the processes of the cluster',
+    globalOptions: ['timeout'],
+    options: { dir },
+    epilogue: 'Exits with 1 when a replica is not running.',
     run: async (context, { dir }) => {
       const cluster = openExisting(dir);
       const processes = cluster.processes();
@@ -143,13 +141,13 @@ export const CLUSTER: CommandRows = {
       return processes.every(({ state }) => state === 'running') ? EXIT.done : EXIT.negative;
     },
   }),
-  'cluster kill <replica>': onReplica('kill', 'kill a replica (kill -9)'),
-  'cluster pause <replica>': onReplica('pause', 'suspend a replica (SIGSTOP)'),
-  'cluster resume <replica>': onReplica('resume', 'resume a suspended replica (SIGCONT)'),
+  'cluster kill <replica>': replicaCommand('kill', 'kill a replica (kill -9)'),
+  'cluster pause <replica>': replicaCommand('pause', 'suspend a replica (SIGSTOP)'),
+  'cluster resume <replica>': replicaCommand('resume', 'resume a suspended replica (SIGCONT)'),
   'cluster restart <replica>': command({
-    about: 'restart a replica',
-    uses: ['timeout'],
-    has: { dir, replica },
+    summary: 'restart a replica',
+    globalOptions: ['timeout'],
+    options: { dir, replica },
     run: async (context, args) => {
       const cluster = openExisting(args.dir);
       const id = await findReplica(cluster, args.replica);
@@ -160,10 +158,10 @@ export const CLUSTER: CommandRows = {
   }),
 
   'cluster add': command({
-    about: 'start one more replica',
-    uses: ['timeout'],
-    has: { dir, witness: flag('start a witness, which votes and stores no data') },
-    more: 'kvctl member add makes it a member.',
+    summary: 'start one more replica',
+    globalOptions: ['timeout'],
+    options: { dir, witness: flag('start a witness, which votes and stores no data') },
+    epilogue: 'kvctl member add makes it a member.',
     run: async (context, { dir, witness }) => {
       const cluster = openExisting(dir);
       if (cluster.isDown)
@@ -172,29 +170,33 @@ export const CLUSTER: CommandRows = {
       const { addresses } = cluster;
       const leader = new MembersClient(addresses, context.timeoutMs, cluster.tls);
       await start(context, cluster, [id]);
-      if (!(await until(READY_MS, async () => (await leader.ask()).waiting.some((each) => each.id === id))))
+      if (
+        !(await pollUntil(READY_MS, async () => (await leader.list()).waiting.some((each) => each.id === id)))
+      )
         throw unavailable(`replica ${id} is running, but has not contacted the leader`);
       // The endpoints of this command may belong to another cluster.
       const endpoints = context.endpoints.some((known) => addresses.includes(known))
         ? ''
         : ` -e ${addresses[0]}`;
-      context.out.note(`replica ${id} is running; make it a member with: kvctl member add ${id}${endpoints}`);
+      context.out.log(`replica ${id} is running; make it a member with: kvctl member add ${id}${endpoints}`);
       await printProcess(context, cluster.processOf(id));
     },
   }),
-  'cluster wipe <replica>': onReplica('wipe', 'kill a replica and remove its data'),
-  'cluster cut-off <replica>': onReplica('cut-off', 'partition a replica from the others'),
-  'cluster reconnect <replica>': onReplica('reconnect', 'reconnect a partitioned replica'),
-  'cluster kill-role <replica> <role>': onReplica('kill-role', 'stop one Paxos role of a replica', { role }),
-  'cluster restore-role <replica> <role>': onReplica('restore-role', 'restart a stopped role', { role }),
-  'cluster slow-disk <replica> <ms>': onReplica('slow-disk', 'delay every disk write of a replica', {
-    ms: readOr('the delay in ms; 0 removes it', undefined, (ms) => wholeNumber('ms', ms, 0, SLOW_MS_MAX)),
+  'cluster wipe <replica>': replicaCommand('wipe', 'kill a replica and remove its data'),
+  'cluster cut-off <replica>': replicaCommand('cut-off', 'partition a replica from the others'),
+  'cluster reconnect <replica>': replicaCommand('reconnect', 'reconnect a partitioned replica'),
+  'cluster kill-role <replica> <role>': replicaCommand('kill-role', 'stop one Paxos role of a replica', {
+    role,
+  }),
+  'cluster restore-role <replica> <role>': replicaCommand('restore-role', 'restart a stopped role', { role }),
+  'cluster slow-disk <replica> <ms>': replicaCommand('slow-disk', 'delay every disk write of a replica', {
+    ms: parsedOr('the delay in ms; 0 removes it', undefined, (ms) => parseInteger('ms', ms, 0, SLOW_MS_MAX)),
   }),
 
   'cluster control': command({
-    about: 'execute JSON requests from stdin (used by the console)',
-    uses: [],
-    has: { dir },
+    summary: 'execute JSON requests from stdin (used by the console)',
+    globalOptions: [],
+    options: { dir },
     run: async (context, { dir }) => (await import('./control.js')).clusterControl(context, dir),
   }),
 };
@@ -205,7 +207,7 @@ export const CLUSTER: CommandRows = {
  */
 async function start({ args }: Context, cluster: LocalCluster, ids: readonly number[]): Promise<void> {
   await cluster.start(ids);
-  const wait = { timeoutMs: args.timeout ?? READY_MS, isWithStart: args.timeout !== undefined };
+  const wait = { timeoutMs: args.timeout ?? READY_MS, includesStartup: args.timeout !== undefined };
   await Promise.all(ids.map((id) => cluster.waitReady(id, wait)));
 }
 

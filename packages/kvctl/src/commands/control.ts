@@ -27,7 +27,7 @@ const STARTED_MS = 3_000;
 
 export async function clusterControl({ out }: Context, dir: string): Promise<void> {
   /** The latest action on each replica. Actions on the same replica are serialized. */
-  const last = new Map<number, Promise<void>>();
+  const lastAction = new Map<number, Promise<void>>();
 
   async function handleRequest(request: JsonFields): Promise<JsonFields | void> {
     // The layout may have changed since the previous request.
@@ -36,20 +36,20 @@ export async function clusterControl({ out }: Context, dir: string): Promise<voi
     if (request.do === undefined) return describeCluster(cluster);
     if (request.do === 'mend') return healLinks(cluster, authorization);
     if (request.do === 'cut')
-      return cutLinks(cluster, request.sides as Sides, Number(request.seconds), authorization);
-    const id = cluster.check(Number(request.replica));
+      return cutLinks(cluster, request.sides as PartitionSides, Number(request.seconds), authorization);
+    const id = cluster.checkReplicaId(Number(request.replica));
     const act = (): Promise<void> =>
       request.do === 'restart'
         ? restart(cluster, id)
         : applyFaultAction(cluster, id, request.do, request, authorization);
-    const work = (last.get(id) ?? Promise.resolve()).then(act, act);
-    last.set(id, work);
+    const work = (lastAction.get(id) ?? Promise.resolve()).then(act, act);
+    lastAction.set(id, work);
     return work;
   }
 
   const lines = createInterface(process.stdin);
   let isClientConnected = true;
-  let answered: Promise<unknown> = Promise.resolve();
+  let allResponded: Promise<unknown> = Promise.resolve();
   lines.on('line', (line) => {
     const { id, ...request } = parseObject(line);
     const work = handleRequest(request)
@@ -59,21 +59,21 @@ export async function clusterControl({ out }: Context, dir: string): Promise<voi
       .then(async (fields) => {
         if (isClientConnected) await out.write(`${JSON.stringify({ id, ...fields })}\n`);
       });
-    answered = answered.then(() => work);
+    allResponded = allResponded.then(() => work);
   });
   await once(lines, 'close');
   isClientConnected = false;
-  await answered;
+  await allResponded;
 }
 
 function describeCluster(cluster: LocalCluster): JsonFields {
-  const drills = DRILLS.map(({ name, about, whyNot }) => ({
+  const drills = DRILLS.map(({ name, about, unsupportedReason }) => ({
     name,
     title: about,
-    skipped: whyNot?.() ?? null,
+    skipped: unsupportedReason?.() ?? null,
   }));
   const replicas = cluster.processes().map(({ id, address, state }) => ({ id, address, state }));
-  const cuts = readCuts(cluster)
+  const cuts = readSeveredLinks(cluster)
     .filter(({ between, pids }) =>
       between.some((id, end) => pids[end] !== null && cluster.processOf(id).pid === pids[end]),
     )
@@ -85,16 +85,16 @@ function describeCluster(cluster: LocalCluster): JsonFields {
 async function restart(cluster: LocalCluster, id: number): Promise<void> {
   await cluster.stop(id);
   await cluster.start([id]);
-  await cluster.waitReady(id, { timeoutMs: STARTED_MS, isWithStart: false }).catch((error: unknown) => {
+  await cluster.waitReady(id, { timeoutMs: STARTED_MS, includesStartup: false }).catch((error: unknown) => {
     if (cluster.processOf(id).state === 'stopped') throw error;
   });
 }
 
 /** The sides of a network partition: groups of replicas that cannot reach each other. */
-type Sides = readonly (readonly number[])[];
+type PartitionSides = readonly (readonly number[])[];
 
 /** A severed network link. It is recorded in DIR/cuts.json, so that every console page can show it. */
-interface Cut {
+interface SeveredLink {
   readonly between: readonly number[];
   /** The pids at both ends. The link is healed once both processes are gone. */
   readonly pids: readonly (number | null)[];
@@ -108,24 +108,26 @@ interface Cut {
  */
 async function cutLinks(
   cluster: LocalCluster,
-  sides: Sides,
+  sides: PartitionSides,
   seconds: number,
   authorization: string,
 ): Promise<void> {
-  const ids = sides.flat().map((id) => cluster.check(id));
+  const ids = sides.flat().map((id) => cluster.checkReplicaId(id));
   if (new Set(ids).size < ids.length) throw usage('a replica can only be on one side of a partition');
   // If one end of a link is not running, the link is severed at the other end only.
-  const able = cluster.idsOf('running', 'cut-off').filter((id) => ids.includes(id));
-  if (able.length === 0) throw refused('none of these replicas is running');
+  const running = cluster.idsOf('running', 'cut-off').filter((id) => ids.includes(id));
+  if (running.length === 0) throw refused('none of these replicas is running');
   const ms = seconds * 1000;
   const untilMs = Date.now() + ms;
   const othersOf = (id: number): number[] => sides.filter((side) => !side.includes(id)).flat();
   await Promise.all(
-    able.map((id) => setFaults(cluster, id, { cut: { from: othersOf(id), ms } }, authorization)),
+    running.map((id) => setFaults(cluster, id, { cut: { from: othersOf(id), ms } }, authorization)),
   );
   const links = ids.flatMap((a) => othersOf(a).flatMap((b) => (a < b ? [[a, b]] : [])));
-  writeCuts(cluster, [
-    ...readCuts(cluster).filter(({ between }) => !links.some((link) => isDeepStrictEqual(link, between))),
+  writeSeveredLinks(cluster, [
+    ...readSeveredLinks(cluster).filter(
+      ({ between }) => !links.some((link) => isDeepStrictEqual(link, between)),
+    ),
     ...links.map((between) => ({ between, pids: between.map((id) => cluster.processOf(id).pid), untilMs })),
   ]);
 }
@@ -135,19 +137,19 @@ async function healLinks(cluster: LocalCluster, authorization: string): Promise<
   await Promise.all(
     cluster.idsOf('running', 'cut-off').map((id) => setFaults(cluster, id, { mend: true }, authorization)),
   );
-  writeCuts(cluster, []);
+  writeSeveredLinks(cluster, []);
 }
 
-function readCuts({ dir }: LocalCluster): Cut[] {
+function readSeveredLinks({ dir }: LocalCluster): SeveredLink[] {
   try {
-    const cuts = JSON.parse(readFileSync(path.join(dir, 'cuts.json'), 'utf8')) as readonly Cut[];
+    const cuts = JSON.parse(readFileSync(path.join(dir, 'cuts.json'), 'utf8')) as readonly SeveredLink[];
     return cuts.filter(({ untilMs }) => untilMs > Date.now());
   } catch {
     return [];
   }
 }
 
-function writeCuts({ dir }: LocalCluster, cuts: readonly Cut[]): void {
+function writeSeveredLinks({ dir }: LocalCluster, cuts: readonly SeveredLink[]): void {
   const file = path.join(dir, 'cuts.json');
   writeFileSync(`${file}.new`, JSON.stringify(cuts));
   renameSync(`${file}.new`, file);

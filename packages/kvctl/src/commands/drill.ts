@@ -2,7 +2,7 @@
  * `kvctl drill`: injects faults into a cluster of real processes under load, and checks the history that the clients
  * observed.
  */
-import { TrialSetupError, SEED_MAX } from '@kvd/bench';
+import { RunSetupError, SEED_MAX } from '@kvd/bench';
 import {
   type Drill,
   type DrillResult,
@@ -42,8 +42,8 @@ const REMOVE = { recursive: true, force: true, maxRetries: 5, retryDelay: 50 } a
 const NAME_WIDTH = Math.max(...DRILLS.map(({ name }) => name.length)) + 2;
 
 export async function drillList(context: Context): Promise<ExitCode> {
-  for (const { name, about, replicas, replicasMin, whyNot } of DRILLS) {
-    const reason = whyNot?.() ?? null;
+  for (const { name, about, replicas, replicasMin, unsupportedReason } of DRILLS) {
+    const reason = unsupportedReason?.() ?? null;
     const text = `${name.padEnd(NAME_WIDTH)}${about}${reason === null ? '' : ` (not available here: ${reason})`}`;
     await context.out.result({ name, about, replicas, replicasMin, skipped: reason }, text);
   }
@@ -53,19 +53,19 @@ export async function drillList(context: Context): Promise<ExitCode> {
 /** Exits with 1 when a drill failed. */
 export async function drillRun(context: Context, args: DrillArgs): Promise<ExitCode> {
   requireReplicaPlatform();
-  const drills = choose(args);
+  const drills = selectDrills(args);
   await checkReport(args.report);
   const dir = mkdtempSync(path.join(tmpdir(), 'kvd-drill-'));
   const results: DrillResult[] = [];
   const stopListening = cleanUpOnExit(dir, results);
-  const colour = process.stdout.isTTY && process.stdout.hasColors();
+  const useColor = process.stdout.isTTY && process.stdout.hasColors();
   try {
     const templates = new Templates(dir);
     const seed = args.seed ?? Math.floor(Math.random() * SEED_MAX);
     for (const drill of drills) {
       const result = await runOne(drill, settingOf(drill, args, seed), dir, templates);
       results.push(result);
-      await context.out.result(resultLine(result), resultText(result, colour));
+      await context.out.result(resultLine(result), resultText(result, useColor));
     }
   } finally {
     stopListening();
@@ -75,7 +75,7 @@ export async function drillRun(context: Context, args: DrillArgs): Promise<ExitC
     await context.out.write(`${summaryText(results)}\n`);
   if (args.report !== undefined) {
     await writeFile(args.report, reportPage(results, new Date().toISOString()));
-    context.out.note(`the report is in ${args.report}`);
+    context.out.log(`the report is in ${args.report}`);
   }
   return results.some((result) => result.verdict === 'failed') ? EXIT.negative : EXIT.done;
 }
@@ -84,7 +84,7 @@ export async function drillRun(context: Context, args: DrillArgs): Promise<ExitC
  * Selects the drills to run.
  * @throws CliError usage if there is no such drill, or if it needs more replicas
  */
-function choose({ name, replicas }: DrillArgs): readonly Drill[] {
+function selectDrills({ name, replicas }: DrillArgs): readonly Drill[] {
   if (name === 'all') return DRILLS;
   const drill = DRILLS.find((known) => known.name === name);
   if (drill === undefined) {
@@ -129,34 +129,32 @@ async function runOne(
 ): Promise<DrillResult> {
   const tooFew =
     setting.replicas < drill.replicasMin ? `it needs at least ${drill.replicasMin} replicas` : null;
-  const reason = drill.whyNot?.() ?? tooFew;
+  const reason = drill.unsupportedReason?.() ?? tooFew;
   if (reason !== null) return { ...setting, verdict: 'skipped', reason };
-  const watcher = new LiveProgress(setting);
+  const progress = new LiveProgress(setting);
   try {
     return await runDrill(drill, setting, {
       dir,
       templates,
-      watcher,
+      progress,
       members: { MembersClient, progressOf },
     });
   } catch (error) {
-    throw error instanceof TrialSetupError
-      ? new CliError(EXIT.negative, 'KVCTL_DRILL', error.message)
-      : error;
+    throw error instanceof RunSetupError ? new CliError(EXIT.negative, 'KVCTL_DRILL', error.message) : error;
   } finally {
-    watcher.clear();
+    progress.clear();
   }
 }
 
 /** Removes all data except that of failed drills. */
 function removeScratchData(dir: string, results: readonly DrillResult[]): void {
-  const kept = results.flatMap((result) =>
+  const keptDirectories = results.flatMap((result) =>
     result.verdict === 'failed' && result.scratch !== null ? [path.basename(result.scratch)] : [],
   );
   for (const name of readdirSync(dir)) {
-    if (!kept.includes(name)) rmSync(path.join(dir, name), REMOVE);
+    if (!keptDirectories.includes(name)) rmSync(path.join(dir, name), REMOVE);
   }
-  if (kept.length === 0) rmSync(dir, REMOVE);
+  if (keptDirectories.length === 0) rmSync(dir, REMOVE);
 }
 
 /**

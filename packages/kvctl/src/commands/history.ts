@@ -6,17 +6,17 @@
 import { type HistoryOptions, type HistoryRevision, type KvdClient, KvdError } from '@kvd/client';
 import { historySentence } from '@kvd/health';
 import { DEFAULT_KEEP_MS, DEFAULT_KEEP_REVISIONS, type JsonFields, parseOperationId } from '@kvd/protocol';
-import { CONNECTS, CONNECTS_KEYS, READS_KEYS } from '../cli/define/globals.js';
-import { at, flag, HOUR_MS, HOURS_MAX, maybe, number, text } from '../cli/option-kinds.js';
+import { CONNECTION_OPTIONS, KEY_CONNECTION_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
+import { timeOption, flag, HOUR_MS, HOURS_MAX, optionalText, number, text } from '../cli/option-kinds.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
-import { type Change, type SlotLine, timelineText } from '../explain/slot-timeline.js';
+import { type SlotCommand, type SlotReport, timelineText } from '../explain/slot-timeline.js';
 import { objectsIn } from '../http.js';
-import { percent } from '../io/bytes.js';
+import { percentEncode } from '../io/bytes.js';
 import { entryFields, eventFields, eventText, noteFields, noteText, outcomeFields } from '../io/entries.js';
 import { anyStatus, requestCluster } from '../replicas.js';
-import { RESTORE } from './restore.js';
+import { RESTORE_COMMANDS } from './restore.js';
 
 /** `log --last` holds this many revisions in memory. */
 const LAST_MAX = 100_000;
@@ -34,21 +34,21 @@ const OUTCOMES = {
   ],
 } as const;
 
-const KEEP_DEFAULT = { keepRevisions: DEFAULT_KEEP_REVISIONS, keepMs: DEFAULT_KEEP_MS };
+const DEFAULT_RETENTION = { keepRevisions: DEFAULT_KEEP_REVISIONS, keepMs: DEFAULT_KEEP_MS };
 
-export const HISTORY: CommandRows = {
+export const HISTORY_COMMANDS: CommandRows = {
   'log [key]': command({
-    about: 'show the change history of keys, with authors',
-    uses: READS_KEYS,
-    has: {
-      key: maybe('show the history of this key [all keys]'),
-      prefix: maybe('show all keys with this prefix'),
+    summary: 'show the change history of keys, with authors',
+    globalOptions: KEY_READ_OPTIONS,
+    options: {
+      key: optionalText('show the history of this key [all keys]'),
+      prefix: optionalText('show all keys with this prefix'),
       'from-revision': number('start at this revision [the oldest kept]'),
-      since: at('start at this time, such as 2026-01-31T12:00:00Z', 'from-revision'),
+      since: timeOption('start at this time, such as 2026-01-31T12:00:00Z', 'from-revision'),
       limit: number('print at most this many revisions, the oldest ones [all]'),
       last: number('print only this many revisions, the newest ones [all]', 1, LAST_MAX),
     },
-    more: 'The oldest revision comes first.',
+    epilogue: 'The oldest revision comes first.',
     run: async (context, { key, prefix, fromRevision, since, limit, last }) => {
       if (key !== undefined && prefix !== undefined) throw usage('log takes KEY or --prefix P, not both');
       if (limit !== undefined && last !== undefined) throw usage('--limit and --last are mutually exclusive');
@@ -58,27 +58,27 @@ export const HISTORY: CommandRows = {
         if (since !== undefined) fromRevision = (await client.revisionAt(since - 1)).revision + 1;
         const query = { ...range, ...defined({ fromRevision, limit, signal: context.stop }) };
         let isEmpty = true;
-        for await (const done of last === undefined
+        for await (const change of last === undefined
           ? client.history(query)
-          : await lastOf(client, query, last)) {
-          const { revision, events } = done;
+          : await readLastRevisions(client, query, last)) {
+          const { revision, events } = change;
           isEmpty = false;
           const lines = events.map((event) => `\n  ${eventText(event, context.encoding)}`).join('');
           await context.out.result(
-            { revision, ...noteFields(done), events: events.map(eventFields) },
-            `${revision}\t${noteText(done)}${lines}`,
+            { revision, ...noteFields(change), events: events.map(eventFields) },
+            `${revision}\t${noteText(change)}${lines}`,
           );
         }
-        if (isEmpty) await noteHistoryHorizon(context);
+        if (isEmpty) await printHistoryHorizon(context);
       });
     },
   }),
 
   'blame <key>': command({
-    about: 'show who set the value of a key, and why',
-    uses: READS_KEYS,
-    has: { key: text('the key'), all: flag('show every value that the history still has') },
-    more: 'Exits with 1 when there is no such key, or its history is compacted.',
+    summary: 'show who set the value of a key, and why',
+    globalOptions: KEY_READ_OPTIONS,
+    options: { key: text('the key'), all: flag('show every value that the history still has') },
+    epilogue: 'Exits with 1 when there is no such key, or its history is compacted.',
     run: async (context, { key, all }) => {
       const bytes = context.key(key);
       return context.withClient((client) => (all ? blameAll : blameCurrent)(context, client, bytes));
@@ -86,46 +86,48 @@ export const HISTORY: CommandRows = {
   }),
 
   'explain [key]': command({
-    about: 'trace a change through the replicas',
-    uses: CONNECTS_KEYS,
-    has: {
-      key: maybe('explain the last change of this key'),
+    summary: 'trace a change through the replicas',
+    globalOptions: KEY_CONNECTION_OPTIONS,
+    options: {
+      key: optionalText('explain the last change of this key'),
       slot: number('explain this slot of the log'),
       revision: number('explain the change that created this revision'),
-      operation: maybe('explain the operation with this id'),
+      operation: optionalText('explain the operation with this id'),
     },
     run: async (context, { slot, revision, operation, ...args }) => {
       const key = args.key === undefined ? undefined : context.key(args.key);
-      const [query, another] = Object.entries(
-        defined({ key: key && percent(key), slot, revision, operation }),
+      const [query, secondQuery] = Object.entries(
+        defined({ key: key && percentEncode(key), slot, revision, operation }),
       );
-      if (query === undefined || another !== undefined)
+      if (query === undefined || secondQuery !== undefined)
         throw usage('explain takes one of KEY, --slot N, --revision N and --operation ID');
       checkOperation(operation);
       const line = await requestCluster(
         context,
-        (body) => JSON.parse(body) as SlotLine,
+        (body) => JSON.parse(body) as SlotReport,
         'GET',
         `/v1/slots?${query.join('=')}`,
       );
       // Of the commands in the slot, pick the requested operation, or the last one that changed the key.
-      const about = line.commands.findLast((change) =>
+      const requestedChange = line.commands.findLast((change) =>
         key ? changesKey(change, key) : operation !== undefined && change.operation === operation,
       );
-      await context.out.result(line, timelineText(line, about ?? null));
+      await context.out.result(line, timelineText(line, requestedChange ?? null));
     },
   }),
 
   'outcome [operation]': command({
-    about: 'find out whether an operation was applied',
-    uses: CONNECTS_KEYS,
+    summary: 'find out whether an operation was applied',
+    globalOptions: KEY_CONNECTION_OPTIONS,
     form: ({ idempotencyKey }) =>
-      idempotencyKey === undefined ? ['OPERATION', CONNECTS] : ['--idempotency-key', CONNECTS_KEYS],
-    has: {
-      operation: maybe('the operation id from the error message'),
-      'idempotency-key': maybe('look up the HTTP request with this Idempotency-Key'),
+      idempotencyKey === undefined
+        ? ['OPERATION', CONNECTION_OPTIONS]
+        : ['--idempotency-key', KEY_CONNECTION_OPTIONS],
+    options: {
+      operation: optionalText('the operation id from the error message'),
+      'idempotency-key': optionalText('look up the HTTP request with this Idempotency-Key'),
     },
-    more: 'Exits with 0 if it was applied, and with 1 if not; in that case it never will be.',
+    epilogue: 'Exits with 0 if it was applied, and with 1 if not; in that case it never will be.',
     run: async (context, { operation, idempotencyKey }) => {
       if ((operation === undefined) === (idempotencyKey === undefined))
         throw usage('outcome needs an OPERATION, or --idempotency-key K');
@@ -138,12 +140,12 @@ export const HISTORY: CommandRows = {
       });
     },
   }),
-  ...RESTORE,
+  ...RESTORE_COMMANDS,
 
   'compact [revision]': command({
-    about: 'compact the history, or set its retention',
-    uses: CONNECTS,
-    has: {
+    summary: 'compact the history, or set its retention',
+    globalOptions: CONNECTION_OPTIONS,
+    options: {
       revision: number('delete the history up to this revision'),
       'keep-revisions': number('always keep this many revisions; 0 disables this bound', 0),
       'keep-ms': number('always keep the history of this many milliseconds', 0),
@@ -153,23 +155,25 @@ export const HISTORY: CommandRows = {
     run: async (context, { revision, keepRevisions, keepMs, keepHours, keepDefault }) => {
       if (keepMs !== undefined && keepHours !== undefined)
         throw usage('--keep-ms and --keep-hours are mutually exclusive');
-      const ways = [
+      const modes = [
         revision !== undefined,
         (keepRevisions ?? keepMs ?? keepHours) !== undefined,
         keepDefault,
       ];
-      if (ways.filter(Boolean).length !== 1)
+      if (modes.filter(Boolean).length !== 1)
         throw usage(
           'compact needs a REVISION, or --keep-revisions N, --keep-ms MS, --keep-hours H, or --keep-default',
         );
-      const keep = keepDefault
-        ? KEEP_DEFAULT
+      const retention = keepDefault
+        ? DEFAULT_RETENTION
         : { keepRevisions: keepRevisions ?? 0, keepMs: keepMs ?? (keepHours ?? 0) * HOUR_MS };
       await context.withClient(async (client) => {
-        await (revision === undefined ? client.setRetention(keep, context.note) : client.compact(revision));
+        await (revision === undefined
+          ? client.setRetention(retention, context.changeOptions)
+          : client.compact(revision));
         await context.out.result(
           { status: 'ok' },
-          revision === undefined ? keepText(keep) : `compacted to revision ${revision}`,
+          revision === undefined ? retentionText(retention) : `compacted to revision ${revision}`,
         );
       });
     },
@@ -181,7 +185,7 @@ function checkOperation(id: string | undefined): void {
     throw usage(`'${id}' is not a valid operation id: expected SESSION.NUMBER`);
 }
 
-function changesKey(change: Change, key: Uint8Array): boolean {
+function changesKey(change: SlotCommand, key: Uint8Array): boolean {
   const [asText, asBase64] = [Buffer.from(key).toString(), Buffer.from(key).toString('base64')];
   return [change, ...objectsIn(change.keys)].some(
     (fields) => fields['key'] === asText || fields['keyBase64'] === asBase64,
@@ -198,15 +202,19 @@ const LOOK_BACK = 4;
  * Returns the last `count` revisions, oldest first. The history can only be read forward, so it is read in chunks,
  * working backward from the current revision.
  */
-async function lastOf(client: KvdClient, options: HistoryOptions, count: number): Promise<HistoryRevision[]> {
+async function readLastRevisions(
+  client: KvdClient,
+  options: HistoryOptions,
+  count: number,
+): Promise<HistoryRevision[]> {
   const { fromRevision: oldest = 1, signal } = options;
   let found: HistoryRevision[] = [];
   let end = (await client.revision(defined({ signal }))) + 1;
   const readToEnd = async (from: HistoryOptions): Promise<void> => {
     const part: HistoryRevision[] = [];
-    for await (const done of client.history(from)) {
-      if (done.revision >= end) break;
-      if (part.push(done) > count) part.shift();
+    for await (const change of client.history(from)) {
+      if (change.revision >= end) break;
+      if (part.push(change) > count) part.shift();
     }
     found = [...part, ...found].slice(-count);
   };
@@ -234,58 +242,58 @@ async function blameCurrent(context: Context, client: KvdClient, key: Uint8Array
   if (entry === undefined)
     return context.out.negative(
       'KVD_NOT_FOUND',
-      `no such key: ${context.shown(key)} (--all shows who deleted it)`,
+      `no such key: ${context.display(key)} (--all shows who deleted it)`,
     );
   try {
-    for await (const done of client.history({ key, fromRevision: entry.modRevision, limit: 1 })) {
-      await printBlame(context, done, entryFields(entry), entry.value);
+    for await (const change of client.history({ key, fromRevision: entry.modRevision, limit: 1 })) {
+      await printBlame(context, change, entryFields(entry), entry.value);
       return EXIT.done;
     }
   } catch (error) {
     if (!isCompacted(error)) throw error;
   }
-  context.out.note(`kvctl: revision ${entry.modRevision} is compacted, so its author is unknown`);
-  await noteHistoryHorizon(context);
+  context.out.log(`kvctl: revision ${entry.modRevision} is compacted, so its author is unknown`);
+  await printHistoryHorizon(context);
   return EXIT.negative;
 }
 
 /** Shows every retained value and deletion, oldest first. */
 async function blameAll(context: Context, client: KvdClient, key: Uint8Array): Promise<ExitCode> {
-  let isKnown = false;
-  for await (const done of client.history({ key })) {
-    for (const event of done.events) {
-      isKnown = true;
-      await printBlame(context, done, eventFields(event), event.value);
+  let hasHistory = false;
+  for await (const change of client.history({ key })) {
+    for (const event of change.events) {
+      hasHistory = true;
+      await printBlame(context, change, eventFields(event), event.value);
     }
   }
-  if (isKnown) return EXIT.done;
-  context.out.note(`kvctl: the history has no changes of ${context.shown(key)}`);
-  await noteHistoryHorizon(context);
+  if (hasHistory) return EXIT.done;
+  context.out.log(`kvctl: the history has no changes of ${context.display(key)}`);
+  await printHistoryHorizon(context);
   return EXIT.negative;
 }
 
 /** Called when nothing was found. If compaction may be the cause, reports how far back the history goes. */
-async function noteHistoryHorizon(context: Context): Promise<void> {
+async function printHistoryHorizon(context: Context): Promise<void> {
   const sentence = historySentence(await anyStatus(context));
-  if (/\d/.test(sentence)) context.out.note(`kvctl: ${sentence}`);
+  if (/\d/.test(sentence)) context.out.log(`kvctl: ${sentence}`);
 }
 
 function printBlame(
   context: Context,
-  done: HistoryRevision,
+  change: HistoryRevision,
   fields: JsonFields,
   value?: Uint8Array,
 ): Promise<void> {
   return context.out.result(
-    { ...fields, ...noteFields(done) },
-    `${done.revision}\t${noteText(done)}\n  ${value ? context.shown(value) : '(deleted)'}`,
+    { ...fields, ...noteFields(change) },
+    `${change.revision}\t${noteText(change)}\n  ${value ? context.display(value) : '(deleted)'}`,
   );
 }
 
 /** Describes the retention. 0 means no bound. A revision is kept while either bound keeps it. */
-function keepText(keep: typeof KEEP_DEFAULT): string {
-  if (keep === KEEP_DEFAULT) return "using the retention set by kvd's options";
-  const { keepRevisions, keepMs } = keep;
+function retentionText(retention: typeof DEFAULT_RETENTION): string {
+  if (retention === DEFAULT_RETENTION) return "using the retention set by kvd's options";
+  const { keepRevisions, keepMs } = retention;
   const bounds = [
     ...(keepRevisions === 0 ? [] : [`the last ${keepRevisions} revisions`]),
     ...(keepMs === 0 ? [] : [`the last ${keepMs} ms`]),

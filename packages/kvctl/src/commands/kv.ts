@@ -2,13 +2,23 @@
 import { type Entry, KvdError } from '@kvd/client';
 import { JsonObject, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
-import { CHANGES_KEYS, READS_KEYS } from '../cli/define/globals.js';
-import { at, flag, lease, many, maybe, number, read, text, ttlOf } from '../cli/option-kinds.js';
+import { KEY_WRITE_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
+import {
+  timeOption,
+  flag,
+  lease,
+  variadic,
+  optionalText,
+  number,
+  read,
+  text,
+  parseTtl,
+} from '../cli/option-kinds.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { parseObject } from '../http.js';
-import { type Encoding, escaped, parseBytes, percent } from '../io/bytes.js';
+import { type Encoding, escaped, parseBytes, percentEncode } from '../io/bytes.js';
 import { entryFields, txnFields, txnText } from '../io/entries.js';
 import { readAll, readText } from '../io/input.js';
 import { requestCluster } from '../replicas.js';
@@ -27,18 +37,18 @@ const PAGE_HITS = 32;
 
 export const KEY_COMMANDS: CommandRows = {
   'put <key> <value>': command({
-    about: 'store a value',
-    uses: CHANGES_KEYS,
-    has: {
+    summary: 'store a value',
+    globalOptions: KEY_WRITE_OPTIONS,
+    options: {
       key: text('the key'),
       value: text('the value; - reads it from stdin'),
       lease: lease('attach the key to this lease, so that it is deleted when the lease expires'),
       'keep-lease': flag('keep the key attached to its current lease'),
-      ttl: read('delete the key after this many seconds', ttlOf),
+      ttl: read('delete the key after this many seconds', parseTtl),
       'if-absent': flag('store it only if there is no such key'),
       'if-revision': number('store it only if the key was last modified at this revision', 0),
     },
-    more: 'Exits with 1 when a condition is false.',
+    epilogue: 'Exits with 1 when a condition is false.',
     run: async (context, { key, value, lease, keepLease, ifAbsent, ifRevision, ttl: ttlMs }) => {
       if (keepLease && lease !== undefined) throw usage('--lease and --keep-lease are mutually exclusive');
       if (ttlMs !== undefined && (keepLease || lease !== undefined))
@@ -49,24 +59,24 @@ export const KEY_COMMANDS: CommandRows = {
       // Read before connecting, so that a slow producer does not use up the operation's timeout.
       const bytes = value === '-' ? await readValue(context.encoding) : context.bytes(value);
       const options = {
-        ...context.note,
+        ...context.changeOptions,
         ...defined({ lease, ifRevision }),
         ...(keepLease && { keepLease }),
         ...(ifAbsent && { ifAbsent }),
       };
       await context.withClient(async (client) => {
         // This lease is never renewed.
-        const own = ttlMs === undefined ? undefined : await client.lease.grant({ ttlMs });
+        const ttlLease = ttlMs === undefined ? undefined : await client.lease.grant({ ttlMs });
         try {
           const { revision } = await client.put(keyBytes, bytes, {
             ...options,
-            ...(own && { lease: own.id }),
+            ...(ttlLease && { lease: ttlLease.id }),
           });
-          await context.out.result({ revision, lease: own?.id.toString() }, `revision ${revision}`);
+          await context.out.result({ revision, lease: ttlLease?.id.toString() }, `revision ${revision}`);
         } catch (error) {
           // If the outcome is unknown, the key may exist and still needs its lease.
           if (error instanceof KvdError && error.outcome === 'not-done')
-            await own?.revoke().catch(() => undefined);
+            await ttlLease?.revoke().catch(() => undefined);
           throw error;
         }
       });
@@ -74,28 +84,29 @@ export const KEY_COMMANDS: CommandRows = {
   }),
 
   'get <keys..>': command({
-    about: 'print values',
-    uses: READS_KEYS,
-    has: {
-      keys: many('one or more keys'),
+    summary: 'print values',
+    globalOptions: KEY_READ_OPTIONS,
+    options: {
+      keys: variadic('one or more keys'),
       revision: number('read the key as it was at this revision'),
-      at: at('read the key as it was at this time, such as 2026-01-31T12:00:00Z'),
+      at: timeOption('read the key as it was at this time, such as 2026-01-31T12:00:00Z'),
       raw: flag('print the raw value: no trailing newline, no escaping on a terminal'),
     },
-    more: 'Exits with 1 when there is no such key, or one of several is missing.',
-    run: async (context, { keys, raw, ...past }) => {
+    epilogue: 'Exits with 1 when there is no such key, or one of several is missing.',
+    run: async (context, { keys, raw, ...pointInTime }) => {
       if (raw && context.out.format === 'json') throw usage('--raw and -o json are mutually exclusive');
       const wanted = keys.map((key) => context.key(key));
       return context.withClient(async (client) => {
-        const then = await revisionOf(context, client, past);
+        const pastRevision = await revisionOf(context, client, pointInTime);
         // Read all values at the same revision.
-        const revision = then ?? (wanted.length > 1 ? await client.revision() : undefined);
-        const when = then === undefined ? '' : ` at revision ${then}`;
+        const revision = pastRevision ?? (wanted.length > 1 ? await client.revision() : undefined);
+        const when = pastRevision === undefined ? '' : ` at revision ${pastRevision}`;
         let exitCode: ExitCode = EXIT.done;
         for (const key of wanted) {
           const entry = await client.get(key, defined({ revision }));
           if (entry !== undefined) await showValue(context, entry, raw);
-          else exitCode = context.out.negative('KVD_NOT_FOUND', `no such key${when}: ${context.shown(key)}`);
+          else
+            exitCode = context.out.negative('KVD_NOT_FOUND', `no such key${when}: ${context.display(key)}`);
         }
         return exitCode;
       });
@@ -103,14 +114,14 @@ export const KEY_COMMANDS: CommandRows = {
   }),
 
   'del [key]': command({
-    about: 'delete a key, or all keys with a prefix',
-    uses: CHANGES_KEYS,
-    has: {
-      key: maybe('the key'),
-      prefix: maybe('delete all keys with this prefix'),
+    summary: 'delete a key, or all keys with a prefix',
+    globalOptions: KEY_WRITE_OPTIONS,
+    options: {
+      key: optionalText('the key'),
+      prefix: optionalText('delete all keys with this prefix'),
       'if-revision': number('delete it only if the key was last modified at this revision'),
     },
-    more: 'Exits with 1 when the condition is false.',
+    epilogue: 'Exits with 1 when the condition is false.',
     run: async (context, { key, prefix, ifRevision }) => {
       if ((key === undefined) === (prefix === undefined)) throw usage('del needs either KEY or --prefix P');
       if (prefix !== undefined && ifRevision !== undefined)
@@ -120,11 +131,11 @@ export const KEY_COMMANDS: CommandRows = {
       const target = key === undefined ? { prefix: context.bytes(prefix) } : context.key(key);
       await context.withClient(async (client) => {
         const { revision, deleted } = await client.delete(target, {
-          ...context.note,
+          ...context.changeOptions,
           ...defined({ ifRevision }),
           // Use several revisions if there are too many keys for one.
           inParts: true,
-          onPart: (part) => context.out.note(`deleted ${part.deleted} so far`),
+          onPart: (part) => context.out.log(`deleted ${part.deleted} so far`),
         });
         await context.out.result({ revision, deleted }, `deleted ${deleted}, revision ${revision}`);
       });
@@ -132,20 +143,20 @@ export const KEY_COMMANDS: CommandRows = {
   }),
 
   'scan [prefix]': command({
-    about: 'list entries in key order',
-    uses: READS_KEYS,
-    has: {
-      prefix: maybe('list keys with this prefix [all keys]'),
-      from: maybe('start at this key'),
-      to: maybe('end before this key'),
+    summary: 'list entries in key order',
+    globalOptions: KEY_READ_OPTIONS,
+    options: {
+      prefix: optionalText('list keys with this prefix [all keys]'),
+      from: optionalText('start at this key'),
+      to: optionalText('end before this key'),
       limit: number('print at most this many entries [all]', 0),
       reverse: flag('list the last key first'),
       revision: number('read the keys as they were at this revision'),
-      at: at('read the keys as they were at this time, such as 2026-01-31T12:00:00Z'),
+      at: timeOption('read the keys as they were at this time, such as 2026-01-31T12:00:00Z'),
       'keys-only': flag('print no values'),
       count: flag('print only the number of entries'),
     },
-    more: 'All entries are read at one revision.',
+    epilogue: 'All entries are read at one revision.',
     run: async (context, args) => {
       const { keysOnly, reverse, limit } = args;
       if (args.count && (keysOnly || reverse || limit !== undefined))
@@ -159,25 +170,28 @@ export const KEY_COMMANDS: CommandRows = {
           return context.out.result({ count }, String(count));
         }
         for await (const entry of client.scan(options)) {
-          const value = keysOnly ? '' : `\t${context.shown(entry.value)}`;
-          await context.out.result(entryFields(entry, keysOnly), `${context.shown(entry.keyBytes)}${value}`);
+          const value = keysOnly ? '' : `\t${context.display(entry.value)}`;
+          await context.out.result(
+            entryFields(entry, keysOnly),
+            `${context.display(entry.keyBytes)}${value}`,
+          );
         }
       });
     },
   }),
 
   'search <text>': command({
-    about: 'find text in keys and values',
-    uses: READS_KEYS,
-    has: {
+    summary: 'find text in keys and values',
+    globalOptions: KEY_READ_OPTIONS,
+    options: {
       text: text('the text'),
-      prefix: maybe('search only keys with this prefix'),
+      prefix: optionalText('search only keys with this prefix'),
       keys: flag('search only in keys'),
       values: flag('search only in values'),
       'ignore-case': flag('match case-insensitively'),
       limit: number('print at most this many entries [all]'),
     },
-    more: 'Prints an excerpt of the value around each match. Exits with 1 when nothing is found.',
+    epilogue: 'Prints an excerpt of the value around each match. Exits with 1 when nothing is found.',
     // The search runs on the replica, which sends only the matches.
     run: async (
       context,
@@ -187,12 +201,12 @@ export const KEY_COMMANDS: CommandRows = {
         throw usage('--keys and --values are mutually exclusive; without them both are searched');
       const wanted = context.bytes(typed);
       if (wanted.length === 0) throw usage('search needs a text of at least one byte');
-      const where = `in=${keys ? 'keys' : values ? 'values' : 'both'}&prefix=${percent(context.bytes(prefix))}`;
-      const asked = `/v1/search?text=${percent(wanted)}&${where}&ignore_case=${ignoreCase}&consistency=${context.consistency}`;
+      const scope = `in=${keys ? 'keys' : values ? 'values' : 'both'}&prefix=${percentEncode(context.bytes(prefix))}`;
+      const baseUrl = `/v1/search?text=${percentEncode(wanted)}&${scope}&ignore_case=${ignoreCase}&consistency=${context.consistency}`;
       let found = 0;
       let from: Uint8Array | null = new Uint8Array(0);
       while (from !== null && found < limit && !context.stop?.aborted) {
-        const target: string = `${asked}&limit=${Math.min(limit - found, PAGE_HITS)}&from=${percent(from)}`;
+        const target: string = `${baseUrl}&limit=${Math.min(limit - found, PAGE_HITS)}&from=${percentEncode(from)}`;
         const lines = await requestCluster(
           context,
           (body) => body.split('\n').filter(Boolean).map(parseObject),
@@ -207,27 +221,28 @@ export const KEY_COMMANDS: CommandRows = {
             found++;
             const excerpt =
               'excerpt' in line || 'excerptBase64' in line
-                ? `\t${context.shown(fields.bytes('excerpt'))}`
+                ? `\t${context.display(fields.bytes('excerpt'))}`
                 : '';
-            await context.out.result(line, `${context.shown(fields.bytes('key'))}${excerpt}`);
+            await context.out.result(line, `${context.display(fields.bytes('key'))}${excerpt}`);
           }
         }
       }
       if (found > 0) return EXIT.done;
-      context.out.note(`kvctl: no match for ${context.shown(wanted)}`);
+      context.out.log(`kvctl: no match for ${context.display(wanted)}`);
       return EXIT.negative;
     },
   }),
 
   'txn <file>': command({
-    about: 'run a transaction written in JSON',
-    uses: CHANGES_KEYS,
-    has: { file: text('the transaction; - reads it from stdin') },
-    more: 'docs/TRANSACTIONS.md describes the JSON. Exits with 1 when "if" is false and there is no "else".',
+    summary: 'run a transaction written in JSON',
+    globalOptions: KEY_WRITE_OPTIONS,
+    options: { file: text('the transaction; - reads it from stdin') },
+    epilogue:
+      'docs/TRANSACTIONS.md describes the JSON. Exits with 1 when "if" is false and there is no "else".',
     run: async (context, { file }) => {
       const parts = parseTxnText(await readText(file, TXN_BYTES_MAX), context.encoding);
       await context.withClient(async (client) => {
-        const result = await client.transact(parts, context.note);
+        const result = await client.transact(parts, context.changeOptions);
         await context.out.result(txnFields(result), txnText(result));
         // Fail, so that a script does not continue as if the transaction had been applied.
         if (!result.succeeded && parts.failure.length === 0)
@@ -255,7 +270,7 @@ async function showValue(context: Context, entry: Entry, raw: boolean): Promise<
   const { value } = entry;
   const isText = isUtf8(value);
   // The value is untrusted, and a terminal interprets escape sequences.
-  if (out.isTerminal && !raw) await out.write(isText ? escaped(entry.text()) : `${context.shown(value)}\n`);
+  if (out.isTerminal && !raw) await out.write(isText ? escaped(entry.text()) : `${context.display(value)}\n`);
   else await out.write(value);
   if (!raw && isText && value.at(-1) !== 10) await out.write('\n');
 }

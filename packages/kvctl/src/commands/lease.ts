@@ -1,37 +1,37 @@
 /** `kvctl lease`: grants, renews, shows, lists and revokes leases. */
 import type { LeaseStatus } from '@kvd/client';
 import { leaseJson } from '@kvd/protocol';
-import { CONNECTS, CHANGES, READS } from '../cli/define/globals.js';
-import { leaseOf, readOr, ttlOf } from '../cli/option-kinds.js';
+import { CONNECTION_OPTIONS, WRITE_OPTIONS, READ_OPTIONS } from '../cli/define/globals.js';
+import { parseLeaseId, parsedOr, parseTtl } from '../cli/option-kinds.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
 import type { ExitCode } from '../errors.js';
 import { printable } from '../io/bytes.js';
 
-const leaseId = readOr('the lease id that lease grant printed', undefined, leaseOf);
-const ENDED = 'Exits with 1 when the lease has expired or was revoked.';
+const leaseId = parsedOr('the lease id that lease grant printed', undefined, parseLeaseId);
+const NOT_FOUND_HELP = 'Exits with 1 when the lease has expired or was revoked.';
 
-export const LEASES: CommandRows = {
+export const LEASE_COMMANDS: CommandRows = {
   'lease grant <seconds>': command({
-    about: 'grant a lease and print its id',
-    uses: CONNECTS,
-    has: { seconds: readOr('the time to live (TTL) in seconds', undefined, ttlOf) },
-    more: 'kvctl put --lease attaches keys, which are deleted when the lease expires.',
+    summary: 'grant a lease and print its id',
+    globalOptions: CONNECTION_OPTIONS,
+    options: { seconds: parsedOr('the time to live (TTL) in seconds', undefined, parseTtl) },
+    epilogue: 'kvctl put --lease attaches keys, which are deleted when the lease expires.',
     run: (context, { seconds: ttlMs }) =>
       context.withClient(async (client) => {
         // kvctl does not renew the lease, which outlives this process. A user who needs it for longer must renew it.
-        const lease = String((await client.lease.grant({ ttlMs, ...context.note })).id);
+        const lease = String((await client.lease.grant({ ttlMs, ...context.changeOptions })).id);
         await context.out.result({ lease, ttlMs }, lease);
       }),
   }),
 
   'lease revoke <lease>': command({
-    about: 'revoke a lease and delete its keys',
-    uses: CHANGES,
-    has: { lease: leaseId },
+    summary: 'revoke a lease and delete its keys',
+    globalOptions: WRITE_OPTIONS,
+    options: { lease: leaseId },
     run: (context, { lease }) =>
       context.withClient(async (client) => {
-        const { revision, deleted } = await client.lease.revoke(lease, context.note);
+        const { revision, deleted } = await client.lease.revoke(lease, context.changeOptions);
         await context.out.result(
           { lease: String(lease), ttlMs: 0, revision, deleted },
           `deleted ${deleted}, revision ${revision}`,
@@ -40,34 +40,34 @@ export const LEASES: CommandRows = {
   }),
 
   'lease keep-alive <lease>': command({
-    about: 'renew a lease for its full TTL',
-    uses: CONNECTS,
-    has: { lease: leaseId },
-    more: ENDED,
+    summary: 'renew a lease for its full TTL',
+    globalOptions: CONNECTION_OPTIONS,
+    options: { lease: leaseId },
+    epilogue: NOT_FOUND_HELP,
     run: (context, { lease }) =>
       context.withClient(async (client) => {
         await client.lease.keepAlive(lease);
         const { ttlMs } = (await client.lease.show(lease)) ?? {};
-        if (ttlMs === undefined) return ended(context, lease);
+        if (ttlMs === undefined) return reportLeaseNotFound(context, lease);
         return context.out.result({ lease: String(lease), ttlMs }, `renewed for ${ttlMs / 1_000} s`);
       }),
   }),
 
   'lease show <lease>': command({
-    about: "show a lease's remaining TTL and its keys",
-    uses: READS,
-    has: { lease: leaseId },
-    more: ENDED,
+    summary: "show a lease's remaining TTL and its keys",
+    globalOptions: READ_OPTIONS,
+    options: { lease: leaseId },
+    epilogue: NOT_FOUND_HELP,
     run: (context, { lease }) =>
       context.withClient(async (client) => {
         const status = await client.lease.show(lease);
-        return status === undefined ? ended(context, lease) : printLease(context, status, true);
+        return status === undefined ? reportLeaseNotFound(context, lease) : printLease(context, status, true);
       }),
   }),
 
   'lease list': command({
-    about: 'list all leases',
-    uses: READS,
+    summary: 'list all leases',
+    globalOptions: READ_OPTIONS,
     run: (context) =>
       context.withClient(async (client) => {
         for await (const status of client.lease.list()) await printLease(context, status, false);
@@ -75,7 +75,7 @@ export const LEASES: CommandRows = {
   }),
 };
 
-function ended({ out }: Context, id: number): ExitCode {
+function reportLeaseNotFound({ out }: Context, id: number): ExitCode {
   return out.negative('KVD_LEASE_NOT_FOUND', `lease ${id} has expired, was revoked or never existed`);
 }
 

@@ -5,73 +5,80 @@
  */
 import { type Entry, type KvdClient, KvdError } from '@kvd/client';
 import { bytesField, type JsonFields } from '@kvd/protocol';
-import { CHANGES, CHANGES_KEYS, READS_KEYS } from '../cli/define/globals.js';
-import { flag, maybe, program, read, readOr, text, ttlOf } from '../cli/option-kinds.js';
+import { WRITE_OPTIONS, KEY_WRITE_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
+import { flag, optionalText, program, read, parsedOr, text, parseTtl } from '../cli/option-kinds.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { describeError, EXIT, type ExitCode, usage } from '../errors.js';
 import { parseName, printable } from '../io/bytes.js';
 import { isLockQueueKey } from '../load/entry.js';
 import { runProgram } from '../program/program.js';
-import { anyAborted, type Stop } from '../stop.js';
+import { anyAborted, type StopHandler } from '../stop.js';
 
 /** Timeout for looking up the holder of a lock. Without a majority there is no response. */
-const OWNER_MS = 1_000;
+const HOLDER_LOOKUP_MS = 1_000;
 
 const DEFAULT_LOCK_TTL = '10';
 const lockName = text('the name of the lock or the election');
 const lockTtl = `release it this many seconds after this process dies [${DEFAULT_LOCK_TTL}]`;
 
-export const LOCKS: CommandRows = {
+export const LOCK_COMMANDS: CommandRows = {
   'lock <name> [program]': command({
-    about: 'hold a lock while a program runs',
-    uses: CHANGES_KEYS,
-    has: {
+    summary: 'hold a lock while a program runs',
+    globalOptions: KEY_WRITE_OPTIONS,
+    options: {
       name: lockName,
       program,
-      ttl: readOr(lockTtl, DEFAULT_LOCK_TTL, ttlOf),
+      ttl: parsedOr(lockTtl, DEFAULT_LOCK_TTL, parseTtl),
       try: flag('exit with 1 when the lock is held, instead of waiting'),
     },
-    more: 'Without a program (kvctl lock NAME -- CMD …) it holds the lock until stdin closes.',
+    epilogue: 'Without a program (kvctl lock NAME -- CMD …) it holds the lock until stdin closes.',
     run: async (context, { ttl: ttlMs, try: tryOnce, ...args }) => {
       const name = parseName(args.name, context.encoding);
       return runWhileHolding(
         context,
-        { kind: 'lock', name, ttlMs, words: args.program },
+        { kind: 'lock', name, ttlMs, program: args.program },
         async (client, options) => {
           const held = await client.lock.acquire(name, { ...options, tryOnce, value: context.principal });
-          return [held, () => held.release(context.note)];
+          return [held, () => held.release(context.changeOptions)];
         },
       );
     },
   }),
 
   'elect <name> [value] [program]': command({
-    about: 'become the leader, or print who it is',
-    uses: [...READS_KEYS, ...CHANGES],
-    form: ({ value }) => (value === undefined ? ['NAME', READS_KEYS] : ['NAME VALUE', CHANGES_KEYS]),
-    has: {
+    summary: 'become the leader, or print who it is',
+    globalOptions: [...KEY_READ_OPTIONS, ...WRITE_OPTIONS],
+    form: ({ value }) =>
+      value === undefined ? ['NAME', KEY_READ_OPTIONS] : ['NAME VALUE', KEY_WRITE_OPTIONS],
+    options: {
       name: lockName,
-      value: maybe('the value to publish as leader, such as an address'),
+      value: optionalText('the value to publish as leader, such as an address'),
       program,
-      ttl: read(lockTtl, ttlOf),
+      ttl: read(lockTtl, parseTtl),
       observe: flag('without VALUE: print every new leader, too'),
     },
-    more: 'With VALUE it waits until it is elected, and leads while the program runs (-- CMD …) or until stdin closes.',
-    run: async (context, { ttl, observe, program: words, ...args }) => {
+    epilogue:
+      'With VALUE it waits until it is elected, and leads while the program runs (-- CMD …) or until stdin closes.',
+    run: async (context, { ttl, observe, program, ...args }) => {
       if (args.value === undefined && ttl !== undefined)
         throw usage('--ttl requires a VALUE to campaign with');
       const name = parseName(args.name, context.encoding);
       if (args.value === undefined) {
-        if (words.length > 0) throw usage('elect needs a VALUE to campaign with');
+        if (program.length > 0) throw usage('elect needs a VALUE to campaign with');
         return printLeaders(context, name, observe);
       }
       if (observe) throw usage('--observe cannot be combined with a VALUE');
       const value = context.bytes(args.value);
-      const wish = { name, ttlMs: ttl ?? ttlOf(DEFAULT_LOCK_TTL), words, fields: bytesField('value', value) };
-      return runWhileHolding(context, { kind: 'election', ...wish }, async (client, options) => {
+      const request = {
+        name,
+        ttlMs: ttl ?? parseTtl(DEFAULT_LOCK_TTL),
+        program,
+        fields: bytesField('value', value),
+      };
+      return runWhileHolding(context, { kind: 'election', ...request }, async (client, options) => {
         const leadership = await client.election(name).campaign(value, options);
-        return [leadership, () => leadership.resign(context.note)];
+        return [leadership, () => leadership.resign(context.changeOptions)];
       });
     },
   }),
@@ -83,7 +90,7 @@ interface HoldRequest {
   readonly name: string;
   readonly ttlMs: number;
   /** The program to run. If empty, the lock is held until stdin closes. */
-  readonly words: readonly string[];
+  readonly program: readonly string[];
   /** Extra fields for the JSON output. */
   readonly fields?: JsonFields;
 }
@@ -98,27 +105,32 @@ interface HeldLock {
 
 function runWhileHolding(
   context: Context,
-  { kind, name, ttlMs, words, fields }: HoldRequest,
+  { kind, name, ttlMs, program, fields }: HoldRequest,
   acquire: (
     client: KvdClient,
     options: { readonly ttlMs: number },
   ) => Promise<[held: HeldLock, giveBack: () => Promise<void>]>,
 ): Promise<ExitCode> {
-  const { out, note, isShell } = context;
-  if (words.length === 0 && isShell) throw usage('in the shell this needs -- and a program to run');
+  const { out, changeOptions, isShell } = context;
+  if (program.length === 0 && isShell) throw usage('in the shell this needs -- and a program to run');
   return context.untilStopped(async (client, stop) => {
     // Without --timeout, wait indefinitely.
-    const options = { ttlMs, ...note, ...defined({ timeoutMs: context.args.timeout }), signal: stop.signal };
-    const [{ token, key, signal }, release] = await unlessTaken(
+    const options = {
+      ttlMs,
+      ...changeOptions,
+      ...defined({ timeoutMs: context.args.timeout }),
+      signal: stop.signal,
+    };
+    const [{ token, key, signal }, release] = await explainTimeout(
       client,
       `kvd/${kind}/${name}/`,
       acquire(client, options),
     );
     try {
       // A signal may have arrived before the program existed to receive it.
-      if (stop.by !== null) return stop.exitCode;
+      if (stop.receivedSignal !== null) return stop.exitCode;
       let exitCode: ExitCode;
-      if (words.length > 0) {
+      if (program.length > 0) {
         const env = {
           [`KVD_${kind.toUpperCase()}_NAME`]: name,
           KVD_LOCK_TOKEN: String(token),
@@ -126,7 +138,7 @@ function runWhileHolding(
         };
         // The shell reads its own lines from stdin.
         exitCode = await runProgram({
-          words,
+          argv: program,
           env,
           permit: { signal, ttlMs },
           stop,
@@ -135,8 +147,8 @@ function runWhileHolding(
         });
       } else {
         await out.result({ [kind]: name, ...fields, token, key }, `token ${token}`);
-        await untilClosed(signal, stop);
-        exitCode = stop.by === null ? EXIT.done : stop.exitCode;
+        await waitForStdinClose(signal, stop);
+        exitCode = stop.receivedSignal === null ? EXIT.done : stop.exitCode;
       }
       // Losing the lock is an error regardless of the program's result: it may have overlapped with the next holder.
       signal.throwIfAborted();
@@ -145,7 +157,7 @@ function runWhileHolding(
       // If the release fails, the lease expires on its own, so waiters are delayed by at most the TTL.
       if (!signal.aborted)
         await release().catch((error: unknown) =>
-          out.note(
+          out.log(
             `kvctl: ${kind} ${name} could not be released, and stays held until its lease expires: ${describeError(error).message}`,
           ),
         );
@@ -157,29 +169,29 @@ function runWhileHolding(
  * Distinguishes a lock that stayed held from an unreachable cluster. Both cause --timeout to expire.
  * @throws KvdError KVD_CONDITION_FALSE: another client holds the lock
  */
-async function unlessTaken<T>(client: KvdClient, queue: string, acquired: Promise<T>): Promise<T> {
+async function explainTimeout<T>(client: KvdClient, queue: string, acquired: Promise<T>): Promise<T> {
   try {
     return await acquired;
   } catch (error) {
     if (!(error instanceof KvdError && error.code === 'KVD_TIMEOUT')) throw error;
-    const owner = await lockOwnerOf(client, queue).catch(() => undefined);
-    if (owner === undefined) throw error;
-    const who = owner.length === 0 ? '' : `: held by ${printable(owner)}`;
-    throw new KvdError('KVD_CONDITION_FALSE', `${error.message}${who}`, 'not-done');
+    const holder = await lockHolderOf(client, queue).catch(() => undefined);
+    if (holder === undefined) throw error;
+    const heldBy = holder.length === 0 ? '' : `: held by ${printable(holder)}`;
+    throw new KvdError('KVD_CONDITION_FALSE', `${error.message}${heldBy}`, 'not-done');
   }
 }
 
 /** Returns the value of the first entry in the lock's wait queue, or undefined if the queue is empty. */
-async function lockOwnerOf(client: KvdClient, queue: string): Promise<Uint8Array | undefined> {
+async function lockHolderOf(client: KvdClient, queue: string): Promise<Uint8Array | undefined> {
   let first: Entry | undefined;
-  for await (const entry of client.scan({ prefix: queue, timeoutMs: OWNER_MS })) {
+  for await (const entry of client.scan({ prefix: queue, timeoutMs: HOLDER_LOOKUP_MS })) {
     const isEarlier = first === undefined || entry.createRevision < first.createRevision;
     if (isEarlier && isLockQueueKey(entry.keyBytes)) first = entry;
   }
   return first?.value;
 }
 
-async function untilClosed(lost: AbortSignal, stop: Stop): Promise<void> {
+async function waitForStdinClose(lost: AbortSignal, stop: StopHandler): Promise<void> {
   const { stdin } = process;
   const ended = new Promise<void>((resolve) => {
     stdin

@@ -8,8 +8,8 @@ import { progressOf } from '../members/members-goal.js';
 import { MembersProgress } from '../members/members-progress.js';
 import { isFeasible, doneText, membersText, planText, toleranceText } from '../members/members-text.js';
 import { moveLeader } from '../members/move-leader.js';
-import { refuseSeveralClusters } from '../replicas.js';
-import { Stop } from '../stop.js';
+import { checkSingleCluster } from '../replicas.js';
+import { StopHandler } from '../stop.js';
 
 const POLL_MS = 100;
 
@@ -20,7 +20,7 @@ export interface ChangeOptions {
 }
 
 export async function memberList(context: Context): Promise<ExitCode> {
-  const report = await (await clientOf(context)).ask();
+  const report = await (await clientOf(context)).list();
   if (context.out.format === 'text') await context.out.write(`${membersText(report)}\n`);
   else {
     for (const member of report.members) await context.out.result(member);
@@ -62,26 +62,26 @@ export async function memberChange(
   if (change.type === 'move-leader') {
     if (waitMs > 0) return memberMoveLeader(context, client, change, waitMs);
     // Find a responsive replica first, because the request spends its whole timeout on the first one it tries.
-    await client.ask();
+    await client.list();
   }
-  const asked = await client.request({ change, plan: false, force });
+  const initialReport = await client.request({ change, plan: false, force });
   if (waitMs === 0) {
-    await context.out.result(asked, asked.message);
+    await context.out.result(initialReport, initialReport.message);
     return EXIT.done;
   }
-  const stop = new Stop(context.stop);
+  const stop = new StopHandler(context.stop);
   try {
-    const report = await waitUntilDone(context, client, { change, asked, waitMs, stop });
-    if (report === null) return stop.by === null ? EXIT.negative : stop.exitCode;
-    const { message, steps } = asked;
+    const report = await waitUntilDone(context, client, { change, initialReport, waitMs, stop });
+    if (report === null) return stop.receivedSignal === null ? EXIT.negative : stop.exitCode;
+    const { message, steps } = initialReport;
     // The replica may have been removed earlier, or the id may be a typo.
-    const wasNone = change.type === 'remove' && steps.length === 0 && message !== 'chosen';
-    const done = wasNone ? `${message}: nothing was changed` : doneText(change, report);
+    const wasNotMember = change.type === 'remove' && steps.length === 0 && message !== 'chosen';
+    const done = wasNotMember ? `${message}: nothing was changed` : doneText(change, report);
     const text = `${done}\n${toleranceText(report.tolerance)}`;
     await context.out.result({ ...report, message, steps }, text);
     return EXIT.done;
   } finally {
-    stop.end();
+    stop.dispose();
   }
 }
 
@@ -96,15 +96,15 @@ async function memberMoveLeader(
   waitMs: number,
 ): Promise<ExitCode> {
   const deadlineMs = performance.now() + waitMs;
-  const mayRepeat = (): boolean => performance.now() < deadlineMs && stop?.aborted !== true;
-  const { hasMoved, report } = await moveLeader(client, change, mayRepeat);
+  const mayRetry = (): boolean => performance.now() < deadlineMs && stop?.aborted !== true;
+  const { hasMoved, report } = await moveLeader(client, change, mayRetry);
   if (hasMoved) {
     await out.result(report, `${doneText(change, report)}\n${toleranceText(report.tolerance)}`);
     return EXIT.done;
   }
   const successor =
     change.replicaId === 0 ? 'no other replica took' : `replica ${change.replicaId} did not take`;
-  out.note(
+  out.log(
     `kvctl: ${successor} over leadership, and replica ${report.leader} is the leader; the transfer has ended`,
   );
   return EXIT.negative;
@@ -112,43 +112,43 @@ async function memberMoveLeader(
 
 interface PendingChange {
   readonly change: MemberChange;
-  readonly asked: MembersReport;
+  readonly initialReport: MembersReport;
   readonly waitMs: number;
-  readonly stop: Stop;
+  readonly stop: StopHandler;
 }
 
 /** Returns null on timeout or interruption. */
 async function waitUntilDone(
   context: Context,
   client: MembersClient,
-  { change, asked, waitMs, stop }: PendingChange,
+  { change, initialReport, waitMs, stop }: PendingChange,
 ): Promise<MembersReport | null> {
   const deadlineMs = performance.now() + waitMs;
-  const shown = new MembersProgress(context.out);
-  let report = asked;
+  const progressView = new MembersProgress(context.out);
+  let report = initialReport;
   try {
     for (;;) {
-      const progress = progressOf(change, report, asked.leader);
+      const progress = progressOf(change, report, initialReport.leader);
       if (progress.isDone) return report;
-      shown.show(progress);
+      progressView.show(progress);
       if (stop.signal.aborted || performance.now() > deadlineMs) {
-        shown.end();
-        context.out.note(
+        progressView.end();
+        context.out.log(
           `kvctl: not done yet (${progress.stage}); the change continues, and kvctl member list shows its progress`,
         );
         return null;
       }
       await sleep(POLL_MS, undefined, { signal: stop.signal }).catch(() => undefined);
-      report = await client.ask();
+      report = await client.list();
     }
   } finally {
-    shown.end();
+    progressView.end();
   }
 }
 
 async function clientOf(context: Context): Promise<MembersClient> {
-  await context.refuseNobody();
-  await refuseSeveralClusters(context);
+  await context.failIfNoListener();
+  await checkSingleCluster(context);
   const { endpoints, timeoutMs, tls } = context;
   return new MembersClient(endpoints, timeoutMs, tls);
 }

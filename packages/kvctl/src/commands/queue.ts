@@ -38,14 +38,14 @@ interface JobOptionArgs {
 }
 
 /**
- * Builds a command that operates on a queue. If `act` returns a string, it describes what was not found, and the
+ * Builds a command that operates on a queue. If `action` returns a string, it describes what was not found, and the
  * command exits with a negative result.
  */
-const onQueue =
-  <Args>(act: (queue: Queue, args: Args, context: Context) => Promise<string | void>) =>
+const queueCommand =
+  <Args>(action: (queue: Queue, args: Args, context: Context) => Promise<string | void>) =>
   (context: Context, args: Args & QueueArgs): Promise<ExitCode> =>
     context.withClient(async (client) => {
-      const missing = await act(client.queue(args.name), args, context);
+      const missing = await action(client.queue(args.name), args, context);
       if (missing === undefined) return EXIT.done;
       context.out.negative('KVD_NOT_FOUND', `queue '${args.name}' has no ${missing}`);
       return EXIT.negative;
@@ -56,7 +56,7 @@ export async function queueAdd(
   args: QueueArgs & JobOptionArgs & { readonly id: string | undefined; readonly delay: number | undefined },
 ): Promise<ExitCode> {
   const data = await dataOf(context, args);
-  const options = { id: args.id, delayMs: args.delay, ...jobOptionsOf(args), ...context.note };
+  const options = { id: args.id, delayMs: args.delay, ...jobOptionsOf(args), ...context.changeOptions };
   return context.withClient(async (client) => {
     const job = await client.queue(args.name).add(data, options);
     if (job.added) await context.out.result({ ...job }, job.id);
@@ -96,14 +96,14 @@ export async function queueWork(context: Context, args: QueueWorkArgs): Promise<
     throw usage('specify the program after --, as in: kvctl queue work mails -- ./send-mail');
   return stoppable(context.stop, (stop) =>
     context.withClient(async (client) => {
-      const enough = new AbortController();
-      let begun = 0;
+      const stopWorking = new AbortController();
+      let started = 0;
       const handle = async (job: Job): Promise<void> => {
-        begun += 1;
-        if (begun > limit) return job.release();
-        if (begun === limit) enough.abort();
+        started += 1;
+        if (started > limit) return job.release();
+        if (started === limit) stopWorking.abort();
         const exitCode = await runProgram({
-          words: program,
+          argv: program,
           env: { KVD_JOB_ID: job.id, KVD_JOB_ATTEMPT: String(job.attempt) },
           // A string is passed as it is, anything else as single-line JSON.
           input: `${typeof job.data === 'string' ? job.data : inOneLine(new JsonText(job.text()))}\n`,
@@ -112,23 +112,23 @@ export async function queueWork(context: Context, args: QueueWorkArgs): Promise<
           out: context.out,
         });
         if (exitCode === 0) return;
-        if (stop.by !== null) return job.release();
-        const why = `${program[0]} exited with ${exitCode}`;
-        context.out.note(`kvctl: job ${job.id}, attempt ${job.attempt}: ${why}`);
-        throw new Error(why);
+        if (stop.receivedSignal !== null) return job.release();
+        const message = `${program[0]} exited with ${exitCode}`;
+        context.out.log(`kvctl: job ${job.id}, attempt ${job.attempt}: ${message}`);
+        throw new Error(message);
       };
       const worker = client.queue(name).work(handle, { concurrency, ttlMs, onFailed: () => undefined });
       // With a listener attached, the worker leaves the reporting of its failure to this command.
-      worker.signal.addEventListener('abort', () => enough.abort());
-      await anyAborted(stop.signal, enough.signal);
+      worker.signal.addEventListener('abort', () => stopWorking.abort());
+      await anyAborted(stop.signal, stopWorking.signal);
       await worker.close();
       if (worker.signal.aborted) throw worker.signal.reason;
-      return stop.by === null ? EXIT.done : stop.exitCode;
+      return stop.receivedSignal === null ? EXIT.done : stop.exitCode;
     }),
   );
 }
 
-export const queueStatus = onQueue(async (queue, _, { out }) => {
+export const queueStatus = queueCommand(async (queue, _, { out }) => {
   const [status, { paused, limit }] = await Promise.all([queue.status(), queue.settings()]);
   const lines = Object.entries(status).map(([state, count]) => `${state}\t${count}`);
   if (paused) lines.push('paused\tyes');
@@ -148,7 +148,7 @@ function errorLine(error: unknown): string {
   return error === undefined ? '' : inspect(error, { breakLength: Number.POSITIVE_INFINITY, compact: true });
 }
 
-export const queueList = onQueue(
+export const queueList = queueCommand(
   async (queue, { state }: { readonly state: JobState | undefined }, { out }) => {
     for await (const job of queue.jobs(state && { state })) {
       const progress = fieldOf(job.json(), 'progress') ?? '-';
@@ -166,7 +166,7 @@ export const queueList = onQueue(
   },
 );
 
-export const queueShow = onQueue(async (queue, { id }: JobArgs, { out }) => {
+export const queueShow = queueCommand(async (queue, { id }: JobArgs, { out }) => {
   const job = await queue.get(id);
   if (job === undefined) return `job '${id}'`;
   const lines = Object.entries(job).map(([field, value]: [string, unknown]) => {
@@ -185,7 +185,7 @@ function errorJson(error: unknown): string {
   }
 }
 
-export const queueFailed = onQueue(async (queue, _, { out }) => {
+export const queueFailed = queueCommand(async (queue, _, { out }) => {
   for await (const { id, text, attempts, error, failedMs } of queue.failed()) {
     const time = timeJson(failedMs);
     const fields = {
@@ -207,35 +207,35 @@ export async function queueRetry(
   { name, id, all }: QueueArgs & { readonly id: string | undefined; readonly all: boolean },
 ): Promise<ExitCode> {
   if (all === (id !== undefined)) throw usage('specify either a job id or --all');
-  return onQueue(async (queue, _, { out, note }) => {
-    if (id !== undefined) return queue.retry(id, note).then(() => out.result({ id }, 'done'));
-    const retried = await queue.retryAll(note);
+  return queueCommand(async (queue, _, { out, changeOptions }) => {
+    if (id !== undefined) return queue.retry(id, changeOptions).then(() => out.result({ id }, 'done'));
+    const retried = await queue.retryAll(changeOptions);
     return out.result({ retried }, `retried ${retried}`);
   })(context, { name });
 }
 
-export const queueDrop = onQueue(async (queue, { id }: JobArgs, { out, note }) => {
-  await queue.drop(id, note);
+export const queueDrop = queueCommand(async (queue, { id }: JobArgs, { out, changeOptions }) => {
+  await queue.drop(id, changeOptions);
   await out.result({ id }, 'done');
 });
 
-export const queueCancel = onQueue(async (queue, { id }: JobArgs, { out, note }) =>
-  (await queue.cancel(id, note)) ? out.result({ id }, 'done') : `unfinished job '${id}'`,
+export const queueCancel = queueCommand(async (queue, { id }: JobArgs, { out, changeOptions }) =>
+  (await queue.cancel(id, changeOptions)) ? out.result({ id }, 'done') : `unfinished job '${id}'`,
 );
 
-export const queuePause = onQueue(async (queue, _, { out, note }) => {
-  await queue.pause(note);
+export const queuePause = queueCommand(async (queue, _, { out, changeOptions }) => {
+  await queue.pause(changeOptions);
   await out.result({ paused: true }, 'done');
 });
 
-export const queueResume = onQueue(async (queue, _, { out, note }) => {
-  await queue.resume(note);
+export const queueResume = queueCommand(async (queue, _, { out, changeOptions }) => {
+  await queue.resume(changeOptions);
   await out.result({ paused: false }, 'done');
 });
 
-export const queueLimit = onQueue(
-  async (queue, { rate }: { readonly rate: QueueLimit | null }, { out, note }) => {
-    await queue.setLimit(rate, note);
+export const queueLimit = queueCommand(
+  async (queue, { rate }: { readonly rate: QueueLimit | null }, { out, changeOptions }) => {
+    await queue.setLimit(rate, changeOptions);
     await out.result({ limit: rate }, 'done');
   },
 );
@@ -247,13 +247,13 @@ export async function queueSchedule(
   const { id, cron, timeZone } = args;
   const data = await dataOf(context, args);
   const when = /^[\d.]+s$/.test(cron) ? { everyMs: Math.round(Number.parseFloat(cron) * 1_000) } : { cron };
-  return onQueue(async (queue) => {
+  return queueCommand(async (queue) => {
     await queue.schedule(id, { ...when, timeZone } as Timetable, data, jobOptionsOf(args));
     await printSchedules(queue, context, id);
   })(context, args);
 }
 
-export const queueSchedules = onQueue((queue, _, context) => printSchedules(queue, context));
+export const queueSchedules = queueCommand((queue, _, context) => printSchedules(queue, context));
 
 async function printSchedules(queue: Queue, { out }: Context, only?: string): Promise<void> {
   for (const { id, cron, timeZone = 'UTC', everyMs = 0, nextMs, skipped, json } of await queue.schedules()) {
@@ -272,6 +272,6 @@ async function printSchedules(queue: Queue, { out }: Context, only?: string): Pr
   }
 }
 
-export const queueUnschedule = onQueue(async (queue, { id }: JobArgs, { out, note }) =>
-  (await queue.unschedule(id, note)) ? out.result({ id }, 'done') : `schedule '${id}'`,
+export const queueUnschedule = queueCommand(async (queue, { id }: JobArgs, { out, changeOptions }) =>
+  (await queue.unschedule(id, changeOptions)) ? out.result({ id }, 'done') : `schedule '${id}'`,
 );

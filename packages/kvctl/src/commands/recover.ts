@@ -7,8 +7,8 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { parseSkip, skippedJson } from '../backup/skipped-commands.js';
-import { type Store, withStore } from '../backup/with-recovery.js';
-import { flag, many, maybe, several } from '../cli/option-kinds.js';
+import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery.js';
+import { flag, variadic, optionalText, repeatable } from '../cli/option-kinds.js';
 import { NEW_CLUSTER } from '../cli/peers.js';
 import { type Args, command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
@@ -16,14 +16,14 @@ import { EXIT, refused } from '../errors.js';
 import { parseBytes, printable } from '../io/bytes.js';
 import { requireReplicaPlatform } from '../platform.js';
 
-const survivors = {
-  directories: many(
+const survivorOptions = {
+  directories: variadic(
     'data directories of the surviving replicas, which must be stopped; they are not modified',
   ),
-  scratch: maybe(
+  scratch: optionalText(
     'working directory, with enough space for a copy of the data directories [the temporary directory]',
   ),
-  skip: several(
+  skip: repeatable(
     'skip a command that cannot be applied: SLOT:INDEX, SLOT:clock, or failing for all that fail',
   ),
 };
@@ -31,12 +31,12 @@ const survivors = {
 /** Imported lazily: it renders tables, which other commands need not load. */
 const planTexts = () => import('../backup/recovery-plan.js');
 
-export const RECOVERY: CommandRows = {
+export const RECOVER_COMMANDS: CommandRows = {
   'recover plan <directories..>': command({
-    about: 'show what can be recovered and what may be lost',
-    uses: [],
-    has: survivors,
-    more: 'Exits with 1 when an acknowledged write may be lost.',
+    summary: 'show what can be recovered and what may be lost',
+    globalOptions: [],
+    options: survivorOptions,
+    epilogue: 'Exits with 1 when an acknowledged write may be lost.',
     run: (context, args) =>
       withRecovery(context, args, async ({ plan }) => {
         const { planJson, planText } = await planTexts();
@@ -46,31 +46,33 @@ export const RECOVERY: CommandRows = {
   }),
 
   'recover apply <directories..>': command({
-    about: 'create a new cluster according to the plan',
-    uses: ['hex', 'base64'],
-    has: {
-      directories: survivors.directories,
+    summary: 'create a new cluster according to the plan',
+    globalOptions: ['hex', 'base64'],
+    options: {
+      directories: survivorOptions.directories,
       ...NEW_CLUSTER,
       'accept-loss': flag('proceed even if acknowledged writes may be lost'),
-      skip: survivors.skip,
-      'delete-key': several('delete this key from the new cluster, because it would also stop that cluster'),
-      scratch: survivors.scratch,
+      skip: survivorOptions.skip,
+      'delete-key': repeatable(
+        'delete this key from the new cluster, because it would also stop that cluster',
+      ),
+      scratch: survivorOptions.scratch,
     },
     run: (context, args) =>
       withRecovery(context, args, async (recovery, { DEFAULT_REVISION_STEP }) => {
         const { nothingLost, skipped } = recovery.plan;
         const deleteKeys = args.deleteKey.map((key) => parseBytes(key, context.encoding));
         const missing = (await planTexts()).missingText(recovery.plan);
-        // For a failing command that is not skipped, seed() throws a more useful error.
+        // For a failing command that is not skipped, bootstrap() throws a more useful error.
         if (!nothingLost && !args.acceptLoss && skipped.every(({ isRequested }) => isRequested))
           throw refused(`${missing.join(' ')} Review the plan; use --accept-loss to proceed anyway.`);
         const { data: directory, peers: members, revisionStep = DEFAULT_REVISION_STEP } = args;
         const {
           clusterId,
-          directories: made,
+          directories: created,
           ...rest
-        } = await recovery.seed({ directory, members, revisionStep, deleteKeys });
-        const directories = made.map(({ replicaId, incarnation, path }) => ({
+        } = await recovery.bootstrap({ directory, members, revisionStep, deleteKeys });
+        const directories = created.map(({ replicaId, incarnation, path }) => ({
           replica: replicaId,
           incarnation,
           path,
@@ -100,12 +102,12 @@ export const RECOVERY: CommandRows = {
 /** Runs `work` on private copies of the directories. The copies are removed at the end, even after a signal. */
 function withRecovery<T>(
   { out }: Context,
-  { directories, scratch, skip }: Args<typeof survivors>,
-  work: (recovery: Recovery, store: Store) => Promise<T>,
+  { directories, scratch, skip }: Args<typeof survivorOptions>,
+  work: (recovery: Recovery, recoveryModule: RecoveryModule) => Promise<T>,
 ): Promise<T> {
   const requests = skip.map(parseSkip);
   requireReplicaPlatform();
-  return withStore(async (store) => {
+  return withRecoveryModule(async (recoveryModule) => {
     const scratchDir = makeScratch(scratch ?? tmpdir());
     const remove = (): void => rmSync(scratchDir, { recursive: true, force: true });
     const end = (signal: NodeJS.Signals): void => {
@@ -114,15 +116,15 @@ function withRecovery<T>(
     };
     process.once('SIGINT', end).once('SIGTERM', end);
     try {
-      const recovery = await store.openRecovery(directories, {
+      const recovery = await recoveryModule.openRecovery(directories, {
         scratch: scratchDir,
         skip: requests,
         onWait: (reason) => {
-          if (reason !== null) out.note(`waiting for the disk: ${reason}`);
+          if (reason !== null) out.log(`waiting for the disk: ${reason}`);
         },
       });
       try {
-        return await work(recovery, store);
+        return await work(recovery, recoveryModule);
       } finally {
         await recovery.close();
       }

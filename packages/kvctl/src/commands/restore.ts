@@ -10,9 +10,9 @@ import {
   type ScanPage,
 } from '@kvd/protocol';
 import type { KvState } from '@kvd/state';
-import { withStore } from '../backup/with-recovery.js';
-import { CHANGES_KEYS } from '../cli/define/globals.js';
-import { at, flag, maybe, number, scratch } from '../cli/option-kinds.js';
+import { withRecoveryModule } from '../backup/with-recovery.js';
+import { KEY_WRITE_OPTIONS } from '../cli/define/globals.js';
+import { timeOption, flag, optionalText, number, scratch } from '../cli/option-kinds.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { refused, usage } from '../errors.js';
@@ -20,23 +20,23 @@ import { pointInTimeText, timeOf } from '../io/entries.js';
 import { openInput } from '../io/input.js';
 import { textOf } from '../replicas.js';
 
-export const RESTORE: CommandRows = {
+export const RESTORE_COMMANDS: CommandRows = {
   'restore-keys [prefix]': command({
-    about: 'restore keys to an earlier state',
-    uses: CHANGES_KEYS,
-    has: {
-      prefix: maybe('restore the keys with this prefix'),
-      key: maybe('restore only this key'),
+    summary: 'restore keys to an earlier state',
+    globalOptions: KEY_WRITE_OPTIONS,
+    options: {
+      prefix: optionalText('restore the keys with this prefix'),
+      key: optionalText('restore only this key'),
       revision: number('restore to this revision; kvctl log shows revisions'),
-      at: at('restore to this time, such as 2026-01-31T12:00:00Z; local time without the Z'),
-      archive: maybe('from this archive, with --revision or --at'),
-      backup: maybe('from this backup'),
+      at: timeOption('restore to this time, such as 2026-01-31T12:00:00Z; local time without the Z'),
+      archive: optionalText('from this archive, with --revision or --at'),
+      backup: optionalText('from this backup'),
       scratch,
       'dry-run': flag('only show what would change'),
       'if-unchanged-since': number('do nothing if any of the keys changed after this revision [now]'),
       'in-parts': flag('use several transactions if one is not enough'),
     },
-    more: 'Runs as one transaction. Exits with 1 when one of the keys is changed concurrently.',
+    epilogue: 'Runs as one transaction. Exits with 1 when one of the keys is changed concurrently.',
     run: async (context, { prefix, key, inParts, dryRun, ifUnchangedSince, ...args }) => {
       const { out } = context;
       if ((key === undefined) === (prefix === undefined))
@@ -51,7 +51,7 @@ export const RESTORE: CommandRows = {
       );
       try {
         if (source !== null && args.at !== undefined)
-          out.note(`as of ${pointInTimeText(source.revision, source.changedMs, args.at)}`);
+          out.log(`as of ${pointInTimeText(source.revision, source.changedMs, args.at)}`);
         await context.withClient(async (client) => {
           const revision = source?.revision ?? (await revisionOf(context, client, args)) ?? 0;
           const isForeign = source !== null && source.clusterId !== (await clusterIdOf(context));
@@ -59,7 +59,7 @@ export const RESTORE: CommandRows = {
           const onPart = async (keys: readonly KeyToRestore[]): Promise<void> => {
             if (dryRun)
               for (const each of keys) await out.result(restoreChangeJson(each), changeText(context, each));
-            else if (restored > 0) out.note(`${restored + keys.length} keys so far`);
+            else if (restored > 0) out.log(`${restored + keys.length} keys so far`);
             restored += keys.length;
           };
           const options = {
@@ -67,11 +67,11 @@ export const RESTORE: CommandRows = {
             revision,
             inParts,
             dryRun,
-            ...context.note,
+            ...context.changeOptions,
             ...defined({ ifUnchangedSince, signal: context.stop }),
           };
-          const done = await restoreWith(client, options, { past: source?.entries, isForeign, onPart });
-          const { put, deleted, same, withoutLease, transactions, ifUnchangedSince: since } = done;
+          const result = await restoreWith(client, options, { past: source?.entries, isForeign, onPart });
+          const { put, deleted, same, withoutLease, transactions, ifUnchangedSince: since } = result;
           const counts = restoreCountsJson({ put, deleted, same, withoutLease });
           const lost = withoutLease === 0 ? '' : ` (${withoutLease} without their former lease)`;
           const size = transactions > 1 ? `, in ${transactions} transactions (--in-parts)` : '';
@@ -82,8 +82,8 @@ export const RESTORE: CommandRows = {
             );
           else
             await out.result(
-              { revision: done.revision, ...counts, ...(inParts && { transactions }) },
-              `${put} restored${lost}, ${deleted} deleted, ${same} unchanged, revision ${done.revision}`,
+              { revision: result.revision, ...counts, ...(inParts && { transactions }) },
+              `${put} restored${lost}, ${deleted} deleted, ${same} unchanged, revision ${result.revision}`,
             );
         });
       } finally {
@@ -98,9 +98,9 @@ async function clusterIdOf(context: Context): Promise<string | undefined> {
 }
 
 function changeText(context: Context, { key, past, lostLease }: KeyToRestore): string {
-  if (past === null) return `delete ${context.shown(key)}`;
+  if (past === null) return `delete ${context.display(key)}`;
   const lost = lostLease === 0 ? '' : `\t(without lease ${lostLease}, which no longer exists)`;
-  return `put    ${context.shown(key)}\t${context.shown(past.value)}${lost}`;
+  return `put    ${context.display(key)}\t${context.display(past.value)}${lost}`;
 }
 
 /** All keys k with from <= k < to. An empty `to` means no upper bound. */
@@ -136,7 +136,7 @@ async function openSource(
     if (hasPointInTime)
       throw usage('a backup is a single point in time: --revision and --at cannot be combined with --backup');
     if (backup === '-') throw usage('--backup needs a file, because it is read twice');
-    return withStore(async ({ checkBackup, entriesOfBackup }) => {
+    return withRecoveryModule(async ({ checkBackup, entriesOfBackup }) => {
       const { clusterId, head } = (await checkBackup(await openInput(backup))).header;
       const entries = entriesOfBackup(await openInput(backup), keys);
       return { clusterId, revision: head.revision, entries, close: () => entries.return() };
@@ -150,7 +150,7 @@ async function openSource(
     throw usage(`${needs}: the keys are restored to that point`);
   }
   if (archive === undefined) return null;
-  return withStore(async ({ bringBack }) => {
+  return withRecoveryModule(async ({ restoreFromArchive: bringBack }) => {
     const found = await bringBack(archive, { revision, atMs }, { scratch });
     const { state, clusterId, changedMs } = found;
     return {
@@ -199,6 +199,6 @@ export async function revisionOf(
   if (atMs === undefined) return revision;
   const found = await client.revisionAt(atMs);
   if (found.revision === 0) throw refused(`nothing had been stored yet at ${timeOf(atMs)}`);
-  out.note(`as of ${pointInTimeText(found.revision, found.madeMs, atMs)}`);
+  out.log(`as of ${pointInTimeText(found.revision, found.madeMs, atMs)}`);
   return found.revision;
 }

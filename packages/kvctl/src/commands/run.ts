@@ -1,14 +1,14 @@
 /** `kvctl run` runs a script, once or repeatedly, in one worker or several. `kvctl shell` runs lines as they are typed. */
 import type { KvdClient } from '@kvd/client';
 import type { JsonFields } from '@kvd/protocol';
-import { CHANGES, READS_KEYS } from '../cli/define/globals.js';
-import { flag, numberOr, text } from '../cli/option-kinds.js';
+import { WRITE_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
+import { flag, integerOr, text } from '../cli/option-kinds.js';
 import { type Args, command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
 import { CliError, describeError, EXIT, type ExitCode, exitCodeOf } from '../errors.js';
 import { type Encoding, plural } from '../io/bytes.js';
 import { nameOf, readText } from '../io/input.js';
-import { Executor, headOf, operationText, since } from '../script/operations.js';
+import { ScriptExecutor, headOf, operationText, elapsedMs } from '../script/operations.js';
 import { exitCodeOfSignal } from '../stop.js';
 import { parseScript, ScriptError, type ScriptLine } from '../script/parse-script.js';
 
@@ -16,19 +16,19 @@ const SCRIPT_BYTES_MAX = 64 * 1024 * 1024;
 
 const TIMES_MAX = 1_000_000;
 
-const has = {
+const runOptions = {
   file: text('the script; - reads it from stdin'),
-  repeat: numberOr('run it this many times in each worker [1]', 1, 1, TIMES_MAX),
-  concurrency: numberOr('run it in this many workers at the same time [1]', 1, 1, TIMES_MAX),
+  repeat: integerOr('run it this many times in each worker [1]', 1, 1, TIMES_MAX),
+  concurrency: integerOr('run it in this many workers at the same time [1]', 1, 1, TIMES_MAX),
   'keep-going': flag('continue after a failure'),
 };
 
-export const SCRIPTS: CommandRows = {
+export const SCRIPT_COMMANDS: CommandRows = {
   'run <file>': command({
-    about: 'run a script of operations',
-    uses: [...READS_KEYS, ...CHANGES],
-    has,
-    more: 'HELP in kvctl shell lists the operations.',
+    summary: 'run a script of operations',
+    globalOptions: [...KEY_READ_OPTIONS, ...WRITE_OPTIONS],
+    options: runOptions,
+    epilogue: 'HELP in kvctl shell lists the operations.',
     run: async (context, args) => {
       const script = await load(args.file, context.encoding);
       return context.withClient((client) => {
@@ -40,9 +40,9 @@ export const SCRIPTS: CommandRows = {
   }),
 
   shell: command({
-    about: 'start an interactive shell',
-    uses: [...READS_KEYS, ...CHANGES],
-    more: 'Without a terminal it reads commands from stdin. HELP lists them.',
+    summary: 'start an interactive shell',
+    globalOptions: [...KEY_READ_OPTIONS, ...WRITE_OPTIONS],
+    epilogue: 'Without a terminal it reads commands from stdin. HELP lists them.',
     run: (context, _, { shell }) => shell(context),
   }),
 };
@@ -63,7 +63,7 @@ async function runScript(
   context: Context,
   client: KvdClient,
   script: readonly ScriptLine[],
-  { repeat, concurrency, keepGoing }: Args<typeof has>,
+  { repeat, concurrency, keepGoing }: Args<typeof runOptions>,
 ): Promise<ExitCode> {
   const { out, stop } = context;
   const failure = new AbortController();
@@ -77,19 +77,24 @@ async function runScript(
     if (!keepGoing) failure.abort();
   }
 
-  async function step(executor: Executor, { line, operation }: ScriptLine, where: JsonFields): Promise<void> {
+  async function step(
+    executor: ScriptExecutor,
+    { line, operation }: ScriptLine,
+    where: JsonFields,
+  ): Promise<void> {
     const startMs = performance.now();
     const printResult = (json: JsonFields, result: string): Promise<void> =>
       out.result(
-        { line, ...where, ...json, ms: since(startMs) },
+        { line, ...where, ...json, ms: elapsedMs(startMs) },
         `${line}: ${operationText(operation)}${result && ` -> ${result}`}`,
       );
     if (operation.op === 'EXPECT') expectations++;
     else operations++;
     try {
-      const done = await executor.execute(operation, signal);
-      await printResult(done.json, done.text);
-      if (done.mismatch !== '') fail(out.negative('KVD_CONDITION_FALSE', `line ${line}: ${done.mismatch}`));
+      const outcome = await executor.execute(operation, signal);
+      await printResult(outcome.json, outcome.text);
+      if (outcome.mismatch !== '')
+        fail(out.negative('KVD_CONDITION_FALSE', `line ${line}: ${outcome.mismatch}`));
     } catch (error) {
       // Another worker failed and aborted this one. It reports its own failure.
       if (signal.aborted) return;
@@ -101,7 +106,7 @@ async function runScript(
   }
 
   async function work(worker: number): Promise<void> {
-    const executor = new Executor(client, context);
+    const executor = new ScriptExecutor(client, context);
     if (script.some(({ operation }) => operation.op === 'WATCH')) await executor.begin(signal);
     for (let round = 1; round <= repeat; round++) {
       for (const line of script) {
@@ -113,13 +118,13 @@ async function runScript(
 
   const startMs = performance.now();
   await Promise.all(Array.from({ length: concurrency }, (_, index) => work(index + 1)));
-  const ms = since(startMs);
+  const ms = elapsedMs(startMs);
   const perSecond = ms > 0 ? Math.round((operations / ms) * 1000) : 0;
   await out.result(
     { summary: { operations, failed, expectations, ms, perSecond } },
     `${plural(operations, 'operation')}, ${failed} failed, ${plural(expectations, 'expectation')}, ${ms} ms`,
   );
   if (!stop?.aborted) return exitCode;
-  out.note('kvctl: interrupted');
+  out.log('kvctl: interrupted');
   return exitCodeOfSignal('SIGINT');
 }

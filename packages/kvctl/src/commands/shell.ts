@@ -9,15 +9,15 @@ import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { completeLine, NOT_IN_SHELL, OPERATION_NAMES } from '../cli/completion.js';
-import { GLOBALS, VALUED } from '../cli/define/globals.js';
+import { GLOBAL_OPTIONS, VALUE_OPTIONS } from '../cli/define/globals.js';
 import type { RunCommand } from '../cli/command-table.js';
-import { typedAmong } from '../cli/usage-errors.js';
+import { globalOptionsIn } from '../cli/usage-errors.js';
 import { Context, type GlobalArgs } from '../context.js';
 import { describeError, EXIT, type ExitCode, exitCodeOf, usage } from '../errors.js';
 import { makeDirectory } from '../io/files.js';
 import { openText, readLines } from '../io/input.js';
 import { historyFile } from '../paths.js';
-import { Executor, OperationError, OPERATIONS, parseLine, since } from '../script/operations.js';
+import { ScriptExecutor, OperationError, OPERATIONS, parseLine, elapsedMs } from '../script/operations.js';
 import { splitWords, WordsError } from '../script/words.js';
 import { status } from './status.js';
 
@@ -25,7 +25,7 @@ const HISTORY_LINES_MAX = 1_000;
 /** Fits a transaction with every byte escaped as \u00XX. */
 const LINE_BYTES_MAX = 16 * 1024 * 1024;
 const HELP = {
-  ...Object.fromEntries([...OPERATIONS].map(([name, { words, about }]) => [`${name} ${words}`, about])),
+  ...Object.fromEntries([...OPERATIONS].map(([name, { syntax, summary }]) => [`${name} ${syntax}`, summary])),
   'COUNT [prefix]': 'count the keys that begin with prefix',
   STATUS: 'show the replicas',
   HELP: 'show this help',
@@ -39,7 +39,7 @@ export async function shell(context: Context, runCommand: RunCommand): Promise<E
 
 class Shell {
   private readonly terminal = process.stdin.isTTY === true;
-  private readonly executor: Executor;
+  private readonly executor: ScriptExecutor;
 
   /** Aborts the running line. Null while the terminal waits for input. */
   private running: AbortController | null = null;
@@ -50,7 +50,7 @@ class Shell {
     private readonly client: KvdClient,
     private readonly runCommand: RunCommand,
   ) {
-    this.executor = new Executor(client, context);
+    this.executor = new ScriptExecutor(client, context);
   }
 
   async run(): Promise<ExitCode> {
@@ -83,7 +83,7 @@ class Shell {
       },
     });
     lines.on('history', (history: string[]) => saveHistory(history));
-    this.context.out.note('Connected. HELP lists the commands, EXIT quits.');
+    this.context.out.log('Connected. HELP lists the commands, EXIT quits.');
     // Ctrl-C right after a line applies to that line, even if it has not started.
     lines.on('line', () => (this.running ??= new AbortController()));
     // Without a listener Ctrl-C would end the shell.
@@ -99,9 +99,9 @@ class Shell {
     lines.prompt();
     try {
       for await (const line of lines) {
-        const leaves = await this.execute(line, (this.running ??= new AbortController()));
+        const shouldExit = await this.execute(line, (this.running ??= new AbortController()));
         this.running = null;
-        if (leaves) return;
+        if (shouldExit) return;
         if (!isClosed) lines.prompt();
       }
       await this.context.out.write('\n');
@@ -132,23 +132,23 @@ class Shell {
           await this.help();
           break;
         case 'STATUS':
-          this.note(await status(this.context, signal));
+          this.recordExitCode(await status(this.context, signal));
           break;
         case 'COUNT':
           await this.count(words[1] ?? '', signal);
           break;
         default:
-          this.note(await this.command(words, running));
+          this.recordExitCode(await this.command(words, running));
       }
     } catch (error) {
       // Only a write with an unknown outcome needs a more detailed message.
       if (signal.aborted && !(error instanceof KvdError && error.outcome === 'unknown')) {
-        this.context.out.note('kvctl: interrupted');
+        this.context.out.log('kvctl: interrupted');
         return false;
       }
-      const bad = error instanceof OperationError || error instanceof WordsError;
-      const reported = bad ? usage(`${error.message} (HELP lists the commands)`) : error;
-      this.note(exitCodeOf(reported));
+      const isSyntaxError = error instanceof OperationError || error instanceof WordsError;
+      const reported = isSyntaxError ? usage(`${error.message} (HELP lists the commands)`) : error;
+      this.recordExitCode(exitCodeOf(reported));
       this.context.out.error(reported);
     }
     return false;
@@ -160,8 +160,8 @@ class Shell {
     const startMs = performance.now();
     await this.executor.begin(signal);
     const { json, text, mismatch } = await this.executor.execute(operation, signal);
-    await this.context.out.result({ ...json, ms: since(startMs) }, text || undefined);
-    if (mismatch !== '') this.note(EXIT.negative);
+    await this.context.out.result({ ...json, ms: elapsedMs(startMs) }, text || undefined);
+    if (mismatch !== '') this.recordExitCode(EXIT.negative);
   }
 
   /**
@@ -174,13 +174,13 @@ class Shell {
     if (NOT_IN_SHELL.includes(command)) throw usage(`${command} is not available in kvctl shell`);
     if (words.includes('-')) throw usage('the shell reads stdin itself: specify a file');
     const onInterrupt = (): void => running.abort();
-    const parts = { client: this.client, clientKey: this.context.clientKey, stop: running.signal };
+    const session = { client: this.client, clientKey: this.context.clientKey, stop: running.signal };
     process.on('SIGINT', onInterrupt);
     // While a program runs, Ctrl-C must reach it as a signal, and so must everything that is typed.
     if (this.terminal) process.stdin.setRawMode(false);
     try {
-      const inherited = globalWords(this.context.args, typedAmong(rest));
-      return await this.runCommand([command, ...rest], (args) => new Context(args, parts), inherited);
+      const inherited = globalArguments(this.context.args, globalOptionsIn(rest));
+      return await this.runCommand([command, ...rest], (args) => new Context(args, session), inherited);
     } finally {
       if (this.terminal) process.stdin.setRawMode(true);
       process.off('SIGINT', onInterrupt);
@@ -200,7 +200,7 @@ class Shell {
     );
   }
 
-  private note(exitCode: ExitCode): void {
+  private recordExitCode(exitCode: ExitCode): void {
     this.exitCode ||= exitCode;
   }
 }
@@ -221,9 +221,9 @@ function isOperation(line: string): boolean {
  * The shell's global options, as arguments to prepend to a command. The shell's --hex or --base64 is omitted if the
  * command has its own.
  */
-function globalWords(args: GlobalArgs, typed: readonly string[]): string[] {
-  const hasOwnKeys = typed.includes('hex') || typed.includes('base64');
-  return [...(hasOwnKeys ? VALUED : GLOBALS), 'output'].flatMap((name) => {
+function globalArguments(args: GlobalArgs, typed: readonly string[]): string[] {
+  const hasOwnEncoding = typed.includes('hex') || typed.includes('base64');
+  return [...(hasOwnEncoding ? VALUE_OPTIONS : GLOBAL_OPTIONS), 'output'].flatMap((name) => {
     const value = Reflect.get(args, name) as string | number | boolean | undefined;
     return value === undefined ? [] : `--${name}=${value}`;
   });

@@ -6,9 +6,9 @@ import { KvdError } from '@kvd/client';
 import type { CheckedBackup } from '@kvd/recovery';
 import { randomBytes } from 'node:crypto';
 import { fetchBytes } from '../backup/fetch-bytes.js';
-import { type Store, withStore } from '../backup/with-recovery.js';
+import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery.js';
 import { printRestored } from '../backup/print-restored.js';
-import { READS } from '../cli/define/globals.js';
+import { READ_OPTIONS } from '../cli/define/globals.js';
 import { flag, text } from '../cli/option-kinds.js';
 import { NEW_CLUSTER } from '../cli/peers.js';
 import { command, type CommandRows } from '../cli/command-table.js';
@@ -19,33 +19,33 @@ import { AtomicFileWriter } from '../io/files.js';
 import { openInput } from '../io/input.js';
 import { stopwatch, withProgress } from '../io/progress.js';
 import { requireReplicaPlatform } from '../platform.js';
-import { type Stop, stoppable } from '../stop.js';
+import { type StopHandler, stoppable } from '../stop.js';
 
 const backup = text('the backup; - reads it from stdin');
 
-export const SNAPSHOT: CommandRows = {
+export const SNAPSHOT_COMMANDS: CommandRows = {
   'snapshot save <file>': command({
-    about: 'back up the cluster while it runs',
-    uses: READS,
-    has: {
+    summary: 'back up the cluster while it runs',
+    globalOptions: READ_OPTIONS,
+    options: {
       file: text('the file to write; - writes to stdout'),
       overwrite: flag('replace FILE if it exists'),
     },
     run: (context, { file, overwrite }) =>
-      withStore(async (store) => {
+      withRecoveryModule(async (recovery) => {
         const { out } = context;
-        const took = stopwatch();
+        const elapsed = stopwatch();
         const sink = file === '-' ? null : await AtomicFileWriter.open(file, overwrite);
         return stoppable(context.stop, async (stop) => {
           try {
-            const saved = await saveFromAny(context, store, sink, stop);
+            const saved = await saveFromAny(context, recovery, sink, stop);
             await sink?.commit();
-            const [ms, time] = took();
+            const [ms, time] = elapsed();
             const json = { file, ...backupJson(saved), ms };
             const { head } = saved.header;
-            const words = `saved ${head.keys} keys at revision ${head.revision}, ${saved.bytes} bytes, content hash ${head.contentHash.toString()}, in ${time}`;
-            if (sink === null) out.note(out.format === 'json' ? JSON.stringify(json) : words);
-            else await out.result(json, words);
+            const summary = `saved ${head.keys} keys at revision ${head.revision}, ${saved.bytes} bytes, content hash ${head.contentHash.toString()}, in ${time}`;
+            if (sink === null) out.log(out.format === 'json' ? JSON.stringify(json) : summary);
+            else await out.result(json, summary);
             return EXIT.done;
           } finally {
             await sink?.close();
@@ -55,21 +55,21 @@ export const SNAPSHOT: CommandRows = {
   }),
 
   'snapshot status <file>': command({
-    about: 'check a backup, and show what is in it',
-    uses: [],
-    has: { file: backup },
-    more: 'Exits with 1 when the backup is damaged.',
+    summary: 'check a backup, and show what is in it',
+    globalOptions: [],
+    options: { file: backup },
+    epilogue: 'Exits with 1 when the backup is damaged.',
     run: ({ out }, { file }) =>
-      withStore(async (store) => {
+      withRecoveryModule(async (recovery) => {
         try {
           const checked = await withProgress('checking', 'keys', async (show) =>
-            store.checkBackup(await openInput(file), show),
+            recovery.checkBackup(await openInput(file), show),
           );
           const json = { file, ...backupJson(checked) };
           await out.result(json, (await import('../io/fitted-table.js')).fieldsTable(json));
           return EXIT.done;
         } catch (error) {
-          if (!(error instanceof store.BackupError)) throw error;
+          if (!(error instanceof recovery.BackupError)) throw error;
           const { kind, message } = error;
           await out.result({ file, whole: false, kind, message }, `${file}: ${message}`);
           return EXIT.negative;
@@ -78,22 +78,22 @@ export const SNAPSHOT: CommandRows = {
   }),
 
   'snapshot restore <file>': command({
-    about: 'create a new cluster from a backup',
-    uses: [],
-    has: { file: backup, ...NEW_CLUSTER },
+    summary: 'create a new cluster from a backup',
+    globalOptions: [],
+    options: { file: backup, ...NEW_CLUSTER },
     run: (context, { file, data, peers: members, revisionStep }) =>
-      withStore(async (store) => {
+      withRecoveryModule(async (recovery) => {
         requireReplicaPlatform();
-        const took = stopwatch();
+        const elapsed = stopwatch();
         const { backup: read, cluster } = await withProgress('restoring', 'keys', async (onProgress) =>
-          store.restoreBackup(data, await openInput(file), {
+          recovery.restoreBackup(data, await openInput(file), {
             clusterId: randomBytes(16).toString('hex'),
             members,
-            revisionStep: revisionStep ?? store.DEFAULT_REVISION_STEP,
+            revisionStep: revisionStep ?? recovery.DEFAULT_REVISION_STEP,
             onProgress,
           }),
         );
-        const [ms, time] = took();
+        const [ms, time] = elapsed();
         await printRestored(context, cluster, { backup: backupJson(read), ms }, [
           `restored ${cluster.keys} keys, content hash ${cluster.contentHash} as in the backup, in ${time}`,
           `new cluster ${cluster.clusterId}, revision ${cluster.revision} (the backup's was ${read.header.head.revision})`,
@@ -108,19 +108,19 @@ export const SNAPSHOT: CommandRows = {
  */
 async function saveFromAny(
   context: Context,
-  store: Store,
+  recovery: RecoveryModule,
   sink: AtomicFileWriter | null,
-  stop: Stop,
+  stop: StopHandler,
 ): Promise<CheckedBackup> {
   const { endpoints, consistency, timeoutMs, tls, out } = context;
   const options = { timeoutMs, signal: stop.signal, tls };
   for (const [i, address] of endpoints.entries()) {
-    const decoder = new store.BackupDecoder();
-    let isBegun = false;
+    const decoder = new recovery.BackupDecoder();
+    let hasReceivedBytes = false;
     try {
       return await withProgress('saving', 'keys', async (show) => {
         for await (const bytes of fetchBytes(address, `/v1/snapshot?consistency=${consistency}`, options)) {
-          isBegun = true;
+          hasReceivedBytes = true;
           decoder.push(bytes);
           await (sink ?? out).write(bytes);
           show(decoder.keys, decoder.header?.head.keys ?? 0);
@@ -130,10 +130,15 @@ async function saveFromAny(
     } catch (error) {
       // Fail over only if this replica was at fault. Bytes already written to stdout cannot be retracted.
       const isReplicaError = error instanceof KvdError || error instanceof CliError;
-      if (stop.by !== null || !isReplicaError || (isBegun && sink === null) || i + 1 === endpoints.length)
+      if (
+        stop.receivedSignal !== null ||
+        !isReplicaError ||
+        (hasReceivedBytes && sink === null) ||
+        i + 1 === endpoints.length
+      )
         throw error;
       await sink?.restart();
-      out.note(`kvctl: ${error.message}; trying the next replica`);
+      out.log(`kvctl: ${error.message}; trying the next replica`);
     }
   }
   throw unavailable('no replica was contacted');

@@ -1,7 +1,7 @@
 /** `kvctl status`: shows one line per replica, with its role and replication lag. */
 import { KvdError, type TlsDialler } from '@kvd/client';
 import { findings, historySentence, mebibytes } from '@kvd/health';
-import { fetchProcessStates, type Processes, UNKNOWN_PROCESSES } from '../cluster/process-states.js';
+import { fetchProcessStates, type ProcessStates, UNKNOWN_PROCESSES } from '../cluster/process-states.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode } from '../errors.js';
 import { fittedTable, tableOf, widthOf } from '../io/fitted-table.js';
@@ -13,7 +13,7 @@ import {
   clustersIn,
   numberOf,
   type ReplicaReport,
-  severalClusters,
+  multipleClustersError,
   textOf,
 } from '../replicas.js';
 import { unlessAborted } from '../stop.js';
@@ -59,10 +59,10 @@ export interface LeaderNote {
 }
 
 /** The leader's notes, by the id of the member. */
-type Notes = ReadonlyMap<number, LeaderNote>;
-const NO_NOTES: Notes = new Map();
+type LeaderNotes = ReadonlyMap<number, LeaderNote>;
+const NO_NOTES: LeaderNotes = new Map();
 /** The leader's note for an unreachable member about which it has no other information. */
-const NOT_REACHED = 'cannot be reached';
+const UNREACHABLE_NOTE = 'cannot be reached';
 /** The error for an address with no listener. */
 const REFUSED = 'connection refused';
 /** The notes only supplement the replicas' own responses, so they get a shorter timeout. */
@@ -85,19 +85,19 @@ export async function status(context: Context, signal = context.stop): Promise<E
       'this cluster requires authentication: use --token-file or KVCTL_TOKEN',
     );
   if (context.out.format === 'text' && reports.every(({ error }) => error === REFUSED)) {
-    context.out.negative('KVD_UNAVAILABLE', context.nobody);
+    context.out.negative('KVD_UNAVAILABLE', context.noListenerMessage);
     return EXIT.unavailable;
   }
   const clusters = clustersIn(reports);
   for (const cluster of clusters) await showCluster(context, cluster, signal);
-  if (clusters.length > 1) throw severalClusters(clusters);
-  if (reports.some(leads)) return EXIT.done;
-  const hint = reports.every(({ error }) => error === REFUSED) ? `; ${context.nobody}` : '';
+  if (clusters.length > 1) throw multipleClustersError(clusters);
+  if (reports.some(isLeader)) return EXIT.done;
+  const hint = reports.every(({ error }) => error === REFUSED) ? `; ${context.noListenerMessage}` : '';
   context.out.negative('KVD_UNAVAILABLE', `no leader can be reached${hint}`);
   return EXIT.unavailable;
 }
 
-function leads({ status: { role } }: ReplicaReport): boolean {
+function isLeader({ status: { role } }: ReplicaReport): boolean {
   return role === 'leader';
 }
 
@@ -106,23 +106,27 @@ async function showCluster(
   reports: readonly ReplicaReport[],
   signal: AbortSignal | undefined,
 ): Promise<void> {
-  const leader = reports.find(leads);
+  const leader = reports.find(isLeader);
   const notes =
     leader === undefined
       ? NO_NOTES
       : await unlessAborted(fetchLeaderNotes(leader.address, timeoutMs, tls), signal);
   const processes = await unlessAborted(fetchProcessStates(reports, timeoutMs, tls), signal);
-  const past = historySentence(leader?.status ?? {});
+  const historyText = historySentence(leader?.status ?? {});
   if (out.format === 'text')
     await out.write(
-      `${statusText(reports, notes, out.columns)}\n${versionText(reports)}${past && `${past}\n`}${findingsText(reports, notes, Date.now(), processes)}${expiryText(reports)}`,
+      `${statusText(reports, notes, out.columns)}\n${versionText(reports)}${historyText && `${historyText}\n`}${findingsText(reports, notes, Date.now(), processes)}${expiryText(reports)}`,
     );
   else for (const report of reports) await out.result(statusLine(report, reports, notes));
 }
 
-async function fetchLeaderNotes(leader: string, timeoutMs: number, tls: TlsDialler | null): Promise<Notes> {
+async function fetchLeaderNotes(
+  leader: string,
+  timeoutMs: number,
+  tls: TlsDialler | null,
+): Promise<LeaderNotes> {
   try {
-    const { members } = await new MembersClient([leader], Math.min(timeoutMs, NOTES_MS_MAX), tls).ask();
+    const { members } = await new MembersClient([leader], Math.min(timeoutMs, NOTES_MS_MAX), tls).list();
     return new Map(members.map(({ id, note, lag }) => [id, { note, lag }]));
   } catch {
     // Without a quorum there are no notes.
@@ -160,9 +164,9 @@ export function versionText(reports: readonly ReplicaReport[]): string {
 /** Lists health findings, most severe first, each with a command that fixes it. Empty if the cluster is healthy. */
 export function findingsText(
   reports: readonly ReplicaReport[],
-  notes: Notes,
+  notes: LeaderNotes,
   nowMs: number,
-  { directory, states }: Processes = UNKNOWN_PROCESSES,
+  { directory, states }: ProcessStates = UNKNOWN_PROCESSES,
 ): string {
   // A replica that has never responded has no known id, and the commands need one.
   const known = reports.filter(({ id }) => id !== 0);
@@ -200,15 +204,15 @@ function expiryText(reports: readonly ReplicaReport[]): string {
 }
 
 /** Formats the replicas as one table, or as two when one is wider than `width`. */
-export function statusText(reports: readonly ReplicaReport[], notes: Notes, width: number): string {
-  const whole = statusTable(reports, notes);
-  if (widthOf(whole) <= width) return whole;
+export function statusText(reports: readonly ReplicaReport[], notes: LeaderNotes, width: number): string {
+  const singleTable = statusTable(reports, notes);
+  if (widthOf(singleTable) <= width) return singleTable;
   const rows = reports.map((report) => cellsOf(report, reports, notes));
-  const who = rows.map((cells) => cells.slice(0, NUMBERS_AT));
+  const identityCells = rows.map((cells) => cells.slice(0, NUMBERS_AT));
   const numbers = rows.map(([id = '', ...cells]) => [id, ...cells.slice(NUMBERS_AT - 1)]);
   const [first = '', ...others] = HEAD;
   return [
-    fittedTable(HEAD.slice(0, NUMBERS_AT), who, width),
+    fittedTable(HEAD.slice(0, NUMBERS_AT), identityCells, width),
     ...(reports.some((report) => report.reachable)
       ? [tableOf([first, ...others.slice(NUMBERS_AT - 1)], numbers).toString()]
       : []),
@@ -241,18 +245,18 @@ export function statusTable(reports: readonly ReplicaReport[], notes = NO_NOTES)
   ).toString();
 }
 
-function cellsOf(report: ReplicaReport, reports: readonly ReplicaReport[], notes: Notes): string[] {
+function cellsOf(report: ReplicaReport, reports: readonly ReplicaReport[], notes: LeaderNotes): string[] {
   const id = report.id === 0 ? '?' : String(report.id);
   const lag = report.reachable ? lagOf(report, reports) : (notes.get(report.id)?.lag ?? null);
   // Empty for a replica that cannot be reached.
-  const own = ['chosenThrough', 'appliedThrough', 'revision', 'ballot', 'stateHash'];
+  const numericFields = ['chosenThrough', 'appliedThrough', 'revision', 'ballot', 'stateHash'];
   return [
     id,
     report.address,
     report.reachable ? textOf(report, 'role') : 'unreachable',
     lag === null ? '' : lagText(lag),
     noteOf(report, reports, notes),
-    ...own.map((field) => textOf(report, field)),
+    ...numericFields.map((field) => textOf(report, field)),
   ];
 }
 
@@ -262,10 +266,10 @@ function lagOf(report: ReplicaReport, all: readonly ReplicaReport[]): number {
   return Math.max(0, highest - numberOf(report, 'appliedThrough'));
 }
 
-function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNotes: Notes): string {
+function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNotes: LeaderNotes): string {
   const leaderNote = leaderNotes.get(report.id)?.note ?? '';
   if (!report.reachable) {
-    const isNew = leaderNote !== '' && leaderNote !== NOT_REACHED;
+    const isNew = leaderNote !== '' && leaderNote !== UNREACHABLE_NOTE;
     return isNew ? `${report.error}; ${leaderNote}` : report.error;
   }
   const notes: string[] = [];
@@ -275,22 +279,22 @@ function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNote
   // replica has better information itself.
   const isStopped = textOf(report, 'role') === 'stopped' && reason !== '';
   if (report.status.applyFailure !== undefined) return `not ready: ${reason}`;
-  const why = leaderNote === '' || isStopped ? reason : leaderNote;
-  if (ready === false) notes.push(why === '' ? 'not ready' : `not ready: ${why}`);
-  else if (why !== '') notes.push(why);
+  const explanation = leaderNote === '' || isStopped ? reason : leaderNote;
+  if (ready === false) notes.push(explanation === '' ? 'not ready' : `not ready: ${explanation}`);
+  else if (explanation !== '') notes.push(explanation);
   if (Array.isArray(down) && down.length > 0) notes.push(`down: ${down.join(', ')}`);
   if (report.status.roomLeftBytes !== undefined) notes.push(freeSpaceText(report));
   // A few slots are always in flight. With more than that, the replica is catching up.
-  if (lagOf(report, all) > BEHIND_SLOTS) notes.push('catching up');
+  if (lagOf(report, all) > LAG_TOLERANCE_SLOTS) notes.push('catching up');
   return notes.join('; ');
 }
 
 /** Formats the free disk space of a replica that has released its reserve. */
 function freeSpaceText(report: ReplicaReport): string {
-  const room = `${mebibytes(numberOf(report, 'roomLeftBytes'))} of disk space left`;
+  const freeSpace = `${mebibytes(numberOf(report, 'roomLeftBytes'))} of disk space left`;
   return textOf(report, 'role') === 'stopped'
-    ? `${room}: its disk is full`
-    : `${room}: it is using its disk reserve`;
+    ? `${freeSpace}: its disk is full`
+    : `${freeSpace}: it is using its disk reserve`;
 }
 
-const BEHIND_SLOTS = 100;
+const LAG_TOLERANCE_SLOTS = 100;

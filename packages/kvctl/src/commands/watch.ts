@@ -1,35 +1,35 @@
 /** `kvctl watch`: prints a line, or runs a program, for each event as it arrives. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { CONNECTS_KEYS } from '../cli/define/globals.js';
-import { flag, maybe, number, program } from '../cli/option-kinds.js';
+import { KEY_CONNECTION_OPTIONS } from '../cli/define/globals.js';
+import { flag, optionalText, number, program } from '../cli/option-kinds.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import { defined } from '../context.js';
 import { unavailable, usage } from '../errors.js';
 import { eventFields, eventText } from '../io/entries.js';
-import { emitEach, variable } from '../program/emit-each.js';
+import { emitEach, envVariable } from '../program/emit-each.js';
 
-export const WATCH: CommandRows = {
+export const WATCH_COMMANDS: CommandRows = {
   'watch [key] [program]': command({
-    about: 'print changes of keys as they happen',
-    uses: CONNECTS_KEYS,
-    has: {
-      key: maybe('watch this key [all keys]'),
+    summary: 'print changes of keys as they happen',
+    globalOptions: KEY_CONNECTION_OPTIONS,
+    options: {
+      key: optionalText('watch this key [all keys]'),
       program,
-      prefix: maybe('watch all keys with this prefix'),
-      from: maybe('start at this key'),
-      to: maybe('end before this key'),
+      prefix: optionalText('watch all keys with this prefix'),
+      from: optionalText('start at this key'),
+      to: optionalText('end before this key'),
       'from-revision': number('start at this revision, which may be in the past [now]'),
       previous: flag('show the previous value, too'),
       limit: number('exit after this many events [no limit]'),
       'keep-going': flag('continue when the program fails'),
     },
-    more: 'With a program (kvctl watch KEY -- CMD …) it runs the program for each event.',
+    epilogue: 'With a program (kvctl watch KEY -- CMD …) it runs the program for each event.',
     run: async (context, { key, fromRevision, previous, ...args }) => {
-      const given = context.range(args);
-      if (key !== undefined && Object.keys(given).length > 0)
+      const bounds = context.range(args);
+      if (key !== undefined && Object.keys(bounds).length > 0)
         throw usage('watch takes KEY, or --prefix, --from and --to');
       // Without a range it watches all keys.
-      const range = key === undefined ? { prefix: '', ...given } : { key: context.key(key) };
+      const range = key === undefined ? { prefix: '', ...bounds } : { key: context.key(key) };
       if (args.keepGoing && args.program.length === 0)
         throw usage('--keep-going needs a program, which comes after --');
       return context.untilStopped(async (client, stop) => {
@@ -39,20 +39,20 @@ export const WATCH: CommandRows = {
           previous,
           signal: stop.signal,
         });
-        const begun = new AbortController();
-        const late = sleep(context.timeoutMs, null, { signal: begun.signal });
-        const after = await Promise.race([events.started, late]).finally(() => begun.abort());
+        const started = new AbortController();
+        const timeout = sleep(context.timeoutMs, null, { signal: started.signal });
+        const after = await Promise.race([events.started, timeout]).finally(() => started.abort());
         if (after === null) throw unavailable(`no replica started the watch within ${context.timeoutMs} ms`);
-        context.out.note(`kvctl: watching from revision ${after + 1}`);
+        context.out.log(`kvctl: watching from revision ${after + 1}`);
         return emitEach(context, args, stop, events, (event) => ({
           json: eventFields(event),
           text: `${event.modRevision}\t${eventText(event, context.encoding)}`,
-          place: `revision ${event.modRevision}`,
+          position: `revision ${event.modRevision}`,
           env: () => ({
             KVD_EVENT_TYPE: event.type,
             KVD_EVENT_REVISION: String(event.modRevision),
-            ...variable('KVD_EVENT_KEY', event.key),
-            ...(event.value && variable('KVD_EVENT_VALUE', event.value)),
+            ...envVariable('KVD_EVENT_KEY', event.key),
+            ...(event.value && envVariable('KVD_EVENT_VALUE', event.value)),
           }),
         }));
       });

@@ -12,7 +12,7 @@ export interface ReplicaTimes extends Readonly<Record<Stage, number | null>> {
   readonly silent?: boolean;
 }
 
-export interface Change {
+export interface SlotCommand {
   readonly kind: string;
   readonly principal?: string;
   readonly reason?: string;
@@ -21,13 +21,13 @@ export interface Change {
   readonly [field: string]: unknown;
 }
 
-export interface SlotLine {
+export interface SlotReport {
   /** The slot, or null if no replica has a record of it any more. */
   readonly slot: number | null;
   readonly ballot: string | null;
   readonly value: 'batch' | 'configuration' | 'noop' | null;
   readonly time?: string;
-  readonly commands: readonly Change[];
+  readonly commands: readonly SlotCommand[];
   readonly bytes: number | null;
   readonly revision: number | null;
   readonly replicas: readonly ReplicaTimes[];
@@ -39,31 +39,33 @@ interface TimelineEvent {
 }
 
 /** @param about the requested change, if it was one of several in the slot */
-export function timelineText(line: SlotLine, about: Change | null): string {
+export function timelineText(line: SlotReport, requested: SlotCommand | null): string {
   const { slot, revision, time, replicas } = line;
   const number = revision === null ? '' : `, revision ${revision}`;
-  const what = `${about === null ? contentOf(line) : changeText(about)}${number}`;
+  const summary = `${requested === null ? contentOf(line) : changeText(requested)}${number}`;
   if (slot === null) {
     return [
-      `${what}, at ${time ?? 'an unknown time'}.`,
+      `${summary}, at ${time ?? 'an unknown time'}.`,
       'Its timeline is no longer available: each replica keeps only its latest slots, until it is restarted.',
     ].join('\n');
   }
-  const moments = timelineEventsOf(line);
-  const [first] = moments;
-  const lines = moments.map(({ atMs, text }, index) => `${clockText(atMs, index, first)}  ${text}`);
+  const events = timelineEventsOf(line);
+  const [first] = events;
+  const lines = events.map(({ atMs, text }, index) => `${clockText(atMs, index, first)}  ${text}`);
   if (first === undefined) {
     const leader = line.ballot?.split('.')[1];
-    const who =
+    const leaderText =
       leader === undefined || time === undefined
         ? ''
         : ` Replica ${leader} was the leader, and proposed it at ${time}.`;
-    lines.push(`No replica has a timeline for it.${who}`);
+    lines.push(`No replica has a timeline for it.${leaderText}`);
   }
-  return [`${what}, in slot ${slot} of the log.`, ...lines, ...replicas.flatMap(missingStagesOf)].join('\n');
+  return [`${summary}, in slot ${slot} of the log.`, ...lines, ...replicas.flatMap(missingStagesOf)].join(
+    '\n',
+  );
 }
 
-function contentOf({ value, commands }: SlotLine): string {
+function contentOf({ value, commands }: SlotReport): string {
   switch (value) {
     case 'noop':
       return 'A no-op: a new leader filled a gap';
@@ -76,24 +78,24 @@ function contentOf({ value, commands }: SlotLine): string {
   }
 }
 
-function batchText(commands: readonly Change[]): string {
+function batchText(commands: readonly SlotCommand[]): string {
   return `${commands.length} changes:\n${commands.map((command) => `  ${changeText(command)}\n`).join('')}All`;
 }
 
-export function changeText(change: Change): string {
+export function changeText(change: SlotCommand): string {
   const { kind, principal, reason, operation } = change;
   const keys = Array.isArray(change.keys) ? change.keys.map(keyOf).join(', ') : keyOf(change);
-  const by = principal === undefined ? '' : ` by ${safe(principal)}`;
-  const why = reason === undefined ? '' : ` (${safe(reason)})`;
+  const by = principal === undefined ? '' : ` by ${sanitize(principal)}`;
+  const reasonText = reason === undefined ? '' : ` (${sanitize(reason)})`;
   const id = operation === undefined ? '' : `, operation ${operation}`;
-  return `${kind}${keys === '' ? '' : ` ${keys}`}${by}${why}${id}`;
+  return `${kind}${keys === '' ? '' : ` ${keys}`}${by}${reasonText}${id}`;
 }
 
 /** The text of a key, or of the range from one key to another. */
 function keyOf(fields: JsonFields): string {
   const read = (name: string): string | null => {
     const [text, base64] = [fields[name], fields[`${name}Base64`]];
-    if (typeof text === 'string') return safe(text);
+    if (typeof text === 'string') return sanitize(text);
     return typeof base64 === 'string' ? `base64:${base64}` : null;
   };
   const [from, to] = [read('from'), read('to')];
@@ -101,9 +103,9 @@ function keyOf(fields: JsonFields): string {
 }
 
 /** These strings come from untrusted clients. Control characters must not reach the terminal. */
-const safe = (text: string): string => printable(Buffer.from(text));
+const sanitize = (text: string): string => printable(Buffer.from(text));
 
-function timelineEventsOf({ replicas, ballot, commands }: SlotLine): TimelineEvent[] {
+function timelineEventsOf({ replicas, ballot, commands }: SlotReport): TimelineEvent[] {
   const others = commands.length > 1 ? 'the first of its batch' : 'it';
   const texts: Readonly<Record<Stage, (id: number) => string>> = {
     arrived: (id) => `${others} arrived at replica ${id}, the leader`,

@@ -66,14 +66,15 @@ export function escaped(text: string): string {
 }
 
 /** Percent-encodes bytes for a URL query. */
-export function percent(bytes: Uint8Array): string {
+export function percentEncode(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('hex').replace(/../g, '%$&');
 }
 
 /** Formats a count in English: `1 replica`, `1,200 keys`. */
-export function plural(count: number, what: string): string {
-  return `${count.toLocaleString('en')} ${what}${count === 1 ? '' : 's'}`;
+export function plural(count: number, noun: string): string {
+  return `${count.toLocaleString('en')} ${noun}${count === 1 ? '' : 's'}`;
 }
 
 /** As plural(), without commas in the number. */
-export const counted = (count: number, what: string): string => plural(count, what).replaceAll(',', '');
+export const pluralWithoutCommas = (count: number, noun: string): string =>
+  plural(count, noun).replaceAll(',', '');

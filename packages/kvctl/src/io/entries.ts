@@ -20,7 +20,7 @@ export function eventFields(event: WatchEvent): JsonFields {
   const { key, modRevision } = event;
   const previous = event.previous === undefined ? null : wireEntry(event.previous);
   if (event.type === 'delete') return eventJson({ type: 'delete', key, modRevision, previous });
-  const { value = NOTHING, createRevision, version, lease } = event;
+  const { value = EMPTY_BYTES, createRevision, version, lease } = event;
   return eventJson({
     type: 'put',
     entry: { key, value, createRevision, modRevision, version, lease },
@@ -29,8 +29,8 @@ export function eventFields(event: WatchEvent): JsonFields {
 }
 
 /** The time, author and reason of a revision. Unknown fields are omitted. */
-export function noteFields(done: HistoryRevision): JsonFields {
-  const { wallMs, operationId, idempotencyKey, principal, reason } = done;
+export function noteFields(result: HistoryRevision): JsonFields {
+  const { wallMs, operationId, idempotencyKey, principal, reason } = result;
   return {
     time: timeOf(wallMs),
     operation: operationId,
@@ -45,15 +45,15 @@ export function eventText(event: WatchEvent, typedAs: Encoding = 'text'): string
   return event.value === undefined ? `delete ${key}` : `put    ${key}\t${printableAs(typedAs, event.value)}`;
 }
 
-export function noteText(done: HistoryRevision): string {
-  const { wallMs, principal, reason } = done;
+export function noteText(result: HistoryRevision): string {
+  const { wallMs, principal, reason } = result;
   // These strings are untrusted. Control characters must not reach the terminal.
-  const by = principal === '' ? '' : `  ${printable(Buffer.from(principal))}`;
-  const why = reason === '' ? '' : `  (${printable(Buffer.from(reason))})`;
-  return `${timeOf(wallMs)}${by}${why}`;
+  const authorText = principal === '' ? '' : `  ${printable(Buffer.from(principal))}`;
+  const reasonText = reason === '' ? '' : `  (${printable(Buffer.from(reason))})`;
+  return `${timeOf(wallMs)}${authorText}${reasonText}`;
 }
 
-const NOTHING = new Uint8Array(0);
+const EMPTY_BYTES = new Uint8Array(0);
 
 function wireEntry(entry: Entry): WireEntry {
   const { keyBytes: key, value, createRevision, modRevision, version, lease } = entry;
@@ -73,7 +73,7 @@ export function txnFields({ revision, succeeded, results }: TxnResult): JsonFiel
 
 export function txnText({ revision, succeeded, results }: TxnResult): string {
   const branch = succeeded ? 'then' : 'else';
-  return [`${branch}, revision ${revision}`, ...results.map((done) => `  ${stepResultText(done)}`)].join(
+  return [`${branch}, revision ${revision}`, ...results.map((result) => `  ${stepResultText(result)}`)].join(
     '\n',
   );
 }
@@ -87,18 +87,18 @@ export function outcomeFields(outcome: OperationOutcome): JsonFields {
   };
 }
 
-function stepResultFields(done: TxnStepResult): JsonFields {
-  if (done.type !== 'entry') return txnOperationJson(done);
-  return { get: done.entry === undefined ? null : entryFields(done.entry) };
+function stepResultFields(result: TxnStepResult): JsonFields {
+  if (result.type !== 'entry') return txnOperationJson(result);
+  return { get: result.entry === undefined ? null : entryFields(result.entry) };
 }
 
-function stepResultText(done: TxnStepResult): string {
-  if (done.type === 'deleted') return `deleted ${done.deleted}`;
-  if (done.type === 'entry')
-    return done.entry === undefined
+function stepResultText(result: TxnStepResult): string {
+  if (result.type === 'deleted') return `deleted ${result.deleted}`;
+  if (result.type === 'entry')
+    return result.entry === undefined
       ? 'get: (absent)'
-      : `get: ${printable(done.entry.keyBytes)}\t${printable(done.entry.value)}`;
-  const [[name, value] = []] = Object.entries(txnOperationJson(done));
+      : `get: ${printable(result.entry.keyBytes)}\t${printable(result.entry.value)}`;
+  const [[name, value] = []] = Object.entries(txnOperationJson(result));
   return value === true ? `${name}` : `${name}: ${typeof value === 'string' ? value : JSON.stringify(value)}`;
 }
 
@@ -107,6 +107,6 @@ function stepResultText(done: TxnStepResult): string {
  * different time zone.
  */
 export function pointInTimeText(revision: number, madeMs: number | null | undefined, atMs?: number): string {
-  const made = typeof madeMs === 'number' ? `, created ${timeOf(madeMs)}` : '';
-  return `revision ${revision}${made}${atMs === undefined ? '' : `, the latest as of ${timeOf(atMs)}`}`;
+  const createdText = typeof madeMs === 'number' ? `, created ${timeOf(madeMs)}` : '';
+  return `revision ${revision}${createdText}${atMs === undefined ? '' : `, the latest as of ${timeOf(atMs)}`}`;
 }

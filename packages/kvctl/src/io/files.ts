@@ -2,7 +2,7 @@
 import { existsSync, mkdirSync, statSync } from 'node:fs';
 import { type FileHandle, open, rename, rm } from 'node:fs/promises';
 import path from 'node:path';
-import { reasonOf, refused, usage } from '../errors.js';
+import { fsErrorReason, refused, usage } from '../errors.js';
 
 /** Creates a directory and its parents. @throws CliError refused, naming the one that cannot be created */
 export function makeDirectory(directory: string): void {
@@ -14,7 +14,8 @@ export function makeDirectory(directory: string): void {
     mkdirSync(directory, 0o700);
   } catch (error) {
     // Another process may have created it meanwhile.
-    if (!existsSync(directory)) throw refused(`cannot create the directory ${directory}: ${reasonOf(error)}`);
+    if (!existsSync(directory))
+      throw refused(`cannot create the directory ${directory}: ${fsErrorReason(error)}`);
     checkDirectory(directory);
   }
 }
@@ -37,14 +38,14 @@ export class AtomicFileWriter {
 
   /** @throws CliError refused when the file exists and may not be replaced, usage when it cannot be written */
   static async open(file: string, overwrite: boolean, mode = 0o600): Promise<AtomicFileWriter> {
-    refuseExisting(file, overwrite);
+    rejectExisting(file, overwrite);
     const partial = path.join(path.dirname(file), `.${path.basename(file)}.${process.pid}.partial`);
     try {
       // A killed process with the same pid may have left this file behind.
       await rm(partial, { force: true });
       return new AtomicFileWriter(file, overwrite, partial, await open(partial, 'wx', mode));
     } catch (error) {
-      throw usage(`cannot write ${file}: ${reasonOf(error)}`);
+      throw usage(`cannot write ${file}: ${fsErrorReason(error)}`);
     }
   }
 
@@ -67,7 +68,7 @@ export class AtomicFileWriter {
     await this.handle.sync();
     this.isOpen = false;
     await this.handle.close();
-    refuseExisting(this.file, this.overwrite);
+    rejectExisting(this.file, this.overwrite);
     await rename(this.partial, this.file);
     // Windows cannot sync a directory (EPERM). After a power failure the file is still either complete or absent.
     if (process.platform === 'win32') return;
@@ -84,6 +85,6 @@ export class AtomicFileWriter {
   }
 }
 
-function refuseExisting(file: string, overwrite: boolean): void {
+function rejectExisting(file: string, overwrite: boolean): void {
   if (!overwrite && existsSync(file)) throw refused(`${file} exists; --overwrite replaces it`);
 }

@@ -1,9 +1,9 @@
 /** Reads files or stdin (`-`), whole or line by line. Every read has a limit. */
-import { PlainText, readPlainText, TextError } from '@kvd/protocol';
+import { TextNormalizer, readPlainText, TextError } from '@kvd/protocol';
 import { createReadStream } from 'node:fs';
 import { access, constants, stat } from 'node:fs/promises';
 import type { Readable } from 'node:stream';
-import { CliError, EXIT, reasonOf, refused, usage } from '../errors.js';
+import { CliError, EXIT, fsErrorReason, refused, usage } from '../errors.js';
 
 /** Reads all bytes. @throws CliError when it cannot be read, or is longer than `bytesMax` */
 export async function readAll(file: string, bytesMax: number): Promise<Buffer> {
@@ -23,13 +23,13 @@ export async function readAll(file: string, bytesMax: number): Promise<Buffer> {
   return Buffer.concat(chunks);
 }
 
-/** Reads text in any encoding (PlainText). @throws CliError as readAll, and refused when it is not text */
+/** Reads text in any encoding (TextNormalizer). @throws CliError as readAll, and refused when it is not text */
 export async function readText(file: string, bytesMax: number): Promise<string> {
   const bytes = await readAll(file, bytesMax);
   try {
     return readPlainText(bytes);
   } catch (error) {
-    throw noText(file, error);
+    throw toCliError(file, error);
   }
 }
 
@@ -37,32 +37,32 @@ export async function readText(file: string, bytesMax: number): Promise<string> 
 export async function* openText(
   file: string,
   onBytes: (bytes: number) => void = () => undefined,
-  text = new PlainText(),
+  text = new TextNormalizer(),
 ): AsyncGenerator<Buffer> {
   const input = await openInput(file);
   try {
     yield* convert(input, text, onBytes);
   } catch (error) {
-    throw noText(file, error);
+    throw toCliError(file, error);
   }
 }
 
-/** Passes chunks of text through a PlainText. */
+/** Passes chunks of text through a TextNormalizer. */
 export async function* convert(
   input: AsyncIterable<Buffer>,
-  text = new PlainText(),
+  text = new TextNormalizer(),
   onBytes: (bytes: number) => void = () => undefined,
 ): AsyncGenerator<Buffer> {
-  for await (const piece of input) {
-    onBytes(piece.length);
-    const plain = text.push(piece);
+  for await (const chunk of input) {
+    onBytes(chunk.length);
+    const plain = text.push(chunk);
     if (plain.length > 0) yield plain;
   }
   const rest = text.end();
   if (rest.length > 0) yield rest;
 }
 
-function noText(file: string, error: unknown): unknown {
+function toCliError(file: string, error: unknown): unknown {
   return error instanceof TextError ? refused(`${nameOf(file)}: ${error.message}`) : error;
 }
 
@@ -81,7 +81,7 @@ export async function checkInput(file: string): Promise<void> {
     // Opening a directory succeeds. Reading it fails later, with an error that does not name it.
     if ((await stat(file)).isDirectory()) throw new Error('it is a directory');
   } catch (error) {
-    throw usage(`cannot read ${file}: ${reasonOf(error)}`);
+    throw usage(`cannot read ${file}: ${fsErrorReason(error)}`);
   }
 }
 
@@ -104,7 +104,7 @@ export async function* readLines(
     let start = 0;
     for (let end = chunk.indexOf(10); end >= 0; end = chunk.indexOf(10, start)) {
       rest.push(chunk.subarray(start, end));
-      yield { line: ++line, bytes: withoutReturn(Buffer.concat(rest)) };
+      yield { line: ++line, bytes: stripCarriageReturn(Buffer.concat(rest)) };
       rest = [];
       restBytes = 0;
       start = end + 1;
@@ -114,13 +114,13 @@ export async function* readLines(
     if (restBytes > lineBytesMax)
       throw refused(`line ${line + 1}: longer than the ${lineBytesMax} bytes allowed`);
   }
-  if (restBytes > 0) yield { line: ++line, bytes: withoutReturn(Buffer.concat(rest)) };
+  if (restBytes > 0) yield { line: ++line, bytes: stripCarriageReturn(Buffer.concat(rest)) };
 }
 
 export function nameOf(file: string): string {
   return file === '-' ? 'stdin' : file;
 }
 
-function withoutReturn(line: Buffer): Buffer {
+function stripCarriageReturn(line: Buffer): Buffer {
   return line.at(-1) === 13 ? line.subarray(0, -1) : line;
 }

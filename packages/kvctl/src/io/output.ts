@@ -9,11 +9,11 @@ import { type ErrorCode, JsonText, KvdError } from '@kvd/client';
 import { describeError, EXIT, type ExitCode } from '../errors.js';
 import { asTyped } from '../paths.js';
 
-export type Format = 'text' | 'json';
+export type OutputFormat = 'text' | 'json';
 
 export class Output {
   constructor(
-    readonly format: Format,
+    readonly format: OutputFormat,
     private readonly stdout: NodeJS.WriteStream = process.stdout,
     private readonly stderr: NodeJS.WriteStream = process.stderr,
   ) {}
@@ -40,29 +40,29 @@ export class Output {
   }
 
   /** Writes a human-readable line to stderr. */
-  note(text: string): void {
+  log(text: string): void {
     this.stderr.write(`${this.format === 'json' ? text : asTyped(text)}\n`);
   }
 
   /** Writes a negative result, such as "no such key", to stderr. */
   negative(code: ErrorCode, message: string): ExitCode {
-    this.note(this.format === 'json' ? JSON.stringify({ code, message }) : `kvctl: ${message}`);
+    this.log(this.format === 'json' ? JSON.stringify({ code, message }) : `kvctl: ${message}`);
     return EXIT.negative;
   }
 
   /** Writes a hint to stderr, unless the output is JSON for a program. */
-  advise(text: string): void {
-    if (this.format === 'text') this.note(text);
+  hint(text: string): void {
+    if (this.format === 'text') this.log(text);
   }
 
-  /** Prints an error. `where` is a prefix for the message, such as 'line 3: '. */
-  error(error: unknown, where = ''): void {
-    const { code, message: what } = describeError(error);
-    const message = `${where}${what}`;
+  /** Prints an error. `prefix` is a prefix for the message, such as 'line 3: '. */
+  error(error: unknown, prefix = ''): void {
+    const { code, message: detail } = describeError(error);
+    const message = `${prefix}${detail}`;
     const { outcome, operationId: id } = error instanceof KvdError ? error : ({} as Partial<KvdError>);
-    if (this.format === 'json') return this.note(JSON.stringify({ code, message, outcome, operation: id }));
-    this.note(code === 'KVCTL_USAGE' ? `kvctl: ${message}` : `kvctl: ${where}${code}: ${what}`);
-    if (id !== undefined) this.note(`kvctl: to find out whether it was applied: kvctl outcome ${id}`);
+    if (this.format === 'json') return this.log(JSON.stringify({ code, message, outcome, operation: id }));
+    this.log(code === 'KVCTL_USAGE' ? `kvctl: ${message}` : `kvctl: ${prefix}${code}: ${detail}`);
+    if (id !== undefined) this.log(`kvctl: to find out whether it was applied: kvctl outcome ${id}`);
   }
 }
 
@@ -78,7 +78,7 @@ const STDERR_FD = 2;
  * That code means "unknown outcome" unless the command is read-only, because a put whose result cannot be printed is
  * neither refused nor 'key absent'.
  */
-export function endOnBrokenPipe(failureCode: ExitCode = EXIT.unknown): void {
+export function exitOnBrokenPipe(failureCode: ExitCode = EXIT.unknown): void {
   const streams = { stdout: process.stdout, stderr: process.stderr };
   for (const [name, stream] of Object.entries(streams)) {
     stream.on('error', (error: NodeJS.ErrnoException) => {

@@ -10,16 +10,16 @@ const ELAPSED_MS_MIN = 500;
  * @param counted the unit of its numbers, as in 'keys'. Empty: numbers are not shown.
  */
 export async function withProgress<T>(
-  doing: string,
-  counted: string,
+  label: string,
+  unit: string,
   work: (show: (done: number, total: number) => void) => Promise<T>,
 ): Promise<T> {
   if (!process.stderr.isTTY) return work(() => undefined);
   const { SingleBar } = (await import('cli-progress')).default;
-  const numbers = counted === '' ? '' : ` {value}/{total} ${counted}`;
+  const numbers = unit === '' ? '' : ` {value}/{total} ${unit}`;
   const bar = new SingleBar({
     stream: process.stderr,
-    format: `${doing} [{bar}] {percentage}%${numbers}{left}`,
+    format: `${label} [{bar}] {percentage}%${numbers}{left}`,
   });
   let startMs: number | undefined;
   try {

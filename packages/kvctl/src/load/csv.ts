@@ -14,7 +14,7 @@ const HEADER_LINES_MAX = 50;
 const [CR, LF] = [13, 10];
 const FIELDS = ['key', 'keyBase64', 'value', 'valueBase64', 'lease'] as const;
 /** Matches a long number that a spreadsheet has converted to scientific notation, losing digits. */
-const SHORTENED = /^-?\d([.,]\d+)?E[+]?\d+$/;
+const SCIENTIFIC_NOTATION = /^-?\d([.,]\d+)?E[+]?\d+$/;
 
 export interface Header {
   /** Its line, counted from 1. */
@@ -58,12 +58,12 @@ export function readTable(text: string, encoding: Encoding, separators?: string[
   const { line, separator } = header;
   const names = head.map((cell) => cell.text.trim());
   const columns = names.map((name) => FIELDS.find((field) => field.toLowerCase() === nameOf(name)));
-  const twice = FIELDS.find((name) => columns.indexOf(name) !== columns.lastIndexOf(name));
-  if (twice !== undefined) return [{ line, problem: `two columns are called ${twice}` }];
+  const duplicate = FIELDS.find((name) => columns.indexOf(name) !== columns.lastIndexOf(name));
+  if (duplicate !== undefined) return [{ line, problem: `two columns are called ${duplicate}` }];
   const others = names.filter((name, index) => columns[index] === undefined && name !== '');
   if (others.length > 0) notes.push({ line, note: `ignored other columns: ${others.join(', ')}` });
   // If the header has spaces around its names, spaces in the rows may also be only for alignment.
-  if (head.some(({ hasEdges }) => hasEdges)) notes.push(...noteOnBlanks(rest, columns));
+  if (head.some(({ hasOuterSpaces }) => hasOuterSpaces)) notes.push(...noteOnSpaces(rest, columns));
   return [...notes, ...rest.flatMap((row) => readRow(row, columns, separator, encoding))];
 }
 
@@ -81,7 +81,7 @@ interface Cell {
   /** True if the cell is empty or contains only unquoted whitespace. */
   readonly isBlank: boolean;
   /** True when the text begins or ends with blanks that are not in quotes. */
-  readonly hasEdges: boolean;
+  readonly hasOuterSpaces: boolean;
 }
 
 /** Returns the rows from the header on, or what is wrong. */
@@ -107,7 +107,7 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
     skipEmptyLines(empty_lines);
     const cell = quoting ? trimmed : bytes.toString('utf8', start, cellEnd);
     start = cellEnd + (bytes[cellEnd] === CR && bytes[cellEnd + 1] === LF ? 2 : 1);
-    cells.push({ text: cell, isBlank: trimmed === '', hasEdges: cell !== trimmed });
+    cells.push({ text: cell, isBlank: trimmed === '', hasOuterSpaces: cell !== trimmed });
     return trimmed;
   };
   const onRecord = (): null => {
@@ -137,10 +137,11 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
   }
 }
 
-function noteOnBlanks(rows: readonly Row[], columns: Columns): LineNote[] {
+function noteOnSpaces(rows: readonly Row[], columns: Columns): LineNote[] {
   for (const { line, cells } of rows) {
     const cell = cells.find(
-      ({ hasEdges, isBlank }, index) => hasEdges && !isBlank && /^(key|value)$/.test(columns[index] ?? ''),
+      ({ hasOuterSpaces, isBlank }, index) =>
+        hasOuterSpaces && !isBlank && /^(key|value)$/.test(columns[index] ?? ''),
     );
     if (cell !== undefined)
       return [
@@ -173,7 +174,7 @@ function readRow({ line, cells }: Row, columns: Columns, separator: string, enco
   if (problem !== '') return [{ line, problem }];
   const entry = readEntry(fields, line, encoding);
   const number = fields['value']?.trim() ?? '';
-  if (!SHORTENED.test(number)) return [entry, ...noteOnEdgeSpace(key, fields['value'] ?? '', line)];
+  if (!SCIENTIFIC_NOTATION.test(number)) return [entry, ...noteOnEdgeSpace(key, fields['value'] ?? '', line)];
   return [entry, { line, note: `${number} looks like a number that a spreadsheet has shortened` }];
 }
 

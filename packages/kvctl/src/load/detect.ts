@@ -1,9 +1,9 @@
 /** Format detection for files loaded without --format: by extension, or else by content. */
-import { firstContentLine, isBad, type LoadEntry, type LoadItem } from './entry.js';
+import { firstContentLine, isBadEntry, type LoadEntry, type LoadItem } from './entry.js';
 import { isEnv } from './env.js';
 import type { LoadFormat } from './formats.js';
 import { isEntryLine } from './json.js';
-import { parseAs, type Source } from './parse.js';
+import { parseAs, type LoadSource } from './parse.js';
 
 /** Matches the start of JSON, or a comment before it. The parser reports any errors. */
 const LIKE_JSON = /^\s*([[{]|\/[/*])/;
@@ -26,7 +26,7 @@ const UNKNOWN =
   'not JSON, not a table with the columns key and value, and not NAME=value; specify the format with --format';
 
 /** Reads the file strictly in the format that its name implies. */
-export async function readNamed(format: LoadFormat, source: Source): Promise<LoadItem[]> {
+export async function readByExtension(format: LoadFormat, source: LoadSource): Promise<LoadItem[]> {
   if (format === 'json') return parseAs('auto', source);
   // The INI and .properties parsers would accept the lines of a dump and produce garbage.
   if ((format === 'ini' || format === 'properties') && isDump(source.text))
@@ -37,27 +37,29 @@ export async function readNamed(format: LoadFormat, source: Source): Promise<Loa
 }
 
 /** Detects the format from the content. JSON, tables and NAME=value take precedence. */
-export async function readUnnamed(source: Source): Promise<LoadItem[]> {
+export async function readByContent(source: LoadSource): Promise<LoadItem[]> {
   const { text } = source;
   if (isJson(text)) return parseAs('auto', source);
   if (await isTable(text)) return parseAs('csv', source);
-  let likely = [...FORMAT_DETECTORS].filter(([, looks]) => looks(text)).map(([format]) => format);
+  let likely = [...FORMAT_DETECTORS].filter(([, matches]) => matches(text)).map(([format]) => format);
   if (isEnv(text)) {
     const items = await parseAs('env', source);
-    if (!items.some(isBad)) return [...(await noteOnToml(items, source)), ...items];
+    if (!items.some(isBadEntry)) return [...(await noteOnToml(items, source)), ...items];
     likely = likely.filter((format) => format === 'toml' || format === 'ini');
     if (likely.length === 0) return items;
   }
-  const readings: { format: LoadFormat; items: LoadItem[] }[] = [];
-  for (const format of likely) readings.push({ format, items: await parseAs(format, source) });
-  const [first, ...others] = readings.filter(({ items }) => !items.some(isBad));
+  const attempts: { format: LoadFormat; items: LoadItem[] }[] = [];
+  for (const format of likely) attempts.push({ format, items: await parseAs(format, source) });
+  const [first, ...others] = attempts.filter(({ items }) => !items.some(isBadEntry));
   if (first === undefined) {
     // The format that got furthest is the likeliest.
-    const [{ line, problem } = { line: 1, problem: UNKNOWN }] = readings
-      .flatMap(({ items }) => items.filter(isBad))
+    const [{ line, problem } = { line: 1, problem: UNKNOWN }] = attempts
+      .flatMap(({ items }) => items.filter(isBadEntry))
       .sort((a, b) => b.line - a.line);
     // Invalid YAML often parses as INI, which would lose its nesting.
-    const advice = likely.includes('yaml') ? '' : await firstThatReads(FORMAT_DETECTORS.keys(), source);
+    const advice = likely.includes('yaml')
+      ? ''
+      : await suggestFirstValidFormat(FORMAT_DETECTORS.keys(), source);
     return [{ line, problem: problem + advice, isFatal: true }];
   }
   const other = others.find(({ items }) => !haveSameEntries(items, first.items));
@@ -67,7 +69,7 @@ export async function readUnnamed(source: Source): Promise<LoadItem[]> {
 }
 
 /** Suggests a format that can read a file whose content does not match its name. Empty if there is none. */
-export async function adviceForNamed(format: LoadFormat, source: Source): Promise<string> {
+export async function suggestOtherFormat(format: LoadFormat, source: LoadSource): Promise<string> {
   const { text } = source;
   if (isDump(text)) return format === 'json' ? '' : '; --format jsonl would read it';
   const candidates: LoadFormat[] = [];
@@ -77,25 +79,25 @@ export async function adviceForNamed(format: LoadFormat, source: Source): Promis
   // Invalid YAML often parses as INI or as a listing, and invalid JSON as YAML, yielding entries other than the
   // intended ones.
   if (format !== 'yaml' && !isJson(text))
-    for (const [candidate, looks] of FORMAT_DETECTORS) if (looks(text)) candidates.push(candidate);
-  return firstThatReads(
+    for (const [candidate, matches] of FORMAT_DETECTORS) if (matches(text)) candidates.push(candidate);
+  return suggestFirstValidFormat(
     candidates.filter((candidate) => candidate !== format),
     source,
   );
 }
 
-async function firstThatReads(formats: Iterable<LoadFormat>, source: Source): Promise<string> {
+async function suggestFirstValidFormat(formats: Iterable<LoadFormat>, source: LoadSource): Promise<string> {
   for (const format of formats)
-    if (!(await parseAs(format, { ...source, isGuess: false })).some(isBad))
+    if (!(await parseAs(format, { ...source, isAutoDetected: false })).some(isBadEntry))
       return `; --format ${format} would read it`;
   return '';
 }
 
 /** TOML without a [table] is also NAME=value, but its arrays and escapes mean something else. */
-async function noteOnToml(asEnv: readonly LoadItem[], source: Source): Promise<LoadItem[]> {
+async function noteOnToml(asEnv: readonly LoadItem[], source: LoadSource): Promise<LoadItem[]> {
   if (!/[[{\\]/.test(source.text)) return [];
   const asToml = await parseAs('toml', source);
-  if (asToml.some(isBad) || haveSameEntries(asEnv, asToml)) return [];
+  if (asToml.some(isBadEntry) || haveSameEntries(asEnv, asToml)) return [];
   return [{ line: 1, note: 'read as env; it is also TOML, and --format toml reads other entries from it' }];
 }
 

@@ -1,7 +1,7 @@
 /** The format-independent items that the parsers of `kvctl load` return: entries, errors and notes. Pure. */
 import type { ErrorCode, JsonFields } from '@kvd/protocol';
-import { reasonOf } from '../errors.js';
-import { counted, type Encoding, parseBytes, printable } from '../io/bytes.js';
+import { fsErrorReason } from '../errors.js';
+import { pluralWithoutCommas, type Encoding, parseBytes, printable } from '../io/bytes.js';
 
 export interface LoadEntry {
   /** The line where the entry begins, counted from 1. */
@@ -30,7 +30,7 @@ export interface LineNote {
 
 export type LoadItem = LoadEntry | BadEntry | LineNote;
 
-export const isBad = (item: LoadItem): item is BadEntry => 'problem' in item;
+export const isBadEntry = (item: LoadItem): item is BadEntry => 'problem' in item;
 
 /**
  * Reads an entry from the fields `key` or `keyBase64`, and `value` or `valueBase64`.
@@ -46,7 +46,7 @@ export function readEntry(fields: JsonFields, line: number, encoding: Encoding, 
     const lease = fields['lease'] ?? 0;
     return { line, key, value, isLeased: typeof lease === 'object' || Number(lease) !== 0 };
   } catch (error) {
-    return { line, problem: reasonOf(error) };
+    return { line, problem: fsErrorReason(error) };
   }
 }
 
@@ -59,10 +59,10 @@ function readField(fields: JsonFields, field: string, encoding: Encoding, name?:
         ? `both "${field}" and "${inBase64}" are given`
         : `neither "${field}" nor "${inBase64}" is present`,
     );
-  const given = isText ? field : inBase64;
-  const text = fields[given];
-  name = shortened(name ?? given);
-  if (typeof text !== 'string') throw new Error(`"${name}" is ${whyNoText(text, given)}`);
+  const fieldName = isText ? field : inBase64;
+  const text = fields[fieldName];
+  name = shortened(name ?? fieldName);
+  if (typeof text !== 'string') throw new Error(`"${name}" is ${describeNonText(text, fieldName)}`);
   // A lone surrogate cannot be encoded as UTF-8, and would silently become another character.
   if (!text.isWellFormed())
     throw new Error(
@@ -72,11 +72,11 @@ function readField(fields: JsonFields, field: string, encoding: Encoding, name?:
   try {
     return parseBytes(text, isText ? encoding : 'base64');
   } catch (error) {
-    throw new Error(`"${name}": ${reasonOf(error)}`, { cause: error });
+    throw new Error(`"${name}": ${fsErrorReason(error)}`, { cause: error });
   }
 }
 
-function whyNoText(value: unknown, field: string): string {
+function describeNonText(value: unknown, field: string): string {
   if (value === null) return 'null, not text: omit it';
   const type = Array.isArray(value)
     ? 'a list'
@@ -134,6 +134,6 @@ export class KeySample {
   }
 
   get text(): string {
-    return `${counted(this.count, 'key')} (${this.shown.join(', ')}${this.count > KEYS_SHOWN_MAX ? ', …' : ''})`;
+    return `${pluralWithoutCommas(this.count, 'key')} (${this.shown.join(', ')}${this.count > KEYS_SHOWN_MAX ? ', …' : ''})`;
   }
 }

@@ -75,14 +75,15 @@ export class EtcdGateway {
    */
   async range(prefix: Uint8Array, from: Uint8Array, limit: number, revision: string): Promise<EtcdPage> {
     const end = prefixEnd(prefix);
-    const answer = await this.ask('/v3/kv/range', {
+    const reply = await this.request('/v3/kv/range', {
       key: base64(from.length === 0 ? NO_END : from),
       range_end: base64(end.length === 0 ? NO_END : end),
       limit: String(limit),
       revision,
     });
-    const { kvs = [], count = '0', header } = answer;
-    if (!Array.isArray(kvs) || typeof header !== 'object' || header === null) throw this.strange('no header');
+    const { kvs = [], count = '0', header } = reply;
+    if (!Array.isArray(kvs) || typeof header !== 'object' || header === null)
+      throw this.invalidResponse('no header');
     return {
       entries: kvs.map((kv: JsonFields) => this.entryOf(kv)),
       count: Number(count),
@@ -92,20 +93,20 @@ export class EtcdGateway {
 
   /** The ids of all leases. */
   async leases(): Promise<bigint[]> {
-    const { leases } = await this.ask('/v3/lease/leases', {});
+    const { leases } = await this.request('/v3/lease/leases', {});
     return objectsIn(leases).map(({ ID }) => BigInt(String(ID)));
   }
 
   /** Returns null if the lease has expired. */
   async lease(id: bigint): Promise<EtcdLease | null> {
-    const { TTL = '0', grantedTTL = '0' } = await this.ask('/v3/lease/timetolive', { ID: String(id) });
+    const { TTL = '0', grantedTTL = '0' } = await this.request('/v3/lease/timetolive', { ID: String(id) });
     if (Number(grantedTTL) <= 0 || Number(TTL) < 0) return null;
     const ttlMs = Math.min(Number(grantedTTL) * 1_000, LEASE_TTL_MS_MAX);
     // etcd reports whole seconds, rounded down.
     return { ttlMs, leftMs: Math.min((Number(TTL) + 1) * 1_000, ttlMs) };
   }
 
-  private async ask(path: string, body: JsonFields): Promise<JsonFields> {
+  private async request(path: string, body: JsonFields): Promise<JsonFields> {
     if (this.access.user !== '' && this.token === '') await this.authenticate();
     try {
       return await this.post(path, body);
@@ -125,20 +126,20 @@ export class EtcdGateway {
     const { user: name, password } = this.access;
     this.token = '';
     const { token } = await this.post('/v3/auth/authenticate', { name, password });
-    if (typeof token !== 'string') throw this.strange('no token');
+    if (typeof token !== 'string') throw this.invalidResponse('no token');
     this.token = token;
   }
 
   private async post(path: string, body: JsonFields): Promise<JsonFields> {
     const { statusCode: status, text } = await this.send(path, JSON.stringify(body));
-    let answer: JsonFields;
+    let reply: JsonFields;
     try {
-      answer = parseObject(text);
+      reply = parseObject(text);
     } catch (error) {
-      throw this.strange(error instanceof SyntaxError ? `HTTP ${status} without JSON` : 'no object');
+      throw this.invalidResponse(error instanceof SyntaxError ? `HTTP ${status} without JSON` : 'no object');
     }
-    if (status === 200) return answer;
-    throw refused(`${this.name}: ${textOf(answer['message'] ?? answer['error'], `HTTP ${status}`)}`);
+    if (status === 200) return reply;
+    throw refused(`${this.name}: ${textOf(reply['message'] ?? reply['error'], `HTTP ${status}`)}`);
   }
 
   private async send(path: string, body: string) {
@@ -146,8 +147,8 @@ export class EtcdGateway {
       'content-type': 'application/json',
       ...(this.token !== '' && { authorization: this.token }),
     };
-    const late = AbortSignal.timeout(TIMEOUT_MS);
-    const signal = this.stop === undefined ? late : AbortSignal.any([late, this.stop]);
+    const timeout = AbortSignal.timeout(TIMEOUT_MS);
+    const signal = this.stop === undefined ? timeout : AbortSignal.any([timeout, this.stop]);
     const request = (this.url.protocol === 'https:' ? https : http).request(new URL(path, this.url), {
       method: 'POST',
       headers,
@@ -159,24 +160,26 @@ export class EtcdGateway {
       return { statusCode: response.statusCode, text: await textOfStream(response) };
     } catch (error) {
       if (this.stop?.aborted) throw error;
-      const why = late.aborted ? `no response within ${TIMEOUT_MS / 1_000} s` : whyNot(errorMessage(error));
-      throw unavailable(`${this.name}: ${why || 'no connection'}`);
+      const reason = timeout.aborted
+        ? `no response within ${TIMEOUT_MS / 1_000} s`
+        : withTlsHint(errorMessage(error));
+      throw unavailable(`${this.name}: ${reason || 'no connection'}`);
     }
   }
 
   private entryOf({ key, value = '', lease = '0' }: JsonFields): EtcdEntry {
     const [keyBytes, valueBytes] = [key, value].map((text) => parseBase64(String(text)));
-    if (!keyBytes || !valueBytes) throw this.strange('a key or value is not base64');
+    if (!keyBytes || !valueBytes) throw this.invalidResponse('a key or value is not base64');
     return { key: keyBytes, value: valueBytes, lease: BigInt(String(lease)) };
   }
 
-  private strange(why: string): CliError {
-    return refused(`${this.name} sent an invalid response: ${why}`);
+  private invalidResponse(reason: string): CliError {
+    return refused(`${this.name} sent an invalid response: ${reason}`);
   }
 }
 
 /** Adds the relevant option to an OpenSSL certificate error. */
-function whyNot(message: string): string {
+function withTlsHint(message: string): string {
   if (/alert certificate required/.test(message))
     return 'it requires a client certificate: use --from-cert and --from-key';
   return /certificate/.test(message) ? `${message}: specify its CA file with --from-ca` : message;

@@ -21,7 +21,7 @@ export interface EtcdMigrationOptions {
   /** Delete keys that etcd does not have. */
   readonly deletes: boolean;
   /** Options for each kvd operation. `reason` is recorded in the history. */
-  readonly asking: { readonly reason?: string; readonly timeoutMs: number };
+  readonly requestOptions: { readonly reason?: string; readonly timeoutMs: number };
   readonly onPage?: (done: number, total: number) => void;
 }
 
@@ -38,7 +38,7 @@ export class EtcdMigration {
   /** Found by the comparison at the end: keys that only kvd has. */
   readonly extra = new KeySample();
   /** For each lease, whether it is still alive. */
-  private readonly known = new Map<bigint, Promise<boolean>>();
+  private readonly leaseIsAlive = new Map<bigint, Promise<boolean>>();
   /** The migrated leases, by their kvd lease number. */
   private readonly byNumber = new Map<number, bigint>();
 
@@ -51,7 +51,7 @@ export class EtcdMigration {
   /** @throws CliError, KvdError. Keys stored before the error are kept. */
   async run(): Promise<this> {
     try {
-      await this.move();
+      await this.migrate();
       await this.compare();
       return this;
     } catch (error) {
@@ -61,20 +61,20 @@ export class EtcdMigration {
     }
   }
 
-  private async move(): Promise<void> {
-    if (this.options.prefix.length === 0) await this.moveLeases();
+  private async migrate(): Promise<void> {
+    if (this.options.prefix.length === 0) await this.migrateLeases();
     for await (const difference of this.differences()) {
       await this.store(difference.missing);
       if (!this.options.deletes) continue;
       for (const { keyBytes } of difference.extra) {
-        this.deleted += (await this.client.delete(keyBytes, this.options.asking)).deleted;
+        this.deleted += (await this.client.delete(keyBytes, this.options.requestOptions)).deleted;
       }
     }
   }
 
   /** Verifies the migration by reading both stores again. */
   private async compare(): Promise<void> {
-    this.known.clear();
+    this.leaseIsAlive.clear();
     for await (const { missing, extra } of this.differences()) {
       for (const entry of missing)
         if (!isTooLarge(entry) && (await this.isAlive(entry))) this.different.add(entry.key);
@@ -110,32 +110,32 @@ export class EtcdMigration {
 
   /** `to`: exclusive; null: to the end of the prefix. */
   private async differencesIn(entries: readonly EtcdEntry[], from: Uint8Array, to: Uint8Array | null) {
-    const { prefix, asking } = this.options;
-    const here = new Map<string, Entry>();
+    const { prefix, requestOptions } = this.options;
+    const kvdEntries = new Map<string, Entry>();
     const range = {
       ...(to === null ? { prefix, from } : { from, to }),
-      timeoutMs: asking.timeoutMs,
+      timeoutMs: requestOptions.timeoutMs,
     };
-    for await (const entry of this.client.scan(range)) here.set(idOf(entry.keyBytes), entry);
+    for await (const entry of this.client.scan(range)) kvdEntries.set(idOf(entry.keyBytes), entry);
     const missing = entries.filter((entry) => {
       const name = idOf(entry.key);
-      const found = here.get(name);
-      here.delete(name);
+      const found = kvdEntries.get(name);
+      kvdEntries.delete(name);
       if (found === undefined || found.lease !== leaseNumber(entry.lease)) return true;
       return Buffer.compare(found.value, entry.value) !== 0;
     });
-    return { missing, extra: [...here.values()] };
+    return { missing, extra: [...kvdEntries.values()] };
   }
 
   private async store(entries: readonly EtcdEntry[]): Promise<void> {
     const puts = new PutWindow(this.client);
-    const { asking } = this.options;
+    const { requestOptions } = this.options;
     for (const [line, entry] of entries.entries()) {
       const { key, value, lease } = entry;
       if (isTooLarge(entry)) this.tooLarge.add(key);
       // A key whose lease has expired in the meantime is gone from etcd as well.
       else if (await this.isAlive(entry)) {
-        const options = lease === 0n ? asking : { ...asking, lease: leaseNumber(lease) };
+        const options = lease === 0n ? requestOptions : { ...requestOptions, lease: leaseNumber(lease) };
         await puts.put({ key, value, line, isLeased: lease !== 0n }, options);
       }
       if (puts.failure !== null) break;
@@ -150,21 +150,21 @@ export class EtcdMigration {
   }
 
   private async isAlive({ lease }: EtcdEntry): Promise<boolean> {
-    return lease === 0n || this.moveLease(lease);
+    return lease === 0n || this.migrateLease(lease);
   }
 
-  private async moveLeases(): Promise<void> {
+  private async migrateLeases(): Promise<void> {
     const ids = await this.etcd.leases();
-    const lane = async (): Promise<void> => {
-      for (let id = ids.pop(); id !== undefined; id = ids.pop()) await this.moveLease(id);
+    const worker = async (): Promise<void> => {
+      for (let id = ids.pop(); id !== undefined; id = ids.pop()) await this.migrateLease(id);
     };
-    await Promise.all(Array.from({ length: LEASE_CONCURRENCY }, lane));
+    await Promise.all(Array.from({ length: LEASE_CONCURRENCY }, worker));
   }
 
   /** Grants a lease with the same id and its remaining TTL. Returns false if it has expired in etcd. */
-  private moveLease(id: bigint): Promise<boolean> {
-    const known = this.known.get(id) ?? this.grant(id);
-    this.known.set(id, known);
+  private migrateLease(id: bigint): Promise<boolean> {
+    const known = this.leaseIsAlive.get(id) ?? this.grant(id);
+    this.leaseIsAlive.set(id, known);
     return known;
   }
 
@@ -180,7 +180,7 @@ export class EtcdMigration {
     }
     this.byNumber.set(leaseNumber(id), id);
     try {
-      await this.client.lease.grant({ ...this.options.asking, id, ...lease });
+      await this.client.lease.grant({ ...this.options.requestOptions, id, ...lease });
       this.leases += 1;
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;

@@ -1,11 +1,11 @@
 /** Imports the entries of a file, and reports which were stored or skipped. */
 import type { KvdClient } from '@kvd/client';
-import { checkKey, checkValue, KvdError, PlainText } from '@kvd/protocol';
+import { checkKey, checkValue, KvdError, TextNormalizer } from '@kvd/protocol';
 import { defined } from '../context.js';
 import { refused } from '../errors.js';
 import { escaped, parseBytes, printable } from '../io/bytes.js';
 import { nameOf, openText } from '../io/input.js';
-import { type BadEntry, isBad, isLockQueueKey, KeySample, type LoadEntry } from './entry.js';
+import { type BadEntry, isBadEntry, isLockQueueKey, KeySample, type LoadEntry } from './entry.js';
 import { PutWindow } from './put-window.js';
 import { readEntries, type ReadOptions } from './read.js';
 
@@ -31,7 +31,7 @@ export class FileLoad {
   /** The number of entries stored. */
   loaded = 0;
   /** Skipped: keys in the wait queue of a lock or an election. */
-  private readonly places = new KeySample();
+  private readonly lockQueueKeys = new KeySample();
   /** Skipped: entries that had a lease, if no new one was given. */
   private readonly leased = new KeySample();
   private readonly notes: string[] = [];
@@ -45,11 +45,11 @@ export class FileLoad {
   ) {}
 
   get leftOut(): number {
-    return this.places.count + this.leased.count;
+    return this.lockQueueKeys.count + this.leased.count;
   }
 
   /** The command line that produces the same keys again. */
-  private get again(): string {
+  private get commandLine(): string {
     const { format = 'auto', under } = this.options;
     return `kvctl load ${this.file}${format === 'auto' ? '' : ` --format ${format}`}${under ? ` --under ${under}` : ''}`;
   }
@@ -64,31 +64,31 @@ export class FileLoad {
     const { file, options } = this;
     const { lease, under = '', encoding = 'text', stop, note } = options;
     const name = parseBytes(under, encoding);
-    const folder = name.length === 0 || name.at(-1) === SLASH[0] ? [name] : [name, SLASH];
+    const prefixParts = name.length === 0 || name.at(-1) === SLASH[0] ? [name] : [name, SLASH];
     const validate = ({ key, value, isLeased }: LoadEntry): void => {
       if (isLockQueueKey(key) || (isLeased && lease === undefined)) return;
       if (key.length === 0 && name.length === 0)
         throw new KvdError('KVD_BAD_REQUEST', 'the name is empty, but a key has at least one byte');
-      checkKey(Buffer.concat([...folder, key]));
+      checkKey(Buffer.concat([...prefixParts, key]));
       checkValue(value);
     };
     const puts = new PutWindow(client);
     let bad: PutWindow['failure'] = null;
     try {
-      for await (const item of readEntries(openText(file, onBytes, new PlainText(true)), {
+      for await (const item of readEntries(openText(file, onBytes, new TextNormalizer(true)), {
         ...options,
         file,
         validate,
       })) {
         stop?.throwIfAborted();
         const { line } = item;
-        if (isBad(item)) bad = { line, error: errorOf(item) };
+        if (isBadEntry(item)) bad = { line, error: errorOf(item) };
         else if ('note' in item) this.note(line, item.note);
-        else if (isLockQueueKey(item.key)) this.places.add(item.key);
+        else if (isLockQueueKey(item.key)) this.lockQueueKeys.add(item.key);
         else if (item.isLeased && lease === undefined) this.leased.add(item.key);
         else {
-          const key = Buffer.concat([...folder, item.key]);
-          this.remember(key, line);
+          const key = Buffer.concat([...prefixParts, item.key]);
+          this.checkDuplicate(key, line);
           await puts.put({ ...item, key }, { ...note, ...(item.isLeased && defined({ lease })) });
         }
         if ((puts.failure ?? bad) !== null) break;
@@ -105,20 +105,20 @@ export class FileLoad {
     const advice =
       this.loaded === 0
         ? 'Nothing is stored.'
-        : `${stored} stored; fix the line, then resume with: ${this.again} --from-line ${line}`;
+        : `${stored} stored; fix the line, then resume with: ${this.commandLine} --from-line ${line}`;
     if (error instanceof Error) error.message = `${nameOf(file)}: line ${line}: ${error.message}. ${advice}`;
     throw error;
   }
 
   /** Yields notes on how the input was interpreted, what was skipped, and how to load the skipped entries. */
-  *remarks(): Generator<string> {
-    const { notes, places, leased } = this;
+  *notices(): Generator<string> {
+    const { notes, lockQueueKeys, leased } = this;
     yield* notes;
     if (this.noteCount > NOTES_MAX) yield `… and ${this.noteCount - NOTES_MAX} more such lines`;
-    if (places.count > 0)
-      yield `skipped, because only the owner of a lock or an election can use them: ${places.text}`;
+    if (lockQueueKeys.count > 0)
+      yield `skipped, because only the owner of a lock or an election can use them: ${lockQueueKeys.text}`;
     if (leased.count > 0)
-      yield `skipped, because they had a lease: ${leased.text}; to load them with a new lease: ${this.again} --lease "$(kvctl lease grant SECONDS)"`;
+      yield `skipped, because they had a lease: ${leased.text}; to load them with a new lease: ${this.commandLine} --lease "$(kvctl lease grant SECONDS)"`;
   }
 
   private note(line: number, text: string): void {
@@ -127,7 +127,7 @@ export class FileLoad {
   }
 
   /** Adds a note when the file has the key twice. */
-  private remember(key: Buffer, line: number): void {
+  private checkDuplicate(key: Buffer, line: number): void {
     const name = key.toString('latin1');
     const before = this.lines.get(name);
     if (before !== undefined)

@@ -76,10 +76,10 @@ function isContinuation(content: string, { rows, delimiter }: OpenSetting): bool
   if (rows.length > 1 || first === '') return true;
   if (SECTION.test(content)) return false;
   const start = content.slice(0, LOOKAHEAD_LENGTH);
-  const own = LIKE_SPACED_SETTING.test(start) ? '=' : LIKE_SETTING.exec(start)?.[1];
+  const ownDelimiter = LIKE_SPACED_SETTING.test(start) ? '=' : LIKE_SETTING.exec(start)?.[1];
   // The value is a list of assignments, such as tox's setenv, or prose with a colon.
   const isAssignment = LIKE_SETTING.test(first.slice(0, LOOKAHEAD_LENGTH));
-  return own === undefined || isAssignment || (own === ':' && delimiter === '=');
+  return ownDelimiter === undefined || isAssignment || (ownDelimiter === ':' && delimiter === '=');
 }
 
 /** Returns the names of a section. Git's [remote "origin"] has two. */

@@ -10,13 +10,13 @@ import {
   JsonReader,
   parseJson,
   TextError,
-  whyNoUtf8,
+  describeInvalidUtf8,
 } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import type { LoadFormat } from './formats.js';
 import type { Encoding } from '../io/bytes.js';
 import { readLines } from '../io/input.js';
-import { isBad, KEYS_ONLY, type LoadItem, readEntry, shortened } from './entry.js';
+import { isBadEntry, KEYS_ONLY, type LoadItem, readEntry, shortened } from './entry.js';
 import { type Path, SettingsFlattener } from './settings.js';
 
 /** Fits the longest key and value with every byte escaped as \u00XX. */
@@ -34,7 +34,7 @@ export async function* readJsonLines(
     try {
       yield isUtf8(bytes)
         ? entryOf(parseJson(text), line, encoding)
-        : { line, problem: `${whyNoUtf8(bytes)}; use keyBase64 and valueBase64 for binary data` };
+        : { line, problem: `${describeInvalidUtf8(bytes)}; use keyBase64 and valueBase64 for binary data` };
     } catch (error) {
       yield { line, problem: notJson(error).why };
     }
@@ -72,13 +72,13 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
   const settings = new SettingsFlattener(encoding, text.length);
   /** The value of each etcd entry. etcdctl omits empty ones. */
   const etcdValues: unknown[] = [];
-  const written = ({ start, end }: JsonNode): string => text.slice(start, end);
+  const sourceOf = ({ start, end }: JsonNode): string => text.slice(start, end);
   const textOf = (node: JsonNode): string | null =>
-    node.type === 'string' ? node.text : written(node) === 'null' ? null : written(node);
+    node.type === 'string' ? node.text : sourceOf(node) === 'null' ? null : sourceOf(node);
 
   function addEntry(node: JsonNode, writer = format): void {
     const line = reader.lineAt(node.start);
-    const fields = JSON.parse(written(node)) as JsonFields;
+    const fields = JSON.parse(sourceOf(node)) as JsonFields;
     if (node.type !== 'object') return void items.push(entryOf(fields, line, encoding));
     const { key = fields['Key'], value, lease } = fields;
     switch (writer === 'auto' ? writerOf(fields) : writer) {
@@ -90,8 +90,8 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
         items.push(readEntry({ key, valueBase64: value ?? fields['Value'] ?? '' }, line, 'text'));
         break;
       default: {
-        const given = find(node, /^value$/);
-        items.push(readEntry({ ...fields, value: given && textOf(given) }, line, encoding));
+        const valueNode = find(node, /^value$/);
+        items.push(readEntry({ ...fields, value: valueNode && textOf(valueNode) }, line, encoding));
       }
     }
   }
@@ -139,8 +139,8 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
   }
   if (etcdValues.length > 0 && etcdValues.every((value) => value === undefined))
     throw new TextError(KEYS_ONLY);
-  const bad = items.find(isBad);
-  if (format === 'auto' && bad !== undefined && items.every(isBad) && isSettings(text, encoding))
+  const bad = items.find(isBadEntry);
+  if (format === 'auto' && bad !== undefined && items.every(isBadEntry) && isSettings(text, encoding))
     throw new TextError(
       `${bad.problem}; --format json reads it as settings, whose paths become keys`,
       bad.line,
@@ -150,7 +150,7 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
 
 function isSettings(text: string, encoding: Encoding): boolean {
   try {
-    return !readJson(text, 'json', encoding).some(isBad);
+    return !readJson(text, 'json', encoding).some(isBadEntry);
   } catch (error) {
     if (error instanceof TextError) return false;
     throw error;

@@ -10,7 +10,7 @@ export function readEtcdText(text: string, settings: SettingsFlattener, isGuess 
   const end = rows.findLastIndex(Boolean);
   for (let at = 0; at <= end; at += 2) pairs.push([at + 1, rows[at], rows[at + 1]]);
   if (pairs.length > 0 && pairs.every(([, , value]) => value === '')) throw new TextError(KEYS_ONLY);
-  listing(pairs, settings, 'etcdctl get -w json', isGuess);
+  addListing(pairs, settings, 'etcdctl get -w json', isGuess);
 }
 
 /** Reads what `consul kv get -recurse` prints: KEY:VALUE on each line. @throws TextError */
@@ -18,7 +18,7 @@ export function readConsulText(text: string, settings: SettingsFlattener, isGues
   const rows = text.split('\n');
   while (rows.length > 1 && rows.at(-1) === '') rows.pop();
   // With a blank after the colon, it is more likely a line of YAML in a value.
-  listing(
+  addListing(
     rows.map((row, index) => [index + 1, ...row.split(/:(?! )(.*)/s, 2)]),
     settings,
     'consul kv export',
@@ -30,20 +30,26 @@ type Pair = readonly [line: number, ...keyAndValue: (string | undefined)[]];
 
 /**
  * Both programs print multi-line values verbatim, so the continuation lines look like keys. This is usually detectable,
- * because keys are printed in order. `exact` is the command whose output is unambiguous. If the format was only
+ * because keys are printed in order. `unambiguousCommand` is the command whose output is unambiguous. If the format was only
  * guessed, a key without a slash among keys with one is also treated as such a line.
  */
-function listing(pairs: readonly Pair[], settings: SettingsFlattener, exact: string, isGuess: boolean): void {
-  const doubt = `multi-line values cannot be distinguished from keys in this text; load reads them from ${exact}`;
-  const [folder] = /^\/?[^/]+\//.exec(pairs[0]?.[1] ?? '') ?? [];
+function addListing(
+  pairs: readonly Pair[],
+  settings: SettingsFlattener,
+  unambiguousCommand: string,
+  isGuess: boolean,
+): void {
+  const ambiguity = `multi-line values cannot be distinguished from keys in this text; load reads them from ${unambiguousCommand}`;
+  const [commonPrefix] = /^\/?[^/]+\//.exec(pairs[0]?.[1] ?? '') ?? [];
   let before = '';
-  settings.note(1, doubt);
+  settings.note(1, ambiguity);
   for (const [line, key = '', text] of pairs) {
     const isInOrder =
-      Buffer.from(key).compare(Buffer.from(before)) > 0 && !(isGuess && folder && !key.includes('/'));
-    const isInPlace = isInOrder || (folder && key.startsWith(folder) && before.startsWith(folder));
+      Buffer.from(key).compare(Buffer.from(before)) > 0 && !(isGuess && commonPrefix && !key.includes('/'));
+    const isInPlace =
+      isInOrder || (commonPrefix && key.startsWith(commonPrefix) && before.startsWith(commonPrefix));
     if (text === undefined || !isInPlace || /^[\s"{}[\]]/.test(key))
-      throw new TextError(`expected a key and its value: ${doubt}`, line);
+      throw new TextError(`expected a key and its value: ${ambiguity}`, line);
     before = key;
     settings.add({ line, path: [key], text });
   }

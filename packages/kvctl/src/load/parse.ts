@@ -10,14 +10,14 @@ import { readConsulText, readEtcdText } from './listings.js';
 import { readProperties } from './properties.js';
 import { SettingsFlattener } from './settings.js';
 
-export interface Source {
+export interface LoadSource {
   /** With line endings normalized to LF. */
   readonly text: string;
   /** With the file's original line endings, which are significant inside a quoted value. */
-  readonly whole: string;
+  readonly rawText: string;
   readonly encoding: Encoding;
   /** True when --format was not given. */
-  readonly isGuess: boolean;
+  readonly isAutoDetected: boolean;
 }
 
 /** A reason why the file as a whole cannot be read. Unlike a bad entry, --from-line cannot skip it. */
@@ -27,11 +27,14 @@ export function problemOf(error: unknown): LoadItem {
 }
 
 /** Returns the entries, notes and problems of the file. `auto` is any of the formats that are JSON. */
-export async function parseAs(format: LoadFormat, source: Source): Promise<LoadItem[]> {
+export async function parseAs(format: LoadFormat, source: LoadSource): Promise<LoadItem[]> {
   return parse(format, source).catch((error: unknown) => [problemOf(error)]);
 }
 
-async function parse(format: LoadFormat, { text, whole, encoding, isGuess }: Source): Promise<LoadItem[]> {
+async function parse(
+  format: LoadFormat,
+  { text, rawText, encoding, isAutoDetected }: LoadSource,
+): Promise<LoadItem[]> {
   const settings = new SettingsFlattener(encoding, text.length);
   switch (format) {
     case 'auto':
@@ -41,13 +44,13 @@ async function parse(format: LoadFormat, { text, whole, encoding, isGuess }: Sou
     case 'consul':
       return readJson(text, format, encoding);
     case 'env':
-      return readEnv(whole, encoding);
+      return readEnv(rawText, encoding);
     case 'csv':
     case 'tsv': {
       // Spreadsheets save tables with any separator under either extension.
-      const separators = isGuess ? undefined : format === 'tsv' ? ['\t'] : [',', ';', '|'];
+      const separators = isAutoDetected ? undefined : format === 'tsv' ? ['\t'] : [',', ';', '|'];
       const { readTable } = await import('./csv.js');
-      return withoutStackTraces(() => readTable(whole, encoding, separators));
+      return withoutStackTraces(() => readTable(rawText, encoding, separators));
     }
     case 'yaml': {
       const { readYaml } = await import('./yaml.js');
@@ -55,7 +58,7 @@ async function parse(format: LoadFormat, { text, whole, encoding, isGuess }: Sou
       break;
     }
     case 'toml':
-      (await import('./toml.js')).readToml(whole, settings);
+      (await import('./toml.js')).readToml(rawText, settings);
       break;
     case 'ini':
       readIni(text, settings);
@@ -64,10 +67,10 @@ async function parse(format: LoadFormat, { text, whole, encoding, isGuess }: Sou
       readProperties(text, settings);
       break;
     case 'etcd-text':
-      readEtcdText(text, settings, isGuess);
+      readEtcdText(text, settings, isAutoDetected);
       break;
     case 'consul-text':
-      readConsulText(text, settings, isGuess);
+      readConsulText(text, settings, isAutoDetected);
       break;
   }
   return settings.items;

@@ -51,7 +51,7 @@ export async function findPasteError(
   bad: BadEntry,
   firstProblem: (text: string) => Promise<BadEntry | undefined>,
 ): Promise<BadEntry | undefined> {
-  const helps = async (repaired: string): Promise<boolean> =>
+  const parsesFurther = async (repaired: string): Promise<boolean> =>
     ((await firstProblem(repaired))?.line ?? Infinity) > bad.line;
   const rows = text.split('\n');
   const isFence = (row: string): boolean => CODE_FENCE.test(row);
@@ -61,23 +61,23 @@ export async function findPasteError(
     const isInside = (index: number): boolean =>
       first === last ? index !== first : index > first && index < last;
     if (first + 1 === bad.line) return { line: bad.line, problem: CODE_FENCE_PROBLEM };
-    if (await helps(rows.map((row, index) => (isInside(index) ? row : '')).join('\n')))
-      return blame(first + 1, CODE_FENCE_PROBLEM, bad);
+    if (await parsesFurther(rows.map((row, index) => (isInside(index) ? row : '')).join('\n')))
+      return attributeTo(first + 1, CODE_FENCE_PROBLEM, bad);
   }
   if (!UNUSUAL_SPACE.test(text)) return undefined;
   const repaired = text
     .replace(new RegExp(ZERO_WIDTH_SPACE, 'g'), '')
     .replace(new RegExp(UNUSUAL_SPACE, 'g'), ' ');
-  if (!(await helps(repaired))) return undefined;
+  if (!(await parsesFurther(repaired))) return undefined;
   const hasSpace = (row: string): boolean => UNUSUAL_SPACE.test(row);
   const before = rows.slice(0, bad.line).findLastIndex(hasSpace);
   const index = before < 0 ? rows.findIndex(hasSpace) : before;
   const problem = spaceProblem(UNUSUAL_SPACE.exec(rows[index] ?? '')?.[0] ?? '');
   // The parser may already have named the character, and more precisely.
-  return /\(U\+[\dA-F]{4}\)/.test(bad.problem) ? bad : blame(index + 1, problem, bad);
+  return /\(U\+[\dA-F]{4}\)/.test(bad.problem) ? bad : attributeTo(index + 1, problem, bad);
 }
 
-function blame(line: number, problem: string, symptom: BadEntry): BadEntry {
+function attributeTo(line: number, problem: string, symptom: BadEntry): BadEntry {
   return {
     line,
     problem: line === symptom.line ? problem : `${problem} (line ${symptom.line}: ${symptom.problem})`,

@@ -25,7 +25,7 @@ export class PutWindow {
   private bytes = 0;
   private bytesMax = IN_FLIGHT_BYTES_MAX;
   /** Puts that timed out are retried sequentially. */
-  private late: Promise<void> = Promise.resolve();
+  private retries: Promise<void> = Promise.resolve();
   private wake: (() => void) | null = null;
 
   constructor(private readonly client: KvdClient) {}
@@ -34,7 +34,7 @@ export class PutWindow {
     const name = Buffer.from(key).toString('latin1');
     const bytes = key.length + value.length;
     const full = () => this.keys.size >= IN_FLIGHT_MAX || this.bytes + bytes > this.bytesMax;
-    while (this.keys.has(name) || (this.keys.size > 0 && full())) await this.next();
+    while (this.keys.has(name) || (this.keys.size > 0 && full())) await this.nextCompletion();
     if (this.failure !== null) return;
     this.keys.add(name);
     this.bytes += bytes;
@@ -56,20 +56,20 @@ export class PutWindow {
   }
 
   private async store(key: Uint8Array, value: Uint8Array, options: PutOptions): Promise<void> {
-    if (await this.isStored(key, value, options)) return;
+    if (await this.tryPut(key, value, options)) return;
     this.bytesMax = Math.max(IN_FLIGHT_BYTES_MIN, this.bytesMax / 2);
-    const again = this.late.then(async () => {
-      while (!(await this.isStored(key, value, options)));
+    const retry = this.retries.then(async () => {
+      while (!(await this.tryPut(key, value, options)));
     });
-    this.late = again.catch(() => undefined);
-    await again;
+    this.retries = retry.catch(() => undefined);
+    await retry;
   }
 
   /**
    * Returns false if the put timed out and was definitely not applied.
    * @throws KvdError if no other put succeeded in the meantime either
    */
-  private async isStored(key: Uint8Array, value: Uint8Array, options: PutOptions): Promise<boolean> {
+  private async tryPut(key: Uint8Array, value: Uint8Array, options: PutOptions): Promise<boolean> {
     const { stored } = this;
     try {
       await this.client.put(key, value, options);
@@ -85,10 +85,10 @@ export class PutWindow {
   }
 
   async idle(): Promise<void> {
-    while (this.keys.size > 0) await this.next();
+    while (this.keys.size > 0) await this.nextCompletion();
   }
 
-  private next(): Promise<void> {
+  private nextCompletion(): Promise<void> {
     return new Promise((resolve) => {
       this.wake = resolve;
     });

@@ -6,11 +6,11 @@ import { KvdError, readPlainText, TextError } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import type { Encoding } from '../io/bytes.js';
 import { convert } from '../io/input.js';
-import { adviceForNamed, readNamed, readUnnamed } from './detect.js';
-import { type BadEntry, isBad, type LoadEntry, type LoadItem } from './entry.js';
+import { suggestOtherFormat, readByExtension, readByContent } from './detect.js';
+import { type BadEntry, isBadEntry, type LoadEntry, type LoadItem } from './entry.js';
 import { formatOfName, type LoadFormat } from './formats.js';
 import { isEntryLine, LINE_BYTES_MAX, readJsonLines } from './json.js';
-import { parseAs, problemOf, type Source } from './parse.js';
+import { parseAs, problemOf, type LoadSource } from './parse.js';
 import { findPasteError, leadingFence } from './paste-errors.js';
 
 /** Limit for all formats but JSON lines. */
@@ -33,24 +33,24 @@ export async function* readEntries(
   options: ReadOptions = {},
 ): AsyncGenerator<LoadItem> {
   const { format = 'auto', file = '', encoding = 'text', fromLine = 1 } = options;
-  const named = format === 'auto' ? formatOfName(file) : undefined;
-  const pieces = input[Symbol.asyncIterator]();
+  const formatByExtension = format === 'auto' ? formatOfName(file) : undefined;
+  const chunks = input[Symbol.asyncIterator]();
   let head = Buffer.alloc(0);
-  const mayBeLines = format === 'auto' && (named ?? 'json') === 'json';
+  const mayBeLines = format === 'auto' && (formatByExtension ?? 'json') === 'json';
   let isLines: boolean | undefined = mayBeLines ? undefined : format === 'jsonl';
   while (isLines === undefined) {
-    const { done, value } = await pieces.next();
+    const { done, value } = await chunks.next();
     if (done !== true) head = Buffer.concat([head, value as Buffer]);
     isLines = beginsWithEntry(head, done === true);
     if (done === true) break;
   }
-  const all = startingWith(head, pieces);
+  const all = startingWith(head, chunks);
   if (isLines === true) {
     yield* readJsonLines(convert(all), encoding, fromLine);
     return;
   }
-  yield* await gather(all)
-    .then((bytes) => readWhole(bytes, named, options))
+  yield* await readAllChunks(all)
+    .then((bytes) => readWhole(bytes, formatByExtension, options))
     .catch((error: unknown) => [problemOf(error)]);
 }
 
@@ -61,40 +61,44 @@ export async function* readEntries(
  */
 async function readWhole(
   bytes: Buffer,
-  named: LoadFormat | undefined,
+  formatByExtension: LoadFormat | undefined,
   { format = 'auto', encoding = 'text', fromLine = 1, validate }: ReadOptions,
 ): Promise<LoadItem[]> {
   // Java's resource bundles fall back to the traditional encoding of the format in the same way.
-  const isLatin1 = (named ?? format) === 'properties' && !isUtf8(bytes);
+  const isLatin1 = (formatByExtension ?? format) === 'properties' && !isUtf8(bytes);
   const text = readPlainText(isLatin1 ? Buffer.from(bytes.toString('latin1')) : bytes);
   // Classic Mac OS files use CR for all line endings.
-  const whole = bytes.includes('\n') ? bytes.toString() : text;
-  const source: Source = { text, whole, encoding, isGuess: format === 'auto' };
-  const read = async (from: Source): Promise<LoadItem[]> => {
+  const rawText = bytes.includes('\n') ? bytes.toString() : text;
+  const source: LoadSource = { text, rawText, encoding, isAutoDetected: format === 'auto' };
+  const read = async (from: LoadSource): Promise<LoadItem[]> => {
     const items = await (format !== 'auto'
       ? parseAs(format, from)
-      : named
-        ? readNamed(named, from)
-        : readUnnamed(from));
-    return items.filter((item) => item.line >= fromLine || (isBad(item) && item.isFatal));
+      : formatByExtension
+        ? readByExtension(formatByExtension, from)
+        : readByContent(from));
+    return items.filter((item) => item.line >= fromLine || (isBadEntry(item) && item.isFatal));
   };
   const fence = leadingFence(text);
   if (fence !== undefined && fence.line >= fromLine) return [fence];
   const items = await read(source);
-  const bad = items.find(isBad);
+  const bad = items.find(isBadEntry);
   if (bad !== undefined) {
     const pasted = await findPasteError(text, bad, async (repaired) =>
-      (await read({ ...source, text: repaired, whole: repaired })).find(isBad),
+      (await read({ ...source, text: repaired, rawText: repaired })).find(isBadEntry),
     );
     if (pasted !== undefined) return [pasted];
-    return [named ? { ...bad, problem: bad.problem + (await adviceForNamed(named, source)) } : bad];
+    return [
+      formatByExtension
+        ? { ...bad, problem: bad.problem + (await suggestOtherFormat(formatByExtension, source)) }
+        : bad,
+    ];
   }
-  const refused = validate && firstRefused(items, validate);
+  const refused = validate && firstRejected(items, validate);
   if (refused !== undefined) return [refused];
   return isLatin1 ? [{ line: 1, note: 'it is not UTF-8, so it was read as ISO 8859-1' }, ...items] : items;
 }
 
-function firstRefused(
+function firstRejected(
   items: readonly LoadItem[],
   validate: (entry: LoadEntry) => void,
 ): BadEntry | undefined {
@@ -122,17 +126,17 @@ function beginsWithEntry(head: Buffer, isAll: boolean): boolean | undefined {
   return isEntryLine(end < 0 ? text : text.slice(0, end));
 }
 
-async function* startingWith(head: Buffer, pieces: AsyncIterator<Buffer>): AsyncGenerator<Buffer> {
+async function* startingWith(head: Buffer, chunks: AsyncIterator<Buffer>): AsyncGenerator<Buffer> {
   try {
     if (head.length > 0) yield head;
-    for (let piece = await pieces.next(); piece.done !== true; piece = await pieces.next()) yield piece.value;
+    for (let piece = await chunks.next(); piece.done !== true; piece = await chunks.next()) yield piece.value;
   } finally {
-    await pieces.return?.();
+    await chunks.return?.();
   }
 }
 
 /** @throws TextError when it is too large */
-async function gather(input: AsyncIterable<Buffer>): Promise<Buffer> {
+async function readAllChunks(input: AsyncIterable<Buffer>): Promise<Buffer> {
   const chunks: Buffer[] = [];
   let length = 0;
   for await (const chunk of input) {

@@ -15,15 +15,15 @@ const BARE_WORD = /^\s*[\w.-]+\s*=\s*(?!(?:true|false|inf|nan)\b)[A-Za-z/]/;
  * @param whole the text with the file's original line endings
  * @throws TextError if the text is not TOML
  */
-export function readToml(whole: string, settings: SettingsFlattener): void {
+export function readToml(rawText: string, settings: SettingsFlattener): void {
   // If a lone CR were treated as a line ending, it would alter a string or turn the rest of a comment into a setting.
-  const stray = whole.search(/\r(?!\n)/);
+  const stray = rawText.search(/\r(?!\n)/);
   if (stray >= 0)
     throw new TextError(
       'not TOML: a carriage return without a line feed',
-      1 + lineEndsIn(whole.slice(0, stray)),
+      1 + lineEndsIn(rawText.slice(0, stray)),
     );
-  const text = whole.replaceAll('\r\n', '\n');
+  const text = rawText.replaceAll('\r\n', '\n');
   checkTomlLimits(text);
   function add(node: AST.TOMLKeyValue | AST.TOMLContentNode, path: Path): void {
     const { line } = node.loc.start;

@@ -165,7 +165,7 @@ class Resolver {
     const children: Children = new Map();
     const ownNames = new Set<string | number>();
     /** Names that two merge keys of this mapping give different values. */
-    const disputed = new Map<string | number, ParsedNode>();
+    const conflicting = new Map<string | number, ParsedNode>();
     for (const { key, value: valueNode } of node.items) {
       const name = this.resolveName(key);
       const line = this.lineOf(key);
@@ -180,11 +180,11 @@ class Resolver {
       for (const [mergedName, merged] of this.merged(value, key)) {
         const earlier = children.get(mergedName)?.value;
         if (earlier === undefined) children.set(mergedName, { line, value: merged });
-        else if (!isSame(earlier, merged)) disputed.set(mergedName, key);
+        else if (!isSame(earlier, merged)) conflicting.set(mergedName, key);
       }
     }
     // Some parsers let the first << win, and others the last.
-    for (const [name, key] of disputed)
+    for (const [name, key] of conflicting)
       if (!ownNames.has(name))
         throw this.error(
           key,

@@ -14,19 +14,19 @@ import {
 } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { unavailable } from '../errors.js';
-import { type HttpCallResponse, HttpError, httpCall, notKvd } from '../http.js';
+import { type HttpCallResponse, HttpError, httpCall, notKvdMessage } from '../http.js';
 
 /**
  * Each attempt gets a third of the total timeout, but at least a second, because a paused replica accepts the
  * connection and never responds.
  */
 const ATTEMPT_MS_MIN = 1_000;
-const ATTEMPTS_IN_TIME = 3;
+const ATTEMPTS_PER_TIMEOUT = 3;
 const PAUSE_MS = 100;
 /**
  * No further attempt starts with less time left than this, because its timeout would mask the error of an earlier one.
  */
-const ATTEMPT_MS_LEAST = 300;
+const REMAINING_MS_MIN = 300;
 /**
  * The replica must time out first, so that it can report why. Part of each attempt's time is therefore reserved for the
  * response to travel back.
@@ -39,7 +39,7 @@ class NoResponseError extends KvdError {}
 
 export class MembersClient {
   private readonly addresses: string[];
-  private at = 0;
+  private addressIndex = 0;
 
   /** `timeoutMs` limits each request with all its attempts. */
   constructor(
@@ -51,7 +51,7 @@ export class MembersClient {
   }
 
   /** Returns the members. @throws KvdError, or CliError unavailable */
-  ask(): Promise<MembersReport> {
+  list(): Promise<MembersReport> {
     return this.exchange(null);
   }
 
@@ -70,46 +70,46 @@ export class MembersClient {
     do {
       try {
         const report = await this.attempt(query, deadlineMs - performance.now());
-        this.learn(report);
+        this.addAddresses(report);
         return report;
       } catch (error) {
         if (weightOf(error) >= weightOf(failure)) failure = error;
         if (error instanceof KvdError && !mayRetry(query, error)) break;
       }
-      this.at = (this.at + 1) % this.addresses.length;
+      this.addressIndex = (this.addressIndex + 1) % this.addresses.length;
       tried += 1;
       if (tried % this.addresses.length === 0) await sleep(PAUSE_MS);
-    } while (deadlineMs - performance.now() > Math.min(ATTEMPT_MS_LEAST, this.timeoutMs / 2));
+    } while (deadlineMs - performance.now() > Math.min(REMAINING_MS_MIN, this.timeoutMs / 2));
     throw failure;
   }
 
   private async attempt(query: MembersQuery | null, leftMs: number): Promise<MembersReport> {
-    const address = this.addresses[this.at] ?? '';
+    const address = this.addresses[this.addressIndex] ?? '';
     // A leadership transfer returns only after an election, or after several if the replicas have to retry it.
     const isLeadershipTransfer = query?.change?.type === 'move-leader' && !query.plan;
     const attemptTimeoutMs = isLeadershipTransfer
       ? leftMs
-      : Math.max(ATTEMPT_MS_MIN, this.timeoutMs / ATTEMPTS_IN_TIME);
+      : Math.max(ATTEMPT_MS_MIN, this.timeoutMs / ATTEMPTS_PER_TIMEOUT);
     const attemptMs = Math.ceil(Math.max(1, Math.min(leftMs, attemptTimeoutMs)));
     const [method, body] = query === null ? (['GET'] as const) : (['POST', membersQueryJson(query)] as const);
-    const answerMs = Math.min(RESPONSE_MS_MAX, attemptMs * RESPONSE_FRACTION);
-    const headers = { 'Kvd-Timeout-Ms': String(Math.max(1, Math.floor(attemptMs - answerMs))) };
-    const answer = await httpCall(method, address, '/v1/members', attemptMs, body, {
+    const responseMarginMs = Math.min(RESPONSE_MS_MAX, attemptMs * RESPONSE_FRACTION);
+    const headers = { 'Kvd-Timeout-Ms': String(Math.max(1, Math.floor(attemptMs - responseMarginMs))) };
+    const response = await httpCall(method, address, '/v1/members', attemptMs, body, {
       headers,
       tls: this.tls,
     }).catch((error: unknown) => {
       throw lostConnection(error, address, query !== null && !query.plan);
     });
-    if (answer.status !== 200) throw errorOf(answer, address);
+    if (response.status !== 200) throw errorOf(response, address);
     try {
-      return parseMembersReport(answer.body);
+      return parseMembersReport(response.body);
     } catch {
-      throw new NoResponseError('KVD_UNAVAILABLE', `${address}: ${notKvd(answer)}`);
+      throw new NoResponseError('KVD_UNAVAILABLE', `${address}: ${notKvdMessage(response)}`);
     }
   }
 
   /** Adds the members to the address list, because the configured endpoints may leave the cluster. */
-  private learn(report: MembersReport): void {
+  private addAddresses(report: MembersReport): void {
     for (const { address } of report.members)
       if (!this.addresses.includes(address)) this.addresses.push(address);
   }
@@ -122,10 +122,10 @@ function mayRetry(query: MembersQuery | null, error: KvdError): boolean {
 
 /** A change is known not to have been applied only if no connection was made. */
 function lostConnection(error: unknown, address: string, isChange: boolean): KvdError {
-  const why = `${address}: ${error instanceof Error ? error.message : String(error)}`;
+  const message = `${address}: ${error instanceof Error ? error.message : String(error)}`;
   const isRefused = error instanceof HttpError && error.isRefused;
-  if (isRefused || !isChange) return new NoResponseError('KVD_UNAVAILABLE', why);
-  return new NoResponseError('KVD_OUTCOME_UNKNOWN', `${why}; it is safe to run the same command again`);
+  if (isRefused || !isChange) return new NoResponseError('KVD_UNAVAILABLE', message);
+  return new NoResponseError('KVD_OUTCOME_UNKNOWN', `${message}; it is safe to run the same command again`);
 }
 
 /**
@@ -138,14 +138,14 @@ function weightOf(error: unknown): number {
   return error instanceof NoResponseError ? 1 : 2;
 }
 
-function errorOf(answer: HttpCallResponse, address: string): KvdError {
+function errorOf(response: HttpCallResponse, address: string): KvdError {
   try {
-    const error = readErrorJson(JSON.parse(answer.body));
+    const error = readErrorJson(JSON.parse(response.body));
     if (error !== null) return new KvdError(error.code, error.message);
   } catch {
     // Not JSON. The errors below cover that.
   }
   // A proxy may have forwarded the request before it failed.
-  if (answer.status >= 500) return new KvdError('KVD_INTERNAL', `${address}: HTTP ${answer.status}`);
-  return new NoResponseError('KVD_UNAVAILABLE', `${address}: ${notKvd(answer)}`);
+  if (response.status >= 500) return new KvdError('KVD_INTERNAL', `${address}: HTTP ${response.status}`);
+  return new NoResponseError('KVD_UNAVAILABLE', `${address}: ${notKvdMessage(response)}`);
 }

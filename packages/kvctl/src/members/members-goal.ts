@@ -2,7 +2,7 @@
 import type { MemberChange, MemberReport, MembersReport } from '@kvd/protocol';
 import { lagText } from './members-text.js';
 
-export interface Progress {
+export interface ChangeProgress {
   readonly isDone: boolean;
   /** What the change waits for. The text changes only when the change waits for something else. */
   readonly stage: string;
@@ -11,9 +11,13 @@ export interface Progress {
 }
 
 /** `leaderBefore` is the replica that was leader when the change was requested. */
-export function progressOf(change: MemberChange, report: MembersReport, leaderBefore: number): Progress {
-  const open = pendingStep(change, report, leaderBefore);
-  if (open !== null) return { isDone: false, detail: '', ...open };
+export function progressOf(
+  change: MemberChange,
+  report: MembersReport,
+  leaderBefore: number,
+): ChangeProgress {
+  const pending = pendingStep(change, report, leaderBefore);
+  if (pending !== null) return { isDone: false, detail: '', ...pending };
   const configuration = `the configuration of slot ${report.slot}`;
   if (change.type === 'move-leader') return { isDone: true, stage: '', detail: '' };
   if (!report.inForce) return { isDone: false, stage: `${configuration} takes effect`, detail: '' };
@@ -63,8 +67,8 @@ function pendingAdd(
   const { replicaId, promote, replaces } = change;
   if (memberOf(report, replicaId) === undefined) return { stage: `replica ${replicaId} becomes a member` };
   if (promote) {
-    const open = pendingPromotion(replicaId, report);
-    if (open !== null) return open;
+    const pending = pendingPromotion(replicaId, report);
+    if (pending !== null) return pending;
   }
   return replaces === 0 ? null : pendingRemoval(replaces, report);
 }

@@ -3,7 +3,7 @@
  * stage.
  */
 import type { Output } from '../io/output.js';
-import type { Progress } from './members-goal.js';
+import type { ChangeProgress } from './members-goal.js';
 
 export class MembersProgress {
   private stage = '';
@@ -14,7 +14,7 @@ export class MembersProgress {
     private readonly terminal: NodeJS.WriteStream = process.stderr,
   ) {}
 
-  show({ stage, detail }: Progress): void {
+  show({ stage, detail }: ChangeProgress): void {
     if (this.terminal.isTTY) {
       const line = (detail === '' ? stage : `${stage}: ${detail}`).slice(
         0,
@@ -23,7 +23,7 @@ export class MembersProgress {
       this.terminal.write(`\r\u001b[2K${line}`);
       this.isLineOpen = true;
     } else if (stage !== this.stage) {
-      this.out.note(detail === '' ? stage : `${stage}: ${detail}`);
+      this.out.log(detail === '' ? stage : `${stage}: ${detail}`);
     }
     this.stage = stage;
   }

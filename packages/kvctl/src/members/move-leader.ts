@@ -17,27 +17,27 @@ export interface LeaderMove {
  * Replicas retry a failed leadership transfer until the request times out. This function retries after that, and also
  * for replicas of release 0.4.0 and older, which respond before the transfer and never retry.
  *
- * @param mayRepeat if it returns false, no further attempt starts
+ * @param mayRetry if it returns false, no further attempt starts
  * @throws KvdError if the leader rejects the request, or no leader is reachable
  */
 export async function moveLeader(
-  client: Pick<MembersClient, 'ask' | 'request'>,
+  client: Pick<MembersClient, 'list' | 'request'>,
   change: MemberChange & { readonly type: 'move-leader' },
-  mayRepeat: () => boolean,
+  mayRetry: () => boolean,
 ): Promise<LeaderMove> {
-  const { leader: leaderBefore } = await client.ask();
+  const { leader: leaderBefore } = await client.list();
   for (let attempt = 1; ; attempt += 1) {
-    const answer = await client.request({ change, plan: false, force: false }).catch((error: unknown) => {
+    const response = await client.request({ change, plan: false, force: false }).catch((error: unknown) => {
       if (error instanceof KvdError && error.outcome === 'unknown') return null;
       throw error;
     });
-    const report = await client.ask().catch((error: Error) => {
+    const report = await client.list().catch((error: Error) => {
       throw new KvdError('KVD_OUTCOME_UNKNOWN', `the current leader is unknown: ${error.message}`);
     });
     const { isDone } = progressOf(change, report, leaderBefore);
     // A leader that has just been elected has not heard from all members yet, so the response to the transfer is more complete.
-    if (isDone && answer?.leader === report.leader) return { hasMoved: true, report: answer };
-    if (isDone) return { hasMoved: true, report: { ...report, message: answer?.message ?? '' } };
-    if (attempt === ATTEMPTS_MAX || !mayRepeat()) return { hasMoved: false, report };
+    if (isDone && response?.leader === report.leader) return { hasMoved: true, report: response };
+    if (isDone) return { hasMoved: true, report: { ...report, message: response?.message ?? '' } };
+    if (attempt === ATTEMPTS_MAX || !mayRetry()) return { hasMoved: false, report };
   }
 }

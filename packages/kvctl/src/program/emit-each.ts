@@ -4,7 +4,7 @@ import { isUtf8 } from 'node:buffer';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode } from '../errors.js';
 import { runProgram } from './program.js';
-import type { Stop } from '../stop.js';
+import type { StopHandler } from '../stop.js';
 
 /** Longer values might not fit into the environment of a process. */
 const ENV_VALUE_BYTES_MAX = 64 * 1024;
@@ -14,7 +14,7 @@ interface ItemOutput {
   readonly json: JsonFields;
   readonly text: string;
   /** The position in the stream, for the message if the program fails. */
-  readonly place: string;
+  readonly position: string;
   /** Values that do not fit are left out. The JSON on the program's stdin always has everything. */
   readonly env: () => Record<string, string>;
 }
@@ -29,8 +29,8 @@ interface EachItemOptions {
 /** Returns the exit code of the first program that failed, or that of the signal. */
 export async function emitEach<T>(
   { out }: Context,
-  { program: words, limit, keepGoing }: EachItemOptions,
-  stop: Stop,
+  { program: argv, limit, keepGoing }: EachItemOptions,
+  stop: StopHandler,
   items: AsyncIterable<T>,
   describe: (item: T) => ItemOutput,
 ): Promise<ExitCode> {
@@ -38,29 +38,29 @@ export async function emitEach<T>(
   let exitCode: ExitCode = EXIT.done;
   for await (const item of items) {
     // Items that arrived before the signal may still be buffered.
-    if (stop.by !== null) break;
+    if (stop.receivedSignal !== null) break;
     const output = describe(item);
-    if (words.length === 0) await out.result(output.json, output.text);
+    if (argv.length === 0) await out.result(output.json, output.text);
     else {
-      const ended = await runProgram({
-        words,
+      const programExitCode = await runProgram({
+        argv,
         env: output.env(),
         input: `${JSON.stringify(output.json)}\n`,
         stop,
         out,
       });
-      exitCode ||= ended;
-      if (ended !== 0) {
-        out.note(`kvctl: ${words[0]} exited with ${ended} at ${output.place}`);
+      exitCode ||= programExitCode;
+      if (programExitCode !== 0) {
+        out.log(`kvctl: ${argv[0]} exited with ${programExitCode} at ${output.position}`);
         if (!keepGoing) break;
       }
     }
     if (++count === limit) return exitCode;
   }
-  return stop.by === null ? exitCode : stop.exitCode;
+  return stop.receivedSignal === null ? exitCode : stop.exitCode;
 }
 
-export function variable(name: string, bytes: Uint8Array): Record<string, string> {
+export function envVariable(name: string, bytes: Uint8Array): Record<string, string> {
   if (bytes.length > ENV_VALUE_BYTES_MAX) return {};
   if (isUtf8(bytes) && !bytes.includes(0)) return { [name]: Buffer.from(bytes).toString('utf8') };
   return { [`${name}_BASE64`]: Buffer.from(bytes).toString('base64') };

@@ -6,5 +6,5 @@ import { ProcessTree } from './process-tree.js';
 
 const [mark = '', pid = '0', graceMs = '0'] = process.argv.slice(2);
 const processTree = new ProcessTree(mark);
-processTree.began(Number(pid));
-await processTree.end(Number(graceMs));
+processTree.addProcess(Number(pid));
+await processTree.terminate(Number(graceMs));

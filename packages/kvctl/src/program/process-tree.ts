@@ -13,8 +13,8 @@ const POLL_MS_MIN = 20;
 const POLL_MS_MAX = 250;
 
 export class ProcessTree {
-  /** The termination started by end(). Null before that call, and once all processes have exited. */
-  ending: Promise<void> | null = null;
+  /** The termination started by terminate(). Null before that call, and once all processes have exited. */
+  termination: Promise<void> | null = null;
   private killAtMs = Number.POSITIVE_INFINITY;
   private sparesDaemons = true;
   /** The processes found by the last scan. */
@@ -30,12 +30,12 @@ export class ProcessTree {
   }
 
   /** Records the pid of the program itself. */
-  began(pid: number): void {
+  addProcess(pid: number): void {
     this.known.add(pid);
   }
 
   /** Forgets the pid of the program after it exits, because the pid may be reused. */
-  ended(pid: number): void {
+  removeProcess(pid: number): void {
     this.known.delete(pid);
   }
 
@@ -55,24 +55,24 @@ export class ProcessTree {
   /**
    * Sends SIGTERM to all processes, and SIGKILL to those still running after `graceMs`. Resolves when all have exited.
    */
-  end(graceMs: number, { sparesDaemons = false } = {}): Promise<void> {
+  terminate(graceMs: number, { sparesDaemons = false } = {}): Promise<void> {
     this.killAtMs = Math.min(this.killAtMs, performance.now() + graceMs);
     this.sparesDaemons &&= sparesDaemons;
-    this.ending ??= this.endAll().finally(() => {
-      this.ending = null;
+    this.termination ??= this.terminateAll().finally(() => {
+      this.termination = null;
     });
-    return this.ending;
+    return this.termination;
   }
 
-  private async endAll(): Promise<void> {
+  private async terminateAll(): Promise<void> {
     const signaled = new Set<number>();
     let pollMs = POLL_MS_MIN;
     for (;;) {
       const left = this.alive(this.sparesDaemons);
       if (left.length === 0) return;
-      const isLate = performance.now() >= this.killAtMs;
+      const isGraceOver = performance.now() >= this.killAtMs;
       for (const pid of left) {
-        if (isLate) send(pid, 'SIGKILL');
+        if (isGraceOver) send(pid, 'SIGKILL');
         else if (!signaled.has(pid)) {
           send(pid, 'SIGTERM');
           // A stopped process gets SIGTERM only when it continues.
@@ -91,7 +91,7 @@ function send(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(pid, signal);
   } catch {
-    // The process has exited, or belongs to another user. end() keeps waiting for it.
+    // The process has exited, or belongs to another user. terminate() keeps waiting for it.
   }
 }
 

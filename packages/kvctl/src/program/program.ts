@@ -6,33 +6,33 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 import type { Output } from '../io/output.js';
-import { exitCodeOfSignal, type Stop, type StopSignal, until } from '../stop.js';
+import { exitCodeOfSignal, type StopHandler, type StopSignal, pollUntil } from '../stop.js';
 import { isInForeground, ProcessTree } from './process-tree.js';
 
 /** The exit codes of a shell when a program does not exist, and when it cannot be run. */
 const NOT_FOUND = 127;
 const NOT_RUNNABLE = 126;
-const WHY_NOT: Readonly<Record<string, string>> = {
+const SPAWN_ERROR_REASONS: Readonly<Record<string, string>> = {
   ENOENT: 'there is no such program',
   EACCES: 'it is not executable',
 };
 
 /** Grace period between SIGTERM and SIGKILL when kvctl is asked to stop. */
-const END_MS = 10_000;
+const STOP_GRACE_MS = 10_000;
 /** Grace period between SIGTERM and SIGKILL when the program has lost its permit. */
-const KILL_MS = 5_000;
+const LOST_PERMIT_GRACE_MS = 5_000;
 /** Time for background processes to exit on their own after the program. */
 const SETTLE_MS = 250;
 
 export interface ProgramOptions {
-  readonly words: readonly string[];
+  readonly argv: readonly string[];
   /** Variables to add to kvctl's own environment. */
   readonly env: Readonly<Record<string, string>>;
   /** The content of its stdin. Undefined: it shares kvctl's stdin. */
   readonly input?: string;
   /** The program is terminated if this is lost. */
   readonly permit?: Permit;
-  readonly stop: Stop;
+  readonly stop: StopHandler;
   readonly out: Output;
 }
 
@@ -48,8 +48,8 @@ export interface Permit {
  * Runs the program and returns its exit code, or 128 plus the number of the signal that killed it. The program stays in
  * kvctl's process group and so keeps its terminal: Ctrl-C and Ctrl-Z reach both.
  */
-export async function runProgram({ words, env, input, permit, stop, out }: ProgramOptions): Promise<number> {
-  const [file = '', ...args] = words;
+export async function runProgram({ argv, env, input, permit, stop, out }: ProgramOptions): Promise<number> {
+  const [file = '', ...args] = argv;
   const processTree = new ProcessTree();
   const child = spawn(file, args, {
     stdio: [input === undefined ? 'inherit' : 'pipe', 'inherit', 'inherit'],
@@ -61,33 +61,34 @@ export async function runProgram({ words, env, input, permit, stop, out }: Progr
   if (pid === undefined) return reportSpawnError(child, file, out);
   // A program that changed its user cannot be signaled.
   child.on('error', () => undefined);
-  processTree.began(pid);
+  processTree.addProcess(pid);
   // On Windows, Node.js terminates its child processes when it exits.
-  const isGuarded = permit !== undefined && process.platform !== 'win32';
-  const dismissGuard = isGuarded ? guardOrphans(processTree.mark, pid, permit) : null;
+  const needsWatchdog = permit !== undefined && process.platform !== 'win32';
+  const dismissWatchdog = needsWatchdog ? startWatchdog(processTree.mark, pid, permit) : null;
   let wasSignaled = false;
   const onSignal = (name: StopSignal): void => {
     // The terminal has sent it to the program, too.
     if (/^SIG(INT|QUIT)$/.test(name) && isInForeground()) return;
     wasSignaled = true;
-    if (name === 'SIGTERM') void processTree.end(END_MS);
+    if (name === 'SIGTERM') void processTree.terminate(STOP_GRACE_MS);
     else if (name === 'SIGHUP' && process.platform !== 'win32') child.kill(name);
     else processTree.signal(name);
   };
-  const onLost = (): void => void processTree.end(KILL_MS);
-  const leaveStop = stop.each(onSignal);
+  const onLost = (): void => void processTree.terminate(LOST_PERMIT_GRACE_MS);
+  const unsubscribe = stop.subscribe(onSignal);
   permit?.signal.addEventListener('abort', onLost);
   if (permit?.signal.aborted) onLost();
   const exitCode = await new Promise<number>((resolve) => {
     child.on('exit', (code, signal) => resolve(code ?? exitCodeOfSignal(signal ?? 'SIGKILL')));
   });
-  processTree.ended(pid);
-  if (wasSignaled || (permit !== undefined && child.signalCode !== null)) await processTree.end(END_MS);
-  else if (permit !== undefined) await endBackgroundProcesses(processTree, file, out);
-  await processTree.ending;
-  leaveStop();
+  processTree.removeProcess(pid);
+  if (wasSignaled || (permit !== undefined && child.signalCode !== null))
+    await processTree.terminate(STOP_GRACE_MS);
+  else if (permit !== undefined) await terminateBackgroundProcesses(processTree, file, out);
+  await processTree.termination;
+  unsubscribe();
   permit?.signal.removeEventListener('abort', onLost);
-  dismissGuard?.();
+  dismissWatchdog?.();
   return exitCode;
 }
 
@@ -95,16 +96,20 @@ export async function runProgram({ words, env, input, permit, stop, out }: Progr
  * Terminates the background processes that a program left behind when it exited on its own. A process that started its
  * own session is a daemon and is left running.
  */
-async function endBackgroundProcesses(processTree: ProcessTree, file: string, out: Output): Promise<void> {
+async function terminateBackgroundProcesses(
+  processTree: ProcessTree,
+  file: string,
+  out: Output,
+): Promise<void> {
   let left: number[] = [];
-  if (await until(SETTLE_MS, () => (left = processTree.alive(true)).length === 0, SETTLE_MS / 10)) return;
-  out.note(`kvctl: ${file} has exited; terminating its background processes (process ${left.join(', ')})`);
-  await processTree.end(END_MS, { sparesDaemons: true });
+  if (await pollUntil(SETTLE_MS, () => (left = processTree.alive(true)).length === 0, SETTLE_MS / 10)) return;
+  out.log(`kvctl: ${file} has exited; terminating its background processes (process ${left.join(', ')})`);
+  await processTree.terminate(STOP_GRACE_MS, { sparesDaemons: true });
 }
 
 async function reportSpawnError(child: ChildProcess, file: string, out: Output): Promise<number> {
   const [{ code, message }] = await once(child, 'error');
-  out.note(`kvctl: cannot run ${file}: ${WHY_NOT[code] ?? message}`);
+  out.log(`kvctl: cannot run ${file}: ${SPAWN_ERROR_REASONS[code] ?? message}`);
   return code === 'ENOENT' ? NOT_FOUND : NOT_RUNNABLE;
 }
 
@@ -113,9 +118,9 @@ async function reportSpawnError(child: ChildProcess, file: string, out: Output):
  * shell that reads a pipe from kvctl, which closes without any input if kvctl dies. The shell has its own session, so
  * that Ctrl-C does not kill it. Returns a function that dismisses it.
  */
-function guardOrphans(mark: string, pid: number, { ttlMs }: Permit): () => void {
+function startWatchdog(mark: string, pid: number, { ttlMs }: Permit): () => void {
   // The permit is no longer renewed by then, so everything must have exited before it expires.
-  const graceMs = Math.min(KILL_MS, ttlMs / 2);
+  const graceMs = Math.min(LOST_PERMIT_GRACE_MS, ttlMs / 2);
   const argv = [
     process.execPath,
     fileURLToPath(new URL('./end-orphans.js', import.meta.url)),

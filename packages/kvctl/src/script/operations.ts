@@ -13,7 +13,7 @@ import {
 } from '@kvd/client';
 import { bytesField, type JsonFields, parseInt64, type TxnParts } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { wholeNumber } from '../cli/option-kinds.js';
+import { parseInteger } from '../cli/option-kinds.js';
 import { type Context, defined } from '../context.js';
 import { CliError, usage } from '../errors.js';
 import { type Encoding, parseBytes, plural, printable } from '../io/bytes.js';
@@ -37,12 +37,12 @@ export class OperationError extends Error {
 }
 
 /** Parses one operand. An omitted operand is empty. `isNone` is true for an unquoted NONE. */
-type Operand<T> = (word: string, how: { op: string; encoding: Encoding; isNone: boolean }) => T;
+type Operand<T> = (word: string, context: { op: string; encoding: Encoding; isNone: boolean }) => T;
 
 /** The typed text, or the bytes that it stands for with --hex or --base64. */
 const bytes: Operand<Bytes> = (word, { encoding }) =>
   encoding === 'text' ? word : parseBytes(word, encoding);
-const bytesOrNone: Operand<Bytes | null> = (word, how) => (how.isNone ? null : bytes(word, how));
+const bytesOrNone: Operand<Bytes | null> = (word, context) => (context.isNone ? null : bytes(word, context));
 const int64: Operand<bigint> = (word, { op }) => {
   const number = parseInt64(word);
   if (number === null) throw usage(`${op}: '${word}' is not a 64-bit integer`);
@@ -68,35 +68,36 @@ interface ScriptResult {
 
 const done = (json: JsonFields, text: string, mismatch = ''): ScriptResult => ({ json, text, mismatch });
 
-interface Operation<A = JsonFields> {
+interface OperationDefinition<A = JsonFields> {
   /** The operands as HELP shows them. Those in brackets may be left out. */
-  readonly words: string;
-  readonly about: string;
-  readonly has: { readonly [N in keyof A]: Operand<A[N]> };
-  readonly run: (operands: A, executor: Executor) => Promise<ScriptResult>;
+  readonly syntax: string;
+  readonly summary: string;
+  readonly operands: { readonly [N in keyof A]: Operand<A[N]> };
+  readonly run: (operands: A, executor: ScriptExecutor) => Promise<ScriptResult>;
 }
 
-const operation = <A>(row: Operation<A>): Operation => row as unknown as Operation;
+const operation = <A>(row: OperationDefinition<A>): OperationDefinition =>
+  row as unknown as OperationDefinition;
 
 /** In the order of HELP. */
-export const OPERATIONS = new Map<string, Operation>(
+export const OPERATIONS = new Map<string, OperationDefinition>(
   Object.entries({
     PUT: operation({
-      words: 'key value',
-      about: 'store a value',
-      has: { key: bytes, value: bytes },
-      run: async ({ key, value }, { client, writing }) => {
-        const { revision } = await client.put(key, value, writing);
+      syntax: 'key value',
+      summary: 'store a value',
+      operands: { key: bytes, value: bytes },
+      run: async ({ key, value }, { client, writeOptions }) => {
+        const { revision } = await client.put(key, value, writeOptions);
         return done({ revision }, `revision ${revision}`);
       },
     }),
     GET: operation({
-      words: 'key',
-      about: 'read a value',
-      has: { key: bytes },
+      syntax: 'key',
+      summary: 'read a value',
+      operands: { key: bytes },
       run: async ({ key }, executor) => {
         executor.lastGet = { type: 'none', reason: 'the preceding GET failed' };
-        const value = (await executor.client.get(key, executor.reading))?.value ?? null;
+        const value = (await executor.client.get(key, executor.readOptions))?.value ?? null;
         executor.lastGet = { type: 'read', value };
         return value === null
           ? done({ value }, '(absent)')
@@ -104,11 +105,11 @@ export const OPERATIONS = new Map<string, Operation>(
       },
     }),
     DELETE: operation({
-      words: 'key',
-      about: 'delete a key (also DEL)',
-      has: { key: bytes },
-      run: async ({ key }, { client, writing }) => {
-        const result = await client.delete(key, writing);
+      syntax: 'key',
+      summary: 'delete a key (also DEL)',
+      operands: { key: bytes },
+      run: async ({ key }, { client, writeOptions }) => {
+        const result = await client.delete(key, writeOptions);
         return done(
           { ...result },
           result.deleted === 0 ? 'was absent' : `deleted, revision ${result.revision}`,
@@ -116,11 +117,11 @@ export const OPERATIONS = new Map<string, Operation>(
       },
     }),
     SCAN: operation({
-      words: '[prefix]',
-      about: 'list the keys that begin with prefix, with their values',
-      has: { prefix: bytes },
-      run: async ({ prefix }, { client, reading }) => {
-        const found = await client.list({ prefix, limit: SCAN_ENTRIES_MAX, ...reading });
+      syntax: '[prefix]',
+      summary: 'list the keys that begin with prefix, with their values',
+      operands: { prefix: bytes },
+      run: async ({ prefix }, { client, readOptions }) => {
+        const found = await client.list({ prefix, limit: SCAN_ENTRIES_MAX, ...readOptions });
         const entries = found.map(({ keyBytes, value }) => ({
           ...bytesField('key', keyBytes),
           ...bytesField('value', value),
@@ -130,46 +131,46 @@ export const OPERATIONS = new Map<string, Operation>(
       },
     }),
     CAS: operation({
-      words: 'key old new',
-      about: 'store new if the value is old (NONE: if there is no such key)',
-      has: { key: bytes, old: bytesOrNone, value: bytes },
-      run: async ({ key, old, value }, { client, reading, writing }) => {
+      syntax: 'key old new',
+      summary: 'store new if the value is old (NONE: if there is no such key)',
+      operands: { key: bytes, old: bytesOrNone, value: bytes },
+      run: async ({ key, old, value }, { client, readOptions, writeOptions }) => {
         const condition = old === null ? compare.absent(key) : compare.value(key, '=', old);
         const { revision, succeeded: swapped } = await client
           .txn()
           .if(condition)
           .then(op.put(key, value))
-          .commit(writing);
+          .commit(writeOptions);
         if (swapped) return done({ swapped, revision }, `revision ${revision}`);
         // Read the value for the message; it may have changed by now. The transaction does not return it, because a
         // value may be larger than a transaction result allows.
-        const found = await client.get(key, reading);
-        const mismatch = `${typeof key === 'string' ? key : printable(key)} is not ${shown(old)} but ${shown(found?.value)}`;
+        const found = await client.get(key, readOptions);
+        const mismatch = `${typeof key === 'string' ? key : printable(key)} is not ${quoted(old)} but ${quoted(found?.value)}`;
         return done({ swapped, revision }, `not swapped: ${mismatch}`, mismatch);
       },
     }),
     ADD: operation({
-      words: 'key number',
-      about: 'add to an integer value',
-      has: { key: bytes, delta: int64 },
-      run: async ({ key, delta }, { client, writing }) => {
-        const { revision, value } = await client.add(key, delta, writing);
+      syntax: 'key number',
+      summary: 'add to an integer value',
+      operands: { key: bytes, delta: int64 },
+      run: async ({ key, delta }, { client, writeOptions }) => {
+        const { revision, value } = await client.add(key, delta, writeOptions);
         return done({ revision, value: value.toString() }, `${value}, revision ${revision}`);
       },
     }),
     TXN: operation({
-      words: '{"if":[…],…}',
-      about: 'run a transaction in JSON, which takes the rest of the line',
-      has: { parts: transaction },
-      run: async ({ parts }, { client, writing }) => {
-        const result = await client.transact(parts, writing);
+      syntax: '{"if":[…],…}',
+      summary: 'run a transaction in JSON, which takes the rest of the line',
+      operands: { parts: transaction },
+      run: async ({ parts }, { client, writeOptions }) => {
+        const result = await client.transact(parts, writeOptions);
         return done(txnFields(result), txnText(result));
       },
     }),
     WATCH: operation<{ prefix: Bytes; count: number }>({
-      words: 'prefix [n]',
-      about: 'wait for n events [1] of keys that begin with prefix, since the last WATCH',
-      has: { prefix: bytes, count: (word) => wholeNumber('WATCH', word || '1', 1, WATCH_EVENTS_MAX) },
+      syntax: 'prefix [n]',
+      summary: 'wait for n events [1] of keys that begin with prefix, since the last WATCH',
+      operands: { prefix: bytes, count: (word) => parseInteger('WATCH', word || '1', 1, WATCH_EVENTS_MAX) },
       run: async ({ prefix, count }, executor) => {
         const events = await executor.nextEvents(prefix, count);
         const lines = events.map((event) => `\n  ${event.modRevision}\t${eventText(event)}`);
@@ -180,9 +181,9 @@ export const OPERATIONS = new Map<string, Operation>(
       },
     }),
     EXPECT: operation({
-      words: 'value',
-      about: "check that the last GET found this value; NONE: no key ('NONE' in quotes is a value)",
-      has: { value: bytesOrNone },
+      syntax: 'value',
+      summary: "check that the last GET found this value; NONE: no key ('NONE' in quotes is a value)",
+      operands: { value: bytesOrNone },
       run: async ({ value }, { lastGet }) => {
         const wanted = typedField('value', value ?? 'NONE');
         if (lastGet.type === 'none') return done({ ...wanted, ok: false }, lastGet.reason, lastGet.reason);
@@ -195,7 +196,7 @@ export const OPERATIONS = new Map<string, Operation>(
           typeof value === 'string' && isLast(value.replaceAll('\\n', '\n'))
             ? `; a newline is written $'\\n'`
             : '';
-        const mismatch = `expected ${shown(value)}, found ${shown(last)}${hint}`;
+        const mismatch = `expected ${quoted(value)}, found ${quoted(last)}${hint}`;
         return done(
           { ...wanted, ok: false, ...(last === null ? { found: null } : bytesField('found', last)) },
           mismatch,
@@ -204,10 +205,10 @@ export const OPERATIONS = new Map<string, Operation>(
       },
     }),
     SLEEP: operation<{ ms: number }>({
-      words: 'ms',
-      about: 'wait for this many milliseconds',
-      has: { ms: (word) => wholeNumber('SLEEP', word, 0, SLEEP_MS_MAX) },
-      run: ({ ms }, { reading }) => sleep(ms, done({}, ''), reading),
+      syntax: 'ms',
+      summary: 'wait for this many milliseconds',
+      operands: { ms: (word) => parseInteger('SLEEP', word, 0, SLEEP_MS_MAX) },
+      run: ({ ms }, { readOptions }) => sleep(ms, done({}, ''), readOptions),
     }),
   }),
 );
@@ -237,22 +238,22 @@ export function parseLine(line: string, encoding: Encoding = 'text'): ScriptOper
  * @throws OperationError that describes the problem
  */
 export function parseOperation(
-  [name = '', ...given]: readonly string[],
+  [name = '', ...operandWords]: readonly string[],
   encoding: Encoding = 'text',
   typed: readonly Word[] = [],
 ): ScriptOperation {
   const op = name.toUpperCase().replace(/^DEL$/, 'DELETE');
   const row = OPERATIONS.get(op);
   if (row === undefined) throw new OperationError(`unknown operation '${name}'`);
-  const words = row.words.split(' ');
-  const isFew = given.length < words.filter((word) => !word.startsWith('[')).length;
-  if (isFew || given.length > words.length) {
-    const form = op === 'TXN' ? '{"if":[…],"then":[…],"else":[…]}' : row.words;
-    throw new OperationError(`too ${isFew ? 'few' : 'many'} arguments; usage: ${op} ${form}`);
+  const words = row.syntax.split(' ');
+  const isTooFew = operandWords.length < words.filter((word) => !word.startsWith('[')).length;
+  if (isTooFew || operandWords.length > words.length) {
+    const form = op === 'TXN' ? '{"if":[…],"then":[…],"else":[…]}' : row.syntax;
+    throw new OperationError(`too ${isTooFew ? 'few' : 'many'} arguments; usage: ${op} ${form}`);
   }
   try {
-    const operands = Object.entries(row.has).map(([field, read], index) => {
-      const word = given[index] ?? '';
+    const operands = Object.entries(row.operands).map(([field, read], index) => {
+      const word = operandWords[index] ?? '';
       return [field, read(word, { op, encoding, isNone: word === 'NONE' && !typed[index + 1]?.isQuoted })];
     });
     return { op, ...Object.fromEntries(operands) };
@@ -286,38 +287,38 @@ type LastGet =
   | { readonly type: 'none'; readonly reason: string };
 
 /** Runs one operation at a time, and remembers what the next ones need. */
-export class Executor {
+export class ScriptExecutor {
   lastGet: LastGet = { type: 'none', reason: 'there was no preceding GET' };
   /** The options of the operation in progress. */
-  reading: { readonly signal?: AbortSignal } = {};
+  readOptions: { readonly signal?: AbortSignal } = {};
   /** WATCH has shown or skipped all revisions up to this one. */
-  private watched: number | undefined;
+  private watchedThrough: number | undefined;
 
   /** `timeoutMs` is how long WATCH waits for its events. */
   constructor(
     readonly client: KvdClient,
-    private readonly options: Pick<Context, 'timeoutMs' | 'note'>,
+    private readonly options: Pick<Context, 'timeoutMs' | 'changeOptions'>,
   ) {}
 
-  get writing(): PutOptions {
-    return { ...this.reading, ...this.options.note };
+  get writeOptions(): PutOptions {
+    return { ...this.readOptions, ...this.options.changeOptions };
   }
 
   /** From the first call on, WATCH sees all changes, including those of this executor. */
   async begin(signal?: AbortSignal): Promise<number> {
-    return (this.watched ??= await this.client.revision(defined({ signal })));
+    return (this.watchedThrough ??= await this.client.revision(defined({ signal })));
   }
 
   /** Runs an operation. Only one may run at a time. @throws KvdError when it fails */
   async execute(requested: ScriptOperation, signal?: AbortSignal): Promise<ScriptResult> {
-    this.reading = defined({ signal });
-    const result = await (OPERATIONS.get(requested.op) as Operation).run(requested, this);
+    this.readOptions = defined({ signal });
+    const result = await (OPERATIONS.get(requested.op) as OperationDefinition).run(requested, this);
     return { ...result, json: { ...headOf(requested), ...result.json } };
   }
 
   /** The next WATCH begins after the revision of the last event, so other events of that revision are skipped. */
   async nextEvents(prefix: Bytes, count: number): Promise<WatchEvent[]> {
-    const { signal } = this.reading;
+    const { signal } = this.readOptions;
     const { timeoutMs } = this.options;
     const timeout = AbortSignal.timeout(timeoutMs);
     const events: WatchEvent[] = [];
@@ -333,11 +334,11 @@ export class Executor {
       if (!timeout.aborted || signal?.aborted) throw error;
       throw new KvdError(
         'KVD_TIMEOUT',
-        `${events.length} of ${count} events under ${shown(prefix)} within ${timeoutMs} ms`,
+        `${events.length} of ${count} events under ${quoted(prefix)} within ${timeoutMs} ms`,
       );
     }
     if (signal?.aborted) throw new KvdError('KVD_CLOSED', 'the watch was aborted');
-    this.watched = events.at(-1)?.modRevision ?? after;
+    this.watchedThrough = events.at(-1)?.modRevision ?? after;
     return events;
   }
 }
@@ -348,12 +349,12 @@ function typedField(name: string, typed: Bytes): Readonly<Record<string, string>
 }
 
 /** Formats a value with quotes, because a value may be the word NONE. */
-function shown(value: string | Uint8Array | null | undefined): string {
+function quoted(value: string | Uint8Array | null | undefined): string {
   if (value === null || value === undefined) return 'no value';
   return `'${printable(Buffer.from(value))}'`;
 }
 
 /** The time since `startMs` in ms, rounded to one decimal. */
-export function since(startMs: number): number {
+export function elapsedMs(startMs: number): number {
   return Math.round((performance.now() - startMs) * 10) / 10;
 }

@@ -78,18 +78,18 @@ export function readWords(line: string): Word[] {
 
 /** Reads JSON unchanged. Null when it is not JSON and has no quotes, so that it can be read as a word. */
 function readJson(line: string, start: number): [text: string, next: number] | null {
-  let why = 'something follows it';
+  let reason = 'something follows it';
   try {
     const end = start + (new JsonReader(line.slice(start)).next()?.end ?? 0);
     if (end === line.length || /\s/.test(line.charAt(end))) return [line.slice(start, end), end];
   } catch (error) {
     if (!(error instanceof JsonError)) throw error;
-    ({ why } = error);
+    ({ why: reason } = error);
   }
   const [word = ''] = /^\S+/.exec(line.slice(start)) ?? [];
   if (!/["'\u2018-\u201f]/.test(word)) return null;
   throw new WordsError(
-    `the text from column ${start + 1} on is not JSON: ${why}. Put any other text between ' and '`,
+    `the text from column ${start + 1} on is not JSON: ${reason}. Put any other text between ' and '`,
   );
 }
 
@@ -118,10 +118,10 @@ function readWord(line: string, start: number): [text: string, next: number] {
 /** Reads what is between $' and '. `start` is its index in the line. */
 function unescaped(text: string, start: number): string {
   return text.replace(/\\([^])/g, (_, c: string, offset: number) => {
-    const meant = ESCAPES[c];
-    if (meant === undefined)
+    const character = ESCAPES[c];
+    if (character === undefined)
       throw new WordsError(`\\${c} in column ${start + offset + 1} is not one of \\n \\r \\t \\\\ \\' \\"`);
-    return meant;
+    return character;
   });
 }
 

@@ -8,10 +8,10 @@
  */
 import { rm } from 'node:fs/promises';
 import type { Slot } from '@kvd/paxos';
-import { reasonOf } from '@kvd/protocol';
+import { fsErrorReason } from '@kvd/protocol';
 import {
   ArchiveDirectory,
-  blocksOf,
+  readSegmentBlocks,
   type DecodedLogItem,
   encodeLogItem,
   SegmentBuilder,
@@ -23,33 +23,33 @@ import type { Fields } from '../log/fields.js';
 import { readLog } from '../storage/read-log.js';
 import { type Clock, every, type Timer } from '../time/clock.js';
 import type { LogReaders } from './log-readers.js';
-import { type LogSource, originOf } from './log-source.js';
+import { type LogSource, encodeOriginBlock } from './log-source.js';
 
 /** The size limit of the spool. It also never uses more disk space than it leaves free. */
 const BYTES_MAX = 1024 * 1024 * 1024;
 const PART_BYTES = 4 * 1024 * 1024;
 const PAGE_BYTES = 256 * 1024;
 /** A reader that still lacks slots chosen this long ago is considered offline or too slow. */
-const BEHIND_MS = 45_000;
+const READER_LAG_MS_MAX = 45_000;
 /**
  * So is a reader that lags by this multiple of the slots that the log retains for other replicas. For readers, the log
  * retains ten times that number of slots.
  */
-const BEHIND_TIMES = 5;
+const READER_LAG_FACTOR = 5;
 const FREE_BYTES_MIN = 256 * 1024 * 1024;
 const POLL_MS = 1_000;
 /** The delay before the next attempt after the disk was full or failed. */
-const PAUSE_MS = 60_000;
+const RETRY_DELAY_MS = 60_000;
 
 interface ArchiveSpoolPorts extends LogSource {
   /** A witness stays at slot 0 forever and spools nothing. */
   readonly state: Pick<KvState, 'durable'>;
-  readonly readers: Pick<LogReaders, 'firstFrom'>;
+  readonly readers: Pick<LogReaders, 'firstNeededFrom'>;
   readonly snapshotSlots: number;
   readonly freeBytes: () => number;
   readonly clock: Clock;
   readonly nowMs: () => number;
-  readonly tell: (event: string, fields: Fields) => void;
+  readonly logEvent: (event: string, fields: Fields) => void;
 }
 
 interface SpoolPart extends SegmentName {
@@ -58,44 +58,44 @@ interface SpoolPart extends SegmentName {
 
 export class ArchiveSpool {
   readonly #ports: ArchiveSpoolPorts;
-  readonly #folder: ArchiveDirectory;
+  readonly #directory: ArchiveDirectory;
   /** In ascending order, without gaps. */
   #parts: SpoolPart[] = [];
   /** The next part, being built in memory. Null while the spool is inactive. */
-  #next: SegmentBuilder | null = null;
+  #openSegment: SegmentBuilder | null = null;
   /** The next slot to add to that part. */
   #nextSlot: Slot = 0;
-  /** Samples of the log position over the last BEHIND_MS. */
-  readonly #marks: { readonly slot: Slot; readonly atMs: number }[] = [];
-  #notBeforeMs = 0;
+  /** Samples of the log position over the last READER_LAG_MS_MAX. */
+  readonly #positionSamples: { readonly slot: Slot; readonly atMs: number }[] = [];
+  #retryAtMs = 0;
   #timer: Timer | null = null;
-  #work: Promise<void> = Promise.resolve();
+  #currentPoll: Promise<void> = Promise.resolve();
   #isStopped = false;
 
   constructor(path: string, ports: ArchiveSpoolPorts) {
     this.#ports = ports;
-    this.#folder = new ArchiveDirectory(path);
+    this.#directory = new ArchiveDirectory(path);
   }
 
   /** The first slot in the spool files, or Infinity if there are none. */
-  get first(): Slot {
+  get firstSpooledSlot(): Slot {
     return this.#parts[0]?.first ?? Number.POSITIVE_INFINITY;
   }
 
   /** The first slot that the log must retain. */
   get logNeededFrom(): Slot {
-    if (this.#next === null) return this.#neededFrom;
-    return this.#next.isEmpty ? this.#nextSlot : this.#next.first;
+    if (this.#openSegment === null) return this.#neededFrom;
+    return this.#openSegment.isEmpty ? this.#nextSlot : this.#openSegment.first;
   }
 
   /** The first slot that a reader still needs. A reader that needs slots that are gone takes a new base snapshot. */
   get #neededFrom(): Slot {
-    const { readers, held } = this.#ports;
-    return readers.firstFrom(Math.min(this.first, held().cutThrough + 1));
+    const { readers, storedSlots } = this.#ports;
+    return readers.firstNeededFrom(Math.min(this.firstSpooledSlot, storedSlots().cutThrough + 1));
   }
 
   has(slot: Slot): boolean {
-    return this.first <= slot && slot <= (this.#parts.at(-1)?.last ?? 0);
+    return this.firstSpooledSlot <= slot && slot <= (this.#parts.at(-1)?.last ?? 0);
   }
 
   /** Yields the items of the file that contains `slot`, starting at that slot. */
@@ -103,7 +103,7 @@ export class ArchiveSpool {
     const part = this.#parts.find(({ first, last }) => first <= slot && slot <= last);
     if (part === undefined) return;
     try {
-      for await (const read of blocksOf(this.#folder, part)) {
+      for await (const read of readSegmentBlocks(this.#directory, part)) {
         const { item } = read;
         if (item.type === 'origin') {
           const origin = { ...item, firstSlot: slot };
@@ -112,29 +112,30 @@ export class ArchiveSpool {
       }
     } catch (error) {
       // The reader has to get these slots elsewhere. A file that was deleted was not needed by any reader.
-      if (error instanceof ArchiveError) await this.#end(reasonOf(error));
+      if (error instanceof ArchiveError) await this.#deactivate(fsErrorReason(error));
     }
   }
 
   /** Resumes the spool that an earlier process left, and then checks for work once a second. */
   async start(): Promise<void> {
-    await this.#open();
-    if (!this.#isStopped) this.#timer = every(this.#ports.clock, POLL_MS, () => (this.#work = this.#poll()));
+    await this.#resume();
+    if (!this.#isStopped)
+      this.#timer = every(this.#ports.clock, POLL_MS, () => (this.#currentPoll = this.#poll()));
   }
 
   async stop(): Promise<void> {
     this.#isStopped = true;
     this.#timer?.cancel();
-    await this.#work;
+    await this.#currentPoll;
   }
 
-  async #open(): Promise<void> {
-    const { status, held } = this.#ports;
+  async #resume(): Promise<void> {
+    const { status, storedSlots } = this.#ports;
     try {
-      const isOurs = (await this.#folder.clusterId()) === status().clusterId;
-      await this.#folder.tidy();
-      for (const part of isOurs ? (await this.#folder.list()).parts : [])
-        this.#parts.push({ ...part, bytes: await this.#folder.size(part.name) });
+      const isSameCluster = (await this.#directory.clusterId()) === status().clusterId;
+      await this.#directory.removeUnfinished();
+      for (const part of isSameCluster ? (await this.#directory.list()).segments : [])
+        this.#parts.push({ ...part, bytes: await this.#directory.size(part.name) });
     } catch {
       // There is no spool, or it cannot be read.
       this.#parts = [];
@@ -143,99 +144,100 @@ export class ArchiveSpool {
     const isContiguous = this.#parts.every(
       ({ first }, i) => first === (this.#parts[i - 1]?.last ?? first - 1) + 1,
     );
-    if (this.#parts.length > 0 && isContiguous && next > held().cutThrough) this.#begin(next);
-    else await this.#drop();
+    if (this.#parts.length > 0 && isContiguous && next > storedSlots().cutThrough) this.#activate(next);
+    else await this.#deleteFiles();
   }
 
   async #poll(): Promise<void> {
-    const { held, tell, freeBytes, nowMs } = this.#ports;
-    this.#mark();
+    const { storedSlots, logEvent, freeBytes, nowMs } = this.#ports;
+    this.#samplePosition();
     const from = this.#neededFrom;
     const isBehind = this.#isBehind(from);
-    const { cutThrough } = held();
+    const { cutThrough } = storedSlots();
     try {
-      if (this.#next === null) {
-        if (!isBehind || freeBytes() < FREE_BYTES_MIN || nowMs() < this.#notBeforeMs) return;
-        await this.#folder.create();
-        await this.#folder.found(this.#ports.status().clusterId);
-        this.#begin(from);
-        tell('log-kept', { from });
+      if (this.#openSegment === null) {
+        if (!isBehind || freeBytes() < FREE_BYTES_MIN || nowMs() < this.#retryAtMs) return;
+        await this.#directory.create();
+        await this.#directory.initialize(this.#ports.status().clusterId);
+        this.#activate(from);
+        logEvent('log-kept', { from });
       }
-      if (!isBehind && from > cutThrough) return await this.#end('no reader needs it anymore');
-      if (this.#nextSlot <= cutThrough) return await this.#end('this replica installed a snapshot');
-      await this.#forgetBefore(from);
+      if (!isBehind && from > cutThrough) return await this.#deactivate('no reader needs it anymore');
+      if (this.#nextSlot <= cutThrough) return await this.#deactivate('this replica installed a snapshot');
+      await this.#deleteBefore(from);
       const bytes = this.#parts.reduce((sum, part) => sum + part.bytes, 0);
       if (bytes > Math.min(BYTES_MAX, freeBytes()))
-        return await this.#end(`it exceeds its size limit (${bytes} bytes)`);
+        return await this.#deactivate(`it exceeds its size limit (${bytes} bytes)`);
       if (isBehind) await this.#spoolNewEntries();
     } catch (error) {
-      await this.#end(reasonOf(error));
+      await this.#deactivate(fsErrorReason(error));
     }
   }
 
-  #begin(slot: Slot): void {
-    this.#next = new SegmentBuilder(originOf(this.#ports, slot));
+  #activate(slot: Slot): void {
+    this.#openSegment = new SegmentBuilder(encodeOriginBlock(this.#ports, slot));
     this.#nextSlot = slot;
   }
 
-  async #end(reason: string): Promise<void> {
-    await this.#drop();
-    this.#notBeforeMs = this.#ports.nowMs() + PAUSE_MS;
-    this.#ports.tell('log-kept-no-more', { reason });
+  async #deactivate(reason: string): Promise<void> {
+    await this.#deleteFiles();
+    this.#retryAtMs = this.#ports.nowMs() + RETRY_DELAY_MS;
+    this.#ports.logEvent('log-kept-no-more', { reason });
   }
 
-  async #drop(): Promise<void> {
-    this.#next = null;
+  async #deleteFiles(): Promise<void> {
+    this.#openSegment = null;
     this.#parts = [];
-    await rm(this.#folder.path, { recursive: true, force: true }).catch(() => undefined);
+    await rm(this.#directory.path, { recursive: true, force: true }).catch(() => undefined);
   }
 
   /** Copies new log entries to the spool. */
   async #spoolNewEntries(): Promise<void> {
-    const { state, log, held, status, snapshotSlots } = this.#ports;
+    const { state, log, storedSlots, status, snapshotSlots } = this.#ports;
     const { slot, revision, stateHash } = state.durable;
-    const through = Math.min(slot, held().chosenThrough);
-    while (this.#next !== null && this.#nextSlot <= through && !this.#isStopped) {
+    const through = Math.min(slot, storedSlots().chosenThrough);
+    while (this.#openSegment !== null && this.#nextSlot <= through && !this.#isStopped) {
       const entries = await readLog(log, this.#nextSlot, through, PAGE_BYTES).catch(() => []);
       // The log has failed or is being reloaded.
       if (entries[0]?.slot !== this.#nextSlot) return;
       for (const entry of entries) {
         const item = { type: 'entry', ...entry } as const;
-        this.#next.add({ item, bytes: encodeLogItem(item) });
+        this.#openSegment.add({ item, bytes: encodeLogItem(item) });
       }
       this.#nextSlot += entries.length;
       // Record the state hash only when the replica is ready: an untrusted state would look like corruption.
       if (this.#nextSlot > slot && status().ready) {
         const item = { type: 'state', slot, revision, stateHash } as const;
-        this.#next.add({ item, bytes: encodeLogItem(item) });
+        this.#openSegment.add({ item, bytes: encodeLogItem(item) });
       }
-      const { first, last, bytes } = this.#next;
+      const { first, last, bytes } = this.#openSegment;
       if (bytes < PART_BYTES && last - first < snapshotSlots) continue;
-      const part = await this.#next.write(this.#folder, 0);
-      this.#next = this.#next.next();
+      const part = await this.#openSegment.write(this.#directory, 0);
+      this.#openSegment = this.#openSegment.next();
       this.#parts.push({ ...part, bytes });
     }
   }
 
-  async #forgetBefore(slot: Slot): Promise<void> {
+  async #deleteBefore(slot: Slot): Promise<void> {
     const read = this.#parts.filter(({ last }) => last < slot);
     if (read.length === 0) return;
     this.#parts = this.#parts.slice(read.length);
-    await this.#folder.remove(read.map(({ name }) => name));
+    await this.#directory.remove(read.map(({ name }) => name));
   }
 
   /** Records the current end of the log with a timestamp. */
-  #mark(): void {
-    const marks = this.#marks;
+  #samplePosition(): void {
+    const samples = this.#positionSamples;
     const atMs = this.#ports.nowMs();
-    marks.push({ slot: this.#ports.state.durable.slot, atMs });
-    while (atMs - (marks[1]?.atMs ?? atMs) >= BEHIND_MS) marks.shift();
+    samples.push({ slot: this.#ports.state.durable.slot, atMs });
+    while (atMs - (samples[1]?.atMs ?? atMs) >= READER_LAG_MS_MAX) samples.shift();
   }
 
   #isBehind(from: Slot): boolean {
     const { nowMs, state, snapshotSlots } = this.#ports;
-    const [oldest] = this.#marks;
-    const lacksOld = oldest !== undefined && nowMs() - oldest.atMs >= BEHIND_MS && from <= oldest.slot;
-    return lacksOld || state.durable.slot - from > BEHIND_TIMES * snapshotSlots;
+    const [oldest] = this.#positionSamples;
+    const lacksOldSlots =
+      oldest !== undefined && nowMs() - oldest.atMs >= READER_LAG_MS_MAX && from <= oldest.slot;
+    return lacksOldSlots || state.durable.slot - from > READER_LAG_FACTOR * snapshotSlots;
   }
 }

@@ -4,7 +4,7 @@ import { rename, writeFile } from 'node:fs/promises';
 import { type Clock, every, type Timer } from '../time/clock.js';
 import type { LogReaders, ReaderReport } from './log-readers.js';
 
-const WRITE_MS = 5_000;
+const WRITE_INTERVAL_MS = 5_000;
 
 interface ReadersFile {
   readonly wallMs: number;
@@ -15,23 +15,23 @@ interface ReadersFile {
  * Persists the readers across restarts: loads their file, and then keeps it up to date. The file may be stale, in which
  * case more of the log is retained.
  */
-export function persistLogReaders(known: LogReaders, path: string, clock: Clock): Timer {
+export function persistLogReaders(logReaders: LogReaders, path: string, clock: Clock): Timer {
   try {
     const { wallMs, readers } = JSON.parse(readFileSync(path, 'utf8')) as ReadersFile;
     const sinceMs = Math.max(0, Date.now() - wallMs);
-    known.hear(readers.map((reader) => ({ ...reader, agoMs: reader.agoMs + sinceMs })));
+    logReaders.merge(readers.map((reader) => ({ ...reader, agoMs: reader.agoMs + sinceMs })));
   } catch {
     // The file is missing or truncated. The other replicas will report the readers.
   }
   let written = '[]';
-  return every(clock, WRITE_MS, async () => {
-    const readers = known.report();
-    const places = JSON.stringify(readers.map(({ name, from }) => [name, from]));
-    if (places === written) return;
+  return every(clock, WRITE_INTERVAL_MS, async () => {
+    const readers = logReaders.report();
+    const positions = JSON.stringify(readers.map(({ name, from }) => [name, from]));
+    if (positions === written) return;
     try {
       await writeFile(`${path}.new`, JSON.stringify({ wallMs: Date.now(), readers } satisfies ReadersFile));
       await rename(`${path}.new`, path);
-      written = places;
+      written = positions;
     } catch {
       // The disk is full or has failed. The other replicas will report the readers.
     }

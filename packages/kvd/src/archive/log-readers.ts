@@ -25,18 +25,18 @@ export class LogReaders {
   constructor(private readonly nowMs: () => number) {}
 
   /** The first slot at or after `slot` that some reader still needs, or Infinity if there is none. */
-  firstFrom(slot: Slot): Slot {
+  firstNeededFrom(slot: Slot): Slot {
     return Math.min(...this.report().flatMap(({ from }) => (from >= slot ? [from] : [])));
   }
 
   /** The first slot that the named reader needs, or Infinity if the reader is unknown. */
-  placeOf(name: string): Slot {
+  positionOf(name: string): Slot {
     return this.#positions.get(name)?.from ?? Number.POSITIVE_INFINITY;
   }
 
   /** Records that a connected reader has everything before the slot. */
-  isAt(name: string, from: Slot): void {
-    this.hear([{ name, from, agoMs: 0 }]);
+  setPosition(name: string, from: Slot): void {
+    this.merge([{ name, from, agoMs: 0 }]);
   }
 
   report(): readonly ReaderReport[] {
@@ -46,7 +46,7 @@ export class LogReaders {
     return [...this.#positions].map(([name, { from, atMs }]) => ({ name, from, agoMs: nowMs - atMs }));
   }
 
-  hear(reports: readonly ReaderReport[]): void {
+  merge(reports: readonly ReaderReport[]): void {
     const nowMs = this.nowMs();
     for (const { name, from, agoMs } of reports) {
       const atMs = nowMs - agoMs;

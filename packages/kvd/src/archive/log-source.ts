@@ -7,13 +7,13 @@ import type { LogStore, ReplicaStatus } from '@kvd/replica';
 export interface LogSource {
   readonly log: Pick<LogStore, 'read'>;
   /** The range of slots that the on-disk log holds and knows to be chosen. */
-  readonly held: () => { readonly cutThrough: Slot; readonly chosenThrough: Slot };
+  readonly storedSlots: () => { readonly cutThrough: Slot; readonly chosenThrough: Slot };
   readonly status: () => Pick<ReplicaStatus, 'id' | 'clusterId' | 'ready'>;
   readonly version: string;
 }
 
 /** Encodes the header block that identifies the cluster and replica whose log follows. */
-export function originOf({ status, version }: LogSource, firstSlot: Slot): Buffer {
+export function encodeOriginBlock({ status, version }: LogSource, firstSlot: Slot): Buffer {
   const { clusterId, id: replicaId } = status();
   return encodeLogItem({ type: 'origin', clusterId, replicaId, version, firstSlot });
 }

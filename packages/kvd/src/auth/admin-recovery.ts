@@ -6,26 +6,26 @@ import { readFile, writeFile } from 'node:fs/promises';
 import path from 'node:path';
 import {
   NO_ORIGIN,
-  OWNER_REQUEST_FILE,
-  type OwnerRequest,
-  type OwnerResponse,
+  ADMIN_RECOVERY_FILE,
+  type AdminRecoveryRequest,
+  type AdminRecoveryResponse,
   type Response,
 } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
 import * as v from 'valibot';
 import type { Requester } from '../requests/requester.js';
 import { every, systemClock, type Timer } from '../time/clock.js';
-import { onlyOnce, WHO_AM_I } from './auth-requests.js';
+import { idempotentWrite, WHO_AM_I } from './auth-requests.js';
 
 const POLL_MS = 1_000;
 
-const REQUEST: v.GenericSchema<OwnerRequest> = v.object({
+const REQUEST: v.GenericSchema<AdminRecoveryRequest> = v.object({
   id: v.pipe(v.string(), v.regex(/^[0-9a-f]{32}$/)),
 });
 
 /** Starts polling for requests. The requester has the replica's own permissions. */
 export function watchAdminRecovery(dataDirectory: string, requester: Requester, trace: Trace): Timer {
-  const file = path.join(dataDirectory, OWNER_REQUEST_FILE);
+  const file = path.join(dataDirectory, ADMIN_RECOVERY_FILE);
   return every(systemClock, POLL_MS, async () => {
     try {
       const request = v.parse(REQUEST, JSON.parse(await readFile(file, 'utf8')));
@@ -33,7 +33,7 @@ export function watchAdminRecovery(dataDirectory: string, requester: Requester, 
       if (outcome.type === 'pending') return;
       const refused = outcome.type === 'refused' ? outcome.reason : '';
       trace.event('warn', 'admin-token-recovered', { refused });
-      await writeFile(file, JSON.stringify({ refused } satisfies OwnerResponse));
+      await writeFile(file, JSON.stringify({ refused } satisfies AdminRecoveryResponse));
     } catch {
       // There is no request, or kvctl is writing it.
     }
@@ -46,13 +46,13 @@ type Outcome =
   | { readonly type: 'refused'; readonly reason: string }
   | { readonly type: 'pending' };
 
-async function recoverAdminToken({ id }: OwnerRequest, requester: Requester): Promise<Outcome> {
+async function recoverAdminToken({ id }: AdminRecoveryRequest, requester: Requester): Promise<Outcome> {
   const current = await requester.request(WHO_AM_I);
   if (current.type !== 'auth') return outcomeOf(current);
   if (!current.report.enabled)
     return { type: 'refused', reason: 'authentication is disabled, so no token is needed' };
   const enable = { type: 'auth-enable', origin: NO_ORIGIN, name: 'admin', token: id } as const;
-  return outcomeOf(await requester.request(onlyOnce(Buffer.from(`recover ${id}`), enable)));
+  return outcomeOf(await requester.request(idempotentWrite(Buffer.from(`recover ${id}`), enable)));
 }
 
 function outcomeOf(response: Response): Outcome {

@@ -12,7 +12,7 @@ export const WHO_AM_I = {
 } as const;
 
 /** Builds an idempotent write of the replica itself, which is executed once however often it is sent. */
-export function onlyOnce(idempotencyKey: Uint8Array, change: Command): MutateRequest {
-  const command = encodeCommand({ type: 'keyed', idempotencyKey, command: encodeCommand(change) });
+export function idempotentWrite(idempotencyKey: Uint8Array, mutation: Command): MutateRequest {
+  const command = encodeCommand({ type: 'keyed', idempotencyKey, command: encodeCommand(mutation) });
   return { type: 'mutate', timeoutMs: TIMEOUT_MS, command };
 }

@@ -19,7 +19,7 @@ import {
   type TokenId,
 } from '@kvd/protocol';
 import { CapacityLimiter } from '../flow-control/capacity-limiter.js';
-import { within } from '../time/timeout.js';
+import { withTimeout } from '../time/timeout.js';
 
 interface AuthorizerPorts {
   readonly isWitness: boolean;
@@ -27,13 +27,13 @@ interface AuthorizerPorts {
   readonly hasTls: boolean;
   readonly hasLeader: () => boolean;
   /** Authorizes against this replica's state. */
-  readonly refusalOf: (needs: readonly RequiredPermission[], token: TokenId) => Refusal | null;
+  readonly refusalOf: (requiredPermissions: readonly RequiredPermission[], token: TokenId) => Refusal | null;
   /** Whether this replica's state was empty at startup. */
-  readonly isNew: boolean;
+  readonly startedEmpty: boolean;
   /** Whether the replica is stuck on an apply failure. Default: false. */
   readonly isStuck?: () => boolean;
   /** Sends the leader an `auth` request with the token and the given timeout. */
-  readonly ask: (token: TokenId, timeoutMs: number) => Promise<Response>;
+  readonly queryLeader: (token: TokenId, timeoutMs: number) => Promise<Response>;
 }
 
 interface CachedReport {
@@ -48,25 +48,25 @@ const CACHE_TTL_MS = 1_000;
  * would otherwise be allowed.
  */
 const LEADER_TIMEOUT_MS = 1_000;
-const CONFIRMATION_MS = 200;
+const CONFIRMATION_TIMEOUT_MS = 200;
 /**
  * The timeout while nothing is known yet. The leader does not respond to a replica that is not yet a member, and kvctl
  * waits one second for the status of such a replica.
  */
-const FIRST_LEADER_MS = 400;
+const FIRST_LEADER_TIMEOUT_MS = 400;
 const CACHE_MAX = 1_000;
 /**
  * The limit on in-flight queries to the leader, applied separately to tokens known here to be valid and to all others.
  * Unauthenticated clients can present any number of tokens.
  */
 const QUERIES_MAX = 256;
-const TOO_MANY: Refusal = {
+const TOO_MANY_QUERIES: Refusal = {
   code: 'KVD_UNAVAILABLE',
   message: 'too many authentication checks are in progress; try again',
 };
-const NO_OWNERS = { ofSession: () => undefined, ofLease: () => undefined, keysOfLease: () => [] };
+const NO_OWNERS = { sessionOwner: () => undefined, leaseOwner: () => undefined, keysOfLease: () => [] };
 const ANONYMOUS_REPORT: AuthReport = { enabled: true, name: '', admin: false, tokens: [] };
-const NOT_KNOWN: Refusal = {
+const AUTH_STATE_UNKNOWN: Refusal = {
   code: 'KVD_UNAVAILABLE',
   message: 'cannot determine whether a token is required: this replica has not reached a leader yet',
 };
@@ -97,16 +97,16 @@ export class Authorizer {
 
   constructor(ports: AuthorizerPorts) {
     this.#ports = ports;
-    this.#lacksAuthState = ports.isWitness || (ports.isNew && ports.hasTls);
+    this.#lacksAuthState = ports.isWitness || (ports.startedEmpty && ports.hasTls);
   }
 
   /** Whether a witness knows that authentication is enabled. */
-  get isOn(): boolean {
+  get isAuthEnabled(): boolean {
     return this.#isAuthEnabled === true;
   }
 
   /** Makes a witness find out whether authentication is enabled while there still is a leader. */
-  learn(): void {
+  refreshAuthEnabled(): void {
     if (this.#ports.isWitness) void this.refusalOf(ADMIN, NO_TOKEN);
   }
 
@@ -114,52 +114,70 @@ export class Authorizer {
    * Returns why the token lacks these permissions. Null, returned directly or through the promise, means that it is
    * authorized.
    */
-  refusalOf(needs: readonly RequiredPermission[], token: TokenId): Promise<Refusal | null> | null {
-    if (needs.length === 0) return null;
+  refusalOf(
+    requiredPermissions: readonly RequiredPermission[],
+    token: TokenId,
+  ): Promise<Refusal | null> | null {
+    if (requiredPermissions.length === 0) return null;
     const { refusalOf: authorizeLocally } = this.#ports;
     // A stuck cluster has no leader to consult. The local state then applies, as it would after a restart.
     if (this.#lacksAuthState && this.#ports.isStuck?.() !== true)
-      return this.#checkWithLeader(needs, token, () => this.#authorizeFromCache(needs, token));
-    const here = authorizeLocally(needs, token);
-    return here === null && !needsAdmin(needs) ? null : this.#checkWithLeader(needs, token, () => here);
+      return this.#checkWithLeader(requiredPermissions, token, () =>
+        this.#authorizeFromCache(requiredPermissions, token),
+      );
+    const localRefusal = authorizeLocally(requiredPermissions, token);
+    return localRefusal === null && !requiresAdmin(requiredPermissions)
+      ? null
+      : this.#checkWithLeader(requiredPermissions, token, () => localRefusal);
   }
 
   async #checkWithLeader(
-    needs: readonly RequiredPermission[],
+    requiredPermissions: readonly RequiredPermission[],
     token: TokenId,
-    otherwise: () => Refusal | null,
+    fallback: () => Refusal | null,
   ): Promise<Refusal | null> {
-    const now = otherwise();
+    const fallbackRefusal = fallback();
     // Both this replica and, recently, the leader have rejected clients without a token, so do not query it again yet.
-    if (now !== null && token === NO_TOKEN && isFresh(this.#anonymous) && this.#anonymous.report.enabled)
-      return now;
-    if (isFresh(this.#cache.get(token))) return now;
+    if (
+      fallbackRefusal !== null &&
+      token === NO_TOKEN &&
+      isFresh(this.#anonymous) &&
+      this.#anonymous.report.enabled
+    )
+      return fallbackRefusal;
+    if (isFresh(this.#cache.get(token))) return fallbackRefusal;
     // Without a leader, decide locally, unless nothing is known yet: a cluster that has just started will have its
     // first leader in a moment.
-    if (!this.#ports.hasLeader() && now !== NOT_KNOWN) return now;
-    const isKnown = this.#isKnown(token);
-    const mayAsk = isKnown ? this.#validTokenQueries.hasRoom(token) : this.#otherQueries < QUERIES_MAX;
-    if (!mayAsk) return now ?? TOO_MANY;
-    const onAnswer = isKnown ? this.#validTokenQueries.take(token) : this.#countOther();
+    if (!this.#ports.hasLeader() && fallbackRefusal !== AUTH_STATE_UNKNOWN) return fallbackRefusal;
+    const isValidToken = this.#isValidToken(token);
+    const hasCapacity = isValidToken
+      ? this.#validTokenQueries.hasCapacity(token)
+      : this.#otherQueries < QUERIES_MAX;
+    if (!hasCapacity) return fallbackRefusal ?? TOO_MANY_QUERIES;
+    const release = isValidToken ? this.#validTokenQueries.acquire(token) : this.#acquireOtherQuery();
     // Operators turn off chaos while leaders are failing, and should not have to wait long.
     const timeoutMs =
-      now === null ? CONFIRMATION_MS : now === NOT_KNOWN ? FIRST_LEADER_MS : LEADER_TIMEOUT_MS;
-    const response = await within(timeoutMs, this.#ports.ask(token, timeoutMs)).finally(onAnswer);
+      fallbackRefusal === null
+        ? CONFIRMATION_TIMEOUT_MS
+        : fallbackRefusal === AUTH_STATE_UNKNOWN
+          ? FIRST_LEADER_TIMEOUT_MS
+          : LEADER_TIMEOUT_MS;
+    const response = await withTimeout(timeoutMs, this.#ports.queryLeader(token, timeoutMs)).finally(release);
     // Authentication cannot be enabled while some member does not support tokens.
     if (response?.type === 'error' && response.code === 'KVD_LEVEL_TOO_LOW') return null;
-    if (response?.type !== 'auth') return otherwise();
+    if (response?.type !== 'auth') return fallback();
     this.#cacheReport(token, response.report);
-    return authorize(needs, response.report);
+    return authorize(requiredPermissions, response.report);
   }
 
   /** Whether the token is valid, as far as this replica knows. */
-  #isKnown(token: TokenId): boolean {
+  #isValidToken(token: TokenId): boolean {
     if (token === NO_TOKEN) return false;
     if (this.#lacksAuthState) return (this.#cache.get(token)?.report.name ?? '') !== '';
     return this.#ports.refusalOf(ANY_TOKEN, token) === null;
   }
 
-  #countOther(): () => void {
+  #acquireOtherQuery(): () => void {
     this.#otherQueries += 1;
     return () => (this.#otherQueries -= 1);
   }
@@ -184,11 +202,12 @@ export class Authorizer {
   }
 
   /** Authorizes from the leader's last response. With TLS, nothing is allowed before the first response. */
-  #authorizeFromCache(needs: readonly RequiredPermission[], token: TokenId): Refusal | null {
+  #authorizeFromCache(requiredPermissions: readonly RequiredPermission[], token: TokenId): Refusal | null {
     const cached = this.#cache.get(token);
-    if (cached !== undefined) return authorize(needs, cached.report);
-    if (this.#isAuthEnabled === null) return this.#ports.hasTls || needsAdmin(needs) ? NOT_KNOWN : null;
-    return this.#isAuthEnabled ? authorize(needs, ANONYMOUS_REPORT) : null;
+    if (cached !== undefined) return authorize(requiredPermissions, cached.report);
+    if (this.#isAuthEnabled === null)
+      return this.#ports.hasTls || requiresAdmin(requiredPermissions) ? AUTH_STATE_UNKNOWN : null;
+    return this.#isAuthEnabled ? authorize(requiredPermissions, ANONYMOUS_REPORT) : null;
   }
 }
 
@@ -196,20 +215,20 @@ function isFresh(cached: CachedReport | null | undefined): cached is CachedRepor
   return cached !== null && cached !== undefined && performance.now() - cached.atMs < CACHE_TTL_MS;
 }
 
-function needsAdmin(needs: readonly RequiredPermission[]): boolean {
-  return needs.some(({ type }) => type === 'admin' || type === 'backup');
+function requiresAdmin(requiredPermissions: readonly RequiredPermission[]): boolean {
+  return requiredPermissions.some(({ type }) => type === 'admin' || type === 'backup');
 }
 
 function authorize(
-  needs: readonly RequiredPermission[],
-  { enabled, name, admin, tokens, roles: all = [] }: AuthReport,
+  requiredPermissions: readonly RequiredPermission[],
+  { enabled, name, admin, tokens, roles: allRoles = [] }: AuthReport,
 ): Refusal | null {
   if (!enabled) return null;
-  const own = tokens.find((token) => token.name === name);
-  const { roles = [], ranges = [] } = own?.more ?? {};
-  const rights = { admin, grants: own?.rights.grants ?? [] };
-  const ofRoles = all.flatMap((role) => (roles.includes(role.name) ? role.ranges : []));
+  const ownToken = tokens.find((token) => token.name === name);
+  const { roles = [], ranges = [] } = ownToken?.more ?? {};
+  const rights = { admin, grants: ownToken?.rights.grants ?? [] };
+  const roleRanges = allRoles.flatMap((role) => (roles.includes(role.name) ? role.ranges : []));
   const principal =
-    name === '' && !admin ? null : principalOf({ name, rights, roles, ranges: [...ranges, ...ofRoles] });
-  return refusalOf(needs, principal, NO_OWNERS);
+    name === '' && !admin ? null : principalOf({ name, rights, roles, ranges: [...ranges, ...roleRanges] });
+  return refusalOf(requiredPermissions, principal, NO_OWNERS);
 }

@@ -1,11 +1,11 @@
 /** A size limit for the caches of logins and passwords. */
 
-const REMEMBERED_MAX = 10_000;
+const ENTRIES_MAX = 10_000;
 
 /** Inserts into a bounded map that unauthenticated clients can fill. Evicts the oldest entry when the map is full. */
-export function remember<Key, Value>(map: Map<Key, Value>, key: Key, value: Value): void {
+export function setBounded<Key, Value>(map: Map<Key, Value>, key: Key, value: Value): void {
   map.delete(key);
   map.set(key, value);
   const [oldest] = map.keys();
-  if (map.size > REMEMBERED_MAX && oldest !== undefined) map.delete(oldest);
+  if (map.size > ENTRIES_MAX && oldest !== undefined) map.delete(oldest);
 }

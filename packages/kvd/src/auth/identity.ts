@@ -7,7 +7,7 @@ import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { isLoopback } from '../network/loopback.js';
-import { clientIn } from '../tls/credentials.js';
+import { clientNameOf } from '../tls/credentials.js';
 
 /** The identity established by the certificate of a connection. */
 interface ConnectionIdentity {
@@ -21,8 +21,8 @@ const identities = new WeakMap<TLSSocket, ConnectionIdentity>();
 
 /** A token in the header takes precedence over the name in the certificate. */
 export function tokenOf({ headers, socket }: IncomingMessage): TokenId {
-  const shown = bearerOf(headers.authorization);
-  return shown === NO_TOKEN ? identityOf(socket).token : shown;
+  const presented = bearerOf(headers.authorization);
+  return presented === NO_TOKEN ? identityOf(socket).token : presented;
 }
 
 /**
@@ -51,7 +51,7 @@ function identityOf(socket: Socket): ConnectionIdentity {
 function readIdentity(socket: TLSSocket): ConnectionIdentity {
   const certificate = socket.authorized ? socket.getPeerX509Certificate() : undefined;
   if (certificate === undefined) return ANONYMOUS;
-  const client = clientIn(certificate);
+  const client = clientNameOf(certificate);
   return {
     token: client === null ? NO_TOKEN : datedCertificateIdOf(client, Date.parse(certificate.validFrom)),
     isReplica: isForServers(certificate),

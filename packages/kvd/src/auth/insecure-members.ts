@@ -4,9 +4,9 @@ import { isIP } from 'node:net';
 import { httpGet } from '../network/http-get.js';
 import { isLocalhost, isLoopback } from '../network/loopback.js';
 import { parseAddress, type PeerAddress } from '../options/addresses.js';
-import { ONLY_TLS } from '../tls/tls-port.js';
+import { TLS_REQUIRED_MESSAGE } from '../tls/tls-port.js';
 
-const RESPONSE_MS = 2_000;
+const RESPONSE_TIMEOUT_MS = 2_000;
 
 /**
  * Returns one line for each member on another machine that does not require TLS or does not respond. Each is contacted
@@ -14,25 +14,25 @@ const RESPONSE_MS = 2_000;
  */
 export async function insecureMembers(
   members: readonly PeerAddress[],
-  isHere = isOnLoopback,
+  isLocalAddress = isOnLoopback,
 ): Promise<readonly string[]> {
   const checks = members.map(async ({ id, address }) => {
-    if (isHere(address)) return [];
-    const why = await whyInsecure(address);
-    return why === '' ? [] : [`replica ${id} (${address}) ${why}`];
+    if (isLocalAddress(address)) return [];
+    const reason = await whyInsecure(address);
+    return reason === '' ? [] : [`replica ${id} (${address}) ${reason}`];
   });
   return (await Promise.all(checks)).flat();
 }
 
 /** The message explaining why authentication protects nothing while there are such members. */
-export function insecureMembersMessage(open: readonly string[]): string {
-  return `tokens give no protection while anyone can impersonate a replica: ${open.join('; ')}`;
+export function insecureMembersMessage(descriptions: readonly string[]): string {
+  return `tokens give no protection while anyone can impersonate a replica: ${descriptions.join('; ')}`;
 }
 
 async function whyInsecure(address: string): Promise<string> {
   try {
-    const { text } = await httpGet(address, '/livez', RESPONSE_MS);
-    return text.includes(ONLY_TLS) ? '' : 'accepts connections without TLS';
+    const { text } = await httpGet(address, '/livez', RESPONSE_TIMEOUT_MS);
+    return text.includes(TLS_REQUIRED_MESSAGE) ? '' : 'accepts connections without TLS';
   } catch (error) {
     return `is not responding: ${errorMessage(error)}`;
   }

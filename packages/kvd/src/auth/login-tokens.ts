@@ -23,14 +23,14 @@ export class LoginSigner {
   readonly publicKey = Buffer.from(this.#keys.publicKey.export({ format: 'jwk' }).x ?? '', 'base64url');
 
   /** Whether this replica's login tokens can be verified with these public keys. */
-  isKnownBy(keys: Uint8Array): boolean {
-    return keyWith(this.publicKey.subarray(0, HINT_BYTES), keys)?.equals(this.publicKey) === true;
+  isPublishedIn(keys: Uint8Array): boolean {
+    return findKey(this.publicKey.subarray(0, HINT_BYTES), keys)?.equals(this.publicKey) === true;
   }
 
-  sign(login: TokenId, untilMs: number): string {
+  sign(login: TokenId, expiresAtMs: number): string {
     const payload = Buffer.alloc(PAYLOAD_BYTES);
     payload.write(login, 'hex');
-    payload.writeUIntBE(untilMs, ID_BYTES, TIME_BYTES);
+    payload.writeUIntBE(expiresAtMs, ID_BYTES, TIME_BYTES);
     this.publicKey.copy(payload, ID_BYTES + TIME_BYTES, 0, HINT_BYTES);
     const signature = sign(null, payload, this.#keys.privateKey);
     return LOGIN_PREFIX + Buffer.concat([payload, signature]).toString('base64url');
@@ -41,19 +41,22 @@ export class LoginSigner {
 export function verifyLoginToken(
   loginToken: string,
   keys: Uint8Array,
-): { readonly login: TokenId; readonly untilMs: number } | null {
+): { readonly login: TokenId; readonly expiresAtMs: number } | null {
   const text = loginToken.slice(LOGIN_PREFIX.length);
   const bytes = Buffer.from(text, 'base64url');
   // Accept only the canonical encoding: other encodings of the same bytes would each be cached.
   if (bytes.length !== PAYLOAD_BYTES + SIGNATURE_BYTES || bytes.toString('base64url') !== text) return null;
   const payload = bytes.subarray(0, PAYLOAD_BYTES);
-  const key = keyWith(payload.subarray(-HINT_BYTES), keys);
-  if (key === null || !isSigned(payload, bytes.subarray(PAYLOAD_BYTES), key)) return null;
-  return { login: payload.toString('hex', 0, ID_BYTES), untilMs: payload.readUIntBE(ID_BYTES, TIME_BYTES) };
+  const key = findKey(payload.subarray(-HINT_BYTES), keys);
+  if (key === null || !isValidSignature(payload, bytes.subarray(PAYLOAD_BYTES), key)) return null;
+  return {
+    login: payload.toString('hex', 0, ID_BYTES),
+    expiresAtMs: payload.readUIntBE(ID_BYTES, TIME_BYTES),
+  };
 }
 
 /** Finds the key that starts with `hint`. */
-function keyWith(hint: Uint8Array, keys: Uint8Array): Buffer | null {
+function findKey(hint: Uint8Array, keys: Uint8Array): Buffer | null {
   for (let at = 0; at < keys.length; at += LOGIN_KEY_BYTES) {
     const key = Buffer.from(keys.subarray(at, at + LOGIN_KEY_BYTES));
     if (key.subarray(0, HINT_BYTES).equals(hint)) return key;
@@ -61,7 +64,7 @@ function keyWith(hint: Uint8Array, keys: Uint8Array): Buffer | null {
   return null;
 }
 
-function isSigned(payload: Uint8Array, signature: Uint8Array, key: Buffer): boolean {
+function isValidSignature(payload: Uint8Array, signature: Uint8Array, key: Buffer): boolean {
   const publicKey = createPublicKey({
     format: 'jwk',
     key: { kty: 'OKP', crv: 'Ed25519', x: key.toString('base64url') },

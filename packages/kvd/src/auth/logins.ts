@@ -6,8 +6,8 @@
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import { KvdError, NO_ORIGIN, type Password, type Response, type TokenId, tokenIdOf } from '@kvd/protocol';
 import type { Requester } from '../requests/requester.js';
-import { onlyOnce, WHO_AM_I } from './auth-requests.js';
-import { remember } from './bounded-map.js';
+import { idempotentWrite, WHO_AM_I } from './auth-requests.js';
+import { setBounded } from './bounded-map.js';
 import { LoginSigner, verifyLoginToken } from './login-tokens.js';
 import { type PasswordClient, PasswordQueue } from './password-queue.js';
 
@@ -15,7 +15,7 @@ import { type PasswordClient, PasswordQueue } from './password-queue.js';
  * The lifetime of a login token. On a replica where it is in use, it expires only after being unused for this long
  * (sliding expiration).
  */
-const LOGIN_MS = 3_600_000;
+const LOGIN_TTL_MS = 3_600_000;
 const ID_BYTES = 16;
 const HASH_KEY_BYTES = 32;
 
@@ -32,7 +32,7 @@ interface VerifiedLogin {
   readonly login: TokenId;
   /** The keys that were valid at the time of the check. */
   readonly keys: Uint8Array;
-  untilMs: number;
+  expiresAtMs: number;
 }
 
 /** `unverified`: none of the public keys in the local state signed it. */
@@ -41,13 +41,13 @@ type LoginCheck =
   | { readonly type: 'expired' }
   | { readonly type: 'unverified' };
 
-export class Logins {
+export class LoginManager {
   /** Returns null on a witness. */
   readonly #state: () => LoginState | null;
   /** Sends requests with the replica's own permissions. */
-  readonly #own: Pick<Requester, 'request'>;
+  readonly #internalRequester: Pick<Requester, 'request'>;
   readonly #passwords: PasswordQueue;
-  readonly #checked = new Map<string, VerifiedLogin>();
+  readonly #verifiedLogins = new Map<string, VerifiedLogin>();
   /** A fast keyed hash (HMAC) of each verified password, by password id. Its key exists only in this process. */
   readonly #verifiedHashes = new Map<TokenId, Buffer>();
   /**
@@ -55,17 +55,17 @@ export class Logins {
    * stops.
    */
   readonly #inFlight = new Map<string, Promise<boolean>>();
-  readonly #ownKey = randomBytes(HASH_KEY_BYTES);
+  readonly #hmacKey = randomBytes(HASH_KEY_BYTES);
   readonly #signer = new LoginSigner();
   #queries = 0;
 
   constructor(
     state: () => LoginState | null,
-    own: Pick<Requester, 'request'>,
+    internalRequester: Pick<Requester, 'request'>,
     passwords: PasswordQueue = new PasswordQueue(),
   ) {
     this.#state = state;
-    this.#own = own;
+    this.#internalRequester = internalRequester;
     this.#passwords = passwords;
   }
 
@@ -105,36 +105,41 @@ export class Logins {
    * Returns a login token for the user, or null if the password is wrong or the user does not exist.
    * @throws KvdError KVD_OVERLOADED if too many logins are in progress
    */
-  async logIn(name: string, password: string, sender: PasswordClient): Promise<string | null> {
+  async logIn(name: string, password: string, client: PasswordClient): Promise<string | null> {
     await this.#catchUp();
     const stored = this.#requireState().passwordOf(name);
     if (stored === null || !this.#matchesCachedHash(stored, password)) {
-      if (!(await this.#checkOnce(name, password, stored?.hash ?? null, sender)) || stored === null)
+      if (!(await this.#checkDeduplicated(name, password, stored?.hash ?? null, client)) || stored === null)
         return null;
-      remember(this.#verifiedHashes, stored.login, this.#fastHash(password));
+      setBounded(this.#verifiedHashes, stored.login, this.#fastHash(password));
     }
     await this.#publishKey();
-    return this.#signer.sign(stored.login, Date.now() + LOGIN_MS);
+    return this.#signer.sign(stored.login, Date.now() + LOGIN_TTL_MS);
   }
 
-  #checkOnce(name: string, password: string, hash: string | null, sender: PasswordClient): Promise<boolean> {
-    const what = `${name}\0${hash}\0${this.#fastHash(password).toString('hex')}`;
-    const inFlight = this.#inFlight.get(what);
+  #checkDeduplicated(
+    name: string,
+    password: string,
+    hash: string | null,
+    client: PasswordClient,
+  ): Promise<boolean> {
+    const deduplicationKey = `${name}\0${hash}\0${this.#fastHash(password).toString('hex')}`;
+    const inFlight = this.#inFlight.get(deduplicationKey);
     if (inFlight !== undefined) return inFlight;
     // Other clients may be waiting for this check even after this one disconnects.
     const checking = this.#passwords
-      .check(password, hash, { ...sender, whenGone: () => undefined })
-      .finally(() => this.#inFlight.delete(what));
-    this.#inFlight.set(what, checking);
+      .check(password, hash, { ...client, onDisconnect: () => undefined })
+      .finally(() => this.#inFlight.delete(deduplicationKey));
+    this.#inFlight.set(deduplicationKey, checking);
     return checking;
   }
 
   /** @throws KvdError KVD_OVERLOADED */
-  async newPassword(password: string, sender: PasswordClient): Promise<Password> {
-    const hash = await this.#passwords.hash(password, sender);
+  async newPassword(password: string, client: PasswordClient): Promise<Password> {
+    const hash = await this.#passwords.hash(password, client);
     const login = randomBytes(ID_BYTES).toString('hex');
     // A user who has just been given a password usually logs in soon, and often on this replica.
-    remember(this.#verifiedHashes, login, this.#fastHash(password));
+    setBounded(this.#verifiedHashes, login, this.#fastHash(password));
     return { hash, login };
   }
 
@@ -146,43 +151,43 @@ export class Logins {
     const keys = this.#state()?.loginKeys;
     if (keys === undefined) return { type: 'unverified' };
     const nowMs = Date.now();
-    let checked = this.#checked.get(loginToken);
+    let checked = this.#verifiedLogins.get(loginToken);
     if (checked?.keys !== keys) {
-      const read = verifyLoginToken(loginToken, keys);
-      if (read === null) return { type: 'unverified' };
-      checked = { untilMs: checked?.untilMs ?? read.untilMs, login: read.login, keys };
+      const claims = verifyLoginToken(loginToken, keys);
+      if (claims === null) return { type: 'unverified' };
+      checked = { expiresAtMs: checked?.expiresAtMs ?? claims.expiresAtMs, login: claims.login, keys };
     }
-    if (checked.untilMs <= nowMs) return { type: 'expired' };
-    checked.untilMs = Math.max(checked.untilMs, nowMs + LOGIN_MS);
-    remember(this.#checked, loginToken, checked);
+    if (checked.expiresAtMs <= nowMs) return { type: 'expired' };
+    checked.expiresAtMs = Math.max(checked.expiresAtMs, nowMs + LOGIN_TTL_MS);
+    setBounded(this.#verifiedLogins, loginToken, checked);
     return { type: 'valid', login: checked.login };
   }
 
   #matchesCachedHash({ login }: Password, password: string): boolean {
-    const right = this.#verifiedHashes.get(login);
-    return right !== undefined && timingSafeEqual(right, this.#fastHash(password));
+    const cachedHash = this.#verifiedHashes.get(login);
+    return cachedHash !== undefined && timingSafeEqual(cachedHash, this.#fastHash(password));
   }
 
   #fastHash(password: string): Buffer {
-    return createHmac('sha256', this.#ownKey).update(password.normalize()).digest();
+    return createHmac('sha256', this.#hmacKey).update(password.normalize()).digest();
   }
 
   /** Publishes this replica's public key, so that all replicas can verify what it signs. */
   async #publishKey(): Promise<void> {
-    if (this.#signer.isKnownBy(this.#requireState().loginKeys)) return;
+    if (this.#signer.isPublishedIn(this.#requireState().loginKeys)) return;
     const name = Buffer.concat([Buffer.from('login key '), randomBytes(ID_BYTES)]);
-    orThrow(
-      await this.#own.request(
-        onlyOnce(name, { type: 'login-key', origin: NO_ORIGIN, key: this.#signer.publicKey }),
+    throwIfError(
+      await this.#internalRequester.request(
+        idempotentWrite(name, { type: 'login-key', origin: NO_ORIGIN, key: this.#signer.publicKey }),
       ),
     );
-    if (!this.#signer.isKnownBy(this.#requireState().loginKeys))
+    if (!this.#signer.isPublishedIn(this.#requireState().loginKeys))
       throw new KvdError('KVD_UNAVAILABLE', 'the authentication settings have just changed; try again');
   }
 
   /** Resolves once the local state contains everything that was acknowledged before the call. */
   async #catchUp(): Promise<void> {
-    orThrow(await this.#own.request(WHO_AM_I));
+    throwIfError(await this.#internalRequester.request(WHO_AM_I));
   }
 
   #requireState(): LoginState {
@@ -194,7 +199,7 @@ export class Logins {
 }
 
 /** @throws KvdError if the request was rejected */
-function orThrow(response: Response): void {
+function throwIfError(response: Response): void {
   const result = response.type === 'result' ? response.result : response;
   if (result.type === 'error') throw new KvdError(result.code, result.message);
 }

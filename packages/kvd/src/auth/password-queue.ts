@@ -6,45 +6,45 @@
  */
 import { Worker } from 'node:worker_threads';
 import { KvdError } from '@kvd/protocol';
-import { remember } from './bounded-map.js';
-import type { Task } from './password-thread.js';
+import { setBounded } from './bounded-map.js';
+import type { PasswordTask } from './password-thread.js';
 
 /** The client that sent a password: its address and its connection. */
 export interface PasswordClient {
   readonly address: string;
   readonly connection: object;
   /** Registers a callback for when the result is no longer wanted. */
-  readonly whenGone: (callback: () => void) => void;
+  readonly onDisconnect: (callback: () => void) => void;
 }
 
-interface Job {
-  readonly task: Task;
-  readonly resolve: (answer: string | boolean) => void;
+interface PasswordJob {
+  readonly task: PasswordTask;
+  readonly resolve: (result: string | boolean) => void;
   readonly reject: (error: Error) => void;
   isWanted: boolean;
 }
 
-type NetworkQueue = Map<object, Job[]>;
+type NetworkQueue = Map<object, PasswordJob[]>;
 type Thread = Pick<Worker, 'on' | 'postMessage' | 'terminate' | 'unref'>;
 
 /** The queue limit. The last request in a full queue waits about six seconds. */
-const WAITING_MAX = 32;
+const QUEUE_LENGTH_MAX = 32;
 /** How long a wrong password is remembered. */
 const SUSPECT_MS = 10 * 60_000;
 /** The compiled file, even when this module runs from source. */
-const THREAD = new URL('../../dist/auth/password-thread.js', import.meta.url);
+const THREAD_URL = new URL('../../dist/auth/password-thread.js', import.meta.url);
 
 export class PasswordQueue {
   readonly #createThread: () => Thread;
   #thread: Thread | null = null;
-  #running: Job | null = null;
+  #running: PasswordJob | null = null;
   #waiting = 0;
   /** The networks, in round-robin order. */
   readonly #byNetwork = new Map<string, NetworkQueue>();
   /** When each network last sent a wrong password. Networks that may be guessing passwords are shed first. */
-  readonly #wrongMs = new Map<string, number>();
+  readonly #lastFailureMs = new Map<string, number>();
 
-  constructor(createThread: () => Thread = () => new Worker(THREAD)) {
+  constructor(createThread: () => Thread = () => new Worker(THREAD_URL)) {
     this.#createThread = createThread;
   }
 
@@ -58,11 +58,11 @@ export class PasswordQueue {
    * @throws KvdError KVD_OVERLOADED
    */
   async check(password: string, hash: string | null, client: PasswordClient): Promise<boolean> {
-    const isRight = (await this.#enqueue({ type: 'check', password, hash }, client)) === true;
+    const isCorrect = (await this.#enqueue({ type: 'check', password, hash }, client)) === true;
     const network = networkOf(client.address);
-    if (isRight) this.#wrongMs.delete(network);
-    else remember(this.#wrongMs, network, performance.now());
-    return isRight;
+    if (isCorrect) this.#lastFailureMs.delete(network);
+    else setBounded(this.#lastFailureMs, network, performance.now());
+    return isCorrect;
   }
 
   async close(): Promise<void> {
@@ -71,10 +71,13 @@ export class PasswordQueue {
     await thread?.terminate();
   }
 
-  #enqueue(task: Task, { address, connection, whenGone }: PasswordClient): Promise<string | boolean> {
+  #enqueue(
+    task: PasswordTask,
+    { address, connection, onDisconnect }: PasswordClient,
+  ): Promise<string | boolean> {
     return new Promise((resolve, reject) => {
-      const job: Job = { task, resolve, reject, isWanted: true };
-      whenGone(() => {
+      const job: PasswordJob = { task, resolve, reject, isWanted: true };
+      onDisconnect(() => {
         job.isWanted = false;
       });
       const network = networkOf(address);
@@ -82,44 +85,49 @@ export class PasswordQueue {
       this.#byNetwork.set(network, queue);
       queue.set(connection, [...(queue.get(connection) ?? []), job]);
       this.#waiting += 1;
-      if (this.#waiting > WAITING_MAX) this.#shedLoad();
-      this.#next();
+      if (this.#waiting > QUEUE_LENGTH_MAX) this.#shedLoad();
+      this.#dispatchNext();
     });
   }
 
   #shedLoad(): void {
     const isSuspect = (network: string): boolean =>
-      performance.now() - (this.#wrongMs.get(network) ?? Number.NEGATIVE_INFINITY) < SUSPECT_MS;
+      performance.now() - (this.#lastFailureMs.get(network) ?? Number.NEGATIVE_INFINITY) < SUSPECT_MS;
     const countIn = (queue: NetworkQueue, network: string): number =>
-      countOf(queue) + (isSuspect(network) ? WAITING_MAX : 0);
-    const [network, queue] = longest(this.#byNetwork, countIn);
-    const [connection] = longest(queue, ({ length }) => length);
-    const job = this.#take(network, queue, connection, 'last');
+      countOf(queue) + (isSuspect(network) ? QUEUE_LENGTH_MAX : 0);
+    const [network, queue] = maxEntryBy(this.#byNetwork, countIn);
+    const [connection] = maxEntryBy(queue, ({ length }) => length);
+    const job = this.#dequeue(network, queue, connection, 'last');
     job?.reject(new KvdError('KVD_OVERLOADED', 'too many password checks are pending; try again'));
   }
 
-  #next(): void {
+  #dispatchNext(): void {
     if (this.#running !== null) return;
     const [first] = this.#byNetwork;
     if (first === undefined) return;
     const [network, queue] = first;
     const [connection] = [...queue.keys()];
-    const job = connection && this.#take(network, queue, connection, 'first');
+    const job = connection && this.#dequeue(network, queue, connection, 'first');
     if (!job) return;
     if (!job.isWanted) {
       job.reject(
         new KvdError('KVD_TIMEOUT', 'the password check was canceled because the client disconnected'),
       );
-      this.#next();
+      this.#dispatchNext();
       return;
     }
     this.#running = job;
-    this.#thread ??= this.#start();
+    this.#thread ??= this.#startThread();
     this.#thread.postMessage(job.task);
   }
 
   /** Removes a job. Taking the first one also moves its connection and network to the back of the round-robin order. */
-  #take(network: string, queue: NetworkQueue, connection: object, which: 'first' | 'last'): Job | undefined {
+  #dequeue(
+    network: string,
+    queue: NetworkQueue,
+    connection: object,
+    which: 'first' | 'last',
+  ): PasswordJob | undefined {
     const jobs = queue.get(connection) ?? [];
     const job = which === 'first' ? jobs.shift() : jobs.pop();
     this.#waiting -= 1;
@@ -134,22 +142,22 @@ export class PasswordQueue {
     return job;
   }
 
-  #start(): Thread {
+  #startThread(): Thread {
     const thread = this.#createThread();
     thread.unref();
-    thread.on('message', (answer: string | boolean) => this.#end((job) => job.resolve(answer)));
+    thread.on('message', (result: string | boolean) => this.#finishRunning((job) => job.resolve(result)));
     thread.on('error', (error) => {
       this.#thread = null;
-      this.#end((job) => job.reject(error));
+      this.#finishRunning((job) => job.reject(error));
     });
     return thread;
   }
 
-  #end(settle: (job: Job) => void): void {
+  #finishRunning(settle: (job: PasswordJob) => void): void {
     const job = this.#running;
     this.#running = null;
     if (job !== null) settle(job);
-    this.#next();
+    this.#dispatchNext();
   }
 }
 
@@ -158,7 +166,7 @@ function countOf(queue: NetworkQueue): number {
 }
 
 /** The entry with the highest count. Ties go to the latest, because the others have waited longer. */
-function longest<Key, Value>(
+function maxEntryBy<Key, Value>(
   entries: ReadonlyMap<Key, Value>,
   count: (value: Value, key: Key) => number,
 ): readonly [Key, Value] {

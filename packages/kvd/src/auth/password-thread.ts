@@ -3,14 +3,14 @@
  * where asynchronous hashing would compete with the writes.
  */
 import { parentPort } from 'node:worker_threads';
-import { hashPassword, isPassword } from './password-hash.js';
+import { hashPassword, verifyPassword } from './password-hash.js';
 
-export type Task =
+export type PasswordTask =
   | { readonly type: 'hash'; readonly password: string }
   | { readonly type: 'check'; readonly password: string; readonly hash: string | null };
 
-parentPort?.on('message', (task: Task) => {
+parentPort?.on('message', (task: PasswordTask) => {
   parentPort?.postMessage(
-    task.type === 'hash' ? hashPassword(task.password) : isPassword(task.password, task.hash),
+    task.type === 'hash' ? hashPassword(task.password) : verifyPassword(task.password, task.hash),
   );
 });

@@ -6,9 +6,9 @@ import {
   bytesField,
   KvdError,
   type RequiredPermission,
-  needsOfRequest,
-  needsOfWatch,
-  range,
+  requiredPermissionsOfRequest,
+  requiredPermissionsOfWatch,
+  rangePermission,
   type Request,
   type TokenId,
   type WatchRequest,
@@ -17,7 +17,7 @@ import type { Trace } from '@kvd/replica';
 
 const NO_KEY = new Uint8Array(0);
 
-export class ReadLog {
+export class ReadAuditLog {
   constructor(
     private readonly trace: Trace,
     private readonly nameOf: (token: TokenId) => string,
@@ -25,7 +25,7 @@ export class ReadLog {
 
   onRequest(token: TokenId, remoteAddress: string, request: Request): void {
     try {
-      this.#note(token, remoteAddress, needsOfRequest(request));
+      this.#record(token, remoteAddress, requiredPermissionsOfRequest(request));
     } catch (error) {
       // A malformed command reads nothing.
       if (!(error instanceof KvdError)) throw error;
@@ -34,18 +34,18 @@ export class ReadLog {
 
   /** A backup is logged as a read of all keys. */
   onBackup(token: TokenId, remoteAddress: string): void {
-    this.#note(token, remoteAddress, [range('read', { from: NO_KEY, to: NO_KEY })]);
+    this.#record(token, remoteAddress, [rangePermission('read', { from: NO_KEY, to: NO_KEY })]);
   }
 
   onWatch(token: TokenId, remoteAddress: string, request: WatchRequest): void {
-    this.#note(token, remoteAddress, needsOfWatch(request));
+    this.#record(token, remoteAddress, requiredPermissionsOfWatch(request));
   }
 
-  #note(token: TokenId, remoteAddress: string, needs: readonly RequiredPermission[]): void {
-    const keys = needs.flatMap((need) => {
-      if (!('access' in need) || need.access !== 'read') return [];
-      if (need.type === 'key') return [bytesField('key', need.key)];
-      return [{ ...bytesField('from', need.from), ...bytesField('to', need.to) }];
+  #record(token: TokenId, remoteAddress: string, requiredPermissions: readonly RequiredPermission[]): void {
+    const keys = requiredPermissions.flatMap((permission) => {
+      if (!('access' in permission) || permission.access !== 'read') return [];
+      if (permission.type === 'key') return [bytesField('key', permission.key)];
+      return [{ ...bytesField('from', permission.from), ...bytesField('to', permission.to) }];
     });
     if (keys.length > 0) this.trace.event('info', 'read', { by: this.nameOf(token), remoteAddress, keys });
   }

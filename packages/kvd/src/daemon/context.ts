@@ -3,7 +3,7 @@ import type { Trace } from '@kvd/replica';
 import type { KvState } from '@kvd/state';
 import type { EtcdListener } from '../etcd/etcd-listener.js';
 import type { DaemonInfo } from '../http/routes/admin-routes.js';
-import type { Cluster } from '../network/discovery.js';
+import type { DiscoveredCluster } from '../network/discovery.js';
 import type { HostPort, PeerAddress } from '../options/addresses.js';
 import type { KvdOptions } from '../options/kvd-options.js';
 import type { ExitCode } from '../process/exit-codes.js';
@@ -40,7 +40,7 @@ export interface Lifecycle {
   /** Shuts down after a fatal failure. */
   giveUp(reason: string, exitCode: ExitCode): void;
   /** Shuts down because this replica is a member of that cluster, not of the one that it founded. */
-  yieldToCluster(cluster: Cluster): void;
+  yieldToCluster(cluster: DiscoveredCluster): void;
   /** Records whether a restart after the shutdown would help. */
   setShouldRestart(shouldRestart: boolean): void;
 }

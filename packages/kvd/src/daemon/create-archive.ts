@@ -27,7 +27,7 @@ export function createArchive(
   const source: Archive['source'] = {
     state,
     log: directory.opened.log,
-    held: () => replica.heldSlots,
+    storedSlots: () => replica.heldSlots,
     status: () => replica.status(),
     version,
   };
@@ -39,9 +39,9 @@ export function createArchive(
     freeBytes: () => freeBytes(dataDirectory),
     clock: systemClock,
     nowMs: () => performance.now(),
-    tell: (event, fields) => log('info', event, fields),
+    logEvent: (event, fields) => log('info', event, fields),
   });
   // A witness has no log readers.
-  if (state !== null) replica.logReadFrom = () => spool.logNeededFrom;
+  if (state !== null) replica.logNeededFrom = () => spool.logNeededFrom;
   return { source, readers, spool };
 }

@@ -13,15 +13,15 @@ export function openEtcdListener(
   return EtcdListener.open(etcd, {
     replica,
     requesters: access.requesters,
-    reads: access.auditLog,
+    auditLog: access.auditLog,
     certificates,
     trace,
     dataDirectory: options.dataDirectory,
     state,
     isDiskFull: () => guard.isDiskFull,
     metrics: () => metrics.text('etcd'),
-    door: access.authorizer,
-    admission: access.originRules,
+    authorizer: access.authorizer,
+    originRules: access.originRules,
     connections: access.connections,
   });
 }

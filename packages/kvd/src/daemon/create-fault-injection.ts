@@ -40,8 +40,8 @@ export function createLocalRoutes(
     replicaId: options.id,
     cluster: new LocalCluster(localCluster, systemClock),
     mesh,
-    cuts: new LinkFaults(mesh, systemClock),
-    log: slowLog,
+    linkFaults: new LinkFaults(mesh, systemClock),
+    slowLog,
     chaos,
     isReachable: () => !isLoopback(lifecycle.listening().host),
   });

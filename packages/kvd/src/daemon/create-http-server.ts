@@ -1,5 +1,5 @@
 /** Wires the HTTP server on the replica's port to the components that its routes and WebSocket upgrades use. */
-import { ADMIN, BACKUP, OWN_TOKEN, type Refusal, type TokenId } from '@kvd/protocol';
+import { ADMIN, BACKUP, INTERNAL_TOKEN, type Refusal, type TokenId } from '@kvd/protocol';
 import type { Replica } from '@kvd/replica';
 import type { PeerMesh } from '@kvd/transport';
 import type { Chaos } from '../faults/chaos.js';
@@ -41,10 +41,10 @@ export function createHttpServer(context: DaemonContext, dependencies: HttpDepen
       ['/peer', (request, socket, head) => mesh.handleUpgrade(request, socket, head)],
       ['/client', clients.accept],
     ]),
-    admission: access.originRules,
+    originRules: access.originRules,
     certificates,
     connections: access.connections,
-    nameOf: (token) => directory.opened.state.rights.nameOf(token),
+    nameOf: (token) => directory.opened.state.authState.nameOf(token),
     log,
   };
   return new HttpServer(ports, { ...DEFAULT_HTTP_LIMITS, connections: access.connections.acceptedMax });
@@ -62,29 +62,29 @@ function createRouteTargets(
   return {
     replica,
     requesters,
-    door: authorizer,
+    authorizer,
     requiresTls: certificates?.acceptsPlain === false,
-    reads: auditLog,
+    auditLog,
     watches: new WatchStreams(replica),
     snapshots: new SnapshotStreams({ ...archive.source, wallMs: Date.now }),
     log: new LogStreams({
       ...archive.source,
-      kept: archive.spool,
+      spool: archive.spool,
       readers: archive.readers,
-      ask: (request) => requesters.of(OWN_TOKEN).request(request),
+      request: (request) => requesters.forToken(INTERNAL_TOKEN).request(request),
       refusalOf: (token) => replica.refusalOf(BACKUP, token),
     }),
     slots: new SlotRoutes({
       status: () => replica.status(),
       times,
-      inquiry: monitors.slotTimes,
+      collector: monitors.slotTimes,
       reader: new SlotReader(directory.opened.log, times),
     }),
-    hour: monitors.hourStats,
+    hourStats: monitors.hourStats,
     local: localRoutes,
     live: new LiveStreams(monitors.live, options.id, authorizeLiveView),
     chaos,
     metrics,
-    facts: () => lifecycle.info(),
+    daemonInfo: () => lifecycle.info(),
   };
 }

@@ -33,7 +33,7 @@ export function createMetrics(
     etcdBytes: () => lifecycle.etcd()?.bytes.totals(),
     slowMs: () => replica.slowMs,
     recentLag: () => meters.loopLag.recent(),
-    room: () => monitors.diskSpace.read(),
+    diskSpace: () => monitors.diskSpace.read(),
     clockOffsetMs: () => monitors.peerPoller.clockOffsetMs,
     ...(state !== null && { keys: () => state.keys }),
     ...(certificates !== null && { tls: () => tlsStatusOf(certificates, later().http) }),

@@ -4,11 +4,11 @@ import { performance } from 'node:perf_hooks';
 import type { Replica } from '@kvd/replica';
 import type { PeerMesh } from '@kvd/transport';
 import { statusJson } from '../http/routes/admin-routes.js';
-import { PastHour } from '../live/hour-stats-collector.js';
+import { HourStatsCollector } from '../live/hour-stats-collector.js';
 import { LiveHub } from '../live/live-hub.js';
 import { LoadMeter } from '../live/load-meter.js';
 import { SlotTimesCollector } from '../live/slot-times-collector.js';
-import { WorkRecorder } from '../live/step-recorder.js';
+import { StepRecorder } from '../live/step-recorder.js';
 import { LoopLag } from '../metrics/loop-lag.js';
 import type { Metrics } from '../metrics/metrics.js';
 import { RequestMeter } from '../metrics/request-meter.js';
@@ -29,7 +29,7 @@ export interface ReplicaMeters {
   readonly loopLag: LoopLag;
   readonly slowness: SlownessMeter;
   readonly load: LoadMeter;
-  readonly recorder: WorkRecorder;
+  readonly recorder: StepRecorder;
 }
 
 /** The components that observe the replica. They are created after it. */
@@ -39,7 +39,7 @@ export interface Monitors {
   readonly live: LiveHub;
   readonly requestMeter: RequestMeter;
   readonly diskSpace: DiskSpaceMonitor;
-  readonly hourStats: PastHour;
+  readonly hourStats: HourStatsCollector;
   readonly ticker: Ticker;
 }
 
@@ -51,12 +51,12 @@ export function createReplicaMeters(
   const nowMs = (): number => wallClock.nowMs();
   return {
     wallClock,
-    loopLag: new LoopLag((seconds) => later().metrics.loopLagged(seconds)),
+    loopLag: new LoopLag((seconds) => later().metrics.observeLoopLag(seconds)),
     slowness: new SlownessMeter((slowMs) => {
       later().replica.slowMs = slowMs;
     }),
-    load: new LoadMeter(options.dataDirectory, () => later().monitors.requestMeter.answered),
-    recorder: new WorkRecorder(options.id, nowMs, () => later().monitors.live.onSteps()),
+    load: new LoadMeter(options.dataDirectory, () => later().monitors.requestMeter.completedCount),
+    recorder: new StepRecorder(options.id, nowMs, () => later().monitors.live.onSteps()),
   };
 }
 
@@ -90,14 +90,14 @@ export function createMonitors(context: DaemonContext, dependencies: MonitorDepe
     () => directory.opened.hasReserve(),
     directory.opened.repairs,
   );
-  const hourStats = new PastHour({
+  const hourStats = new HourStatsCollector({
     replica,
     clock: systemClock,
     nowMs: () => wallClock.nowMs(),
     leadership: () => recorder.leadership,
-    tally: () => requestMeter.tally,
+    requestCounts: () => requestMeter.counts,
     disk: () => diskSpace.disk,
-    isDiskFull: () => diskSpace.lastBytes !== null,
+    isDiskFull: () => diskSpace.freeBytesOnReserve !== null,
   });
   const agreedClock = new AgreedClock(() => peerPoller.clockOffsetMs);
   const tickMeters = [slowness, loopLag, wallClock, hourStats];
@@ -116,7 +116,7 @@ function createPeerPoller(
         .stats()
         .filter(({ connected }) => connected)
         .map(({ id }) => id),
-    tellOwner: (to, topic, body) => replica.tellOwner(to, topic, body),
+    sendToHost: (to, topic, body) => replica.sendToHost(to, topic, body),
     readers: archive.readers,
     stateBytes: () => sizes.reduce((sum, size) => sum + size.read(performance.now()), 0),
     clock: systemClock,

@@ -1,6 +1,6 @@
 /** Wires the connections to other replicas to the replica. They stay disabled until the port is bound. */
 import { Socket } from 'node:net';
-import { OWN_TOKEN } from '@kvd/protocol';
+import { INTERNAL_TOKEN } from '@kvd/protocol';
 import type { Replica, TransportHandler } from '@kvd/replica';
 import { DEFAULT_PEER_LIMITS, PeerMesh } from '@kvd/transport';
 import { RivalClusterDetector } from '../network/rival-cluster-detector.js';
@@ -17,12 +17,12 @@ export function createPeerMesh(
       later().replica.onPeerConnected(from, address, clusterId, level),
     onPeerDisconnected: (from) => later().replica.onPeerDisconnected(from),
     isLeading: () => later().replica.isLeading(),
-    onTwinGone: (from) => later().replica.onTwinGone(from),
+    onDuplicateGone: (from) => later().replica.onDuplicateGone(from),
   };
   const rivalDetector = new RivalClusterDetector({
     status: () => later().replica.status(),
     certificates,
-    giveWay: (cluster) => lifecycle.yieldToCluster(cluster),
+    yieldToCluster: (cluster) => lifecycle.yieldToCluster(cluster),
   });
   const { identity, clusterId, foundingList: founding } = directory.opened;
   const mesh = new PeerMesh({
@@ -33,14 +33,18 @@ export function createPeerMesh(
     handler,
     trace,
     tls: certificates,
-    limits: { twinAloneMs: Math.max(DEFAULT_PEER_LIMITS.twinAloneMs, 3 * options.electionTimeoutMs) },
-    onProven: (socket) => {
-      if (socket instanceof Socket) later().access.connections.know(socket, OWN_TOKEN);
+    limits: {
+      duplicateAloneMs: Math.max(DEFAULT_PEER_LIMITS.duplicateAloneMs, 3 * options.electionTimeoutMs),
     },
-    onRival: (handshake) => void rivalDetector.onDialled(handshake),
+    onAuthenticated: (socket) => {
+      if (socket instanceof Socket) later().access.connections.markAuthenticated(socket, INTERNAL_TOKEN);
+    },
+    onForeignCluster: (handshake) => void rivalDetector.onRivalConnected(handshake),
   });
-  mesh.isCutOff = true;
+  mesh.isIsolated = true;
   // These addresses are used until the replica learns a configuration.
-  mesh.setPeers(seedPeersOf(directory).map((peer) => options.dial.find(({ id }) => id === peer.id) ?? peer));
+  mesh.setPeers(
+    seedPeersOf(directory).map((peer) => options.dialOverrides.find(({ id }) => id === peer.id) ?? peer),
+  );
   return mesh;
 }

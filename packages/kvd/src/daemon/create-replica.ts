@@ -51,21 +51,22 @@ export function createReplica(
     listeners: {
       onChange: () => lifecycle.onChange(),
       onCluster: (clusterId) => markers.setCluster(clusterId),
-      onOwnerMessage: (from, topic, body) => dispatchMessage(context, later().monitors, from, topic, body),
+      onHostMessage: (from, topic, body) => dispatchMessage(context, later().monitors, from, topic, body),
       onStateWork: stateListener(observer),
       onStateRebuilt: (reason) => {
         try {
-          if (!stateFailedOnFullDisk) later().monitors.diskSpace.repairs = opened.noteRebuilt(reason);
+          if (!stateFailedOnFullDisk) later().monitors.diskSpace.repairs = opened.recordStateRebuild(reason);
         } catch (error) {
           trace.event('warn', 'not-noted', { reason: String(error) });
         }
       },
       onFailure: (failure) => {
-        if (failure.kind === 'state') stateFailedOnFullDisk = later().monitors.diskSpace.lastBytes !== null;
+        if (failure.kind === 'state')
+          stateFailedOnFullDisk = later().monitors.diskSpace.freeBytesOnReserve !== null;
         if (failure.kind === 'removed') return markers.onRemoved(failure.slot);
         // Two processes ran on copies of the same directory and the other one is gone, so a restart helps.
         if (failure.kind === 'rolled-back') lifecycle.setShouldRestart(mesh.whyMuted() !== '');
-        if (failure.kind === 'state' && isUnreadable(failure.error)) later().tableScrubber?.hurry();
+        if (failure.kind === 'state' && isUnreadable(failure.error)) later().tableScrubber?.checkNow();
         later().guard.onFailure(failure);
       },
     },
@@ -77,20 +78,20 @@ function storageObserverOf(
   later: Later<ReplicaObservers>,
 ): StorageObserver {
   return {
-    logWriting: () => {
-      slowness.writeBegan();
-      load.writeBegan();
+    onLogWriteStart: () => {
+      slowness.onWriteStart();
+      load.onWriteStart();
     },
-    logWritten: (entries, bytes, seconds) => {
-      slowness.writeEnded();
-      load.writeEnded();
-      later().metrics.storage.logWritten(entries, bytes, seconds);
+    onLogWritten: (entries, bytes, seconds) => {
+      slowness.onWriteEnd();
+      load.onWriteEnd();
+      later().metrics.storage.onLogWritten(entries, bytes, seconds);
       later().guard.onLogWritten();
     },
-    stateFlushed: (seconds) => later().metrics.storage.stateFlushed(seconds),
-    failed: (part, error) => {
-      if (part === 'log') slowness.writeEnded();
-      later().metrics.storage.failed(part, error);
+    onStateFlushed: (seconds) => later().metrics.storage.onStateFlushed(seconds),
+    onFailure: (part, error) => {
+      if (part === 'log') slowness.onWriteEnd();
+      later().metrics.storage.onFailure(part, error);
       later().guard.onStoreError(error);
     },
   };
@@ -105,11 +106,11 @@ function dispatchMessage(
   body: Uint8Array,
 ): void {
   try {
-    live.onOwnerMessage(from, topic, body);
-    lifecycle.etcd()?.onOwnerMessage(from, topic, body);
-    slotTimes.onOwnerMessage(from, topic, body);
-    hourStats.onOwnerMessage(from, topic, body);
-    peerPoller.onOwnerMessage(from, topic, body);
+    live.onHostMessage(from, topic, body);
+    lifecycle.etcd()?.onHostMessage(from, topic, body);
+    slotTimes.onHostMessage(from, topic, body);
+    hourStats.onHostMessage(from, topic, body);
+    peerPoller.onHostMessage(from, topic, body);
   } catch (error) {
     log('warn', 'bad-message', { from, topic, reason: String(error) });
   }

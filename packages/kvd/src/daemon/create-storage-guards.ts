@@ -18,7 +18,7 @@ export function createMarkers(
     status: () => later().replica.status(),
     isStopping: () => lifecycle.isStopping(),
     trace,
-    giveUp: (reason, exitCode) => lifecycle.giveUp(reason, exitCode),
+    shutDown: (reason, exitCode) => lifecycle.giveUp(reason, exitCode),
   });
 }
 
@@ -35,12 +35,12 @@ export function createStorageGuard(
   return new StorageGuard({
     replica,
     setReserve: (held) => directory.opened.setReserve(held),
-    condemnLog: (reason) => markers.condemnLog(reason),
+    markLogCorrupt: (reason) => markers.markLogCorrupt(reason),
     freeBytes: () => freeBytes(options.dataDirectory),
-    lastBytes: () => diskSpace.lastBytes,
+    freeBytesOnReserve: () => diskSpace.freeBytesOnReserve,
     clock: systemClock,
     log,
-    giveUp: (reason) => lifecycle.giveUp(reason, EXIT.storage),
+    shutDown: (reason) => lifecycle.giveUp(reason, EXIT.storage),
   });
 }
 

@@ -39,8 +39,8 @@ export function createWebSocketClients(
       },
       onUnwatch: (sink, watchId) => replica.unwatch(sink, watchId),
       onClosed: (sink) => {
-        requestMeter.forgetSink(sink);
-        replica.forgetWatches(sink);
+        requestMeter.dropRequests(sink);
+        replica.dropWatches(sink);
       },
     },
     welcome: () => welcomeOf(replica.status(), seedPeersOf(directory)),

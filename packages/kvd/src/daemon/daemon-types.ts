@@ -30,14 +30,14 @@ export interface Daemon {
   /** Why the daemon is shutting down on its own, or an empty string. */
   readonly failure: string;
   /** Whether a restart would help without operator intervention. */
-  readonly startsAgain: boolean;
+  readonly shouldRestart: boolean;
   /** The options for a restart: the same ones, plus peers to join in case the replica must resync from scratch. */
-  readonly optionsOfNextStart: KvdOptions;
+  readonly restartOptions: KvdOptions;
   status(): ReplicaStatus;
   /** The response of GET /v1/status. */
-  report(): Fields;
+  statusJson(): Fields;
   /** Serves a client that did not connect through the TCP port. */
-  readonly takeClient: UpgradeHandler;
+  readonly acceptClient: UpgradeHandler;
   /** Transfers leadership, flushes, and closes everything. May be called more than once. */
   stop(): Promise<ExitCode>;
 }

@@ -4,7 +4,7 @@
  */
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { ANY_TOKEN, OWN_TOKEN } from '@kvd/protocol';
+import { ANY_TOKEN, INTERNAL_TOKEN } from '@kvd/protocol';
 import type { ReplicaStatus, Trace } from '@kvd/replica';
 import { KvState } from '@kvd/state';
 import { DURABILITY } from '@kvd/storage';
@@ -17,19 +17,19 @@ import { type DaemonInfo, statusJson } from '../http/routes/admin-routes.js';
 import { StartupListener } from '../http/startup-listener.js';
 import type { Fields } from '../log/fields.js';
 import { traceTo } from '../log/log.js';
-import { warnLoudly } from '../log/warn.js';
+import { warnAndPrint } from '../log/warn.js';
 import { bindPort } from '../network/bind-port.js';
-import { exposureOf, whyOpenToAll } from '../network/exposure.js';
-import { whyOnlyLocal } from '../network/loopback-only.js';
+import { exposureOf, worldAccessWarning } from '../network/exposure.js';
+import { loopbackOnlyWarning } from '../network/loopback-only.js';
 import { isLoopback } from '../network/loopback.js';
 import { welcomeOf } from '../network/welcome.js';
 import { type HostPort, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import type { KvdOptions } from '../options/kvd-options.js';
 import { badUsage, EXIT, type ExitCode } from '../process/exit-codes.js';
-import { collectGarbage } from '../process/gc-scheduler.js';
+import { scheduleGarbageCollection } from '../process/gc-scheduler.js';
 import { type DataDirectory, openDataDirectory } from '../storage/data-directory.js';
 import { systemClock, type Timer } from '../time/clock.js';
-import { within } from '../time/timeout.js';
+import { withTimeout } from '../time/timeout.js';
 import { Certificates } from '../tls/certificates.js';
 import { type Components, createComponents } from './components.js';
 import { type DaemonContext, type Lifecycle, seedPeersOf } from './context.js';
@@ -61,24 +61,25 @@ export async function startDaemon(options: KvdOptions, ports: DaemonPorts): Prom
   await opening.catch(() => undefined);
   await startupListener.close();
   const directory = await opening;
-  const where = options.listen ?? (directory.address === NO_ADDRESS ? null : parseAddress(directory.address));
-  if (where === null && !ports.isEmbedded) {
+  const listenAddress =
+    options.listen ?? (directory.address === NO_ADDRESS ? null : parseAddress(directory.address));
+  if (listenAddress === null && !ports.isEmbedded) {
     await directory.opened.close();
     const why = `${options.dataDirectory} belongs to an embedded replica, which has no address yet`;
     throw badUsage(`${why}: specify --listen`);
   }
   const daemon = new RunningDaemon(options, ports, directory, trace, certificates);
-  await daemon.run(where);
+  await daemon.run(listenAddress);
   return daemon;
 }
 
 class RunningDaemon implements Daemon {
   readonly address: string;
   readonly ended: Promise<ExitCode>;
-  readonly takeClient: UpgradeHandler;
+  readonly acceptClient: UpgradeHandler;
   listening: HostPort = { host: '', port: 0 };
   failure = '';
-  startsAgain = false;
+  shouldRestart = false;
   readonly #context: DaemonContext;
   readonly #components: Components;
   readonly #startedMs = performance.now();
@@ -116,8 +117,8 @@ class RunningDaemon implements Daemon {
     };
     this.#components = createComponents(this.#context);
     const { clients, http, replica } = this.#components;
-    this.takeClient = clients.accept;
-    certificates?.begin(options.id, this.address, trace, (pems) => {
+    this.acceptClient = clients.accept;
+    certificates?.startWatching(options.id, this.address, trace, (pems) => {
       http.renewCertificates(pems);
       this.#etcd?.renewCertificates(pems);
     });
@@ -136,22 +137,22 @@ class RunningDaemon implements Daemon {
       yieldToCluster: (cluster) => {
         // The callback runs after the replica has stopped, when nothing writes to the directory anymore.
         this.#stopping ??= this.#stop(EXIT.removed, () => {
-          this.startsAgain = this.#components.markers.giveWay(cluster);
+          this.shouldRestart = this.#components.markers.yieldToCluster(cluster);
         });
       },
       setShouldRestart: (shouldRestart) => {
-        this.startsAgain = shouldRestart;
+        this.shouldRestart = shouldRestart;
       },
     };
   }
 
   readonly status = (): ReplicaStatus => this.#components.replica.status();
 
-  report(): Fields {
+  statusJson(): Fields {
     return statusJson(this.status(), this.#info());
   }
 
-  get optionsOfNextStart(): KvdOptions {
+  get restartOptions(): KvdOptions {
     const { options } = this.#context;
     if (options.peers !== null || options.join !== null) return options;
     const { id, members } = this.status();
@@ -159,17 +160,17 @@ class RunningDaemon implements Daemon {
   }
 
   /**
-   * Binds the ports and starts the background work. `where` is null if the replica has no port.
+   * Binds the ports and starts the background work. `listenAddress` is null if the replica has no port.
    * @throws StartError if the address cannot be bound
    */
-  async run(where: HostPort | null): Promise<void> {
+  async run(listenAddress: HostPort | null): Promise<void> {
     const { options, trace, log } = this.#context;
     const { http, mesh, archive, monitors, access, replica, markers, tableScrubber } = this.#components;
     try {
-      this.listening = where === null ? NOT_LISTENING : await bindPort(http, where, trace);
+      this.listening = listenAddress === null ? NOT_LISTENING : await bindPort(http, listenAddress, trace);
       // Enable peer connections only after binding: if this machine is a clone of another and cannot bind the address,
       // it must not vote in place of the original.
-      mesh.isCutOff = false;
+      mesh.isIsolated = false;
       if (options.etcd !== null)
         this.#etcd = await openEtcdListener(options.etcd, this.#context, this.#components);
     } catch (error) {
@@ -186,22 +187,22 @@ class RunningDaemon implements Daemon {
     monitors.peerPoller.start();
     this.#periodicTasks.push(
       watchOpenFiles(systemClock, (fields) => log('warn', 'open-files-run-out', fields)),
-      collectGarbage(systemClock),
-      watchAdminRecovery(dataDirectory, access.requesters.of(OWN_TOKEN), trace),
+      scheduleGarbageCollection(systemClock),
+      watchAdminRecovery(dataDirectory, access.requesters.forToken(INTERNAL_TOKEN), trace),
     );
     access.connections.start((token) => replica.refusalOf(ANY_TOKEN, token)?.code !== 'KVD_UNAUTHENTICATED');
     // A replica without a port is the only member, so it has no peers to wait for.
-    if (where === null) replica.campaign();
-    markers.scrub(() => tableScrubber?.hurry());
+    if (listenAddress === null) replica.campaign();
+    markers.scrub(() => tableScrubber?.checkNow());
     this.#logStartupWarnings();
-    if (where !== null) void this.#warnIfOnlyLocal(where);
+    if (listenAddress !== null) void this.#warnIfOnlyLocal(listenAddress);
   }
 
   #logStartupWarnings(): void {
     const { options, log } = this.#context;
     const exposure = this.#exposure();
     if (exposure !== '') log('warn', 'exposed', { ...this.listening, reason: exposure });
-    const reason = whyOpenToAll(options.dataDirectory);
+    const reason = worldAccessWarning(options.dataDirectory);
     if (reason !== '') log('warn', 'directory-open', { reason });
     if (DURABILITY.warning !== null) log('warn', 'sync-not-durable', { reason: DURABILITY.warning });
   }
@@ -211,17 +212,21 @@ class RunningDaemon implements Daemon {
     const { directory, trace } = this.#context;
     const { id } = this.status();
     const others = seedPeersOf(directory).filter((peer) => peer.id !== id);
-    const reason = await whyOnlyLocal(requested, this.listening, others);
+    const reason = await loopbackOnlyWarning(requested, this.listening, others);
     if (reason === null || this.#stopping !== null) return;
-    warnLoudly(trace, 'only-local', { reason }, `replica ${id}: ${reason}`);
+    warnAndPrint(trace, 'only-local', { reason }, `replica ${id}: ${reason}`);
   }
 
   /** Why unauthenticated clients can use one of the ports, or an empty string. */
   #exposure(): string {
-    const needsToken = this.status().needsToken || this.#components.access.authorizer.isOn;
+    const needsToken = this.status().needsToken || this.#components.access.authorizer.isAuthEnabled;
     const tls = this.#context.certificates?.settings ?? null;
     const bound = [this.listening, ...(this.#etcd === null ? [] : [this.#etcd.listening])];
-    return bound.map((where) => exposureOf(where, tls, needsToken)).find((reason) => reason !== '') ?? '';
+    return (
+      bound
+        .map((listenAddress) => exposureOf(listenAddress, tls, needsToken))
+        .find((reason) => reason !== '') ?? ''
+    );
   }
 
   #info(): DaemonInfo {
@@ -234,10 +239,10 @@ class RunningDaemon implements Daemon {
       failure: this.failure,
       stopping: this.#stopping !== null,
       exposure: this.#exposure(),
-      roomLeftBytes: diskSpace.lastBytes,
-      twins: mesh.twinReports,
+      roomLeftBytes: diskSpace.freeBytesOnReserve,
+      twins: mesh.duplicateReports,
       repairs: diskSpace.repairs,
-      logKeptFrom: archive.spool.first,
+      logKeptFrom: archive.spool.firstSpooledSlot,
       stateBytesOf: (id) => peerPoller.stateBytesOf(id),
       clockOffsetMs: peerPoller.clockOffsetMs ?? 0,
       isLocal: localRoutes !== null && isLoopback(this.listening.host),
@@ -255,9 +260,9 @@ class RunningDaemon implements Daemon {
     if (welcome.leaderId !== 0 && welcome.leaderId !== this.#lastLeader) {
       this.#lastLeader = welcome.leaderId;
       const { leader, why } = meters.recorder.leadership;
-      metrics.leaderChanged(leader === options.id && !why.includes('handed over'));
+      metrics.onLeaderChange(leader === options.id && !why.includes('handed over'));
       // Deferred, because this is called from within the replica.
-      setImmediate(() => access.authorizer.learn());
+      setImmediate(() => access.authorizer.refreshAuthEnabled());
     }
     const text = JSON.stringify(welcome);
     if (text === this.#lastWelcome) return;
@@ -300,8 +305,8 @@ class RunningDaemon implements Daemon {
     this.#context.certificates?.stop();
     for (const task of this.#periodicTasks) task.cancel();
     // Do this before the replica stops, because it will soon reject all requests.
-    this.#etcd?.retire();
-    await within(LEADERSHIP_TRANSFER_MS, new Promise<void>((resolve) => replica.stop(resolve)));
+    this.#etcd?.stopAccepting();
+    await withTimeout(LEADERSHIP_TRANSFER_MS, new Promise<void>((resolve) => replica.stop(resolve)));
     onReplicaStopped?.();
     monitors.live.stop();
     monitors.peerPoller.stop();
@@ -312,8 +317,8 @@ class RunningDaemon implements Daemon {
     clients.listener.close();
     mesh.close();
     // WebSockets count as connections of the server until the other end has closed them.
-    await within(CLOSE_CONNECTIONS_MS, Promise.all([http.close(DRAIN_MS), this.#etcd?.close(DRAIN_MS)]));
-    await within(CLOSE_STORES_MS, this.#context.directory.opened.close());
+    await withTimeout(CLOSE_CONNECTIONS_MS, Promise.all([http.close(DRAIN_MS), this.#etcd?.close(DRAIN_MS)]));
+    await withTimeout(CLOSE_STORES_MS, this.#context.directory.opened.close());
     metrics.close();
   }
 }

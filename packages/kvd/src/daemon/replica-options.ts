@@ -13,7 +13,7 @@ export function replicaOptions(options: KvdOptions, directory: DataDirectory): R
     ...options,
     founding,
     contacts,
-    elsewhere: options.join ?? [],
+    fallbackAddresses: options.join ?? [],
     witness: opened.state instanceof WitnessState,
     newClusterId: randomBytes(16).toString('hex'),
     mayFound: opened.mayFound,

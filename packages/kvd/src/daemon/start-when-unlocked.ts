@@ -8,22 +8,22 @@ import type { Daemon, DaemonPorts } from './daemon-types.js';
 import { startDaemon } from './daemon.js';
 
 /** A replica that is shutting down may still hold the directory lock, and releases it within this time. */
-const LOCKED_MS_MAX = STOP_DEADLINE_MS + 1_200;
+const LOCK_WAIT_MS_MAX = STOP_DEADLINE_MS + 1_200;
 /** The initial and the maximum backoff between attempts, each of which costs some CPU time. */
-const PAUSE_MS = 50;
-const PAUSE_MS_MAX = 500;
+const BACKOFF_MS_MIN = 50;
+const BACKOFF_MS_MAX = 500;
 
 /** @throws StartError, including when the directory stays locked */
 export async function startWhenUnlocked(options: KvdOptions, ports: DaemonPorts): Promise<Daemon> {
-  const deadlineMs = performance.now() + LOCKED_MS_MAX;
-  for (let pauseMs = PAUSE_MS; ; pauseMs = Math.min(pauseMs * 2, PAUSE_MS_MAX)) {
+  const deadlineMs = performance.now() + LOCK_WAIT_MS_MAX;
+  for (let backoffMs = BACKOFF_MS_MIN; ; backoffMs = Math.min(backoffMs * 2, BACKOFF_MS_MAX)) {
     try {
       return await startDaemon(options, ports);
     } catch (error) {
       const { cause } = error as StartError;
       const isLocked = cause instanceof DirectoryError && cause.kind === 'locked';
       if (!isLocked || performance.now() > deadlineMs) throw error;
-      await sleep(pauseMs);
+      await sleep(backoffMs);
     }
   }
 }

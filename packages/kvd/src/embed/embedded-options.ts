@@ -5,29 +5,29 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { type DiskWaitOptions, waitUntilDiskResponds } from '@kvd/directory';
-import { nearest } from '@kvd/protocol';
-import { isUnspecified, NO_ADDRESS, parseAddress } from '../options/addresses.js';
+import { closestName } from '@kvd/protocol';
+import { isWildcard, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import { expandHome } from '../options/home-path.js';
 import type { KvdOptions } from '../options/kvd-options.js';
 import { OPTION_NAMES, OPTION_TABLE, type OptionName } from '../options/option-table.js';
 import { type OptionSource, readOptions } from '../options/options.js';
 import { badUsage, type StartError } from '../process/exit-codes.js';
-import type { GivenOptions } from './messages.js';
+import type { EmbeddedOptions } from './messages.js';
 
 const BY_CAMEL_CASE: ReadonlyMap<string, OptionName> = new Map(
-  OPTION_NAMES.map((name) => [inCamelCase(name), name]),
+  OPTION_NAMES.map((name) => [toCamelCase(name), name]),
 );
 
 /**
  * Parses the options, first waiting for the data directory's disk if necessary.
  * @throws StartError that names the option as the host program spells it
  */
-export async function readGivenOptions(
-  given: GivenOptions,
+export async function readEmbeddedOptions(
+  hostOptions: EmbeddedOptions,
   waitOptions: DiskWaitOptions = {},
 ): Promise<KvdOptions> {
   const options = new Map<string, unknown>();
-  for (const [camelCase, value] of Object.entries(given)) {
+  for (const [camelCase, value] of Object.entries(hostOptions)) {
     const name = BY_CAMEL_CASE.get(camelCase);
     if (name === undefined) throw unknownOption(camelCase);
     if (value !== undefined) options.set(name, toFlagValue(name, value));
@@ -35,25 +35,25 @@ export async function readGivenOptions(
   const data = options.get('data');
   if (typeof data === 'string') await waitUntilDiskResponds(expandHome(data), waitOptions);
   addDerivedOptions(options);
-  const givenAs = (name: string): OptionSource | undefined =>
-    options.has(name) ? { value: options.get(name), where: 'given to startReplica' } : undefined;
-  return readOptions(givenAs);
+  const sourceOf = (name: string): OptionSource | undefined =>
+    options.has(name) ? { value: options.get(name), origin: 'given to startReplica' } : undefined;
+  return readOptions(sourceOf);
 }
 
 /** Turns `--tls-cert` into `tlsCert` in a message. */
 export function flagsToCamelCase(message: string): string {
   return message.replace(/--([a-z]+(?:-[a-z]+)*)/g, (flag, name: string) =>
-    Object.hasOwn(OPTION_TABLE, name) ? inCamelCase(name) : flag,
+    Object.hasOwn(OPTION_TABLE, name) ? toCamelCase(name) : flag,
   );
 }
 
-function inCamelCase(name: string): string {
+function toCamelCase(name: string): string {
   return name.replace(/-([a-z])/g, (_, letter: string) => letter.toUpperCase());
 }
 
 function unknownOption(name: string): StartError {
-  const meant = nearest(inCamelCase(name), [...BY_CAMEL_CASE.keys(), 'log']);
-  const hint = meant === undefined ? '' : `; did you mean '${meant}'?`;
+  const suggestion = closestName(toCamelCase(name), [...BY_CAMEL_CASE.keys(), 'log']);
+  const hint = suggestion === undefined ? '' : `; did you mean '${suggestion}'?`;
   return badUsage(`startReplica has no option '${name}'${hint}`);
 }
 
@@ -76,14 +76,15 @@ function addDerivedOptions(options: Map<string, unknown>): void {
   const data = options.get('data');
   if (data === undefined) throw badUsage(`--data is missing: ${OPTION_TABLE.data.allowed}`);
   if (typeof data !== 'string') return;
-  const used = identityIn(expandHome(data));
-  const isAlone = !options.has('peers') && !options.has('join');
-  if (!options.has('id') && (used !== null || isAlone)) options.set('id', used?.replicaId ?? 1);
+  const storedIdentity = readIdentity(expandHome(data));
+  const isStandalone = !options.has('peers') && !options.has('join');
+  if (!options.has('id') && (storedIdentity !== null || isStandalone))
+    options.set('id', storedIdentity?.replicaId ?? 1);
   const [listen, advertise] = [options.get('listen'), options.get('advertise')];
-  if (!isAlone || !isTextOrAbsent(listen) || !isTextOrAbsent(advertise)) return;
+  if (!isStandalone || !isStringOrUndefined(listen) || !isStringOrUndefined(advertise)) return;
   const address = advertise ?? (listen === undefined || isWildcardAddress(listen) ? undefined : listen);
   if (address !== undefined) options.set('advertise', address);
-  if (used !== null) return;
+  if (storedIdentity !== null) return;
   if (listen !== undefined && address === undefined)
     throw badUsage(
       `--listen ${listen} is not an address that others can connect to: specify --advertise too`,
@@ -92,14 +93,14 @@ function addDerivedOptions(options: Map<string, unknown>): void {
 }
 
 /** Values of other types are reported later, by the option's parser. */
-function isTextOrAbsent(value: unknown): value is string | undefined {
+function isStringOrUndefined(value: unknown): value is string | undefined {
   return value === undefined || typeof value === 'string';
 }
 
 /** Whether the address means all interfaces. */
 function isWildcardAddress(listen: string): boolean {
   try {
-    return isUnspecified(parseAddress(listen.replace(/:0$/, ':1')));
+    return isWildcard(parseAddress(listen.replace(/:0$/, ':1')));
   } catch {
     // The option's parser reports the error.
     return false;
@@ -107,7 +108,7 @@ function isWildcardAddress(listen: string): boolean {
 }
 
 /** Returns null if the directory is new or unreadable. The latter is reported when the directory is opened. */
-function identityIn(directory: string): { readonly replicaId?: number } | null {
+function readIdentity(directory: string): { readonly replicaId?: number } | null {
   try {
     return JSON.parse(readFileSync(path.join(directory, 'identity.json'), 'utf8')) as { replicaId?: number };
   } catch {

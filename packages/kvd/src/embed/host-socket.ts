@@ -18,44 +18,44 @@ const TOUCH_MS = 6 * 3_600_000;
 export class HostSocket {
   readonly #server: Server;
   readonly path: string;
-  readonly #folder: string;
-  readonly #toucher: NodeJS.Timeout;
+  readonly #directory: string;
+  readonly #touchTimer: NodeJS.Timeout;
   #isClosed = false;
 
-  private constructor(server: Server, pipe: string, folder: string) {
+  private constructor(server: Server, socketPath: string, directory: string) {
     this.#server = server;
-    this.path = pipe;
-    this.#folder = folder;
-    this.#toucher = setInterval(() => {
+    this.path = socketPath;
+    this.#directory = directory;
+    this.#touchTimer = setInterval(() => {
       const now = new Date();
-      for (const each of [folder, pipe]) utimes(each, now, now, () => undefined);
+      for (const each of [directory, socketPath]) utimes(each, now, now, () => undefined);
     }, TOUCH_MS);
-    this.#toucher.unref();
+    this.#touchTimer.unref();
   }
 
   /**
    * The socket directory is named after `incarnation`, so that the next start removes what a killed process left
-   * behind. It is created in the first usable parent: a temporary directory, or else one of `folders`.
+   * behind. It is created in the first usable parent: a temporary directory, or else one of `fallbackParents`.
    */
   static async open(
     incarnation: string,
     onClient: UpgradeHandler,
-    folders: readonly string[],
+    fallbackParents: readonly string[],
   ): Promise<HostSocket> {
     const server = createServer((_request, response) => response.writeHead(404).end());
     server.on('upgrade', onClient);
     const reasons: string[] = [];
-    for (const parent of [tmpdir(), '/tmp', ...folders]) {
-      const folder = path.resolve(parent, `.kvd-${incarnation.slice(0, 16)}`);
-      const pipe = path.join(folder, 'pipe');
+    for (const parent of [tmpdir(), '/tmp', ...fallbackParents]) {
+      const directory = path.resolve(parent, `.kvd-${incarnation.slice(0, 16)}`);
+      const socketPath = path.join(directory, 'pipe');
       try {
-        if (Buffer.byteLength(pipe) > PATH_BYTES_MAX)
-          throw new Error(`${pipe} is too long for a socket path`);
-        rmSync(folder, { recursive: true, force: true });
+        if (Buffer.byteLength(socketPath) > PATH_BYTES_MAX)
+          throw new Error(`${socketPath} is too long for a socket path`);
+        rmSync(directory, { recursive: true, force: true });
         // This fails if another process created the directory first, so success means that we own it.
-        mkdirSync(folder, { mode: 0o700 });
-        await listen(server, { path: pipe });
-        return new HostSocket(server, pipe, folder);
+        mkdirSync(directory, { mode: 0o700 });
+        await listen(server, { path: socketPath });
+        return new HostSocket(server, socketPath, directory);
       } catch (error) {
         reasons.push(messageOf(error));
       }
@@ -70,8 +70,8 @@ export class HostSocket {
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    clearInterval(this.#toucher);
+    clearInterval(this.#touchTimer);
     this.#server.close();
-    rmSync(this.#folder, { recursive: true, force: true });
+    rmSync(this.#directory, { recursive: true, force: true });
   }
 }

@@ -10,11 +10,16 @@ import { createLog } from '../log/log.js';
 import { NO_ADDRESS } from '../options/addresses.js';
 import { EXIT, type ExitCode, StartError } from '../process/exit-codes.js';
 import { requireReplicaPlatform } from '../process/platform.js';
-import { buildVersion, exitOnFault, growHeapFreely, STOP_DEADLINE_MS } from '../process/process-setup.js';
+import {
+  buildVersion,
+  exitOnUncaughtError,
+  configureHeapGrowth,
+  STOP_DEADLINE_MS,
+} from '../process/process-setup.js';
 import { EphemeralData } from '../storage/ephemeral-data.js';
-import { flagsToCamelCase, readGivenOptions } from './embedded-options.js';
+import { flagsToCamelCase, readEmbeddedOptions } from './embedded-options.js';
 import { HostSocket } from './host-socket.js';
-import type { FromReplica, GivenOptions, ToReplica } from './messages.js';
+import type { FromReplica, EmbeddedOptions, ToReplica } from './messages.js';
 
 let running: { readonly daemon: Daemon; readonly pipe: HostSocket } | null = null;
 
@@ -44,33 +49,33 @@ function stop(): void {
   void running.daemon.stop();
 }
 
-async function run(given: GivenOptions): Promise<never> {
+async function run(hostOptions: EmbeddedOptions): Promise<never> {
   requireReplicaPlatform();
   const onWait: DiskWaitListener = (reason) => {
     if (reason !== null) void sendToHost({ type: 'waits', reason });
   };
-  const options = await readGivenOptions(given, { onWait });
+  const options = await readEmbeddedOptions(hostOptions, { onWait });
   const log = await createLog(options.logLevel, { replica: options.id });
-  exitOnFault(log);
-  const data = options.ephemeral ? new EphemeralData(options.dataDirectory) : null;
+  exitOnUncaughtError(log);
+  const ephemeralData = options.ephemeral ? new EphemeralData(options.dataDirectory) : null;
   const daemon = await startWhenUnlocked(options, { log, version: buildVersion(), isEmbedded: true, onWait });
-  data?.begin();
+  ephemeralData?.writeMarker();
   const { incarnation } = daemon.status();
-  const pipe = await HostSocket.open(incarnation, daemon.takeClient, [options.dataDirectory]);
+  const pipe = await HostSocket.open(incarnation, daemon.acceptClient, [options.dataDirectory]);
   running = { daemon, pipe };
   if (!process.connected) stop();
   const address = daemon.address === NO_ADDRESS ? null : daemon.address;
   void sendToHost({ type: 'ready', id: options.id, address, pipe: pipe.path });
   const exitCode = await daemon.ended;
   pipe.close();
-  data?.remove();
+  ephemeralData?.remove();
   log.flush();
   // An exit without a reported reason counts as a crash, and the host program restarts the replica.
-  if (exitCode !== EXIT.clean && !daemon.startsAgain) await fail(exitCode, daemon.failure);
+  if (exitCode !== EXIT.clean && !daemon.shouldRestart) await fail(exitCode, daemon.failure);
   process.exit(exitCode);
 }
 
-growHeapFreely();
+configureHeapGrowth();
 process.stderr.on('error', () => undefined);
 // Terminals, systemd and nodemon send these signals to all of a program's processes. Ignore them: the host program
 // decides when the replica stops.
@@ -81,7 +86,7 @@ process.on('message', (message: ToReplica) => {
   if (message.type === 'start') run(message.options).catch(failWith);
   else if (message.type === 'stop') stop();
   else {
-    const status = running?.daemon.report() ?? {};
+    const status = running?.daemon.statusJson() ?? {};
     void sendToHost({ type: 'status', number: message.number, status });
   }
 });

@@ -1,10 +1,10 @@
 /** The IPC messages between a host program and the process of its embedded replica. */
 
 /** The options as the host program passed them, with camelCase names. */
-export type GivenOptions = Readonly<Record<string, unknown>>;
+export type EmbeddedOptions = Readonly<Record<string, unknown>>;
 
 export type ToReplica =
-  | { readonly type: 'start'; readonly options: GivenOptions }
+  | { readonly type: 'start'; readonly options: EmbeddedOptions }
   /** The response carries the same number. */
   | { readonly type: 'status'; readonly number: number }
   | { readonly type: 'stop' };

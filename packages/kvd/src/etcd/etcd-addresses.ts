@@ -10,25 +10,25 @@ const BROADCAST_MS = 2_000;
 const ADDRESSES_MAX = 256;
 
 export class EtcdAddresses {
-  readonly #replica: Pick<ReplicaApi, 'status' | 'tellOwner'>;
-  readonly #own: Buffer;
+  readonly #replica: Pick<ReplicaApi, 'status' | 'sendToHost'>;
+  readonly #ownAddress: Buffer;
   readonly #byMember = new Map<number, string>();
   readonly #timer: NodeJS.Timeout;
 
-  constructor(replica: Pick<ReplicaApi, 'status' | 'tellOwner'>, own: string) {
+  constructor(replica: Pick<ReplicaApi, 'status' | 'sendToHost'>, ownAddress: string) {
     this.#replica = replica;
-    this.#own = Buffer.from(own);
+    this.#ownAddress = Buffer.from(ownAddress);
     this.#timer = setInterval(() => this.#broadcast(), BROADCAST_MS);
     this.#timer.unref();
-    this.#byMember.set(replica.status().id, own);
+    this.#byMember.set(replica.status().id, ownAddress);
   }
 
   /** Returns HOST:PORT, or undefined if the member has no etcd address or has not announced it yet. */
-  of(member: number): string | undefined {
+  addressOf(member: number): string | undefined {
     return this.#byMember.get(member);
   }
 
-  onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
+  onHostMessage(from: number, topic: string, body: Uint8Array): void {
     if (topic !== TOPIC || (this.#byMember.size >= ADDRESSES_MAX && !this.#byMember.has(from))) return;
     this.#byMember.set(from, Buffer.from(body).toString());
   }
@@ -40,6 +40,6 @@ export class EtcdAddresses {
   #broadcast(): void {
     const { id, members } = this.#replica.status();
     for (const member of members)
-      if (member.id !== id && member.connected) this.#replica.tellOwner(member.id, TOPIC, this.#own);
+      if (member.id !== id && member.connected) this.#replica.sendToHost(member.id, TOPIC, this.#ownAddress);
   }
 }

@@ -7,18 +7,18 @@ import type { ReplicaApi } from '@kvd/replica';
 const TOPIC = 'disk-full';
 const BROADCAST_MS = 2_000;
 /** After more consecutive missed messages than this, the other members assume that the disk has free space again. */
-const LOST_MAX = 3;
+const MISSED_BROADCASTS_MAX = 3;
 
-export class FullDisks {
-  readonly #replica: Pick<ReplicaApi, 'status' | 'tellOwner'>;
+export class FullDiskTracker {
+  readonly #replica: Pick<ReplicaApi, 'status' | 'sendToHost'>;
   readonly #isFull: () => boolean;
   readonly #broadcastMs: number;
   readonly #timer: NodeJS.Timeout;
   /** When each other member last reported a full disk. */
-  readonly #heardMs = new Map<number, number>();
+  readonly #lastReportMs = new Map<number, number>();
 
   constructor(
-    replica: Pick<ReplicaApi, 'status' | 'tellOwner'>,
+    replica: Pick<ReplicaApi, 'status' | 'sendToHost'>,
     isFull: () => boolean,
     broadcastMs: number = BROADCAST_MS,
   ) {
@@ -31,12 +31,14 @@ export class FullDisks {
 
   /** The members that have no disk space for their log. */
   members(): readonly number[] {
-    const { id: own, members } = this.#replica.status();
-    return members.flatMap(({ id }) => ((id === own ? this.#isFull() : this.#heardMs.has(id)) ? [id] : []));
+    const { id: ownId, members } = this.#replica.status();
+    return members.flatMap(({ id }) =>
+      (id === ownId ? this.#isFull() : this.#lastReportMs.has(id)) ? [id] : [],
+    );
   }
 
-  onOwnerMessage(from: number, topic: string): void {
-    if (topic === TOPIC) this.#heardMs.set(from, performance.now());
+  onHostMessage(from: number, topic: string): void {
+    if (topic === TOPIC) this.#lastReportMs.set(from, performance.now());
   }
 
   stop(): void {
@@ -44,11 +46,12 @@ export class FullDisks {
   }
 
   #broadcast(): void {
-    const endMs = performance.now() - LOST_MAX * this.#broadcastMs;
-    for (const [id, heardMs] of this.#heardMs) if (heardMs < endMs) this.#heardMs.delete(id);
+    const cutoffMs = performance.now() - MISSED_BROADCASTS_MAX * this.#broadcastMs;
+    for (const [id, lastReportMs] of this.#lastReportMs)
+      if (lastReportMs < cutoffMs) this.#lastReportMs.delete(id);
     if (!this.#isFull()) return;
     const { id, members } = this.#replica.status();
     for (const member of members)
-      if (member.id !== id && member.connected) this.#replica.tellOwner(member.id, TOPIC, new Uint8Array(0));
+      if (member.id !== id && member.connected) this.#replica.sendToHost(member.id, TOPIC, new Uint8Array(0));
   }
 }

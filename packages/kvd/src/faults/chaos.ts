@@ -23,7 +23,7 @@ export class Chaos {
   /** The roles that are down, with the timers that restore them. */
   readonly #down = new Map<PaxosRole, Timer>();
   #settings: ChaosSettings;
-  #next: Timer | null = null;
+  #nextFailureTimer: Timer | null = null;
   #stopped = false;
   #kills = 0;
 
@@ -57,7 +57,7 @@ export class Chaos {
   kill(role: PaxosRole): void {
     this.#down.get(role)?.cancel();
     this.#down.set(role, UNTIL_RESTORED);
-    this.#drop(role, null);
+    this.#failRole(role, null);
   }
 
   restore(role: PaxosRole): void {
@@ -75,16 +75,16 @@ export class Chaos {
   /** Cancels all scheduled failures and restores, because the replica is about to stop. */
   stop(): void {
     this.#stopped = true;
-    this.#next?.cancel();
+    this.#nextFailureTimer?.cancel();
     for (const timer of this.#down.values()) timer.cancel();
     this.#down.clear();
   }
 
   #schedule(): void {
-    this.#next?.cancel();
-    this.#next = null;
+    this.#nextFailureTimer?.cancel();
+    this.#nextFailureTimer = null;
     if (this.#stopped || this.#settings.failRate === 0) return;
-    this.#next = this.#ports.clock.after(this.#settings.intervalMs, () => {
+    this.#nextFailureTimer = this.#ports.clock.after(this.#settings.intervalMs, () => {
       this.#maybeKillRole();
       this.#schedule();
     });
@@ -97,7 +97,7 @@ export class Chaos {
     const role = up[Math.floor(random() * up.length)];
     if (role === undefined) return;
     const { downMs } = this.#settings;
-    this.#drop(role, downMs);
+    this.#failRole(role, downMs);
     this.#down.set(
       role,
       this.#ports.clock.after(downMs, () => this.restore(role)),
@@ -105,7 +105,7 @@ export class Chaos {
   }
 
   /** @param downMs how long the role stays down; null: until it is restored */
-  #drop(role: PaxosRole, downMs: number | null): void {
+  #failRole(role: PaxosRole, downMs: number | null): void {
     this.#kills += 1;
     this.#ports.log('chaos-kill', { role, downMs });
     this.#ports.replica.killRole(role);

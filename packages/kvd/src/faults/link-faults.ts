@@ -7,12 +7,12 @@ import type { PeerMesh } from '@kvd/transport';
 import type { Clock, Timer } from '../time/clock.js';
 
 export class LinkFaults {
-  readonly #mesh: Pick<PeerMesh, 'cutPeers'>;
+  readonly #mesh: Pick<PeerMesh, 'blockedPeers'>;
   readonly #clock: Clock;
   /** The timer that heals each link. */
   readonly #timers = new Map<ReplicaId, Timer>();
 
-  constructor(mesh: Pick<PeerMesh, 'cutPeers'>, clock: Clock) {
+  constructor(mesh: Pick<PeerMesh, 'blockedPeers'>, clock: Clock) {
     this.#mesh = mesh;
     this.#clock = clock;
   }
@@ -21,16 +21,16 @@ export class LinkFaults {
   cut(ids: readonly ReplicaId[], ms: number): void {
     for (const id of ids) {
       this.#timers.get(id)?.cancel();
-      const mend = (): void => {
+      const heal = (): void => {
         this.#timers.delete(id);
         this.#apply();
       };
-      this.#timers.set(id, this.#clock.after(ms, mend));
+      this.#timers.set(id, this.#clock.after(ms, heal));
     }
     this.#apply();
   }
 
-  mend(): void {
+  heal(): void {
     for (const timer of this.#timers.values()) timer.cancel();
     this.#timers.clear();
     this.#apply();
@@ -41,6 +41,6 @@ export class LinkFaults {
   }
 
   #apply(): void {
-    this.#mesh.cutPeers = new Set(this.#timers.keys());
+    this.#mesh.blockedPeers = new Set(this.#timers.keys());
   }
 }

@@ -18,7 +18,7 @@ export class LocalCluster {
   readonly #directory: string;
   readonly #clock: Clock;
   #control: ControlProcess | null = null;
-  #idle: Timer | null = null;
+  #idleTimer: Timer | null = null;
 
   constructor(directory: string, clock: Clock) {
     this.#directory = directory;
@@ -30,20 +30,20 @@ export class LocalCluster {
    *
    * @throws KvdError if kvctl rejects the command or cannot be run
    */
-  ask(command: Fields): Promise<Fields> {
-    this.#idle?.cancel();
-    this.#idle = this.#clock.after(IDLE_MS, () => this.close());
-    if (this.#control?.hasEnded !== false) this.#control = new ControlProcess(this.#directory);
-    return this.#control.ask(command);
+  request(command: Fields): Promise<Fields> {
+    this.#idleTimer?.cancel();
+    this.#idleTimer = this.#clock.after(IDLE_MS, () => this.close());
+    if (this.#control?.hasExited !== false) this.#control = new ControlProcess(this.#directory);
+    return this.#control.request(command);
   }
 
   /** Runs another command of kvctl. */
-  run(...words: readonly string[]): ChildProcessByStdio<null, Readable, Readable> {
-    return spawn(process.execPath, [KVCTL, '-o', 'json', ...words], { stdio: ['ignore', 'pipe', 'pipe'] });
+  run(...args: readonly string[]): ChildProcessByStdio<null, Readable, Readable> {
+    return spawn(process.execPath, [KVCTL, '-o', 'json', ...args], { stdio: ['ignore', 'pipe', 'pipe'] });
   }
 
   close(): void {
-    this.#idle?.cancel();
+    this.#idleTimer?.cancel();
     this.#control?.close();
     this.#control = null;
   }
@@ -51,26 +51,26 @@ export class LocalCluster {
 
 /** A `kvctl cluster control` process, which reads requests and writes responses as JSON lines. */
 class ControlProcess {
-  hasEnded = false;
+  hasExited = false;
   readonly #child: ChildProcessByStdio<Writable, Readable, null>;
-  readonly #waiting = new Map<number, { resolve(answer: Fields): void; reject(error: KvdError): void }>();
+  readonly #pending = new Map<number, { resolve(response: Fields): void; reject(error: KvdError): void }>();
   #requests = 0;
 
   constructor(directory: string) {
-    const words = [KVCTL, 'cluster', 'control', '--dir', directory];
+    const args = [KVCTL, 'cluster', 'control', '--dir', directory];
     // kvctl may have to outlive this process, even when a signal ends the whole process group.
-    this.#child = spawn(process.execPath, words, { detached: true, stdio: ['pipe', 'pipe', 'inherit'] });
-    this.#child.on('error', () => this.#onEnd());
-    this.#child.on('close', () => this.#onEnd());
+    this.#child = spawn(process.execPath, args, { detached: true, stdio: ['pipe', 'pipe', 'inherit'] });
+    this.#child.on('error', () => this.#onExit());
+    this.#child.on('close', () => this.#onExit());
     this.#child.stdin.on('error', () => undefined);
     createInterface(this.#child.stdout).on('line', (line) => this.#onResponse(line));
   }
 
-  ask(command: Fields): Promise<Fields> {
+  request(command: Fields): Promise<Fields> {
     this.#requests += 1;
     const id = this.#requests;
     this.#child.stdin.write(`${JSON.stringify({ ...command, id })}\n`);
-    return new Promise((resolve, reject) => void this.#waiting.set(id, { resolve, reject }));
+    return new Promise((resolve, reject) => void this.#pending.set(id, { resolve, reject }));
   }
 
   /** Makes kvctl exit once it has finished the pending commands. */
@@ -80,18 +80,18 @@ class ControlProcess {
   }
 
   #onResponse(line: string): void {
-    const { id, refused, failed, ...answer } = JSON.parse(line) as Fields;
-    const waiting = this.#waiting.get(Number(id));
-    this.#waiting.delete(Number(id));
-    if (typeof refused === 'string') waiting?.reject(new KvdError('KVD_BAD_REQUEST', refused));
-    else if (typeof failed === 'string') waiting?.reject(new KvdError('KVD_UNAVAILABLE', failed));
-    else waiting?.resolve(answer);
+    const { id, refused, failed, ...response } = JSON.parse(line) as Fields;
+    const pending = this.#pending.get(Number(id));
+    this.#pending.delete(Number(id));
+    if (typeof refused === 'string') pending?.reject(new KvdError('KVD_BAD_REQUEST', refused));
+    else if (typeof failed === 'string') pending?.reject(new KvdError('KVD_UNAVAILABLE', failed));
+    else pending?.resolve(response);
   }
 
-  #onEnd(): void {
-    this.hasEnded = true;
+  #onExit(): void {
+    this.hasExited = true;
     const error = new KvdError('KVD_UNAVAILABLE', 'kvctl exited; see the log of this replica');
-    for (const waiting of this.#waiting.values()) waiting.reject(error);
-    this.#waiting.clear();
+    for (const pending of this.#pending.values()) pending.reject(error);
+    this.#pending.clear();
   }
 }

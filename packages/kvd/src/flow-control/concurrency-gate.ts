@@ -5,21 +5,21 @@
 import { KvdError, type TokenId } from '@kvd/protocol';
 import { CapacityLimiter } from './capacity-limiter.js';
 
-interface Waiter {
+interface GateWaiter {
   readonly token: TokenId;
   readonly size: number;
-  readonly letIn: () => void;
+  readonly admit: () => void;
 }
 
 export class ConcurrencyGate {
   readonly #usage: CapacityLimiter;
-  readonly #waiting = new Set<Waiter>();
+  readonly #waiting = new Set<GateWaiter>();
 
   constructor(
     capacity: number,
     private readonly waitMs: number,
     /** The error message for waiters that time out. */
-    private readonly whyNot: string,
+    private readonly timeoutMessage: string,
   ) {
     this.#usage = new CapacityLimiter(capacity);
   }
@@ -28,29 +28,31 @@ export class ConcurrencyGate {
    * Waits for capacity. Resolves with the function that releases it.
    * @throws KvdError KVD_OVERLOADED
    */
-  async enter(token: TokenId, size = 1): Promise<() => void> {
+  async acquire(token: TokenId, size = 1): Promise<() => void> {
     const usage = this.#usage;
-    const release = usage.hasRoom(token, size) ? usage.take(token, size) : await this.#wait(token, size);
+    const release = usage.hasCapacity(token, size)
+      ? usage.acquire(token, size)
+      : await this.#wait(token, size);
     return () => {
       release();
       // Admit the waiters that now fit, oldest first.
-      for (const next of this.#waiting) if (usage.hasRoom(next.token, next.size)) next.letIn();
+      for (const next of this.#waiting) if (usage.hasCapacity(next.token, next.size)) next.admit();
     };
   }
 
   #wait(token: TokenId, size: number): Promise<() => void> {
     return new Promise((resolve, reject) => {
-      const letIn = (): void => {
+      const admit = (): void => {
         clearTimeout(timer);
-        this.#waiting.delete(waiting);
-        resolve(this.#usage.take(token, size));
+        this.#waiting.delete(waiter);
+        resolve(this.#usage.acquire(token, size));
       };
-      const waiting = { token, size, letIn };
+      const waiter = { token, size, admit };
       const timer = setTimeout(() => {
-        this.#waiting.delete(waiting);
-        reject(new KvdError('KVD_OVERLOADED', this.whyNot));
+        this.#waiting.delete(waiter);
+        reject(new KvdError('KVD_OVERLOADED', this.timeoutMessage));
       }, this.waitMs);
-      this.#waiting.add(waiting);
+      this.#waiting.add(waiter);
     });
   }
 }

@@ -9,7 +9,7 @@
  *   the least likely to be theirs.
  */
 import type { Socket } from 'node:net';
-import { NO_TOKEN, OWN_TOKEN, type TokenId } from '@kvd/protocol';
+import { NO_TOKEN, INTERNAL_TOKEN, type TokenId } from '@kvd/protocol';
 import { CapacityLimiter } from './capacity-limiter.js';
 
 /**
@@ -24,39 +24,39 @@ const SWEEP_MS = 1_000;
 /** The connections of a revoked or expired token stay open this long, so that its clients receive the error. */
 const REVOKED_GRACE_MS = 5_000;
 
-class Port {
+class PortUsage {
   open = 0;
 
   /** The connections beyond their token's quota. */
-  readonly surplus = new Set<Connection>();
+  readonly overQuota = new Set<TrackedConnection>();
 
-  constructor(readonly kept: CapacityLimiter) {}
+  constructor(readonly quota: CapacityLimiter) {}
 }
 
-interface Connection {
+interface TrackedConnection {
   /** The socket as accepted. With TLS, several socket objects represent one connection. */
   readonly socket: Socket;
-  readonly ends: string;
-  readonly port: Port;
-  readonly sinceMs: number;
+  readonly endpoints: string;
+  readonly port: PortUsage;
+  readonly acceptedAtMs: number;
   /** Null while the connection is unauthenticated. */
   owner: TokenId | null;
   /** Releases the connection's share of the quota. Null if the connection is not protected from eviction. */
-  giveBack: (() => void) | null;
+  releaseQuota: (() => void) | null;
   isOpen: boolean;
 }
 
-export class Connections {
+export class ConnectionLimiter {
   readonly #max: number;
   readonly #onEvicted: () => void;
   readonly #unauthenticatedMax: number;
-  readonly #byEndpoints = new Map<string, Connection>();
-  readonly #bySocket = new WeakMap<Socket, Connection>();
-  readonly #ports = new Map<number, Port>();
+  readonly #byEndpoints = new Map<string, TrackedConnection>();
+  readonly #bySocket = new WeakMap<Socket, TrackedConnection>();
+  readonly #ports = new Map<number, PortUsage>();
   /** Oldest first. */
-  readonly #unauthenticated = new Set<Connection>();
+  readonly #unauthenticated = new Set<TrackedConnection>();
   /** When each owner's token was last known here to be valid. */
-  #validMs: ReadonlyMap<TokenId, number> = new Map();
+  #lastValidMs: ReadonlyMap<TokenId, number> = new Map();
   #timer: NodeJS.Timeout | null = null;
 
   /**
@@ -81,14 +81,14 @@ export class Connections {
     return this.#max + Math.ceil(this.#max / 32);
   }
 
-  get strangers(): number {
+  get unauthenticatedCount(): number {
     return this.#unauthenticated.size;
   }
 
   /** Starts the periodic sweep, which closes a token's connections a few seconds after the token becomes invalid. */
   start(isValid: (token: TokenId) => boolean): void {
     this.#timer = setInterval(() => {
-      this.endRevoked(isValid, performance.now());
+      this.closeRevoked(isValid, performance.now());
       this.#evictUnauthenticated();
     }, SWEEP_MS).unref();
   }
@@ -99,97 +99,108 @@ export class Connections {
 
   /** Registers an accepted connection. A server may report the same one more than once. */
   add(socket: Socket): void {
-    const ends = endpointsOf(socket);
-    if (this.#byEndpoints.has(ends)) return;
+    const endpoints = endpointsOf(socket);
+    if (this.#byEndpoints.has(endpoints)) return;
     const port = this.#portOf(socket.localPort ?? 0);
-    const sinceMs = performance.now();
-    const connection = { socket, ends, port, sinceMs, owner: null, giveBack: null, isOpen: true };
-    this.#byEndpoints.set(ends, connection);
+    const acceptedAtMs = performance.now();
+    const connection = {
+      socket,
+      endpoints,
+      port,
+      acceptedAtMs,
+      owner: null,
+      releaseQuota: null,
+      isOpen: true,
+    };
+    this.#byEndpoints.set(endpoints, connection);
     this.#unauthenticated.add(connection);
     port.open += 1;
-    socket.once('close', () => this.#forget(connection));
+    socket.once('close', () => this.#untrack(connection));
     this.#evictUnauthenticated();
     if (port.open > this.#max) this.#evictOne(port);
   }
 
   /**
-   * Marks a connection as authenticated, with a valid token or as a replica (OWN_TOKEN). When authentication is
+   * Marks a connection as authenticated, with a valid token or as a replica (INTERNAL_TOKEN). When authentication is
    * disabled, any message suffices.
    */
-  know(socket: Socket, token: TokenId): void {
+  markAuthenticated(socket: Socket, token: TokenId): void {
     const connection = this.#bySocket.get(socket) ?? this.#byEndpoints.get(endpointsOf(socket));
     if (connection === undefined || !connection.isOpen) return;
-    if (connection.giveBack !== null && connection.owner === token) return;
+    if (connection.releaseQuota !== null && connection.owner === token) return;
     this.#bySocket.set(socket, connection);
     this.#release(connection);
     connection.owner = token;
     const { port } = connection;
-    if (token === OWN_TOKEN || port.kept.hasRoom(token)) connection.giveBack = port.kept.take(token);
-    else port.surplus.add(connection);
+    if (token === INTERNAL_TOKEN || port.quota.hasCapacity(token))
+      connection.releaseQuota = port.quota.acquire(token);
+    else port.overQuota.add(connection);
   }
 
   /**
    * The local state may not know a new token yet, so this closes only the connections of tokens that were valid before.
    */
-  endRevoked(isValid: (token: TokenId) => boolean, nowMs: number): void {
+  closeRevoked(isValid: (token: TokenId) => boolean, nowMs: number): void {
     const validMs = new Map<TokenId, number>();
     for (const connection of this.#byEndpoints.values()) {
       const { owner } = connection;
-      if (owner === null || owner === NO_TOKEN || owner === OWN_TOKEN) continue;
+      if (owner === null || owner === NO_TOKEN || owner === INTERNAL_TOKEN) continue;
       if (!validMs.has(owner)) {
-        const lastMs = isValid(owner) ? nowMs : this.#validMs.get(owner);
+        const lastMs = isValid(owner) ? nowMs : this.#lastValidMs.get(owner);
         validMs.set(owner, lastMs ?? Number.POSITIVE_INFINITY);
       }
-      if (nowMs - (validMs.get(owner) ?? nowMs) >= REVOKED_GRACE_MS) this.#end(connection);
+      if (nowMs - (validMs.get(owner) ?? nowMs) >= REVOKED_GRACE_MS) this.#close(connection);
     }
-    this.#validMs = validMs;
+    this.#lastValidMs = validMs;
   }
 
-  #portOf(number: number): Port {
+  #portOf(number: number): PortUsage {
     const port =
-      this.#ports.get(number) ?? new Port(new CapacityLimiter(Math.floor(this.#max * TOKEN_QUOTA_FRACTION)));
+      this.#ports.get(number) ??
+      new PortUsage(new CapacityLimiter(Math.floor(this.#max * TOKEN_QUOTA_FRACTION)));
     this.#ports.set(number, port);
     return port;
   }
 
   #evictUnauthenticated(): void {
     const hardMax = Math.floor(this.#max / 2);
-    const youngMs = performance.now() - AUTH_GRACE_MS;
+    const graceCutoffMs = performance.now() - AUTH_GRACE_MS;
     for (const oldest of this.#unauthenticated) {
       const count = this.#unauthenticated.size;
-      if (count <= hardMax && (count <= this.#unauthenticatedMax || oldest.sinceMs > youngMs)) return;
-      this.#end(oldest);
+      if (count <= hardMax && (count <= this.#unauthenticatedMax || oldest.acceptedAtMs > graceCutoffMs))
+        return;
+      this.#close(oldest);
       this.#onEvicted();
     }
   }
 
-  #evictOne(port: Port): void {
-    const [surplus] = port.surplus;
-    const ending = surplus ?? [...this.#unauthenticated].find((candidate) => candidate.port === port);
-    if (ending === undefined) return;
-    this.#end(ending);
+  #evictOne(port: PortUsage): void {
+    const [overQuota] = port.overQuota;
+    const victim = overQuota ?? [...this.#unauthenticated].find((candidate) => candidate.port === port);
+    if (victim === undefined) return;
+    this.#close(victim);
     this.#onEvicted();
   }
 
-  #end(connection: Connection): void {
-    this.#forget(connection);
+  #close(connection: TrackedConnection): void {
+    this.#untrack(connection);
     connection.socket.destroy();
   }
 
-  #forget(connection: Connection): void {
+  #untrack(connection: TrackedConnection): void {
     if (!connection.isOpen) return;
     connection.isOpen = false;
     this.#release(connection);
     connection.port.open -= 1;
-    this.#byEndpoints.delete(connection.ends);
+    this.#byEndpoints.delete(connection.endpoints);
   }
 
   /** Removes the connection from all quotas and eviction lists. */
-  #release(connection: Connection): void {
+  #release(connection: TrackedConnection): void {
     this.#unauthenticated.delete(connection);
-    connection.port.surplus.delete(connection);
-    connection.giveBack?.();
-    connection.giveBack = null;
+    connection.port.overQuota.delete(connection);
+    connection.releaseQuota?.();
+    connection.releaseQuota = null;
   }
 }
 

@@ -34,12 +34,12 @@ export function openFiles(): number {
 }
 
 /** Returns the connection limit of each port. If the file limit is low, half of it is reserved for the stores. */
-export function connectionsFor(filesMax: number, ports = 1): number {
-  const forStores = Math.min(STORE_FILES, Math.ceil(filesMax / 2));
-  return Math.min(DEFAULT_HTTP_LIMITS.connections, Math.floor((filesMax - forStores) / ports));
+export function connectionLimitFor(filesMax: number, ports = 1): number {
+  const reservedForStores = Math.min(STORE_FILES, Math.ceil(filesMax / 2));
+  return Math.min(DEFAULT_HTTP_LIMITS.connections, Math.floor((filesMax - reservedForStores) / ports));
 }
 
-const WATCH_MS = 30_000;
+const CHECK_INTERVAL_MS = 30_000;
 /** The fraction of the limit above which a warning is logged. */
 const WARN_FRACTION = 0.95;
 
@@ -51,7 +51,7 @@ export function watchOpenFiles(
   warn: (fields: Fields) => void,
   counts = () => ({ open: openFiles(), max: openFilesMax() }),
 ): Timer {
-  return every(clock, WATCH_MS, () => {
+  return every(clock, CHECK_INTERVAL_MS, () => {
     const { open, max } = counts();
     if (open > WARN_FRACTION * max)
       warn({ open, max, reason: `${open} of ${max} file descriptors are in use: raise ulimit -n` });

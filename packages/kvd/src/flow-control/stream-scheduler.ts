@@ -9,11 +9,11 @@ const waiting: (() => void)[] = [];
 
 export function yieldToOtherStreams(): Promise<void> {
   return new Promise((resolve) => {
-    if (waiting.push(resolve) === 1) setImmediate(next);
+    if (waiting.push(resolve) === 1) setImmediate(resumeNext);
   });
 }
 
-function next(): void {
+function resumeNext(): void {
   waiting.shift()?.();
-  if (waiting.length > 0) setImmediate(next);
+  if (waiting.length > 0) setImmediate(resumeNext);
 }

@@ -39,48 +39,49 @@ export function readBody(
     const declared = Number(request.headers['content-length'] ?? 0);
     let body = Buffer.allocUnsafe(Math.min(declared, SMALL_BYTES));
     let length = 0;
-    let isOver = false;
+    let isSettled = false;
     let hasRequestedMemory = false;
-    let leave: (() => void) | null = null;
-    const settle = (act: () => void): void => {
-      if (isOver) return;
-      isOver = true;
-      leave?.();
-      request.off('data', onData).off('end', onEnd).off('close', onGone).off('error', onGone);
+    let releaseMemory: (() => void) | null = null;
+    const settle = (finish: () => void): void => {
+      if (isSettled) return;
+      isSettled = true;
+      releaseMemory?.();
+      request.off('data', onData).off('end', onEnd).off('close', onDisconnect).off('error', onDisconnect);
       request.on('error', () => undefined);
-      act();
+      finish();
     };
     const fail = (error: unknown): void => settle(() => reject(error));
     const tooLarge = (): void =>
       fail(new KvdError('KVD_TOO_LARGE', `the body is larger than ${bytesMax} bytes`));
-    const onGone = (): void => fail(new KvdError('KVD_CLOSED', 'the client closed the connection'));
+    const onDisconnect = (): void => fail(new KvdError('KVD_CLOSED', 'the client closed the connection'));
     const reserveMemory = async (): Promise<void> => {
       hasRequestedMemory = true;
       request.pause();
-      const left = await largeBodies.enter(tokenOf(request), declared || bytesMax);
-      if (isOver) return left();
-      leave = left;
+      const release = await largeBodies.acquire(tokenOf(request), declared || bytesMax);
+      if (isSettled) return release();
+      releaseMemory = release;
       request.resume();
     };
     const onData = (chunk: Buffer): void => {
-      const wanted = length + chunk.length;
-      if (wanted > bytesMax) return tooLarge();
+      const neededBytes = length + chunk.length;
+      if (neededBytes > bytesMax) return tooLarge();
       // Copy into one buffer, because many small chunks would use more memory than their contents.
-      if (wanted > body.length) {
-        const grown = Buffer.allocUnsafe(declared || Math.min(bytesMax, 2 * wanted));
+      if (neededBytes > body.length) {
+        const grown = Buffer.allocUnsafe(declared || Math.min(bytesMax, 2 * neededBytes));
         body.copy(grown, 0, 0, length);
         body = grown;
       }
       chunk.copy(body, length);
-      length = wanted;
-      if (!hasRequestedMemory && wanted > SMALL_BYTES && wanted !== declared) reserveMemory().catch(fail);
+      length = neededBytes;
+      if (!hasRequestedMemory && neededBytes > SMALL_BYTES && neededBytes !== declared)
+        reserveMemory().catch(fail);
     };
     const onEnd = (): void =>
       settle(() => resolve(length === body.length ? body : Buffer.from(body.subarray(0, length))));
     if (declared > bytesMax) return tooLarge();
     // The client may have disconnected while the request was queued.
-    if (request.destroyed) return onGone();
+    if (request.destroyed) return onDisconnect();
     if (expectsContinue) response.writeContinue();
-    request.on('data', onData).on('end', onEnd).on('close', onGone).on('error', onGone);
+    request.on('data', onData).on('end', onEnd).on('close', onDisconnect).on('error', onDisconnect);
   });
 }

@@ -16,17 +16,17 @@ import * as v from 'valibot';
 import { messageOf } from '../log/error-message.js';
 import type { Requester } from '../requests/requester.js';
 import { readBody } from './body.js';
-import { bad, Query, timeoutOf } from './query.js';
+import { badRequest, Query, timeoutOf } from './query.js';
 import { type HttpResponse, sendResponse } from './respond.js';
 
 const SMALL_BODY_BYTES_MAX = 64 * 1024;
 
-type Success = Exclude<Response, { type: 'error' }>;
+type SuccessResponse = Exclude<Response, { type: 'error' }>;
 
 /** A read request. By default it uses the call's timeout and is linearizable. */
 type Read<R = Request> = R extends Request ? Omit<R, 'timeoutMs' | 'consistency'> & Partial<R> : never;
 
-export class Call {
+export class HttpCall {
   constructor(
     readonly request: IncomingMessage,
     readonly response: ServerResponse,
@@ -52,8 +52,8 @@ export class Call {
   }
 
   /** @throws KvdError KVD_BAD_REQUEST if the query has an unknown parameter */
-  query(...known: readonly string[]): Query {
-    return new Query(this.rawQuery, known);
+  query(...allowedNames: readonly string[]): Query {
+    return new Query(this.rawQuery, allowedNames);
   }
 
   body(bytesMax: number): Promise<Buffer> {
@@ -66,7 +66,9 @@ export class Call {
     try {
       return parse(readPlainText(body));
     } catch (error) {
-      throw bad(`${error instanceof TextError ? 'the body' : 'the body is not JSON'}: ${messageOf(error)}`);
+      throw badRequest(
+        `${error instanceof TextError ? 'the body' : 'the body is not JSON'}: ${messageOf(error)}`,
+      );
     }
   }
 
@@ -79,17 +81,17 @@ export class Call {
    * Sends a read to the replica. If `client` is given, the read is canceled when that socket closes.
    * @throws KvdError as expectResponse()
    */
-  async read<Type extends Success['type']>(
+  async read<Type extends SuccessResponse['type']>(
     type: Type,
     read: Read,
     client?: Socket,
-  ): Promise<Extract<Success, { type: Type }>> {
+  ): Promise<Extract<SuccessResponse, { type: Type }>> {
     const request = { timeoutMs: this.timeoutMs, consistency: 'linearizable', ...read } as Request;
     return expectResponse(await this.requester.request(request, client), type);
   }
 
-  send(answer: HttpResponse): void {
-    sendResponse(this.request, this.response, answer);
+  send(httpResponse: HttpResponse): void {
+    sendResponse(this.request, this.response, httpResponse);
   }
 }
 
@@ -97,22 +99,22 @@ export function validateBody<T>(schema: v.GenericSchema<unknown, T>, body: unkno
   const parsed = v.safeParse(schema, body);
   if (parsed.success) return parsed.output;
   const [issue] = parsed.issues;
-  throw bad(`${v.getDotPath(issue) ?? 'the body'}: ${issue.message}${hint}`);
+  throw badRequest(`${v.getDotPath(issue) ?? 'the body'}: ${issue.message}${hint}`);
 }
 
 /**
  * Returns the response if it has the given type.
  * @throws KvdError if the read failed. The outcome is never unknown, because reads change nothing.
  */
-export function expectResponse<Type extends Success['type']>(
+export function expectResponse<Type extends SuccessResponse['type']>(
   response: Response,
   type: Type,
-): Extract<Success, { type: Type }> {
+): Extract<SuccessResponse, { type: Type }> {
   if (response.type === 'error') {
     const { code, message } = response;
     throw new KvdError(ERRORS[code].httpStatus === 504 ? 'KVD_TIMEOUT' : code, message, 'not-done');
   }
   if (response.type !== type)
     throw new Error(`unexpected response to a read: expected "${type}", got "${response.type}"`);
-  return response as Extract<Success, { type: Type }>;
+  return response as Extract<SuccessResponse, { type: Type }>;
 }

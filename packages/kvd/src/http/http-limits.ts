@@ -9,9 +9,9 @@ export interface HttpLimits {
    * Pending requests on one connection, since clients may pipeline many before reading. Exceeding this closes the
    * connection.
    */
-  readonly unansweredOfOne: number;
+  readonly pendingPerConnection: number;
   /** Pending requests on all connections together. Exceeding this closes the connection that has the most. */
-  readonly unanswered: number;
+  readonly pendingTotal: number;
   /**
    * Concurrent scans, searches, history reads and restores. Each holds a page of several MB until the client has read
    * it. Further ones wait, and get 429 if the wait times out.
@@ -31,8 +31,8 @@ export interface HttpLimits {
 export const DEFAULT_HTTP_LIMITS: HttpLimits = {
   connections: 8_192,
   requests: 1_024,
-  unansweredOfOne: 4_096,
-  unanswered: 10_000,
+  pendingPerConnection: 4_096,
+  pendingTotal: 10_000,
   listings: 64,
   listingWaitMs: 10_000,
   headersMs: 10_000,

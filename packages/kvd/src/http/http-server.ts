@@ -17,7 +17,7 @@ import { RefusalLog } from '@kvd/transport';
 import { tokenOf } from '../auth/identity.js';
 import { CapacityLimiter } from '../flow-control/capacity-limiter.js';
 import { ConcurrencyGate } from '../flow-control/concurrency-gate.js';
-import type { Connections } from '../flow-control/connection-limiter.js';
+import type { ConnectionLimiter } from '../flow-control/connection-limiter.js';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
 import { messageOf } from '../log/error-message.js';
 import { listen } from '../network/listen.js';
@@ -26,11 +26,11 @@ import type { Certificates } from '../tls/certificates.js';
 import type { Pems } from '../tls/credentials.js';
 import { TlsPort } from '../tls/tls-port.js';
 import { DEFAULT_HTTP_LIMITS, type HttpLimits } from './http-limits.js';
-import { enforceOriginCheck, type OriginRules, whyNoWebSocket } from './origin-check.js';
-import { badHttp, type Refusal, refuse, refusePlain } from './refuse.js';
+import { enforceOriginCheck, type OriginRules, webSocketOriginRefusalOf } from './origin-check.js';
+import { malformedHttpError, type RawHttpError, sendRawError, refusePlaintext } from './refuse.js';
 import { allFinished, Exchange, RequestPipeline } from './request-pipeline.js';
 import { exceptionResponse, sendResponse } from './respond.js';
-import { type HttpTargets, route } from './router.js';
+import { type RouteTargets, route } from './router.js';
 
 /** The number of refused connections between two log lines. */
 const DROPS_PER_LINE = 1_000;
@@ -45,7 +45,7 @@ const HEALTH_PATHS = new Set(['/livez', '/readyz']);
 const LISTINGS = new Set(['/v1/kv', '/v1/history', '/v1/folders', '/v1/search']);
 /** Counts as a listing although it is a POST, because it reads all entries of its range twice. */
 const RESTORE = '/v1/restore';
-const NO_WEBSOCKET: Refusal = [404, 'Not Found', 'KVD_NOT_FOUND', 'WebSockets are served at /client'];
+const NO_WEBSOCKET: RawHttpError = [404, 'Not Found', 'KVD_NOT_FOUND', 'WebSockets are served at /client'];
 /** Log lines per second about one token's rejected requests. Each address without a valid token gets one per second. */
 const REFUSAL_LINES_MAX = 10;
 const LOGGED_URL_MAX = 200;
@@ -53,7 +53,7 @@ const LOGGED_URL_MAX = 200;
 const UPGRADE_HEADERS = new Set(['connection', 'http2-settings', 'upgrade']);
 
 /**
- * Since version 25, Node.js consumes the body of an upgrade request itself, so #withoutUpgrade cannot read it again.
+ * Since version 25, Node.js consumes the body of an upgrade request itself, so #reparseWithoutUpgrade cannot read it again.
  * Such a request is therefore not treated as an upgrade.
  */
 const NODE_READS_UPGRADE_BODIES = Number.parseInt(process.versions.node, 10) >= 25;
@@ -62,15 +62,15 @@ const NODE_READS_UPGRADE_BODIES = Number.parseInt(process.versions.node, 10) >= 
 export type UpgradeHandler = (request: IncomingMessage, socket: Duplex, head: Buffer) => void;
 
 export interface HttpServerPorts {
-  readonly targets: HttpTargets;
+  readonly targets: RouteTargets;
   /** The handlers by path: `/peer` and `/client`. */
   readonly upgrades: ReadonlyMap<string, UpgradeHandler>;
   /** The rules of the origin check. */
-  readonly admission: OriginRules;
+  readonly originRules: OriginRules;
   /** Default: no TLS. */
   readonly certificates?: Certificates | null;
   /** Decides which connections are evicted to make room for new ones. If absent, none is. */
-  readonly connections?: Connections;
+  readonly connections?: ConnectionLimiter;
   /** Returns the name of a token, for the log. If absent, no names are logged. */
   readonly nameOf?: (token: TokenId) => string;
   readonly log: Trace['event'];
@@ -85,7 +85,7 @@ export class HttpServer {
   /** The HTTP connections, with their pending requests. */
   readonly #sockets = new Map<Socket, RequestPipeline>();
   readonly #listings: ConcurrencyGate;
-  readonly #refusals: RefusalLog;
+  readonly #refusalLog: RefusalLog;
   /** The in-flight requests of authorized clients. */
   readonly #inFlight: CapacityLimiter;
   #active = 0;
@@ -95,7 +95,7 @@ export class HttpServer {
     this.#ports = ports;
     this.#limits = limits;
     this.#inFlight = new CapacityLimiter(limits.requests);
-    this.#refusals = new RefusalLog((fields) => ports.log('warn', 'request-refused', fields));
+    this.#refusalLog = new RefusalLog((fields) => ports.log('warn', 'request-refused', fields));
     this.#listings = new ConcurrencyGate(
       limits.listings,
       limits.listingWaitMs,
@@ -121,7 +121,7 @@ export class HttpServer {
     this.#server.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
     this.#server.on('clientError', (error, socket) => this.#refuseBadHttp(error, socket as Socket));
     this.#tls = this.#createTls(ports.certificates ?? null);
-    this.#tls?.guard(this.#server);
+    this.#tls?.attachTo(this.#server);
     this.#server.on('connection', (socket: Socket) => ports.connections?.add(socket));
   }
 
@@ -131,7 +131,7 @@ export class HttpServer {
       certificates,
       handshakeMs: this.#limits.headersMs,
       log: this.#ports.log,
-      refuse: refusePlain,
+      refuse: refusePlaintext,
     });
   }
 
@@ -167,7 +167,7 @@ export class HttpServer {
       }, graceMs);
       this.#server.close(() => {
         clearTimeout(timer);
-        this.#refusals.close();
+        this.#refusalLog.close();
         resolve();
       });
       this.#tls?.close();
@@ -177,13 +177,13 @@ export class HttpServer {
   }
 
   #onConnection(socket: Socket): void {
-    // #withoutUpgrade() emits a known connection again.
+    // #reparseWithoutUpgrade() emits a known connection again.
     if (this.#sockets.has(socket)) return;
     const pipeline = new RequestPipeline();
     this.#sockets.set(socket, pipeline);
     socket.once('close', () => {
       this.#sockets.delete(socket);
-      pipeline.end();
+      pipeline.abort();
     });
   }
 
@@ -193,11 +193,11 @@ export class HttpServer {
    * may have been executed.
    */
   #refuseBadHttp(error: NodeJS.ErrnoException, socket: Socket): void {
-    if (error.code === 'ECONNRESET' || !socket.writable || this.#sockets.get(socket)?.owesAnswer) {
+    if (error.code === 'ECONNRESET' || !socket.writable || this.#sockets.get(socket)?.hasPendingResponse) {
       socket.destroy();
       return;
     }
-    refuse(socket, badHttp(error));
+    sendRawError(socket, malformedHttpError(error));
   }
 
   /** Logs refused connections only now and then, because there may be many. */
@@ -213,31 +213,31 @@ export class HttpServer {
     if (request.socket.destroyed) return;
     const exchange = new Exchange(request, response);
     this.#active += 1;
-    exchange.whenOver(() => {
+    exchange.onFinished(() => {
       this.#active -= 1;
     });
-    let isAdmitted = false;
+    let passedOriginCheck = false;
     response.once('close', () => {
       exchange.end();
       if (response.statusCode === 401) this.#logRefusal(request, 'no valid credentials');
-      if (response.statusCode === 403) this.#logRefusal(request, 'permission denied', isAdmitted);
+      if (response.statusCode === 403) this.#logRefusal(request, 'permission denied', passedOriginCheck);
     });
-    const earlier = this.#sockets.get(request.socket)?.join(exchange) ?? [];
+    const earlier = this.#sockets.get(request.socket)?.add(exchange) ?? [];
     if (this.#closeLongestPipeline(request.socket)) return;
     const path = pathOf(request);
     try {
-      if (!enforceOriginCheck(request, response, path, this.#ports.admission)) return;
-      isAdmitted = true;
-      const refusal = HEALTH_PATHS.has(path) ? null : this.#tls?.whyRefused(request.socket);
+      if (!enforceOriginCheck(request, response, path, this.#ports.originRules)) return;
+      passedOriginCheck = true;
+      const refusal = HEALTH_PATHS.has(path) ? null : this.#tls?.certificateRefusalOf(request.socket);
       if (refusal) throw refusal;
       if (earlier.length > 0) await allFinished(earlier);
       // The client disconnected while the request was waiting.
       if (request.socket.destroyed) return;
       await route(this.#ports.targets, request, response, expectsContinue, (token) => {
-        this.#ports.connections?.know(request.socket, token);
+        this.#ports.connections?.markAuthenticated(request.socket, token);
         if (!UNLIMITED_PATHS.has(path)) this.#acquireRequestSlot(exchange, token);
-        const isLong = path === RESTORE || (exchange.isRead && isListing(path, request));
-        return isLong ? this.#acquireListingSlot(exchange, token) : undefined;
+        const needsListingSlot = path === RESTORE || (exchange.isRead && isListing(path, request));
+        return needsListingSlot ? this.#acquireListingSlot(exchange, token) : undefined;
       });
     } catch (error) {
       this.#fail(request, response, error);
@@ -249,25 +249,26 @@ export class HttpServer {
    * one.
    */
   #closeLongestPipeline(socket: Socket): boolean {
-    const { unansweredOfOne, unanswered } = this.#limits;
-    const lengthOf = (one: Socket): number => this.#sockets.get(one)?.exchanges.size ?? 0;
+    const { pendingPerConnection, pendingTotal } = this.#limits;
+    const lengthOf = (candidate: Socket): number => this.#sockets.get(candidate)?.exchanges.size ?? 0;
     let longest = socket;
-    if (lengthOf(socket) <= unansweredOfOne) {
-      if (this.#active <= unanswered) return false;
-      for (const one of this.#sockets.keys()) if (lengthOf(one) > lengthOf(longest)) longest = one;
+    if (lengthOf(socket) <= pendingPerConnection) {
+      if (this.#active <= pendingTotal) return false;
+      for (const candidate of this.#sockets.keys())
+        if (lengthOf(candidate) > lengthOf(longest)) longest = candidate;
       // Connections with one request each are already bounded in number. One that is already closed frees its requests
       // shortly.
       if (lengthOf(longest) < 2 || longest.destroyed) return false;
     }
     const { remoteAddress = '' } = longest;
     const reason = `${lengthOf(longest)} pipelined requests are pending on one connection`;
-    this.#refusals.note(remoteAddress, 1, '', { remoteAddress, reason });
+    this.#refusalLog.record(remoteAddress, 1, '', { remoteAddress, reason });
     longest.destroy();
     return longest === socket;
   }
 
   async #acquireListingSlot(exchange: Exchange, token: TokenId): Promise<void> {
-    exchange.whenOver(await this.#listings.enter(token));
+    exchange.onFinished(await this.#listings.acquire(token));
     await yieldToOtherStreams();
   }
 
@@ -277,16 +278,16 @@ export class HttpServer {
    */
   #acquireRequestSlot(exchange: Exchange, token: TokenId): void {
     const inFlight = this.#inFlight;
-    if (!inFlight.hasRoom(token))
+    if (!inFlight.hasCapacity(token))
       throw new KvdError('KVD_OVERLOADED', `too many concurrent requests (limit: ${inFlight.max})`);
-    exchange.whenOver(inFlight.take(token));
+    exchange.onFinished(inFlight.acquire(token));
   }
 
   #fail(request: IncomingMessage, response: ServerResponse, error: unknown): void {
-    const known = error instanceof KvdError;
+    const isKvdError = error instanceof KvdError;
     const reason = messageOf(error);
-    const stack = !known && error instanceof Error ? { stack: error.stack } : {};
-    this.#ports.log(known ? 'debug' : 'error', 'http-request-failed', {
+    const stack = !isKvdError && error instanceof Error ? { stack: error.stack } : {};
+    this.#ports.log(isKvdError ? 'debug' : 'error', 'http-request-failed', {
       method: request.method,
       reason,
       ...stack,
@@ -298,12 +299,12 @@ export class HttpServer {
     const pipeline = this.#sockets.get(request.socket);
     if (!offersWebSocket(request)) {
       void allFinished([...(pipeline?.exchanges ?? [])]).then(() =>
-        this.#withoutUpgrade(request, socket, head),
+        this.#reparseWithoutUpgrade(request, socket, head),
       );
       return;
     }
     // The client would mistake a rejection, or bytes of the new protocol, for the response to an earlier write.
-    if (pipeline?.owesAnswer) {
+    if (pipeline?.hasPendingResponse) {
       socket.destroy();
       return;
     }
@@ -312,23 +313,23 @@ export class HttpServer {
     // Until the handler has the socket, nothing else listens for its errors.
     const onError = (): void => void socket.destroy();
     socket.on('error', onError);
-    const finish = (refusal: Refusal | null): void => {
-      if (refusal !== null || handler === undefined) return refuse(socket, refusal ?? NO_WEBSOCKET);
+    const finish = (refusal: RawHttpError | null): void => {
+      if (refusal !== null || handler === undefined) return sendRawError(socket, refusal ?? NO_WEBSOCKET);
       socket.off('error', onError);
       this.#sockets.delete(request.socket);
       // Peers authenticate with their hello message.
-      if (path !== '/peer') this.#ports.connections?.know(request.socket, tokenOf(request));
+      if (path !== '/peer') this.#ports.connections?.markAuthenticated(request.socket, tokenOf(request));
       handler(request, socket, head);
     };
-    const refusal = this.#whyNoWebSocket(request, path);
+    const refusal = this.#webSocketRefusalOf(request, path);
     const authenticated = path === '/client' && refusal === null ? this.#authenticateClient(request) : null;
     if (authenticated === null) finish(refusal);
     else void authenticated.then(finish);
   }
 
   /** Checks the credentials of a connecting client. Null, returned directly or through the promise, means success. */
-  #authenticateClient(request: IncomingMessage): Promise<Refusal | null> | null {
-    const authenticated = this.#ports.targets.door.refusalOf(ANY_TOKEN, tokenOf(request));
+  #authenticateClient(request: IncomingMessage): Promise<RawHttpError | null> | null {
+    const authenticated = this.#ports.targets.authorizer.refusalOf(ANY_TOKEN, tokenOf(request));
     if (authenticated === null) return null;
     return authenticated.then((refusal) => {
       if (refusal === null) return null;
@@ -337,31 +338,33 @@ export class HttpServer {
     });
   }
 
-  /** `isKnown` means that the token is valid but lacks permission. */
-  #logRefusal(request: IncomingMessage, reason: string, isKnown = false): void {
+  /** `isAuthenticated` means that the token is valid but lacks permission. */
+  #logRefusal(request: IncomingMessage, reason: string, isAuthenticated = false): void {
     const { method, socket } = request;
     const url = (request.url ?? '').slice(0, LOGGED_URL_MAX);
     const remoteAddress = socket.remoteAddress ?? '';
-    if (!isKnown) {
-      this.#refusals.note(remoteAddress, 1, '', { remoteAddress, method, url, reason });
+    if (!isAuthenticated) {
+      this.#refusalLog.record(remoteAddress, 1, '', { remoteAddress, method, url, reason });
       return;
     }
     const token = tokenOf(request);
     const by = this.#ports.nameOf?.(token) ?? '';
     const fields = { by, remoteAddress, method, url, reason };
-    this.#refusals.note(token || remoteAddress, REFUSAL_LINES_MAX, `${remoteAddress} ${url}`, fields);
+    this.#refusalLog.record(token || remoteAddress, REFUSAL_LINES_MAX, `${remoteAddress} ${url}`, fields);
   }
 
-  #whyNoWebSocket(request: IncomingMessage, path: string): Refusal | null {
-    const foreign = whyNoWebSocket(request, path, this.#ports.admission);
-    if (foreign !== null) return [403, `Forbidden: ${foreign}`, 'KVD_FORBIDDEN', foreign];
+  #webSocketRefusalOf(request: IncomingMessage, path: string): RawHttpError | null {
+    const originRefusal = webSocketOriginRefusalOf(request, path, this.#ports.originRules);
+    if (originRefusal !== null) return [403, `Forbidden: ${originRefusal}`, 'KVD_FORBIDDEN', originRefusal];
     // Peers are authenticated by their hello message.
-    const unproven = path === '/peer' ? null : this.#tls?.whyRefused(request.socket);
-    return unproven ? [401, 'Unauthorized', 'KVD_UNAUTHENTICATED', unproven.message] : null;
+    const certificateRefusal = path === '/peer' ? null : this.#tls?.certificateRefusalOf(request.socket);
+    return certificateRefusal
+      ? [401, 'Unauthorized', 'KVD_UNAUTHENTICATED', certificateRefusal.message]
+      : null;
   }
 
   /** Parses a request again without its upgrade headers, once the earlier requests have been answered. */
-  #withoutUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
+  #reparseWithoutUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     if (socket.destroyed) return;
     const lines = [`${request.method} ${request.url} HTTP/${request.httpVersion}`];
     const { rawHeaders } = request;

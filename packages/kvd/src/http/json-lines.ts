@@ -4,7 +4,7 @@
  */
 import type { ServerResponse } from 'node:http';
 import type { Revision } from '@kvd/protocol';
-import type { Call } from './call.js';
+import type { HttpCall } from './call.js';
 import { type HttpResponse, COMMON_HEADERS, STALLED_RESPONSE_MS } from './respond.js';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
 
@@ -17,23 +17,23 @@ const BUFFER_BYTES_MAX = 1024 * 1024;
 /**
  * Returns pages of lines, starting from the beginning on each call. A later call may yield additional lines at the end.
  */
-export type Lines = () => Pages;
+export type LineSource = () => Pages;
 /** A line is an object, or its JSON. */
 type Line = object | string;
 type Pages = AsyncIterable<Iterable<Line>> | Iterable<Iterable<Line>>;
 
 /** Sends the lines, which reflect `revision`. The status is always 200, so all validation must be done beforehand. */
 export async function sendJsonLines(
-  { request, response }: Call,
+  { request, response }: HttpCall,
   revision: Revision | null,
-  lines: Lines,
-  moreHeaders: HttpResponse['headers'] = {},
+  lines: LineSource,
+  extraHeaders: HttpResponse['headers'] = {},
 ): Promise<void> {
   const headers = {
     ...COMMON_HEADERS,
     'Content-Type': 'application/x-ndjson',
     ...(revision !== null && { 'Kvd-Revision': String(revision) }),
-    ...moreHeaders,
+    ...extraHeaders,
   };
   if (request.method === 'HEAD') response.writeHead(200, headers).end();
   else if (request.httpVersionMinor === 0) await sendWithContentLength(response, headers, lines);
@@ -54,28 +54,28 @@ export async function sendJsonLines(
 async function sendWithContentLength(
   response: ServerResponse,
   headers: HttpResponse['headers'],
-  lines: Lines,
+  lines: LineSource,
 ): Promise<void> {
   const buffered: Buffer[] = [];
-  let left = 0;
+  let remainingBytes = 0;
   for await (const chunk of chunksOf(lines())) {
     if (response.destroyed) return;
-    left += chunk.length;
-    if (left <= BUFFER_BYTES_MAX) buffered.push(chunk);
+    remainingBytes += chunk.length;
+    if (remainingBytes <= BUFFER_BYTES_MAX) buffered.push(chunk);
     else buffered.length = 0;
     await yieldToOtherStreams();
   }
-  response.writeHead(200, { ...headers, 'Content-Length': left });
-  for await (const chunk of left <= BUFFER_BYTES_MAX ? buffered : chunksOf(lines())) {
-    const part = chunk.subarray(0, left);
+  response.writeHead(200, { ...headers, 'Content-Length': remainingBytes });
+  for await (const chunk of remainingBytes <= BUFFER_BYTES_MAX ? buffered : chunksOf(lines())) {
+    const part = chunk.subarray(0, remainingBytes);
     // Some of the lines that were measured have since been compacted.
     if (part.at(-1) !== LINE_END) break;
-    left -= part.length;
+    remainingBytes -= part.length;
     await writeChunk(response, part);
     if (response.destroyed) return;
-    if (left === 0) break;
+    if (remainingBytes === 0) break;
   }
-  if (left === 0) response.end();
+  if (remainingBytes === 0) response.end();
   else response.destroy();
 }
 

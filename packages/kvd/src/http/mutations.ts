@@ -15,13 +15,13 @@ import {
   type Response,
   resultJson,
 } from '@kvd/protocol';
-import type { Call } from './call.js';
-import { bad, idempotencyKeyOf, noteOf, timeoutOf } from './query.js';
+import type { HttpCall } from './call.js';
+import { badRequest, idempotencyKeyOf, noteOf, timeoutOf } from './query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from './respond.js';
 
 /** Converts a successful result to a response. */
-export type ResultRenderer = (result: Success) => HttpResponse;
-export type Success = Exclude<CommandResult, { type: 'error' }>;
+export type ResultRenderer = (result: SuccessResult) => HttpResponse;
+export type SuccessResult = Exclude<CommandResult, { type: 'error' }>;
 /** A command without its origin, which is added here. */
 export type Mutation = WithoutOrigin<Command>;
 type WithoutOrigin<C> = C extends { readonly origin: Origin } ? Omit<C, 'origin'> : never;
@@ -33,15 +33,15 @@ const renderFullResult: ResultRenderer = (result) =>
  * Validates the headers of a write before its body is read, and returns a function that submits a command with them.
  * `render` converts a successful result to a response. Error results are converted here.
  */
-export function readMutation(
-  { requester, request }: Call,
-  reasonOf = (given: string): string => given,
+export function prepareMutation(
+  { requester, request }: HttpCall,
+  reasonOf = (clientReason: string): string => clientReason,
 ): (command: Mutation, render?: ResultRenderer) => Promise<HttpResponse> {
-  refuseConditions(request);
+  rejectConditionalHeaders(request);
   const timeoutMs = timeoutOf(request);
   const idempotencyKey = idempotencyKeyOf(request);
-  const { principal, reason: given } = noteOf(request);
-  const reason = reasonOf(given);
+  const { principal, reason: clientReason } = noteOf(request);
+  const reason = reasonOf(clientReason);
   const client = request.socket;
   return async (mutation, render = renderFullResult) => {
     const encode = (origin: Origin): Uint8Array => {
@@ -58,7 +58,10 @@ export function readMutation(
 }
 
 /** Submits a command, deduplicated by a sequence number in this process's session. */
-export function send({ requester, timeoutMs, request }: Call, mutation: Mutation): Promise<Response> {
+export function sendMutation(
+  { requester, timeoutMs, request }: HttpCall,
+  mutation: Mutation,
+): Promise<Response> {
   return requester.session.mutate(
     timeoutMs,
     (origin) => encodeCommand({ ...mutation, origin }),
@@ -67,14 +70,15 @@ export function send({ requester, timeoutMs, request }: Call, mutation: Mutation
 }
 
 /** Rejects conditional headers. Ignoring one would perform a write that the client did not intend. */
-function refuseConditions({ headers }: IncomingMessage): void {
+function rejectConditionalHeaders({ headers }: IncomingMessage): void {
   for (const name of ['if-match', 'if-none-match', 'if-unmodified-since'])
-    if (headers[name] !== undefined) throw bad(`${name} is not supported: use ?if_absent or ?if_revision=N`);
+    if (headers[name] !== undefined)
+      throw badRequest(`${name} is not supported: use ?if_absent or ?if_revision=N`);
 }
 
 /** Submits a command that is safe to repeat and changes no key, without an idempotency key or a note. */
 export async function sendIdempotent(
-  { requester, timeoutMs, request }: Call,
+  { requester, timeoutMs, request }: HttpCall,
   command: Command,
   render: ResultRenderer = renderFullResult,
 ): Promise<HttpResponse> {
@@ -83,13 +87,17 @@ export async function sendIdempotent(
 }
 
 /** Converts the error of a write to a response, which indicates if the outcome is unknown. */
-export function errorOf({ code, message, outcome }: Extract<Response, { type: 'error' }>): HttpResponse {
-  const lost = outcome === 'unknown' && ERRORS[code].httpStatus === 503;
-  return httpErrorResponse(lost ? 'KVD_OUTCOME_UNKNOWN' : code, message);
+export function writeErrorResponse({
+  code,
+  message,
+  outcome,
+}: Extract<Response, { type: 'error' }>): HttpResponse {
+  const isOutcomeUnknown = outcome === 'unknown' && ERRORS[code].httpStatus === 503;
+  return httpErrorResponse(isOutcomeUnknown ? 'KVD_OUTCOME_UNKNOWN' : code, message);
 }
 
 function renderOutcome(response: Response, render: ResultRenderer): HttpResponse {
-  if (response.type === 'error') return errorOf(response);
+  if (response.type === 'error') return writeErrorResponse(response);
   if (response.type !== 'result') throw new Error(`unexpected response to a write: "${response.type}"`);
   const { result } = response;
   return result.type === 'error' ? httpErrorResponse(result.code, result.message) : render(result);

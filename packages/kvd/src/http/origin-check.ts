@@ -28,7 +28,7 @@ export interface OriginRules {
    * Whether this is the origin of a page served by a member. If that member dies, its page fails over to another one.
    * Absent if there are no other members.
    */
-  readonly isOfMember?: (origin: string) => boolean;
+  readonly isMemberOrigin?: (origin: string) => boolean;
 }
 
 /** The properties of a request that the origin check uses. A header that was not sent is undefined. */
@@ -41,13 +41,13 @@ export interface RequestOrigin {
   /** The header `Sec-Fetch-Site`. */
   readonly site: string | undefined;
   /** The method named in a CORS preflight request. */
-  readonly wantedMethod: string | undefined;
+  readonly preflightMethod: string | undefined;
 }
 
 export type OriginDecision =
   | { readonly type: 'taken' }
   /** From a page allowed by --allow-origin, which may read the response. */
-  | { readonly type: 'shared'; readonly origin: string; readonly isOfMember: boolean }
+  | { readonly type: 'shared'; readonly origin: string; readonly isMemberOrigin: boolean }
   /** A CORS preflight request from such a page. */
   | { readonly type: 'preflight'; readonly origin: string }
   | { readonly type: 'refused'; readonly message: string };
@@ -58,20 +58,20 @@ export type OriginDecision =
  * gains nothing from them: browsers send `Origin` with every WebSocket, and health checks reveal nothing about the
  * data.
  */
-const ANY_HOST = new Set(['/peer', '/livez', '/readyz']);
+const ANY_HOST_PATHS = new Set(['/peer', '/livez', '/readyz']);
 
 /**
  * The console page, which itself reveals nothing about the cluster. Other pages may link to it, as the consoles of
  * other replicas do. The requests that it then makes come from this replica's own origin.
  */
-const CONSOLE = '/';
+const CONSOLE_PATH = '/';
 
 /** The responses to third-party pages, that is, pages not served by the cluster. */
-const foreign = new WeakSet<ServerResponse>();
+const thirdPartyResponses = new WeakSet<ServerResponse>();
 
 const METHODS = 'GET, HEAD, PUT, POST, DELETE';
 /** The response headers exposed to cross-origin pages, in addition to the CORS-safelisted ones. */
-const READABLE = [
+const EXPOSED_HEADERS = [
   'Kvd-Revision',
   'Kvd-Create-Revision',
   'Kvd-Mod-Revision',
@@ -85,17 +85,17 @@ const READABLE = [
 const PREFLIGHT_SECONDS = 600;
 
 /** @param members returns the current addresses of all members */
-export function originRules(
+export function createOriginRules(
   { listen, allowHosts, allowOrigins }: Pick<KvdOptions, 'listen' | 'allowHosts' | 'allowOrigins'>,
   address: string,
   members: () => readonly string[] = () => [],
   scheme: 'http' | 'https' = 'http',
 ): OriginRules {
-  const own = [parseAddress(address).host, listen?.host ?? '', hostname()].map(hostIn);
-  const hosts = [...own, ...allowHosts].filter((host) => host !== null);
-  const isOfMember = (origin: string): boolean =>
+  const ownHosts = [parseAddress(address).host, listen?.host ?? '', hostname()].map(hostIn);
+  const hosts = [...ownHosts, ...allowHosts].filter((host) => host !== null);
+  const isMemberOrigin = (origin: string): boolean =>
     members().some((member) => originsOf(scheme, member).includes(origin));
-  return { hosts: new Set(hosts), origins: new Set(allowOrigins), isOfMember };
+  return { hosts: new Set(hosts), origins: new Set(allowOrigins), isMemberOrigin };
 }
 
 /** A page on the same machine as its replica may have been opened as `localhost`. */
@@ -105,27 +105,27 @@ function originsOf(scheme: string, address: string): readonly (string | null)[] 
   return [`${scheme}://${address}`, ...local].map(originIn);
 }
 
-export function checkOrigin(visit: RequestOrigin, rules: OriginRules): OriginDecision {
-  const { method, host, origin, site, wantedMethod } = visit;
+export function checkOrigin(request: RequestOrigin, rules: OriginRules): OriginDecision {
+  const { method, host, origin, site, preflightMethod } = request;
   const isFromPage = origin !== undefined || site !== undefined;
-  if (visit.overLoopback && (isFromPage || !ANY_HOST.has(visit.path))) {
-    const message = whyForeignHost(host, rules);
+  if (request.overLoopback && (isFromPage || !ANY_HOST_PATHS.has(request.path))) {
+    const message = hostRefusalOf(host, rules);
     if (message !== null) return { type: 'refused', message };
   }
   if (!isFromPage) return { type: 'taken' };
   const page = originIn(origin ?? '') ?? '';
-  const isOfMember = rules.isOfMember?.(page) === true && !isOwnPage(visit);
-  if (origin !== undefined && (rules.origins.has(page) || isOfMember)) {
-    if (method === 'OPTIONS' && wantedMethod !== undefined) return { type: 'preflight', origin };
-    return { type: 'shared', origin, isOfMember };
+  const isMemberOrigin = rules.isMemberOrigin?.(page) === true && !isSameOrigin(request);
+  if (origin !== undefined && (rules.origins.has(page) || isMemberOrigin)) {
+    if (method === 'OPTIONS' && preflightMethod !== undefined) return { type: 'preflight', origin };
+    return { type: 'shared', origin, isMemberOrigin };
   }
-  const isLink = visit.path === CONSOLE && method === 'GET' && origin === undefined;
-  if (isLink || isOwnPage(visit)) return { type: 'taken' };
-  return { type: 'refused', message: whyForeignPage(origin) };
+  const isLink = request.path === CONSOLE_PATH && method === 'GET' && origin === undefined;
+  if (isLink || isSameOrigin(request)) return { type: 'taken' };
+  return { type: 'refused', message: crossOriginMessage(origin) };
 }
 
 /** Returns why a request for this host is rejected, or null. HTTP/1.0 clients may omit `Host`; browsers never do. */
-function whyForeignHost(host: string | undefined, { hosts }: OriginRules): string | null {
+function hostRefusalOf(host: string | undefined, { hosts }: OriginRules): string | null {
   if (host === undefined || host === '') return null;
   // Fast path: most requests name an IPv4 address, and parsing a URL is slower.
   if (isIPv4(host.slice(0, host.indexOf(':')))) return null;
@@ -137,7 +137,7 @@ function whyForeignHost(host: string | undefined, { hosts }: OriginRules): strin
 }
 
 /** Whether this replica served the page, or the user typed the address. */
-function isOwnPage({ host = '', origin, site }: RequestOrigin): boolean {
+function isSameOrigin({ host = '', origin, site }: RequestOrigin): boolean {
   // The browser did the comparison, so this also holds behind a proxy that rewrites `Host`.
   if (site === 'same-origin') return true;
   if (site !== undefined && site !== 'none') return false;
@@ -148,7 +148,7 @@ function isOwnPage({ host = '', origin, site }: RequestOrigin): boolean {
   return page === originIn(`${page.slice(0, page.indexOf(':'))}://${host}`);
 }
 
-function whyForeignPage(origin: string | undefined): string {
+function crossOriginMessage(origin: string | undefined): string {
   const page = originIn(origin ?? '');
   if (page !== null)
     return `pages of ${page} may not use this replica: to allow them, start kvd with --allow-origin ${page}`;
@@ -173,8 +173,8 @@ export function enforceOriginCheck(
   response.setHeader('Access-Control-Allow-Credentials', 'true');
   response.setHeader('Vary', 'Origin');
   if (decision.type === 'shared') {
-    if (!decision.isOfMember) foreign.add(response);
-    response.setHeader('Access-Control-Expose-Headers', READABLE);
+    if (!decision.isMemberOrigin) thirdPartyResponses.add(response);
+    response.setHeader('Access-Control-Expose-Headers', EXPOSED_HEADERS);
     return true;
   }
   const { headers } = request;
@@ -194,24 +194,28 @@ export function enforceOriginCheck(
 
 /** Whether the request comes from an --allow-origin page that no replica served. */
 export function isThirdPartyRequest(response: ServerResponse): boolean {
-  return foreign.has(response);
+  return thirdPartyResponses.has(response);
 }
 
 /** Returns why a WebSocket is refused, or null. */
-export function whyNoWebSocket(request: IncomingMessage, path: string, rules: OriginRules): string | null {
+export function webSocketOriginRefusalOf(
+  request: IncomingMessage,
+  path: string,
+  rules: OriginRules,
+): string | null {
   const decision = checkOrigin(requestOriginOf(request, path), rules);
   return decision.type === 'refused' ? decision.message : null;
 }
 
 function requestOriginOf({ method = '', headers, socket }: IncomingMessage, path: string): RequestOrigin {
-  const one = (name: string): string | undefined => headers[name]?.toString();
+  const header = (name: string): string | undefined => headers[name]?.toString();
   return {
     method,
     path,
     overLoopback: isLoopback(socket.remoteAddress ?? ''),
     host: headers.host,
     origin: headers.origin,
-    site: one('sec-fetch-site'),
-    wantedMethod: one('access-control-request-method'),
+    site: header('sec-fetch-site'),
+    preflightMethod: header('access-control-request-method'),
   };
 }

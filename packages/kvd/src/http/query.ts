@@ -22,7 +22,7 @@ import {
 const DEFAULT_TIMEOUT_MS = 5_000;
 const LIMIT_MAX = 2 ** 31 - 1;
 
-export const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
+export const badRequest = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
 
 /**
  * Extracts `key` from a query string. Returns the key as it would appear in a path, and the remaining query.
@@ -31,8 +31,8 @@ export const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST'
 export function splitKey(raw: string): { readonly rawKey: string | undefined; readonly rest: string } {
   const parts = raw.split('&');
   const isKey = (part: string): boolean => part === 'key' || part.startsWith('key=');
-  const [key, another] = parts.filter(isKey);
-  if (another !== undefined) throw bad('query parameter key is given twice');
+  const [key, duplicate] = parts.filter(isKey);
+  if (duplicate !== undefined) throw badRequest('query parameter key is given twice');
   const rest = parts.filter((part) => !isKey(part)).join('&');
   return { rawKey: key?.slice('key='.length).replaceAll('+', '%20'), rest };
 }
@@ -47,17 +47,20 @@ export class Query {
    * @param known the parameter names that the route accepts
    * @throws KvdError KVD_BAD_REQUEST
    */
-  constructor(raw: string, known: readonly string[]) {
+  constructor(raw: string, allowedNames: readonly string[]) {
     // In a query, clients encode a space as '+' (curl -G, URLSearchParams) and a plus sign as %2B.
     for (const part of raw.replaceAll('+', ' ').split('&')) {
       if (part === '') continue;
       const equals = part.indexOf('=');
       const name = percentDecode(equals < 0 ? part : part.slice(0, equals)).toString();
-      if (!known.includes(name)) {
-        const names = known.length === 0 ? 'this path accepts none' : `expected one of: ${known.join(', ')}`;
-        throw bad(`unknown query parameter ${JSON.stringify(name.slice(0, 64))}; ${names}`);
+      if (!allowedNames.includes(name)) {
+        const names =
+          allowedNames.length === 0
+            ? 'this path accepts none'
+            : `expected one of: ${allowedNames.join(', ')}`;
+        throw badRequest(`unknown query parameter ${JSON.stringify(name.slice(0, 64))}; ${names}`);
       }
-      if (this.#values.has(name)) throw bad(`query parameter ${name} is given twice`);
+      if (this.#values.has(name)) throw badRequest(`query parameter ${name} is given twice`);
       this.#values.set(name, percentDecode(equals < 0 ? '' : part.slice(equals + 1)));
     }
   }
@@ -69,7 +72,7 @@ export class Query {
   consistency(): Consistency {
     const value = this.text('consistency') ?? 'linearizable';
     if (value !== 'linearizable' && value !== 'stale') {
-      throw bad(`consistency must be linearizable or stale, not ${JSON.stringify(value)}`);
+      throw badRequest(`consistency must be linearizable or stale, not ${JSON.stringify(value)}`);
     }
     return value;
   }
@@ -78,31 +81,31 @@ export class Query {
   flag(name: string): boolean {
     const value = this.text(name) ?? 'false';
     if (value !== 'true' && value !== 'false' && value !== '') {
-      throw bad(`${name} must be true or false, not ${JSON.stringify(value)}`);
+      throw badRequest(`${name} must be true or false, not ${JSON.stringify(value)}`);
     }
     return value !== 'false';
   }
 
   /** The maximum number of entries, or 0 for no limit. */
   limit(): number {
-    return this.wholeNumber('limit', 1, LIMIT_MAX) ?? 0;
+    return this.integer('limit', 1, LIMIT_MAX) ?? 0;
   }
 
   /** The revision to read at, or 0 for the current one. */
   revision(): Revision {
-    return this.wholeNumber('revision', 1, Number.MAX_SAFE_INTEGER) ?? 0;
+    return this.integer('revision', 1, Number.MAX_SAFE_INTEGER) ?? 0;
   }
 
-  wholeNumber(name: string, min = 1, max = Number.MAX_SAFE_INTEGER): number | undefined {
+  integer(name: string, min = 1, max = Number.MAX_SAFE_INTEGER): number | undefined {
     const value = this.text(name);
-    return value === undefined ? undefined : wholeNumber(name, value, min, max);
+    return value === undefined ? undefined : parseInteger(name, value, min, max);
   }
 
   /** A name of letters, digits, - and _. */
   name(name: string): string | undefined {
     const value = this.text(name);
     if (value === undefined || /^[\w-]{1,64}$/.test(value)) return value;
-    throw bad(`${name} must have 1 to 64 letters, digits, - and _`);
+    throw badRequest(`${name} must have 1 to 64 letters, digits, - and _`);
   }
 
   /** The range defined by whichever of `prefix`, `from` and `to` are given. An empty `to` means no upper bound. */
@@ -122,9 +125,9 @@ export class Query {
   keyOrRange(): KeyRange {
     const key = this.bytes('key');
     if (key === undefined) return this.range();
-    if (key.length === 0) throw bad('the key is empty');
+    if (key.length === 0) throw badRequest('the key is empty');
     if (['prefix', 'from', 'to'].some((name) => this.#values.has(name))) {
-      throw bad('key cannot be combined with prefix, from or to');
+      throw badRequest('key cannot be combined with prefix, from or to');
     }
     return rangeOfKey(key);
   }
@@ -149,44 +152,48 @@ function minUpperBound(a: Uint8Array, b: Uint8Array | undefined): Uint8Array {
 /** @throws KvdError KVD_BAD_REQUEST if `value` is not a valid lease id */
 export function leaseOf(value: string): LeaseId {
   const lease = parseLease(value);
-  if (lease === null) throw bad(`${JSON.stringify(value.slice(0, 64))} is not a valid lease id`);
+  if (lease === null) throw badRequest(`${JSON.stringify(value.slice(0, 64))} is not a valid lease id`);
   return lease;
 }
 
-function wholeNumber(name: string, value: string, min: number, max: number): number {
+function parseInteger(name: string, value: string, min: number, max: number): number {
   const number = /^\d{1,16}$/.test(value) ? Number(value) : Number.NaN;
   if (number >= min && number <= max) return number;
-  throw bad(`${name} must be an integer from ${min} to ${max}, not ${JSON.stringify(value.slice(0, 64))}`);
+  throw badRequest(
+    `${name} must be an integer from ${min} to ${max}, not ${JSON.stringify(value.slice(0, 64))}`,
+  );
 }
 
-function oneHeader(request: IncomingMessage, name: string): string | undefined {
+function singleHeader(request: IncomingMessage, name: string): string | undefined {
   const values = request.headersDistinct[name];
   if (values === undefined) return undefined;
-  if (values.length > 1) throw bad(`header ${name} is given ${values.length} times`);
+  if (values.length > 1) throw badRequest(`header ${name} is given ${values.length} times`);
   return values[0];
 }
 
 /** Reads Kvd-Timeout-Ms. */
 export function timeoutOf(request: IncomingMessage): number {
-  const value = oneHeader(request, 'kvd-timeout-ms');
-  return value === undefined ? DEFAULT_TIMEOUT_MS : wholeNumber('Kvd-Timeout-Ms', value, 1, TIMEOUT_MS_MAX);
+  const value = singleHeader(request, 'kvd-timeout-ms');
+  return value === undefined ? DEFAULT_TIMEOUT_MS : parseInteger('Kvd-Timeout-Ms', value, 1, TIMEOUT_MS_MAX);
 }
 
 /** Reads Last-Event-ID: the revision after which server-sent events continue. */
 export function lastEventIdOf(request: IncomingMessage): Revision | undefined {
-  const value = oneHeader(request, 'last-event-id');
+  const value = singleHeader(request, 'last-event-id');
   return value === undefined
     ? undefined
-    : wholeNumber('Last-Event-ID', value, 0, Number.MAX_SAFE_INTEGER - 1);
+    : parseInteger('Last-Event-ID', value, 0, Number.MAX_SAFE_INTEGER - 1);
 }
 
 /** Reads the bytes of Idempotency-Key. */
 export function idempotencyKeyOf(request: IncomingMessage): Uint8Array | undefined {
-  const value = oneHeader(request, 'idempotency-key');
+  const value = singleHeader(request, 'idempotency-key');
   if (value === undefined) return undefined;
   const bytes = Buffer.from(value, 'latin1');
   if (bytes.length < 1 || bytes.length > IDEMPOTENCY_KEY_BYTES_MAX) {
-    throw bad(`Idempotency-Key must have 1 to ${IDEMPOTENCY_KEY_BYTES_MAX} bytes, not ${bytes.length}`);
+    throw badRequest(
+      `Idempotency-Key must have 1 to ${IDEMPOTENCY_KEY_BYTES_MAX} bytes, not ${bytes.length}`,
+    );
   }
   return bytes;
 }
@@ -201,9 +208,10 @@ export function noteOf(request: IncomingMessage): { readonly principal: string; 
 
 /** Reads a header that contains UTF-8. */
 function textHeader(request: IncomingMessage, name: string, bytesMax: number): string {
-  const bytes = Buffer.from(oneHeader(request, name.toLowerCase()) ?? '', 'latin1');
-  if (bytes.length > bytesMax) throw bad(`${name} must have at most ${bytesMax} bytes, not ${bytes.length}`);
-  if (!isUtf8(bytes)) throw bad(`${name} is not valid UTF-8`);
+  const bytes = Buffer.from(singleHeader(request, name.toLowerCase()) ?? '', 'latin1');
+  if (bytes.length > bytesMax)
+    throw badRequest(`${name} must have at most ${bytesMax} bytes, not ${bytes.length}`);
+  if (!isUtf8(bytes)) throw badRequest(`${name} is not valid UTF-8`);
   return bytes.toString('utf8');
 }
 
@@ -216,7 +224,7 @@ function textHeader(request: IncomingMessage, name: string, bytesMax: number): s
  */
 export function percentDecode(text: string): Buffer {
   const decoded = text.replace(/%([\da-f]{2})?/gi, (_, hex: string | undefined, at: number) => {
-    if (hex === undefined) throw bad(`"${text.slice(at, at + 3)}" is not a percent-encoded byte`);
+    if (hex === undefined) throw badRequest(`"${text.slice(at, at + 3)}" is not a percent-encoded byte`);
     return String.fromCharCode(Number.parseInt(hex, 16));
   });
   return Buffer.from(decoded, 'latin1');

@@ -9,11 +9,11 @@ import { httpErrorResponse } from './respond.js';
 /**
  * `phrase` is the reason phrase after the status code. Many WebSocket clients show no other part of such a response.
  */
-export type Refusal = readonly [status: number, phrase: string, code: ErrorCode, message: string];
+export type RawHttpError = readonly [status: number, phrase: string, code: ErrorCode, message: string];
 
-const badRequest = (message: string): Refusal => [400, 'Bad Request', 'KVD_BAD_REQUEST', message];
+const badRequest = (message: string): RawHttpError => [400, 'Bad Request', 'KVD_BAD_REQUEST', message];
 /** The response for each Node.js error code. */
-const CAUSES = new Map<string, Refusal>([
+const ERRORS_BY_NODE_CODE = new Map<string, RawHttpError>([
   ['HPE_INVALID_URL', badRequest('non-ASCII bytes in a key must be percent-encoded')],
   [
     'HPE_HEADER_OVERFLOW',
@@ -26,11 +26,11 @@ const CAUSES = new Map<string, Refusal>([
 ]);
 
 /** The refusal for input that node:http could not parse as a request. */
-export function badHttp({ code = '' }: NodeJS.ErrnoException): Refusal {
-  return CAUSES.get(code) ?? badRequest('malformed HTTP request');
+export function malformedHttpError({ code = '' }: NodeJS.ErrnoException): RawHttpError {
+  return ERRORS_BY_NODE_CODE.get(code) ?? badRequest('malformed HTTP request');
 }
 
-export function refuse(socket: Duplex, [status, phrase, code, message]: Refusal): void {
+export function sendRawError(socket: Duplex, [status, phrase, code, message]: RawHttpError): void {
   const body = String(httpErrorResponse(code, message).body);
   const head = [`HTTP/1.1 ${status} ${phrase}`, 'Content-Type: application/json'];
   socket.end(
@@ -40,6 +40,6 @@ export function refuse(socket: Duplex, [status, phrase, code, message]: Refusal)
 }
 
 /** Refuses a connection without TLS. */
-export function refusePlain(socket: Duplex, message: string): void {
-  refuse(socket, badRequest(message));
+export function refusePlaintext(socket: Duplex, message: string): void {
+  sendRawError(socket, badRequest(message));
 }

@@ -5,8 +5,8 @@ const READS = new Set(['GET', 'HEAD', 'OPTIONS']);
 
 /** A request, from its arrival until its response is sent or its connection closes. */
 export class Exchange {
-  readonly #onEnd: (() => void)[] = [];
-  #isOver = false;
+  readonly #finishCallbacks: (() => void)[] = [];
+  #isFinished = false;
 
   constructor(
     readonly request: IncomingMessage,
@@ -18,15 +18,15 @@ export class Exchange {
   }
 
   /** Calls `task` when the exchange finishes, or immediately if it already has. */
-  whenOver(task: () => void): void {
-    if (this.#isOver) task();
-    else this.#onEnd.push(task);
+  onFinished(task: () => void): void {
+    if (this.#isFinished) task();
+    else this.#finishCallbacks.push(task);
   }
 
   end(): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
-    for (const task of this.#onEnd) task();
+    if (this.#isFinished) return;
+    this.#isFinished = true;
+    for (const task of this.#finishCallbacks) task();
   }
 }
 
@@ -35,34 +35,34 @@ export class RequestPipeline {
   readonly exchanges = new Set<Exchange>();
   /** The next request waits for the last write and, if it is a write itself, for the reads after it. */
   #lastWrite: Exchange | null = null;
-  #readsSince = new Set<Exchange>();
+  #readsSinceLastWrite = new Set<Exchange>();
 
   /**
    * Adds a request and returns those that it must wait for. Pipelined requests are executed in order, except that reads
    * may run concurrently. (RFC 9112, 9.3.2)
    */
-  join(exchange: Exchange): readonly Exchange[] {
-    const change = this.#lastWrite === null ? [] : [this.#lastWrite];
-    const reads = this.#readsSince;
+  add(exchange: Exchange): readonly Exchange[] {
+    const lastWrite = this.#lastWrite === null ? [] : [this.#lastWrite];
+    const reads = this.#readsSinceLastWrite;
     this.exchanges.add(exchange);
-    exchange.whenOver(() => this.#leave(exchange));
+    exchange.onFinished(() => this.#remove(exchange));
     if (exchange.isRead) {
       reads.add(exchange);
-      return change;
+      return lastWrite;
     }
     this.#lastWrite = exchange;
-    this.#readsSince = new Set();
-    return [...change, ...reads];
+    this.#readsSinceLastWrite = new Set();
+    return [...lastWrite, ...reads];
   }
 
-  #leave(exchange: Exchange): void {
+  #remove(exchange: Exchange): void {
     this.exchanges.delete(exchange);
-    this.#readsSince.delete(exchange);
+    this.#readsSinceLastWrite.delete(exchange);
     if (this.#lastWrite === exchange) this.#lastWrite = null;
   }
 
   /** True if a fully received request has no response yet. */
-  get owesAnswer(): boolean {
+  get hasPendingResponse(): boolean {
     for (const { request } of this.exchanges) if (request.complete) return true;
     return false;
   }
@@ -71,7 +71,7 @@ export class RequestPipeline {
    * Aborts all requests, because the connection has closed. Node closes only the response that it is currently sending,
    * and drops the queued ones silently.
    */
-  end(): void {
+  abort(): void {
     for (const { response } of this.exchanges) {
       if (response.socket !== null) continue;
       response.destroy();
@@ -82,5 +82,5 @@ export class RequestPipeline {
 
 /** Resolves when all the exchanges have finished. */
 export function allFinished(exchanges: readonly Exchange[]): Promise<unknown> {
-  return Promise.all(exchanges.map((each) => new Promise<void>((resolve) => each.whenOver(resolve))));
+  return Promise.all(exchanges.map((each) => new Promise<void>((resolve) => each.onFinished(resolve))));
 }

@@ -61,7 +61,11 @@ export function exceptionResponse(error: unknown): HttpResponse {
   return httpErrorResponse('KVD_INTERNAL', 'internal error: see the log of this replica');
 }
 
-export function sendResponse(request: IncomingMessage, response: ServerResponse, answer: HttpResponse): void {
+export function sendResponse(
+  request: IncomingMessage,
+  response: ServerResponse,
+  httpResponse: HttpResponse,
+): void {
   if (response.destroyed || response.headersSent) {
     // An HTTP/1.0 client would mistake an orderly close for the end of the response, so reset the connection. TLS
     // distinguishes the two, and its sockets cannot be reset.
@@ -71,15 +75,15 @@ export function sendResponse(request: IncomingMessage, response: ServerResponse,
     return;
   }
   // Node sends a string body together with the headers, but a binary body separately.
-  const { body } = answer;
+  const { body } = httpResponse;
   const length = typeof body === 'string' ? Buffer.byteLength(body) : body.length;
-  const headers = { ...COMMON_HEADERS, 'Content-Length': length, ...answer.headers };
+  const headers = { ...COMMON_HEADERS, 'Content-Length': length, ...httpResponse.headers };
   if (request.complete) {
-    response.writeHead(answer.status, headers).end(body);
-    dropWhenStalled(response);
+    response.writeHead(httpResponse.status, headers).end(body);
+    disconnectIfStalled(response);
     return;
   }
-  response.writeHead(answer.status, { ...headers, Connection: 'close' });
+  response.writeHead(httpResponse.status, { ...headers, Connection: 'close' });
   if (request.method !== 'HEAD') response.write(body);
   endAfterLinger(request, response);
 }
@@ -89,16 +93,16 @@ export function sendResponse(request: IncomingMessage, response: ServerResponse,
  * receiving, the kernel resets it, and the client may never see the response.
  */
 function endAfterLinger(request: IncomingMessage, response: ServerResponse): void {
-  let left = LINGER_BYTES_MAX;
+  let remainingBytes = LINGER_BYTES_MAX;
   const end = (): void => {
     clearTimeout(timer);
     response.end();
-    dropWhenStalled(response);
+    disconnectIfStalled(response);
   };
   const timer = setTimeout(end, LINGER_MS);
   request.on('data', (chunk: Buffer) => {
-    left -= chunk.length;
-    if (left < 0) request.destroy();
+    remainingBytes -= chunk.length;
+    if (remainingBytes < 0) request.destroy();
   });
   request.once('end', end);
   request.once('close', end);
@@ -106,7 +110,7 @@ function endAfterLinger(request: IncomingMessage, response: ServerResponse): voi
 }
 
 /** Disconnects a client that does not read the rest of its response. */
-export function dropWhenStalled(response: ServerResponse): void {
+export function disconnectIfStalled(response: ServerResponse): void {
   if (response.writableLength === 0) return;
   const timer = setTimeout(() => response.destroy(), STALLED_RESPONSE_MS);
   response.once('close', () => clearTimeout(timer));

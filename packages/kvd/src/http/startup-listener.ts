@@ -10,11 +10,11 @@ import { type HostPort, NO_ADDRESS, parseAddress } from '../options/addresses.js
 import type { KvdOptions } from '../options/kvd-options.js';
 import type { Certificates } from '../tls/certificates.js';
 import { TlsPort } from '../tls/tls-port.js';
-import { refuse, refusePlain } from './refuse.js';
+import { sendRawError, refusePlaintext } from './refuse.js';
 import { type HttpResponse, jsonResponse, OK, sendResponse } from './respond.js';
 
 /** Most starts finish within this time, and then the port is bound only once. */
-const OPENS_AFTER_MS = 2_000;
+const BIND_DELAY_MS = 2_000;
 const CONNECTIONS_MAX = 256;
 const HANDSHAKE_MS = 10_000;
 
@@ -26,8 +26,8 @@ export class StartupListener {
   readonly #timer: NodeJS.Timeout | undefined;
   /** The current startup step. */
   step = 'is reading its data directory';
-  #opening: Promise<void> | null = null;
-  #waits: { readonly reason: string; readonly sinceMs: number } | null = null;
+  #binding: Promise<void> | null = null;
+  #diskWait: { readonly reason: string; readonly sinceMs: number } | null = null;
 
   /** Every call of onWait is forwarded to `notify`. */
   constructor(
@@ -46,7 +46,7 @@ export class StartupListener {
     });
     server.on('upgrade', (_request, socket) => {
       socket.on('error', () => undefined);
-      refuse(socket, [503, 'Service Unavailable', 'KVD_UNAVAILABLE', this.#state]);
+      sendRawError(socket, [503, 'Service Unavailable', 'KVD_UNAVAILABLE', this.#statusMessage]);
     });
     this.#tls =
       certificates &&
@@ -54,35 +54,35 @@ export class StartupListener {
         certificates,
         handshakeMs: HANDSHAKE_MS,
         log: (level, event, fields) => trace.event(level, event, fields),
-        refuse: refusePlain,
+        refuse: refusePlaintext,
       });
-    this.#tls?.guard(server);
-    const where = listenAddressOf(options);
-    if (where === null) return;
+    this.#tls?.attachTo(server);
+    const listenAddress = listenAddressOf(options);
+    if (listenAddress === null) return;
     this.#timer = setTimeout(() => {
-      this.#opening = new Promise((resolve) => {
+      this.#binding = new Promise((resolve) => {
         // The port is in use, or the machine does not have the address yet. The main startup path reports that.
         server.on('error', () => resolve());
-        server.listen(where, resolve);
+        server.listen(listenAddress, resolve);
       });
-    }, OPENS_AFTER_MS);
+    }, BIND_DELAY_MS);
   }
 
   /** Call this with a reason while waiting for the disk, and with null once the disk responds. */
-  readonly onWait: DiskWaitListener = (reason, before = 0) => {
-    this.#notify(reason, before);
+  readonly onWait: DiskWaitListener = (reason, alreadyWaitedMs = 0) => {
+    this.#notify(reason, alreadyWaitedMs);
     const nowMs = performance.now();
-    const { sinceMs = nowMs - before } = this.#waits ?? {};
+    const { sinceMs = nowMs - alreadyWaitedMs } = this.#diskWait ?? {};
     const waitedMs = Math.round(nowMs - sinceMs);
     if (reason !== null) this.#trace.event('warn', 'disk-waits', { reason, waitedMs });
-    else if (this.#waits !== null) this.#trace.event('info', 'disk-answers', { waitedMs });
-    this.#waits = reason === null ? null : { reason, sinceMs };
+    else if (this.#diskWait !== null) this.#trace.event('info', 'disk-answers', { waitedMs });
+    this.#diskWait = reason === null ? null : { reason, sinceMs };
   };
 
   /** Releases the port. */
   async close(): Promise<void> {
     clearTimeout(this.#timer);
-    await this.#opening;
+    await this.#binding;
     this.#server.close();
     this.#server.closeAllConnections();
     this.#tls?.close();
@@ -92,15 +92,15 @@ export class StartupListener {
   #unavailableResponse(): HttpResponse {
     const body = {
       code: 'KVD_UNAVAILABLE',
-      message: this.#state,
-      ...(this.#waits === null && { starting: true }),
+      message: this.#statusMessage,
+      ...(this.#diskWait === null && { starting: true }),
     };
     return jsonResponse(503, body, { 'Retry-After': '1' });
   }
 
-  get #state(): string {
-    if (this.#waits === null) return `this replica is starting: it ${this.step}`;
-    const { reason, sinceMs } = this.#waits;
+  get #statusMessage(): string {
+    if (this.#diskWait === null) return `this replica is starting: it ${this.step}`;
+    const { reason, sinceMs } = this.#diskWait;
     const seconds = Math.round((performance.now() - sinceMs) / 1_000);
     return `this replica is starting, and has waited for its disk for ${seconds} s: ${reason}`;
   }

@@ -31,7 +31,7 @@ const BATCH_STEPS = 1_000;
  * The stage that precedes each stage on the same replica. This order holds even if the replica's clock was set back in
  * between.
  */
-const BEFORE: Readonly<Record<SlotStage, SlotStage>> = {
+const PREVIOUS_STAGE: Readonly<Record<SlotStage, SlotStage>> = {
   arrived: 'arrived',
   proposed: 'arrived',
   accepted: 'proposed',
@@ -43,9 +43,9 @@ const BEFORE: Readonly<Record<SlotStage, SlotStage>> = {
 /** @param answers each replica's recorded times, in the order of `slots` */
 export async function alignTimelines(
   slots: readonly SlotQuery[],
-  answers: readonly SlotTimesReport[],
+  reports: readonly SlotTimesReport[],
 ): Promise<SlotTimesReport[]> {
-  const timelines = answers.map(
+  const timelines = reports.map(
     ({ times, ...rest }): ReplicaTimeline => ({
       ...rest,
       times: times?.map((row) => row && { ...row }) ?? null,
@@ -92,10 +92,10 @@ function dropStepsWithoutCause(timelines: readonly ReplicaTimeline[], leader: nu
   // The leader has restarted, so its record is incomplete.
   if (row === null || row.proposed === null) return;
   const votes = timelines.find(({ id }) => id === leader)?.votes[index] ?? [];
-  const isAhead = votes
+  const hasUndurableVote = votes
     .map(rowOf)
     .some((voter) => voter !== null && voter.accepted !== null && voter.durable === null);
-  if (isAhead) row.chosen = null;
+  if (hasUndurableVote) row.chosen = null;
   if (row.chosen !== null) return;
   for (const { times } of timelines) {
     const other = times?.[index];
@@ -111,17 +111,17 @@ function stepsOf(
 ): StageStep[] {
   const row = times?.[index];
   if (!row) return [];
-  const when: Partial<Row> = {};
+  const stageTimes: Partial<Row> = {};
   return STAGES.flatMap((type): StageStep[] => {
     const reportedMs = row[type];
     if (reportedMs === null) return [];
-    const at = Math.max(reportedMs, when[BEFORE[type]] ?? 0);
-    when[type] = at;
+    const at = Math.max(reportedMs, stageTimes[PREVIOUS_STAGE[type]] ?? 0);
+    stageTimes[type] = at;
     const step = { type, at, replica: id, slot, index };
     // Do not link a proposal of an earlier leader: the others last accepted a different value.
     if (type === 'proposed' && id !== leader) return [step];
-    const counted = type === 'chosen' ? votes[index] : null;
-    return [{ ...step, ballot: `0.${leader}`, ...(counted && { votes: counted }) }];
+    const countedVotes = type === 'chosen' ? votes[index] : null;
+    return [{ ...step, ballot: `0.${leader}`, ...(countedVotes && { votes: countedVotes }) }];
   });
 }
 

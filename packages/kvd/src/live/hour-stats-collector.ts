@@ -1,23 +1,23 @@
 /** Collects the last hour's statistics from all replicas for GET /v1/hour: requests, disk usage and incidents. */
 import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
 import type { Clock } from '../time/clock.js';
-import { HourStats, type HourJson, type HourRow, type HourSources, ROWS } from './hour-stats.js';
+import { HourStats, type HourJson, type HourRow, type HourSources, ROWS_PER_HOUR } from './hour-stats.js';
 import { ScatterGather } from './scatter-gather.js';
 import type { Leadership } from './step-recorder.js';
-import { type PastProblem, PastProblems } from './incident-history.js';
+import { type Incident, IncidentHistory } from './incident-history.js';
 
-interface PastHourSources extends HourSources {
-  readonly replica: Pick<ReplicaApi, 'status' | 'tellOwner' | 'slowMs'>;
+interface HourStatsCollectorSources extends HourSources {
+  readonly replica: Pick<ReplicaApi, 'status' | 'sendToHost' | 'slowMs'>;
   readonly clock: Clock;
   readonly leadership: () => Leadership;
   readonly isDiskFull: () => boolean;
 }
 
 interface HourReport extends HourJson {
-  readonly problems: readonly PastProblem[];
+  readonly problems: readonly Incident[];
 }
 
-const TOPICS = { asked: 'hour-asked', told: 'hour-told' };
+const TOPICS = { request: 'hour-asked', response: 'hour-told' };
 /** Each replica sends its rows to the others, so that they survive its failure. */
 const ROW_TOPIC = 'hour-row';
 const SAMPLE_MS = 1_000;
@@ -28,26 +28,26 @@ const SLOW_DISK_MS = 200;
 /** A short stall is not recorded as an incident. */
 const SLOW_SAMPLES = 5;
 
-export class PastHour {
-  readonly #sources: PastHourSources;
-  readonly #hour: HourStats;
-  readonly #problems: PastProblems;
-  readonly #others: ScatterGather<object, HourReport>;
-  readonly #rowsOfOthers = new Map<number, readonly HourRow[]>();
+export class HourStatsCollector {
+  readonly #sources: HourStatsCollectorSources;
+  readonly #stats: HourStats;
+  readonly #incidents: IncidentHistory;
+  readonly #scatterGather: ScatterGather<object, HourReport>;
+  readonly #peerRows = new Map<number, readonly HourRow[]>();
   #sinceMs = 0;
-  #cached: { readonly atMs: number; readonly answer: Promise<object> } | null = null;
+  #cached: { readonly atMs: number; readonly response: Promise<object> } | null = null;
   #slowSamples = 0;
 
-  constructor(sources: PastHourSources) {
+  constructor(sources: HourStatsCollectorSources) {
     this.#sources = sources;
-    this.#hour = new HourStats(sources);
-    this.#problems = new PastProblems(sources.replica.status().id, sources.nowMs());
-    this.#others = new ScatterGather(sources.replica, sources.clock, TOPICS, () => this.#own);
+    this.#stats = new HourStats(sources);
+    this.#incidents = new IncidentHistory(sources.replica.status().id, sources.nowMs());
+    this.#scatterGather = new ScatterGather(sources.replica, sources.clock, TOPICS, () => this.#ownReport);
   }
 
   /** Called on every tick. */
-  look(dueMs: number): void {
-    this.#sinceMs += dueMs;
+  sample(intervalMs: number): void {
+    this.#sinceMs += intervalMs;
     if (this.#sinceMs < SAMPLE_MS) return;
     this.#slowSamples = this.#sources.replica.slowMs > SLOW_DISK_MS ? this.#slowSamples + 1 : 0;
     this.onChange();
@@ -61,41 +61,41 @@ export class PastHour {
     this.#sinceMs = 0;
     const { replica, isDiskFull, nowMs, leadership } = this.#sources;
     const status = replica.status();
-    this.#problems.look(
+    this.#incidents.sample(
       {
         leader: status.leader,
         why: leadership().why,
-        silent: silentIn(status),
+        silent: disconnectedMembersOf(status),
         hasFullDisk: isDiskFull(),
         hasSlowDisk: this.#slowSamples >= SLOW_SAMPLES,
       },
       nowMs(),
     );
-    const row = this.#hour.look() ? this.#hour.json.rows.at(-1) : undefined;
+    const row = this.#stats.sample() ? this.#stats.json.rows.at(-1) : undefined;
     if (row === undefined || row.changes + row.reads === 0) return;
     for (const { id, connected } of status.members)
-      if (connected && id !== status.id) replica.tellOwner(id, ROW_TOPIC, Buffer.from(JSON.stringify(row)));
+      if (connected && id !== status.id) replica.sendToHost(id, ROW_TOPIC, Buffer.from(JSON.stringify(row)));
   }
 
-  onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
-    if (topic !== ROW_TOPIC) return this.#others.onOwnerMessage(from, topic, body);
+  onHostMessage(from: number, topic: string, body: Uint8Array): void {
+    if (topic !== ROW_TOPIC) return this.#scatterGather.onHostMessage(from, topic, body);
     const row = JSON.parse(Buffer.from(body).toString()) as HourRow;
-    this.#rowsOfOthers.set(from, [...(this.#rowsOfOthers.get(from) ?? []), row].slice(-ROWS));
+    this.#peerRows.set(from, [...(this.#peerRows.get(from) ?? []), row].slice(-ROWS_PER_HOUR));
   }
 
   /** The response of GET /v1/hour. Replicas that do not respond in time are omitted. */
   json(): Promise<object> {
     const atMs = this.#sources.nowMs();
     if (this.#cached === null || Math.abs(atMs - this.#cached.atMs) >= CACHE_MS)
-      this.#cached = { atMs, answer: this.#collect() };
-    return this.#cached.answer;
+      this.#cached = { atMs, response: this.#collect() };
+    return this.#cached.response;
   }
 
   async #collect(): Promise<object> {
-    const all = new Map(await this.#others.ask({}));
-    all.set(this.#sources.replica.status().id, this.#own);
+    const all = new Map(await this.#scatterGather.query({}));
+    all.set(this.#sources.replica.status().id, this.#ownReport);
     // The rows for requests that a replica served before it died or restarted.
-    const lostRows = [...this.#rowsOfOthers].flatMap(([id, rows]) =>
+    const lostRows = [...this.#peerRows].flatMap(([id, rows]) =>
       rows.filter(({ at }) => at < (all.get(id)?.rows[0]?.at ?? Number.POSITIVE_INFINITY)),
     );
     return {
@@ -104,11 +104,11 @@ export class PastHour {
     };
   }
 
-  get #own(): HourReport {
-    return { ...this.#hour.json, problems: this.#problems.json };
+  get #ownReport(): HourReport {
+    return { ...this.#stats.json, problems: this.#incidents.json };
   }
 }
 
-function silentIn({ id: self, members }: ReplicaStatus): readonly number[] {
+function disconnectedMembersOf({ id: self, members }: ReplicaStatus): readonly number[] {
   return members.filter(({ id, connected }) => id !== self && !connected).map(({ id }) => id);
 }

@@ -10,7 +10,7 @@ import type { RequestCounts } from '../metrics/request-meter.js';
  * summed.
  */
 const SPAN_MS = 15_000;
-export const ROWS = 240;
+export const ROWS_PER_HOUR = 240;
 /** Disks fill slowly. Their rows cover 14 days. */
 const DISK_SPAN_MS = 3_600_000;
 const DISK_ROWS = 336;
@@ -38,7 +38,7 @@ export interface HourRow {
 
 export interface HourSources {
   readonly nowMs: () => number;
-  readonly tally: () => RequestCounts;
+  readonly requestCounts: () => RequestCounts;
   readonly disk: () => DiskSpace['disk'];
 }
 
@@ -48,33 +48,33 @@ export class HourStats {
   readonly #rows: Float64Array;
   readonly #width: number;
   readonly #disk = new Float64Array(DISK_ROWS * 2);
-  #before: RequestCounts;
-  #row: number;
+  #previousCounts: RequestCounts;
+  #currentRow: number;
 
   constructor(sources: HourSources) {
     this.#sources = sources;
-    this.#before = sources.tally();
-    this.#width = 4 + this.#before.times.length;
-    this.#rows = new Float64Array(ROWS * this.#width);
-    this.#row = Math.floor(sources.nowMs() / SPAN_MS);
-    this.#noteDisk(sources.nowMs());
+    this.#previousCounts = sources.requestCounts();
+    this.#width = 4 + this.#previousCounts.times.length;
+    this.#rows = new Float64Array(ROWS_PER_HOUR * this.#width);
+    this.#currentRow = Math.floor(sources.nowMs() / SPAN_MS);
+    this.#sampleDisk(sources.nowMs());
   }
 
   /** Called on every tick. Returns true if a row was completed. */
-  look(): boolean {
+  sample(): boolean {
     const nowMs = this.#sources.nowMs();
     const row = Math.floor(nowMs / SPAN_MS);
-    if (row === this.#row) return false;
-    this.#write(this.#row);
-    this.#row = row;
-    this.#noteDisk(nowMs);
+    if (row === this.#currentRow) return false;
+    this.#write(this.#currentRow);
+    this.#currentRow = row;
+    this.#sampleDisk(nowMs);
     return true;
   }
 
   get json(): HourJson {
     const rows: HourRow[] = [];
-    for (let row = this.#row - ROWS; row < this.#row; row += 1) {
-      const at = (row % ROWS) * this.#width;
+    for (let row = this.#currentRow - ROWS_PER_HOUR; row < this.#currentRow; row += 1) {
+      const at = (row % ROWS_PER_HOUR) * this.#width;
       const [number, changes = 0, reads = 0, failed = 0, ...times] = this.#rows.subarray(
         at,
         at + this.#width,
@@ -86,7 +86,7 @@ export class HourStats {
       if (this.#disk[at] !== 0) freeBytes.push([this.#disk[at] ?? 0, this.#disk[at + 1] ?? 0]);
     return {
       spanMs: SPAN_MS,
-      boundsMs: this.#before.boundsMs,
+      boundsMs: this.#previousCounts.boundsMs,
       rows,
       disk: this.#sources.disk(),
       freeBytes: freeBytes.sort(([a], [b]) => a - b),
@@ -94,22 +94,22 @@ export class HourStats {
   }
 
   #write(row: number): void {
-    const now = this.#sources.tally();
-    const before = this.#before;
+    const now = this.#sources.requestCounts();
+    const before = this.#previousCounts;
     const times = now.times.map((count, i) => count - (before.times[i] ?? 0));
     const fields = [
       row,
-      now.changes - before.changes,
+      now.writes - before.writes,
       now.reads - before.reads,
       now.failed - before.failed,
       ...times,
     ];
-    this.#rows.set(fields, (row % ROWS) * this.#width);
-    this.#before = now;
+    this.#rows.set(fields, (row % ROWS_PER_HOUR) * this.#width);
+    this.#previousCounts = now;
   }
 
   /** Records the first sample of each hour. */
-  #noteDisk(nowMs: number): void {
+  #sampleDisk(nowMs: number): void {
     const at = (Math.floor(nowMs / DISK_SPAN_MS) % DISK_ROWS) * 2;
     if (nowMs - (this.#disk[at] ?? 0) < DISK_SPAN_MS) return;
     const disk = this.#sources.disk();

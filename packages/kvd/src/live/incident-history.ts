@@ -1,6 +1,6 @@
 /** The incident history as this replica observed it, for diagnosis after the fact. */
 
-export interface PastProblem {
+export interface Incident {
   /** `new-leader`: leadership was transferred from one replica to another without an outage. */
   readonly what: 'no-leader' | 'new-leader' | 'silent' | 'full-disk' | 'slow-disk' | 'started';
   /** The affected replica, or 0 for the whole cluster. */
@@ -22,14 +22,14 @@ export interface ProblemSnapshot {
   readonly hasSlowDisk: boolean;
 }
 
-const PROBLEMS_MAX = 200;
+const INCIDENTS_MAX = 200;
 /** A problem that recurs within this time counts as the same incident. */
 const MERGE_MS = 5_000;
 /** A grace period after startup, during which the replica has not yet connected to the others. */
-const START_MS = 5_000;
+const STARTUP_GRACE_MS = 5_000;
 
-export class PastProblems {
-  #all: PastProblem[] = [];
+export class IncidentHistory {
+  #incidents: Incident[] = [];
   readonly #self: number;
   readonly #startedMs: number;
   /** The leader at the last sample, or 0 if none was known. */
@@ -38,37 +38,37 @@ export class PastProblems {
   constructor(self: number, startedMs: number) {
     this.#self = self;
     this.#startedMs = startedMs;
-    this.#all.push({ what: 'started', replica: self, at: startedMs, until: startedMs });
+    this.#incidents.push({ what: 'started', replica: self, at: startedMs, until: startedMs });
   }
 
-  get json(): readonly PastProblem[] {
-    return this.#all;
+  get json(): readonly Incident[] {
+    return this.#incidents;
   }
 
-  look(current: ProblemSnapshot, nowMs: number): void {
-    if (nowMs - this.#startedMs < START_MS) return;
+  sample(current: ProblemSnapshot, nowMs: number): void {
+    if (nowMs - this.#startedMs < STARTUP_GRACE_MS) return;
     const { leader, why } = current;
     if (leader !== 0 && this.#leader !== 0 && leader !== this.#leader)
       this.#add({ what: 'new-leader', replica: leader, at: nowMs, until: nowMs, why });
     this.#leader = leader;
-    const open = [
+    const ongoing = [
       ...(current.leader === 0 ? [['no-leader', 0] as const] : []),
       ...current.silent.map((id) => ['silent', id] as const),
       ...(current.hasFullDisk ? [['full-disk', this.#self] as const] : []),
       ...(current.hasSlowDisk ? [['slow-disk', this.#self] as const] : []),
     ];
-    for (const [what, replica] of open) {
-      const known = this.#all.findLast((each) => each.what === what && each.replica === replica);
+    for (const [what, replica] of ongoing) {
+      const latest = this.#incidents.findLast((each) => each.what === what && each.replica === replica);
       if (
-        known !== undefined &&
-        (known.until === null || (what !== 'no-leader' && nowMs - known.until < MERGE_MS))
+        latest !== undefined &&
+        (latest.until === null || (what !== 'no-leader' && nowMs - latest.until < MERGE_MS))
       )
-        known.until = null;
+        latest.until = null;
       else this.#add({ what, replica, at: nowMs, until: null });
     }
-    for (const problem of this.#all) {
+    for (const problem of this.#incidents) {
       if (problem.until !== null) continue;
-      if (open.some(([what, replica]) => what === problem.what && replica === problem.replica)) continue;
+      if (ongoing.some(([what, replica]) => what === problem.what && replica === problem.replica)) continue;
       problem.until = nowMs;
       if (problem.what === 'no-leader') {
         problem.leader = leader;
@@ -77,7 +77,7 @@ export class PastProblems {
     }
   }
 
-  #add(problem: PastProblem): void {
-    this.#all = [...this.#all.slice(1 - PROBLEMS_MAX), problem];
+  #add(problem: Incident): void {
+    this.#incidents = [...this.#incidents.slice(1 - INCIDENTS_MAX), problem];
   }
 }

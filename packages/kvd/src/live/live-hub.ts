@@ -6,17 +6,17 @@
 import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
 import type { Fields } from '../log/fields.js';
 import type { Clock, Timer } from '../time/clock.js';
-import type { WorkRecorder } from './step-recorder.js';
+import type { StepRecorder } from './step-recorder.js';
 
 /** Receives the events. It must not block, and may drop what it cannot send. */
 export interface LiveSink {
-  tell(event: string, json: string): void;
+  send(event: string, json: string): void;
   end(code: string, message: string): void;
 }
 
 interface LiveHubPorts {
-  readonly replica: Pick<ReplicaApi, 'status' | 'tellOwner'>;
-  readonly recorder: WorkRecorder;
+  readonly replica: Pick<ReplicaApi, 'status' | 'sendToHost'>;
+  readonly recorder: StepRecorder;
   readonly clock: Clock;
   readonly nowMs: () => number;
   /** Returns the current contents of the `replica` event, without its leading fields. */
@@ -38,7 +38,7 @@ export class LiveHub {
   readonly #ports: LiveHubPorts;
   readonly #sinks = new Set<LiveSink>();
   /** When each replica was last heard from, or first subscribed to. */
-  readonly #heardMs = new Map<number, number>();
+  readonly #lastSeenMs = new Map<number, number>();
   /** The replicas that have subscribed to our activity, and when each subscription expires. */
   readonly #subscribers = new Map<number, number>();
   #stepsTimer: Timer | null = null;
@@ -53,32 +53,32 @@ export class LiveHub {
     return this.#sinks.size;
   }
 
-  open(sink: LiveSink): void {
-    if (this.#sinks.size === 0) this.#heardMs.clear();
+  addSink(sink: LiveSink): void {
+    if (this.#sinks.size === 0) this.#lastSeenMs.clear();
     this.#sinks.add(sink);
-    sink.tell('elections', this.#elections);
+    sink.send('elections', this.#elections);
     this.#publishAndSubscribe();
   }
 
-  close(sink: LiveSink): void {
+  removeSink(sink: LiveSink): void {
     this.#sinks.delete(sink);
   }
 
   /** Handles a message from the daemon of another replica. */
-  onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
+  onHostMessage(from: number, topic: string, body: Uint8Array): void {
     if (topic === SUBSCRIBE_TOPIC) {
       const isNew = !this.#isWatched;
       if (!this.#subscribers.has(from))
-        this.#ports.replica.tellOwner(from, 'elections', Buffer.from(this.#elections));
+        this.#ports.replica.sendToHost(from, 'elections', Buffer.from(this.#elections));
       this.#subscribers.set(from, this.#ports.nowMs() + SUBSCRIPTION_TTL_MS);
       if (isNew) this.#publishAndSubscribe();
       return;
     }
     // An event must be one line.
     if (!FORWARDED_TOPICS.has(topic) || this.#sinks.size === 0 || body.includes(NEWLINE)) return;
-    this.#heardMs.set(from, this.#ports.nowMs());
+    this.#lastSeenMs.set(from, this.#ports.nowMs());
     const json = Buffer.from(body.buffer, body.byteOffset, body.length).toString();
-    for (const sink of this.#sinks) sink.tell(topic, json);
+    for (const sink of this.#sinks) sink.send(topic, json);
   }
 
   /** Called when the leader, the members or the readiness have changed. */
@@ -99,7 +99,7 @@ export class LiveHub {
     this.#publishSteps();
     this.#stepsTimer?.cancel();
     this.#statusTimer?.cancel();
-    this.#ports.recorder.isOn = false;
+    this.#ports.recorder.isRecording = false;
     for (const sink of this.#sinks) sink.end('KVD_UNAVAILABLE', 'this replica is stopping');
   }
 
@@ -118,10 +118,11 @@ export class LiveHub {
     const { recorder, clock, nowMs } = this.#ports;
     this.#statusTimer?.cancel();
     this.#statusTimer = null;
-    for (const [id, untilMs] of this.#subscribers) if (untilMs < nowMs()) this.#subscribers.delete(id);
-    recorder.isOn = this.#isWatched;
+    for (const [id, expiresAtMs] of this.#subscribers)
+      if (expiresAtMs < nowMs()) this.#subscribers.delete(id);
+    recorder.isRecording = this.#isWatched;
     if (!this.#isWatched) {
-      recorder.take();
+      recorder.drain();
       return;
     }
     this.#publishOwnStatus(true);
@@ -134,42 +135,42 @@ export class LiveHub {
     const { id: self, members } = replica.status();
     for (const { id, connected } of members) {
       if (id === self) continue;
-      const isSubscribed = connected && replica.tellOwner(id, SUBSCRIBE_TOPIC, new Uint8Array(0));
-      const heardMs = this.#heardMs.get(id) ?? nowMs();
-      this.#heardMs.set(id, heardMs);
-      if (isSubscribed && nowMs() - heardMs < SILENT_MS) continue;
+      const isSubscribed = connected && replica.sendToHost(id, SUBSCRIBE_TOPIC, new Uint8Array(0));
+      const lastSeenMs = this.#lastSeenMs.get(id) ?? nowMs();
+      this.#lastSeenMs.set(id, lastSeenMs);
+      if (isSubscribed && nowMs() - lastSeenMs < SILENT_MS) continue;
       const silent = JSON.stringify({ id, silent: true, status: null, load: null });
-      for (const sink of this.#sinks) sink.tell('replica', silent);
+      for (const sink of this.#sinks) sink.send('replica', silent);
     }
   }
 
   #publishSteps(): void {
-    const { steps, lost } = this.#ports.recorder.take();
+    const { steps, lost } = this.#ports.recorder.drain();
     if (steps.length > 0) this.#publish('steps', JSON.stringify(steps));
     if (lost > 0)
       this.#publish('lost', JSON.stringify({ replica: this.#ports.replica.status().id, count: lost }));
   }
 
   /** @param always publish even if nothing important has changed since the last time */
-  #publishOwnStatus(always: boolean): void {
+  #publishOwnStatus(force: boolean): void {
     const status = this.#ports.replica.status();
-    const important = importantOf(status);
-    if (!always && important === this.#lastStatus) return;
-    this.#lastStatus = important;
+    const digest = statusDigestOf(status);
+    if (!force && digest === this.#lastStatus) return;
+    this.#lastStatus = digest;
     this.#publish('replica', JSON.stringify({ id: status.id, silent: false, ...this.#ports.describe() }));
   }
 
   #publish(event: string, json: string): void {
     const { replica } = this.#ports;
-    for (const sink of this.#sinks) sink.tell(event, json);
+    for (const sink of this.#sinks) sink.send(event, json);
     if (this.#subscribers.size === 0) return;
     const body = Buffer.from(json);
-    for (const id of this.#subscribers.keys()) replica.tellOwner(id, event, body);
+    for (const id of this.#subscribers.keys()) replica.sendToHost(id, event, body);
   }
 }
 
 /** The fields whose changes are published immediately. All others are published once a second. */
-function importantOf({
+function statusDigestOf({
   role,
   reason,
   leader,

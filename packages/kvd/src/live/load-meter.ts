@@ -27,7 +27,7 @@ export class LoadMeter {
   #readAtMs = performance.now();
   #cpu = process.cpuUsage();
   #requestsBefore = 0;
-  #writeBeganMs: number | null = null;
+  #writeStartMs: number | null = null;
   #writes = 0;
   #writingMs = 0;
   #syncMs = 0;
@@ -40,15 +40,15 @@ export class LoadMeter {
     this.#size = new DirectorySize(directory);
   }
 
-  writeBegan(): void {
-    this.#writeBeganMs = performance.now();
+  onWriteStart(): void {
+    this.#writeStartMs = performance.now();
   }
 
-  writeEnded(): void {
-    if (this.#writeBeganMs === null) return;
+  onWriteEnd(): void {
+    if (this.#writeStartMs === null) return;
     this.#writes += 1;
-    this.#writingMs += performance.now() - this.#writeBeganMs;
-    this.#writeBeganMs = null;
+    this.#writingMs += performance.now() - this.#writeStartMs;
+    this.#writeStartMs = null;
   }
 
   read(): Load {
@@ -77,7 +77,7 @@ export class LoadMeter {
     } else if (nowMs - this.#syncAtMs > RECENT_MS) this.#syncMs = 0;
     this.#writes = 0;
     this.#writingMs = 0;
-    return Math.max(this.#syncMs, this.#writeBeganMs === null ? 0 : nowMs - this.#writeBeganMs);
+    return Math.max(this.#syncMs, this.#writeStartMs === null ? 0 : nowMs - this.#writeStartMs);
   }
 }
 

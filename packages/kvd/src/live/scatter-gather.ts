@@ -2,75 +2,75 @@
 import type { ReplicaApi } from '@kvd/replica';
 import type { Clock } from '../time/clock.js';
 
-/** The message topics of the request (`asked`) and of the response (`told`). */
+/** The message topics of the request (`request`) and of the response (`response`). */
 interface Topics {
-  readonly asked: string;
-  readonly told: string;
+  readonly request: string;
+  readonly response: string;
 }
 
-interface PendingQuery<Answer> {
+interface PendingQuery<Response> {
   readonly missing: Set<number>;
-  readonly answers: Map<number, Answer>;
-  readonly end: () => void;
+  readonly responses: Map<number, Response>;
+  readonly finish: () => void;
 }
 
-const WAIT_MS = 1_000;
+const TIMEOUT_MS = 1_000;
 
-export class ScatterGather<Question extends object, Answer extends object> {
-  readonly #replica: Pick<ReplicaApi, 'status' | 'tellOwner'>;
+export class ScatterGather<Request extends object, Response extends object> {
+  readonly #replica: Pick<ReplicaApi, 'status' | 'sendToHost'>;
   readonly #clock: Clock;
   readonly #topics: Topics;
-  readonly #answer: (question: Question) => Answer;
-  readonly #waiting = new Map<number, PendingQuery<Answer>>();
-  #questions = 0;
+  readonly #respond: (request: Request) => Response;
+  readonly #pending = new Map<number, PendingQuery<Response>>();
+  #lastQueryId = 0;
 
   /** @param answer computes this replica's response to another replica's query */
   constructor(
-    replica: Pick<ReplicaApi, 'status' | 'tellOwner'>,
+    replica: Pick<ReplicaApi, 'status' | 'sendToHost'>,
     clock: Clock,
     topics: Topics,
-    answer: (question: Question) => Answer,
+    response: (request: Request) => Response,
   ) {
     this.#replica = replica;
     this.#clock = clock;
     this.#topics = topics;
-    this.#answer = answer;
+    this.#respond = response;
   }
 
   /** Returns the responses by member. Members that do not respond in time are omitted. */
-  ask(question: Question): Promise<ReadonlyMap<number, Answer>> {
-    this.#questions += 1;
-    const id = this.#questions;
-    const body = Buffer.from(JSON.stringify({ ...question, id }));
+  query(request: Request): Promise<ReadonlyMap<number, Response>> {
+    this.#lastQueryId += 1;
+    const id = this.#lastQueryId;
+    const body = Buffer.from(JSON.stringify({ ...request, id }));
     const { id: self, members } = this.#replica.status();
     const recipients = members.filter(
-      (member) => member.id !== self && this.#replica.tellOwner(member.id, this.#topics.asked, body),
+      (member) => member.id !== self && this.#replica.sendToHost(member.id, this.#topics.request, body),
     );
-    const answers = new Map<number, Answer>();
-    if (recipients.length === 0) return Promise.resolve(answers);
+    const responses = new Map<number, Response>();
+    if (recipients.length === 0) return Promise.resolve(responses);
     return new Promise((resolve) => {
-      const end = (): void => {
+      const finish = (): void => {
         timer.cancel();
-        this.#waiting.delete(id);
-        resolve(answers);
+        this.#pending.delete(id);
+        resolve(responses);
       };
-      const timer = this.#clock.after(WAIT_MS, end);
-      this.#waiting.set(id, { missing: new Set(recipients.map((member) => member.id)), answers, end });
+      const timer = this.#clock.after(TIMEOUT_MS, finish);
+      this.#pending.set(id, { missing: new Set(recipients.map((member) => member.id)), responses, finish });
     });
   }
 
   /** Handles a message from the daemon of another replica. */
-  onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
-    if (topic === this.#topics.asked) {
-      const question = JSON.parse(Buffer.from(body).toString()) as Question & { readonly id: number };
-      const answer = { ...this.#answer(question), id: question.id };
-      this.#replica.tellOwner(from, this.#topics.told, Buffer.from(JSON.stringify(answer)));
-    } else if (topic === this.#topics.told) {
-      const answer = JSON.parse(Buffer.from(body).toString()) as Answer & { readonly id: number };
-      const waiting = this.#waiting.get(answer.id);
-      if (waiting?.missing.delete(from) !== true) return;
-      waiting.answers.set(from, answer);
-      if (waiting.missing.size === 0) waiting.end();
+  onHostMessage(from: number, topic: string, body: Uint8Array): void {
+    if (topic === this.#topics.request) {
+      const request = JSON.parse(Buffer.from(body).toString()) as Request & { readonly id: number };
+      const response = { ...this.#respond(request), id: request.id };
+      this.#replica.sendToHost(from, this.#topics.response, Buffer.from(JSON.stringify(response)));
+    } else if (topic === this.#topics.response) {
+      const response = JSON.parse(Buffer.from(body).toString()) as Response & { readonly id: number };
+      const pending = this.#pending.get(response.id);
+      if (pending?.missing.delete(from) !== true) return;
+      pending.responses.set(from, response);
+      if (pending.missing.size === 0) pending.finish();
     }
   }
 }

@@ -11,8 +11,8 @@ const PAGE_BYTES = 1024 * 1024;
 /** The number of slots read at a time when searching for an operation, newest first. */
 const PAGE_SLOTS = 256;
 /** The polling interval for a slot that is not in the log yet, and the maximum number of polls. */
-const PAUSE_MS = 10;
-const PAUSES_MAX = 100;
+const POLL_MS = 10;
+const POLLS_MAX = 100;
 
 export class SlotReader {
   readonly #log: Pick<LogStore, 'read'>;
@@ -35,17 +35,17 @@ export class SlotReader {
     commandsMax: number,
   ): Promise<ReadonlyMap<number, JsonFields>> {
     const contents = new Map<number, JsonFields>();
-    for (let pauses = 0; pauses <= PAUSES_MAX; ) {
+    for (let polls = 0; polls <= POLLS_MAX; ) {
       const next = fromSlot + contents.size;
       if (next > throughSlot) break;
       // Check before reading the log, so that a write that completes in between is found by the next iteration.
-      const isComing = this.#isBeingWritten(next);
+      const isBeingWritten = this.#isBeingWritten(next);
       for await (const [slot, content] of this.#describe(next, throughSlot, commandsMax))
         contents.set(slot, content);
       if (contents.size > next - fromSlot) continue;
-      if (!isComing) break;
-      pauses += 1;
-      await sleep(PAUSE_MS);
+      if (!isBeingWritten) break;
+      polls += 1;
+      await sleep(POLL_MS);
     }
     return contents;
   }
@@ -66,17 +66,17 @@ export class SlotReader {
         continue;
       }
       const { ballot: leader, commands, wallMs } = decodeBatch(value.bytes);
-      const what = { slot, ballot: ballotText(ballot) ?? ballotText(leader), value: value.type };
+      const header = { slot, ballot: ballotText(ballot) ?? ballotText(leader), value: value.type };
       const summaries = commands.slice(0, commandsMax).map(commandSummary);
       const more =
         commands.length > summaries.length ? { moreCommands: commands.length - summaries.length } : {};
       const time = new Date(wallMs).toISOString();
-      yield [slot, { ...what, time, commands: summaries, ...more, bytes: value.bytes.length }];
+      yield [slot, { ...header, time, commands: summaries, ...more, bytes: value.bytes.length }];
     }
   }
 
   /** Returns the slot that contains an operation, or null if it is not in the log. */
-  async slotWith(operation: string, newest: number, oldest: number): Promise<number | null> {
+  async findSlotOf(operation: string, newest: number, oldest: number): Promise<number | null> {
     if (operation === '') return null;
     for (let through = newest; through >= oldest; through -= PAGE_SLOTS) {
       const from = Math.max(oldest, through - PAGE_SLOTS + 1);

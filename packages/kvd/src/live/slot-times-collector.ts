@@ -32,17 +32,17 @@ interface SlotTimesResponse {
   readonly slot: number | null;
 }
 
-const TOPICS = { asked: 'slots-asked', told: 'slots-told' };
+const TOPICS = { request: 'slots-asked', response: 'slots-told' };
 
 export class SlotTimesCollector {
-  readonly #replica: Pick<ReplicaApi, 'status' | 'tellOwner'>;
+  readonly #replica: Pick<ReplicaApi, 'status' | 'sendToHost'>;
   readonly #times: SlotTimes;
-  readonly #others: ScatterGather<SlotTimesRequest, SlotTimesResponse>;
+  readonly #scatterGather: ScatterGather<SlotTimesRequest, SlotTimesResponse>;
 
-  constructor(replica: Pick<ReplicaApi, 'status' | 'tellOwner'>, times: SlotTimes, clock: Clock) {
+  constructor(replica: Pick<ReplicaApi, 'status' | 'sendToHost'>, times: SlotTimes, clock: Clock) {
     this.#replica = replica;
     this.#times = times;
-    this.#others = new ScatterGather(replica, clock, TOPICS, ({ slots, revision }) => ({
+    this.#scatterGather = new ScatterGather(replica, clock, TOPICS, ({ slots, revision }) => ({
       times: slots.map((slot) => packed(times.timesOf(slot))),
       votes: this.#votesOf(slots),
       slot: revision === 0 ? null : times.slotOf(revision),
@@ -50,28 +50,28 @@ export class SlotTimesCollector {
   }
 
   async timesOf(slots: readonly number[]): Promise<readonly SlotTimesReport[]> {
-    const answers = await this.#others.ask({ slots, revision: 0 });
+    const responses = await this.#scatterGather.query({ slots, revision: 0 });
     const { id: self, members } = this.#replica.status();
     return members.map(({ id }) => {
       if (id === self)
         return { id, times: slots.map((slot) => this.#times.timesOf(slot)), votes: this.#votesOf(slots) };
-      const answer = answers.get(id);
-      return { id, times: answer?.times.map(unpacked) ?? null, votes: answer?.votes ?? [] };
+      const response = responses.get(id);
+      return { id, times: response?.times.map(unpackTimes) ?? null, votes: response?.votes ?? [] };
     });
   }
 
   /** Returns the slot that produced a revision, or null if no replica has a record of it. */
   async slotOf(revision: number): Promise<number | null> {
-    const own = this.#times.slotOf(revision);
-    if (own !== null) return own;
-    for (const { slot } of (await this.#others.ask({ slots: [], revision })).values())
+    const localSlot = this.#times.slotOf(revision);
+    if (localSlot !== null) return localSlot;
+    for (const { slot } of (await this.#scatterGather.query({ slots: [], revision })).values())
       if (slot !== null) return slot;
     return null;
   }
 
   /** Handles a message from the daemon of another replica. */
-  onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
-    this.#others.onOwnerMessage(from, topic, body);
+  onHostMessage(from: number, topic: string, body: Uint8Array): void {
+    this.#scatterGather.onHostMessage(from, topic, body);
   }
 
   #votesOf(slots: readonly number[]): (readonly number[] | null)[] {
@@ -83,6 +83,6 @@ function packed(times: StageTimes | null): (number | null)[] | null {
   return times === null ? null : STAGES.map((stage) => times[stage]);
 }
 
-function unpacked(packed: readonly (number | null)[] | null): StageTimes | null {
+function unpackTimes(packed: readonly (number | null)[] | null): StageTimes | null {
   return packed && stageTimes((_, index) => packed[index] ?? null);
 }

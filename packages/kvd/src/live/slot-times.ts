@@ -7,7 +7,7 @@ import type { SlotStage } from '@kvd/replica';
 /** Wall-clock milliseconds, or null if the slot has not reached the stage or the record is gone. */
 export type StageTimes = Readonly<Record<SlotStage, number | null>>;
 
-const SLOTS_KEPT = 16_384;
+const RING_SLOTS = 16_384;
 const WIDTH = 9;
 /** The column of each stage in a row. Column 0 holds the slot number. */
 const COLUMNS: Readonly<Record<SlotStage, number>> = {
@@ -24,7 +24,7 @@ const SAMPLED = 7;
 export const STAGES = ['arrived', 'proposed', 'accepted', 'durable', 'chosen', 'applied'] as const;
 
 export class SlotTimes {
-  readonly #rows = new Float64Array(SLOTS_KEPT * WIDTH);
+  readonly #rows = new Float64Array(RING_SLOTS * WIDTH);
   /** For each row, the votes that this replica had counted when the slot was chosen. */
   readonly #votes = new Map<number, readonly number[]>();
 
@@ -60,12 +60,12 @@ export class SlotTimes {
   /** The state's revision after the slot, or null if unknown. */
   revisionOf(slot: number): number | null {
     const row = this.#find(slot);
-    const kept = row === null ? 0 : (this.#rows[row + REVISION] ?? 0);
-    return kept === 0 ? null : kept - 1;
+    const stored = row === null ? 0 : (this.#rows[row + REVISION] ?? 0);
+    return stored === 0 ? null : stored - 1;
   }
 
   /** The last revision that the slot produced, or null if it produced none or that is unknown. */
-  revisionMadeIn(slot: number): number | null {
+  revisionCreatedIn(slot: number): number | null {
     const revision = this.revisionOf(slot);
     return revision === this.revisionOf(slot - 1) || revision === 0 ? null : revision;
   }
@@ -91,18 +91,18 @@ export class SlotTimes {
 
   /** Returns the sampling decision for a slot. `decide` is called only the first time. */
   isSampled(slot: number, decide: () => boolean): boolean {
-    const place = this.#rowFor(slot) + SAMPLED;
-    if (this.#rows[place] === 0) this.#rows[place] = decide() ? 1 : 2;
-    return this.#rows[place] === 1;
+    const index = this.#rowFor(slot) + SAMPLED;
+    if (this.#rows[index] === 0) this.#rows[index] = decide() ? 1 : 2;
+    return this.#rows[index] === 1;
   }
 
   #find(slot: number): number | null {
-    const row = (slot % SLOTS_KEPT) * WIDTH;
+    const row = (slot % RING_SLOTS) * WIDTH;
     return slot > 0 && this.#rows[row] === slot ? row : null;
   }
 
   #rowFor(slot: number): number {
-    const row = (slot % SLOTS_KEPT) * WIDTH;
+    const row = (slot % RING_SLOTS) * WIDTH;
     if (this.#rows[row] !== slot) {
       this.#rows.fill(0, row, row + WIDTH);
       this.#votes.delete(row);

@@ -9,7 +9,7 @@ import type { JsonFields } from '@kvd/protocol';
 import { type Recorder, type SlotStage, type Step, stepJson } from '@kvd/replica';
 import { SlotTimes } from './slot-times.js';
 
-/** The maximum numbers of requests and steps recorded between two calls of take(). */
+/** The maximum numbers of requests and steps recorded between two calls of drain(). */
 interface RecorderLimits {
   readonly requests: number;
   readonly slots: number;
@@ -18,7 +18,7 @@ interface RecorderLimits {
 }
 
 /** The steps of elections. The latest are always kept, so that watchers who connect later see them. */
-const ELECTION: ReadonlySet<Step['type']> = new Set(['probing', 'preparing', 'promised', 'leading']);
+const ELECTION_STEPS: ReadonlySet<Step['type']> = new Set(['probing', 'preparing', 'promised', 'leading']);
 const ELECTION_STEPS_KEPT = 32;
 
 const LIMITS: RecorderLimits = { requests: 20, slots: 32, steps: 1_000 };
@@ -37,8 +37,8 @@ export interface Leadership {
   readonly why: string;
 }
 
-export class WorkRecorder implements Recorder {
-  isOn = false;
+export class StepRecorder implements Recorder {
+  isRecording = false;
   readonly times = new SlotTimes();
   leadership: Leadership = { leader: 0, since: 0, why: '' };
   readonly #replicaId: number;
@@ -47,7 +47,7 @@ export class WorkRecorder implements Recorder {
   readonly #limits: RecorderLimits;
   #steps: JsonFields[] = [];
   #elections: JsonFields[] = [];
-  #lost = 0;
+  #dropped = 0;
   #hasNotified = false;
   #requests = 0;
   #slots = 0;
@@ -55,7 +55,7 @@ export class WorkRecorder implements Recorder {
   #stride = 1;
   #slotsSeen = 0;
 
-  /** @param onNewSteps called when the first new data becomes available after take() */
+  /** @param onNewSteps called when the first new data becomes available after drain() */
   constructor(replicaId: number, nowMs: () => number, onNewSteps: () => void, limits = LIMITS) {
     this.#replicaId = replicaId;
     this.#nowMs = nowMs;
@@ -63,10 +63,10 @@ export class WorkRecorder implements Recorder {
     this.#limits = limits;
   }
 
-  wantsRequest(): boolean {
+  shouldSampleRequest(): boolean {
     this.#requests += 1;
     if (this.#requests <= this.#limits.requests) return true;
-    this.#lose();
+    this.#countDropped();
     return false;
   }
 
@@ -74,7 +74,7 @@ export class WorkRecorder implements Recorder {
     this.times.mark(stage, slot, atMs, revision);
   }
 
-  decided(slot: number, votes: readonly number[]): void {
+  recordVotes(slot: number, votes: readonly number[]): void {
     this.times.decided(slot, votes);
   }
 
@@ -83,17 +83,18 @@ export class WorkRecorder implements Recorder {
   }
 
   step(step: Step): void {
-    if (step.type === 'leading') this.#lead(this.#replicaId, step.why);
-    if (step.type === 'following') this.#lead(step.leader, '');
-    if (ELECTION.has(step.type))
+    if (step.type === 'leading') this.#setLeader(this.#replicaId, step.campaignReason);
+    if (step.type === 'following') this.#setLeader(step.leader, '');
+    if (ELECTION_STEPS.has(step.type))
       this.#elections = [
         ...this.#elections.slice(1 - ELECTION_STEPS_KEPT),
         stepJson(this.#replicaId, this.#nowMs(), step),
       ];
-    if (!this.isOn) return;
-    const isLeftOut = 'slot' in step && !this.times.isSampled(step.slot, () => this.#wantsSlot(step.slot));
-    if (isLeftOut || this.#steps.length >= this.#limits.steps) {
-      this.#lose();
+    if (!this.isRecording) return;
+    const isSampledOut =
+      'slot' in step && !this.times.isSampled(step.slot, () => this.#shouldSampleSlot(step.slot));
+    if (isSampledOut || this.#steps.length >= this.#limits.steps) {
+      this.#countDropped();
       return;
     }
     this.#steps.push(stepJson(this.#replicaId, this.#nowMs(), step));
@@ -106,28 +107,28 @@ export class WorkRecorder implements Recorder {
   }
 
   /** Returns what has happened since the last call. */
-  take(): RecordedSteps {
-    const taken = { steps: this.#steps, lost: this.#lost };
+  drain(): RecordedSteps {
+    const drained = { steps: this.#steps, lost: this.#dropped };
     while (this.#slotsSeen > this.#limits.slots * this.#stride) this.#stride *= 2;
     while (this.#stride > 1 && this.#slotsSeen * 2 <= this.#limits.slots * this.#stride) this.#stride /= 2;
     this.#steps = [];
-    this.#lost = 0;
+    this.#dropped = 0;
     this.#hasNotified = false;
     this.#requests = 0;
     this.#slots = 0;
     this.#slotsSeen = 0;
-    return taken;
+    return drained;
   }
 
-  #wantsSlot(slot: number): boolean {
+  #shouldSampleSlot(slot: number): boolean {
     this.#slotsSeen += 1;
     if (slot % this.#stride !== 0 || this.#slots >= this.#limits.slots) return false;
     this.#slots += 1;
     return true;
   }
 
-  #lose(): void {
-    this.#lost += 1;
+  #countDropped(): void {
+    this.#dropped += 1;
     this.#notify();
   }
 
@@ -137,7 +138,7 @@ export class WorkRecorder implements Recorder {
     this.#onNewSteps();
   }
 
-  #lead(leader: number, why: string): void {
+  #setLeader(leader: number, why: string): void {
     this.leadership = { leader, since: this.#nowMs(), why };
   }
 }

@@ -18,14 +18,14 @@ const NEWLINE = 0x0a;
 export class LogSink {
   readonly #fd: number;
   readonly #onRecovered: (dropped: number) => void;
-  #waiting: string[] = [];
-  #waitingBytes = 0;
+  #queue: string[] = [];
+  #queuedBytes = 0;
   /** The bytes that are being written, or are to be tried again. */
   #current: Buffer | null = null;
   #isWriting = false;
   #dropped = 0;
   /** True when the last write ended in the middle of a line. */
-  #isInLine = false;
+  #isMidLine = false;
 
   /** @param onRecovered called when writing succeeds again after lines were dropped */
   constructor(fd: number, onRecovered: (dropped: number) => void) {
@@ -35,13 +35,13 @@ export class LogSink {
 
   /** Writes one or more whole lines. */
   write(lines: string): void {
-    if (this.#waitingBytes + lines.length > BUFFERED_BYTES_MAX) {
+    if (this.#queuedBytes + lines.length > BUFFERED_BYTES_MAX) {
       this.#dropped += 1;
       return;
     }
-    this.#waiting.push(lines);
-    this.#waitingBytes += lines.length;
-    if (this.#current === null) this.#next();
+    this.#queue.push(lines);
+    this.#queuedBytes += lines.length;
+    if (this.#current === null) this.#writeNext();
   }
 
   /**
@@ -49,33 +49,33 @@ export class LogSink {
    * already in progress on the thread pool is completed as the process exits.
    */
   flush(): void {
-    const untilMs = performance.now() + FLUSH_MS;
-    const begun = this.#isWriting || this.#current === null ? [] : [this.#current];
-    let rest = Buffer.concat([...begun, this.#joinWaiting()]);
+    const deadlineMs = performance.now() + FLUSH_MS;
+    const inProgress = this.#isWriting || this.#current === null ? [] : [this.#current];
+    let rest = Buffer.concat([...inProgress, this.#drainQueue()]);
     if (!this.#isWriting) this.#current = null;
     while (rest.length > 0) {
       try {
         rest = rest.subarray(writeSync(this.#fd, rest));
       } catch (error) {
-        if (!isFull(error) || performance.now() > untilMs) return;
+        if (!wouldBlock(error) || performance.now() > deadlineMs) return;
         Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, FLUSH_RETRY_MS);
       }
     }
   }
 
-  #next(): void {
-    if (this.#waiting.length === 0) return;
-    this.#current = this.#joinWaiting();
+  #writeNext(): void {
+    if (this.#queue.length === 0) return;
+    this.#current = this.#drainQueue();
     this.#writeCurrent();
   }
 
-  #joinWaiting(): Buffer {
-    const lines = this.#waiting.join('');
-    this.#waiting = [];
-    this.#waitingBytes = 0;
+  #drainQueue(): Buffer {
+    const lines = this.#queue.join('');
+    this.#queue = [];
+    this.#queuedBytes = 0;
     // Terminate a partial line whose remainder was dropped.
-    const isCut = this.#isInLine && this.#current === null && lines !== '';
-    return Buffer.from(isCut ? `\n${lines}` : lines);
+    const needsNewline = this.#isMidLine && this.#current === null && lines !== '';
+    return Buffer.from(needsNewline ? `\n${lines}` : lines);
   }
 
   readonly #writeCurrent = (): void => {
@@ -88,17 +88,17 @@ export class LogSink {
     this.#isWriting = false;
     if (error !== null) return this.#onFailed(error);
     const written = this.#current as Buffer;
-    if (count > 0) this.#isInLine = written[count - 1] !== NEWLINE;
+    if (count > 0) this.#isMidLine = written[count - 1] !== NEWLINE;
     this.#current = count < written.length ? written.subarray(count) : null;
     if (this.#current !== null) return this.#writeCurrent();
     const dropped = this.#dropped;
     this.#dropped = 0;
     if (dropped > 0) this.#onRecovered(dropped);
-    if (this.#current === null) this.#next();
+    if (this.#current === null) this.#writeNext();
   };
 
   #onFailed(error: Error): void {
-    if (isFull(error)) {
+    if (wouldBlock(error)) {
       setTimeout(this.#writeCurrent, RETRY_MS).unref();
       return;
     }
@@ -109,6 +109,6 @@ export class LogSink {
 }
 
 /** True if the reader is not accepting data at the moment. */
-function isFull(error: unknown): boolean {
+function wouldBlock(error: unknown): boolean {
   return (error as NodeJS.ErrnoException).code === 'EAGAIN';
 }

@@ -23,7 +23,7 @@ export async function createLog(
     timestamp: stdTimeFunctions.isoTime,
     formatters: { level: (label: string) => ({ level: label }) },
   };
-  const sink = new LogSink(stderrThatNeverBlocks(), (lines) =>
+  const sink = new LogSink(openNonBlockingStderr(), (lines) =>
     logger.warn(
       { event: 'log-lines-dropped', lines },
       `${lines} log lines were dropped, because they could not be written`,
@@ -35,7 +35,7 @@ export async function createLog(
 }
 
 /** Pipes never block in Node.js. A terminal does after Ctrl-S, so it is reopened in non-blocking mode. */
-function stderrThatNeverBlocks(): number {
+function openNonBlockingStderr(): number {
   if (!process.stderr.isTTY) return STDERR;
   try {
     return openSync('/proc/self/fd/2', constants.O_WRONLY | constants.O_NONBLOCK | constants.O_NOCTTY);

@@ -1,7 +1,7 @@
 import type { Trace } from '@kvd/replica';
 
 /** Logs a warning, and repeats it as plain text on stderr for users who do not read the JSON log. */
-export function warnLoudly(
+export function warnAndPrint(
   trace: Trace,
   event: string,
   fields: Readonly<Record<string, unknown>>,

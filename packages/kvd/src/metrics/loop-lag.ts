@@ -5,8 +5,8 @@
 // Not a named import: a runtime without createHistogram must get as far as the platform check in platform.ts.
 import * as perfHooks from 'node:perf_hooks';
 
-const NANOSECONDS_A_MS = 1e6;
-const NANOSECONDS = 1e9;
+const NANOSECONDS_PER_MS = 1e6;
+const NANOSECONDS_PER_SECOND = 1e9;
 const WINDOW_MS = 60_000;
 
 /** Delays in seconds. All are 0 when there was no tick. */
@@ -21,7 +21,7 @@ export class LoopLag {
   #sampledAtMs: number;
   /** The delays of the current window and of the previous one. */
   #current: perfHooks.RecordableHistogram = perfHooks.createHistogram();
-  #before: perfHooks.RecordableHistogram = perfHooks.createHistogram();
+  #previous: perfHooks.RecordableHistogram = perfHooks.createHistogram();
   #windowAtMs: number;
 
   /** `onLag` gets every delay. */
@@ -31,25 +31,28 @@ export class LoopLag {
     this.#windowAtMs = nowMs;
   }
 
-  /** Records a delay. The call was due `dueMs` after the previous one. `nowMs` is performance.now(). */
-  look(dueMs: number, nowMs = performance.now()): void {
-    const lateMs = Math.max(0, nowMs - this.#sampledAtMs - dueMs);
+  /** Records a delay. The call was due `intervalMs` after the previous one. `nowMs` is performance.now(). */
+  sample(intervalMs: number, nowMs = performance.now()): void {
+    const lagMs = Math.max(0, nowMs - this.#sampledAtMs - intervalMs);
     this.#sampledAtMs = nowMs;
     if (nowMs - this.#windowAtMs >= WINDOW_MS) {
-      [this.#before, this.#current] = [this.#current, this.#before];
+      [this.#previous, this.#current] = [this.#current, this.#previous];
       this.#current.reset();
       this.#windowAtMs = nowMs;
     }
-    this.#current.record(Math.max(1, Math.round(lateMs * NANOSECONDS_A_MS)));
-    this.#onLag(lateMs / 1e3);
+    this.#current.record(Math.max(1, Math.round(lagMs * NANOSECONDS_PER_MS)));
+    this.#onLag(lagMs / 1e3);
   }
 
   /** Returns the delays of the last minute or two. Reading changes nothing. */
   recent(): LagSeconds {
     const both = perfHooks.createHistogram();
-    for (const part of [this.#before, this.#current]) if (part.count > 0) both.add(part);
+    for (const part of [this.#previous, this.#current]) if (part.count > 0) both.add(part);
     if (both.count === 0) return { p50: 0, p99: 0, max: 0 };
-    const [p50, p99] = [both.percentile(50) / NANOSECONDS, both.percentile(99) / NANOSECONDS];
-    return { p50, p99, max: both.max / NANOSECONDS };
+    const [p50, p99] = [
+      both.percentile(50) / NANOSECONDS_PER_SECOND,
+      both.percentile(99) / NANOSECONDS_PER_SECOND,
+    ];
+    return { p50, p99, max: both.max / NANOSECONDS_PER_SECOND };
   }
 }

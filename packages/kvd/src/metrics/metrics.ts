@@ -28,7 +28,7 @@ export interface MetricSources {
   readonly slowMs: () => number;
   /** The lag of the event loop in the last minute or two. */
   readonly recentLag: () => LagSeconds;
-  readonly room: () => DiskSpace;
+  readonly diskSpace: () => DiskSpace;
   /** Undefined on a witness, which has no keys. */
   readonly keys?: () => number;
   /** Returns null if no other replica has reported its time. */
@@ -46,21 +46,21 @@ type Reading = number | boolean | undefined | { readonly [label: string]: Readin
  * A metric that is read at each scrape. `names` is the metric name followed by its label names, separated by spaces. It
  * is a counter if its name ends with `_total`.
  */
-type Row = readonly [names: string, help: string, read: (now: ReplicaStatus) => Reading];
+type MetricDefinition = readonly [names: string, help: string, read: (status: ReplicaStatus) => Reading];
 
 const ROLES = ['leader', 'follower', 'candidate', 'learner', 'witness', 'founding', 'stopped'];
 const MEMBER_ROLES = ['voter', 'learner', 'witness'];
 const PARTS = ['log', 'state'];
-const SLOW = 'Latency of synced log writes, including event loop stalls';
-const BUSIEST = 'per second of the five busiest tokens on this replica';
+const SLOWNESS_HELP = 'Latency of synced log writes, including event loop stalls';
+const BUSIEST_HELP = 'per second of the five busiest tokens on this replica';
 const LAG_BUCKETS_SECONDS = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10];
 const WRITE_BUCKETS_SECONDS = [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2];
 
 const ETCD_BUCKETS_SECONDS = exponentialBuckets(0.001, 2, 14);
 
 export class Metrics {
-  readonly #own = new Registry();
-  readonly #etcd = new Registry();
+  readonly #registry = new Registry();
+  readonly #etcdRegistry = new Registry();
   readonly #status: MetricSources['status'];
   readonly #lags = this.#histogram('kvd_event_loop_lag_seconds', 'Event loop lag', LAG_BUCKETS_SECONDS);
   readonly #writes = this.#timings(
@@ -75,44 +75,48 @@ export class Metrics {
   );
   readonly #counts = { leaders: 0, elections: 0, entries: 0, bytes: 0, failures: { log: 0, state: 0 } };
   /** The status of the replica at this scrape. */
-  #now: ReplicaStatus;
+  #scrapedStatus: ReplicaStatus;
 
   /** Observes the writes of the stores. */
-  readonly storage: Omit<StorageObserver, 'logWriting'> = {
-    logWritten: (entries, bytes, seconds) => {
+  readonly storage: Omit<StorageObserver, 'onLogWriteStart'> = {
+    onLogWritten: (entries, bytes, seconds) => {
       this.#writes(seconds);
       this.#counts.entries += entries;
       this.#counts.bytes += bytes;
     },
-    stateFlushed: this.#flushes,
-    failed: (part) => {
+    onStateFlushed: this.#flushes,
+    onFailure: (part) => {
       this.#counts.failures[part] += 1;
     },
   };
 
   constructor(replicaId: number, version: string, meter: RequestMeter, sources: MetricSources) {
     this.#status = sources.status;
-    this.#now = sources.status();
-    this.#own.setDefaultLabels({ replica: String(replicaId) });
-    this.#own.registerMetric(meter.histogram);
+    this.#scrapedStatus = sources.status();
+    this.#registry.setDefaultLabels({ replica: String(replicaId) });
+    this.#registry.registerMetric(meter.histogram);
     const counts = this.#counts;
-    const { room, clients, slowMs, keys, tls, etcdBytes } = sources;
-    const ofPeers = (read: (stats: PeerStats) => Reading) => (): Reading =>
+    const { diskSpace, clients, slowMs, keys, tls, etcdBytes } = sources;
+    const byPeer = (read: (stats: PeerStats) => Reading) => (): Reading =>
       Object.fromEntries(sources.peers().map((stats) => [stats.id, read(stats)]));
     const startSeconds = Date.now() / 1e3 - process.uptime();
     const filesMax = openFilesMax();
 
-    this.#add(
-      [this.#own],
+    this.#register(
+      [this.#registry],
       [
         ['kvd_info version node', 'Always 1', () => ({ [version]: { [process.version]: 1 } })],
         [
           'kvd_role role',
           '1 for the current role of this replica',
-          (now) => byName(ROLES, (role) => role === now.role),
+          (status) => byName(ROLES, (role) => role === status.role),
         ],
-        ['kvd_ready', '1 if linearizable requests can be served', (now) => now.ready],
-        ['kvd_leader', 'Id of the leader known to this replica, or 0 if there is none', (now) => now.leader],
+        ['kvd_ready', '1 if linearizable requests can be served', (status) => status.ready],
+        [
+          'kvd_leader',
+          'Id of the leader known to this replica, or 0 if there is none',
+          (status) => status.leader,
+        ],
         ['kvd_leader_changes_total', 'Leader changes seen by this replica', () => counts.leaders],
         [
           'kvd_elections_won_total',
@@ -122,22 +126,23 @@ export class Metrics {
         [
           'kvd_members role',
           'Members of the configuration',
-          (now) => byName(MEMBER_ROLES, (name) => now.members.filter(({ role }) => role === name).length),
+          (status) =>
+            byName(MEMBER_ROLES, (name) => status.members.filter(({ role }) => role === name).length),
         ],
         [
           'kvd_peers_connected',
           'Other members that this replica is connected to',
-          (now) => now.members.filter(({ id, connected }) => id !== now.id && connected).length,
+          (status) => status.members.filter(({ id, connected }) => id !== status.id && connected).length,
         ],
         [
           'kvd_chosen_through_slot',
           'Every slot up to this one is chosen and known here',
-          (now) => now.chosenThrough,
+          (status) => status.chosenThrough,
         ],
         [
           'kvd_applied_through_slot',
           'Every slot up to this one is applied here',
-          (now) => now.appliedThrough,
+          (status) => status.appliedThrough,
         ],
         [
           'kvd_apply_failed_slot index type',
@@ -146,19 +151,23 @@ export class Metrics {
             [failure?.index ?? '']: { [failure?.type ?? '']: failure?.slot },
           }),
         ],
-        ['kvd_cut_through_slot', 'Slots up to this one are no longer in the log', (now) => now.cutThrough],
-        ['kvd_revision', 'Latest revision', (now) => now.revision],
-        ['kvd_pending_requests', 'Requests waiting for a response', (now) => now.pendingRequests],
-        ['kvd_token_requests_per_second token', `Requests ${BUSIEST}`, byToken('requestsPerSecond')],
-        ['kvd_token_bytes_per_second token', `Bytes written ${BUSIEST}`, byToken('bytesPerSecond')],
+        [
+          'kvd_cut_through_slot',
+          'Slots up to this one are no longer in the log',
+          (status) => status.cutThrough,
+        ],
+        ['kvd_revision', 'Latest revision', (status) => status.revision],
+        ['kvd_pending_requests', 'Requests waiting for a response', (status) => status.pendingRequests],
+        ['kvd_token_requests_per_second token', `Requests ${BUSIEST_HELP}`, byToken('requestsPerSecond')],
+        ['kvd_token_bytes_per_second token', `Bytes written ${BUSIEST_HELP}`, byToken('bytesPerSecond')],
         ['kvd_token_held_back token', '1 while fair scheduling throttles the token', byToken('heldBack')],
         ['kvd_http_requests_active', 'HTTP requests in flight', sources.httpRequests],
-        ['kvd_replica_slow_seconds', SLOW, () => slowMs() / 1e3],
-        ['kvd_replica_slow_ms', `${SLOW}: kvd_replica_slow_seconds in ms`, slowMs],
+        ['kvd_replica_slow_seconds', SLOWNESS_HELP, () => slowMs() / 1e3],
+        ['kvd_replica_slow_ms', `${SLOWNESS_HELP}: kvd_replica_slow_seconds in ms`, slowMs],
         [
           'kvd_chaos_down role',
           '1 while chaos keeps the role down',
-          (now) => byName(PAXOS_ROLES, (role) => now.down.includes(role)),
+          (status) => byName(PAXOS_ROLES, (role) => status.down.includes(role)),
         ],
         ['kvd_chaos_kills_total', 'Roles killed by chaos', sources.chaosKills],
         // Every comparison with NaN is false, so an unknown value raises no alert.
@@ -170,23 +179,23 @@ export class Metrics {
         [
           'kvd_disk_free_bytes',
           'Free bytes on the disk of the data directory',
-          () => room().disk?.freeBytes ?? Number.NaN,
+          () => diskSpace().disk?.freeBytes ?? Number.NaN,
         ],
         [
           'kvd_disk_total_bytes',
           'Size of the disk of the data directory',
-          () => room().disk?.totalBytes ?? Number.NaN,
+          () => diskSpace().disk?.totalBytes ?? Number.NaN,
         ],
         [
           'kvd_disk_reserve_used',
           '1 while the disk is full and the replica is using its reserved space',
-          () => room().livesOnReserve,
+          () => diskSpace().isReserveReleased,
         ],
-        ['kvd_data_bytes', 'Bytes of the files in the data directory', () => room().dataBytes],
+        ['kvd_data_bytes', 'Bytes of the files in the data directory', () => diskSpace().dataBytes],
         [
           'kvd_damage_repaired part',
           'Corrupted parts of the data directory that were quarantined or rebuilt; reported until its file `repairs` is deleted',
-          () => byName(PARTS, (name) => room().repairs.filter(({ part }) => part === name).length),
+          () => byName(PARTS, (name) => diskSpace().repairs.filter(({ part }) => part === name).length),
         ],
         ['kvd_storage_failures_total part', 'Failed writes and reloads', () => counts.failures],
         [
@@ -208,22 +217,22 @@ export class Metrics {
         [
           'kvd_peer_frames_total peer direction',
           'WebSocket frames between replicas; each has one or more messages',
-          ofPeers((peer) => ({ in: peer.framesReceived, out: peer.framesSent })),
+          byPeer((peer) => ({ in: peer.framesReceived, out: peer.framesSent })),
         ],
         [
           'kvd_peer_bytes_total peer direction',
           'Bytes in frames between replicas',
-          ofPeers((peer) => ({ in: peer.bytesReceived, out: peer.bytesSent })),
+          byPeer((peer) => ({ in: peer.bytesReceived, out: peer.bytesSent })),
         ],
         [
           'kvd_peer_messages_total peer direction',
           'Messages in frames between replicas',
-          ofPeers((peer) => ({ in: peer.messagesReceived, out: peer.messagesSent })),
+          byPeer((peer) => ({ in: peer.messagesReceived, out: peer.messagesSent })),
         ],
         [
           'kvd_peer_dropped_total peer reason',
           'Messages not sent, because the link was down or the send queue was full',
-          ofPeers((peer) => ({ down: peer.droppedDown, full: peer.droppedFull })),
+          byPeer((peer) => ({ down: peer.droppedDown, full: peer.droppedFull })),
         ],
         // These have the names that dashboards for Node.js expect.
         [
@@ -241,10 +250,10 @@ export class Metrics {
         ],
       ],
     );
-    if (keys !== undefined) this.#add([this.#own], [['kvd_keys', 'Number of keys', keys]]);
+    if (keys !== undefined) this.#register([this.#registry], [['kvd_keys', 'Number of keys', keys]]);
     if (tls !== undefined)
-      this.#add(
-        [this.#own],
+      this.#register(
+        [this.#registry],
         [
           [
             'kvd_tls_expiry_timestamp_seconds of',
@@ -257,8 +266,8 @@ export class Metrics {
           ['kvd_plain_connections', 'Open connections without TLS', () => tls().plainConnections],
         ],
       );
-    this.#add(
-      [this.#own, this.#etcd],
+    this.#register(
+      [this.#registry, this.#etcdRegistry],
       [
         ['process_start_time_seconds', 'Unix time at which the process started', () => startSeconds],
         [
@@ -274,28 +283,36 @@ export class Metrics {
         ['process_max_fds', 'Maximum number of open files and connections', () => filesMax],
       ],
     );
-    this.#add(
-      [this.#etcd],
+    this.#register(
+      [this.#etcdRegistry],
       [
         ['etcd_server_id server_id', 'Always 1', () => ({ [replicaId.toString(16)]: 1 })],
-        ['etcd_server_has_leader', '1 when a leader is known', (now) => now.leader !== 0],
-        ['etcd_server_is_leader', '1 if this replica is the leader', (now) => now.leader === now.id],
+        ['etcd_server_has_leader', '1 when a leader is known', (status) => status.leader !== 0],
+        ['etcd_server_is_leader', '1 if this replica is the leader', (status) => status.leader === status.id],
         ['etcd_server_leader_changes_seen_total', 'kvd_leader_changes_total', () => counts.leaders],
-        ['etcd_server_proposals_committed_total', 'kvd_chosen_through_slot', (now) => now.chosenThrough],
-        ['etcd_server_proposals_applied_total', 'kvd_applied_through_slot', (now) => now.appliedThrough],
-        ['etcd_server_proposals_pending', 'kvd_pending_requests', (now) => now.pendingRequests],
+        [
+          'etcd_server_proposals_committed_total',
+          'kvd_chosen_through_slot',
+          (status) => status.chosenThrough,
+        ],
+        [
+          'etcd_server_proposals_applied_total',
+          'kvd_applied_through_slot',
+          (status) => status.appliedThrough,
+        ],
+        ['etcd_server_proposals_pending', 'kvd_pending_requests', (status) => status.pendingRequests],
         [
           'etcd_server_proposals_failed_total',
           'Writes that ended with an unknown outcome',
-          () => meter.undecided,
+          () => meter.unknownOutcomeCount,
         ],
         [
           'etcd_server_quota_backend_bytes',
           'kvd_data_bytes and kvd_disk_free_bytes together',
-          () => room().dataBytes + (room().disk?.freeBytes ?? Number.NaN),
+          () => diskSpace().dataBytes + (diskSpace().disk?.freeBytes ?? Number.NaN),
         ],
-        ['etcd_mvcc_db_total_size_in_bytes', 'kvd_data_bytes', () => room().dataBytes],
-        ['etcd_mvcc_db_total_size_in_use_in_bytes', 'kvd_data_bytes', () => room().dataBytes],
+        ['etcd_mvcc_db_total_size_in_bytes', 'kvd_data_bytes', () => diskSpace().dataBytes],
+        ['etcd_mvcc_db_total_size_in_use_in_bytes', 'kvd_data_bytes', () => diskSpace().dataBytes],
         [
           'etcd_network_client_grpc_received_bytes_total',
           'Bytes received on this port',
@@ -305,58 +322,58 @@ export class Metrics {
         [
           'etcd_network_peer_received_bytes_total From',
           'Bytes from other replicas',
-          ofPeers((peer) => peer.bytesReceived),
+          byPeer((peer) => peer.bytesReceived),
         ],
         [
           'etcd_network_peer_sent_bytes_total To',
           'Bytes to other replicas',
-          ofPeers((peer) => peer.bytesSent),
+          byPeer((peer) => peer.bytesSent),
         ],
         [
           'etcd_network_peer_sent_failures_total To',
           'Messages not sent',
-          ofPeers((peer) => peer.droppedDown + peer.droppedFull),
+          byPeer((peer) => peer.droppedDown + peer.droppedFull),
         ],
       ],
     );
   }
 
-  /** `isWon` means that this replica is now the leader, and not through a leadership transfer. */
-  leaderChanged(isWon: boolean): void {
+  /** `wonElection` means that this replica is now the leader, and not through a leadership transfer. */
+  onLeaderChange(wonElection: boolean): void {
     this.#counts.leaders += 1;
-    if (isWon) this.#counts.elections += 1;
+    if (wonElection) this.#counts.elections += 1;
   }
 
-  loopLagged(seconds: number): void {
+  observeLoopLag(seconds: number): void {
     this.#lags.observe(seconds);
   }
 
   /** Renders the metrics page of a port. */
   text(port: 'own' | 'etcd' = 'own'): Promise<string> {
-    this.#now = this.#status();
-    return (port === 'own' ? this.#own : this.#etcd).metrics();
+    this.#scrapedStatus = this.#status();
+    return (port === 'own' ? this.#registry : this.#etcdRegistry).metrics();
   }
 
   close(): void {
-    this.#own.clear();
-    this.#etcd.clear();
+    this.#registry.clear();
+    this.#etcdRegistry.clear();
   }
 
-  #histogram(name: string, help: string, buckets: number[], registry = this.#own): Histogram {
+  #histogram(name: string, help: string, buckets: number[], registry = this.#registry): Histogram {
     return new Histogram({ name, help, buckets, registers: [registry] });
   }
 
   /** Returns a function that records a duration in both registries. */
   #timings(name: string, etcdName: string, help: string): (seconds: number) => void {
-    const own = this.#histogram(name, help, WRITE_BUCKETS_SECONDS);
-    const etcd = this.#histogram(etcdName, help, ETCD_BUCKETS_SECONDS, this.#etcd);
+    const kvdHistogram = this.#histogram(name, help, WRITE_BUCKETS_SECONDS);
+    const etcd = this.#histogram(etcdName, help, ETCD_BUCKETS_SECONDS, this.#etcdRegistry);
     return (seconds) => {
-      own.observe(seconds);
+      kvdHistogram.observe(seconds);
       etcd.observe(seconds);
     };
   }
 
-  #add(registers: Registry[], rows: readonly Row[]): void {
+  #register(registers: Registry[], rows: readonly MetricDefinition[]): void {
     for (const [names, help, read] of rows) {
       const [name = '', ...labelNames] = names.split(' ');
       const emit = (reading: Reading, labels: readonly string[]): void => {
@@ -366,7 +383,7 @@ export class Metrics {
       };
       const collect = (): void => {
         metric.reset();
-        emit(read(this.#now), []);
+        emit(read(this.#scrapedStatus), []);
       };
       const metric: Counter | Gauge = new (name.endsWith('_total') ? Counter : Gauge)({
         name,
@@ -379,8 +396,8 @@ export class Metrics {
   }
 }
 
-function byToken(field: 'requestsPerSecond' | 'bytesPerSecond' | 'heldBack'): Row[2] {
-  return ({ busiest = [] }) => Object.fromEntries(busiest.map((use) => [use.token, use[field]]));
+function byToken(field: 'requestsPerSecond' | 'bytesPerSecond' | 'heldBack'): MetricDefinition[2] {
+  return ({ busiest = [] }) => Object.fromEntries(busiest.map((usage) => [usage.token, usage[field]]));
 }
 
 function byName<Name extends string>(names: readonly Name[], read: (name: Name) => Reading): Reading {

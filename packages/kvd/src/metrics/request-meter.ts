@@ -49,7 +49,7 @@ interface Series {
 
 /** Counts of answered requests since the start. */
 export interface RequestCounts {
-  readonly changes: number;
+  readonly writes: number;
   /** Reads of single keys and of ranges. */
   readonly reads: number;
   /** The writes and reads that were rejected or whose outcome is unknown. */
@@ -77,7 +77,7 @@ class RequestHistogram extends Histogram<LabelName> {
   }
 
   /** How many requests of these types and results were recorded in each bucket. */
-  times(types: readonly string[] = TYPES, results: readonly string[] = RESULTS): number[] {
+  bucketCounts(types: readonly string[] = TYPES, results: readonly string[] = RESULTS): number[] {
     const series = this.#series.filter(
       ({ labels }) => types.includes(labels.type) && results.includes(labels.result),
     );
@@ -118,34 +118,34 @@ function sumOf(counts: readonly number[]): number {
   return counts.reduce((sum, count) => sum + count, 0);
 }
 
-export class RequestMeter implements Pick<ReplicaApi, 'request' | 'forgetSink'> {
+export class RequestMeter implements Pick<ReplicaApi, 'request' | 'dropRequests'> {
   readonly histogram = new RequestHistogram();
-  readonly #replica: Pick<ReplicaApi, 'request' | 'forgetSink'>;
+  readonly #replica: Pick<ReplicaApi, 'request' | 'dropRequests'>;
   readonly #clock = new CachedClock();
   readonly #sinks = new WeakMap<ReplySink, TimedSink>();
 
-  constructor(replica: Pick<ReplicaApi, 'request' | 'forgetSink'>) {
+  constructor(replica: Pick<ReplicaApi, 'request' | 'dropRequests'>) {
     this.#replica = replica;
   }
 
   /** How many requests have been answered. */
-  get answered(): number {
-    return sumOf(this.histogram.times());
+  get completedCount(): number {
+    return sumOf(this.histogram.bucketCounts());
   }
 
   /** The number of writes that were answered with an unknown outcome. */
-  get undecided(): number {
-    return sumOf(this.histogram.times(['mutate'], ['unknown']));
+  get unknownOutcomeCount(): number {
+    return sumOf(this.histogram.bucketCounts(['mutate'], ['unknown']));
   }
 
-  get tally(): RequestCounts {
+  get counts(): RequestCounts {
     const { histogram } = this;
     return {
-      changes: sumOf(histogram.times(['mutate'])),
-      reads: sumOf(histogram.times(['get', 'scan'])),
-      failed: sumOf(histogram.times(['mutate', 'get', 'scan'], ['refused', 'unknown'])),
+      writes: sumOf(histogram.bucketCounts(['mutate'])),
+      reads: sumOf(histogram.bucketCounts(['get', 'scan'])),
+      failed: sumOf(histogram.bucketCounts(['mutate', 'get', 'scan'], ['refused', 'unknown'])),
       boundsMs: BOUNDS_SECONDS.map((seconds) => seconds * 1e3),
-      times: histogram.times(['mutate', 'get', 'scan']),
+      times: histogram.bucketCounts(['mutate', 'get', 'scan']),
     };
   }
 
@@ -159,26 +159,26 @@ export class RequestMeter implements Pick<ReplicaApi, 'request' | 'forgetSink'> 
     this.#replica.request(timed, requestId, request);
   }
 
-  forgetSink(sink: ReplySink, requestId?: number): void {
+  dropRequests(sink: ReplySink, requestId?: number): void {
     const timed = this.#sinks.get(sink);
     if (timed === undefined) return;
     if (requestId === undefined) this.#sinks.delete(sink);
     else timed.forget(requestId);
-    this.#replica.forgetSink(timed, requestId);
+    this.#replica.dropRequests(timed, requestId);
   }
 }
 
 /** Reads the time only once per turn of the event loop, because one frame carries many requests. */
 class CachedClock {
   #now = 0;
-  readonly #forget = (): void => {
+  readonly #invalidate = (): void => {
     this.#now = 0;
   };
 
   microseconds(): number {
     if (this.#now === 0) {
       this.#now = Math.floor(performance.now() * 1_000);
-      queueMicrotask(this.#forget);
+      queueMicrotask(this.#invalidate);
     }
     return this.#now;
   }
@@ -192,7 +192,7 @@ class TimedSink implements ReplySink {
   /** The request id + 1 at each index, or 0 if the entry is free. */
   #ids = new Float64Array(CAPACITY_MIN);
   /** Microseconds at arrival * TYPE_COUNT + type. */
-  #began = new Float64Array(CAPACITY_MIN);
+  #startTimes = new Float64Array(CAPACITY_MIN);
 
   constructor(sink: ReplySink, histogram: RequestHistogram, clock: CachedClock) {
     this.#sink = sink;
@@ -218,7 +218,7 @@ class TimedSink implements ReplySink {
     const index = requestId & (this.#ids.length - 1);
     if (this.#ids[index] === requestId + 1) {
       this.#ids[index] = 0;
-      const began = this.#began[index] ?? 0;
+      const began = this.#startTimes[index] ?? 0;
       const type = began % TYPE_COUNT;
       const seconds = (this.#clock.microseconds() - (began - type) / TYPE_COUNT) / 1e6;
       this.#histogram.record(type, resultOf(response), seconds);
@@ -229,7 +229,7 @@ class TimedSink implements ReplySink {
   #set(requestId: number, began: number): void {
     const index = requestId & (this.#ids.length - 1);
     this.#ids[index] = requestId + 1;
-    this.#began[index] = began;
+    this.#startTimes[index] = began;
   }
 
   /**
@@ -239,9 +239,9 @@ class TimedSink implements ReplySink {
   #grow(requestId: number): void {
     while (this.#ids.length < CAPACITY_MAX && this.#ids[requestId & (this.#ids.length - 1)] !== 0) {
       const ids = this.#ids;
-      const began = this.#began;
+      const began = this.#startTimes;
       this.#ids = new Float64Array(ids.length * 2);
-      this.#began = new Float64Array(ids.length * 2);
+      this.#startTimes = new Float64Array(ids.length * 2);
       for (const [index, id] of ids.entries()) if (id !== 0) this.#set(id - 1, began[index] ?? 0);
     }
   }

@@ -27,7 +27,7 @@ export class Slowness {
   /** When the average was last updated. */
   #averagedAtMs: number;
   /** The start time of the write in flight, or null. */
-  #beganAtMs: number | null = null;
+  #writeStartMs: number | null = null;
   #sampledAtMs: number;
   #stalls: { readonly atMs: number; readonly ms: number }[] = [];
 
@@ -36,26 +36,26 @@ export class Slowness {
     this.#sampledAtMs = nowMs;
   }
 
-  writeBegan(nowMs: number): void {
-    this.#beganAtMs = nowMs;
+  onWriteStart(nowMs: number): void {
+    this.#writeStartMs = nowMs;
   }
 
   /**
    * Each write is weighted by the time since the previous one, so that a burst of writes counts only in proportion to
    * its duration.
    */
-  writeEnded(nowMs: number): void {
-    if (this.#beganAtMs === null) return;
-    const tookMs = nowMs - this.#beganAtMs;
-    const kept = Math.exp(-(nowMs - this.#averagedAtMs) / DECAY_MS);
-    this.#averageMs = kept * this.#averageMs + (1 - kept) * tookMs;
+  onWriteEnd(nowMs: number): void {
+    if (this.#writeStartMs === null) return;
+    const latencyMs = nowMs - this.#writeStartMs;
+    const decay = Math.exp(-(nowMs - this.#averagedAtMs) / DECAY_MS);
+    this.#averageMs = decay * this.#averageMs + (1 - decay) * latencyMs;
     this.#averagedAtMs = nowMs;
-    this.#beganAtMs = null;
+    this.#writeStartMs = null;
   }
 
-  /** Detects stalls. The call was due `dueMs` after the previous one; any further delay is an event loop stall. */
-  look(nowMs: number, dueMs: number): void {
-    const ms = nowMs - this.#sampledAtMs - dueMs;
+  /** Detects stalls. The call was due `intervalMs` after the previous one; any further delay is an event loop stall. */
+  sample(nowMs: number, intervalMs: number): void {
+    const ms = nowMs - this.#sampledAtMs - intervalMs;
     this.#sampledAtMs = nowMs;
     const [oldest] = this.#stalls;
     if (oldest !== undefined && nowMs - oldest.atMs >= STALL_WINDOW_MS)
@@ -69,7 +69,7 @@ export class Slowness {
    */
   read(nowMs: number): number {
     const averageMs = this.#averageMs * Math.exp(-(nowMs - this.#averagedAtMs) / DECAY_MS);
-    const inFlightMs = this.#beganAtMs === null ? 0 : nowMs - this.#beganAtMs;
+    const inFlightMs = this.#writeStartMs === null ? 0 : nowMs - this.#writeStartMs;
     return Math.max(averageMs, inFlightMs, ...this.#stalls.map(({ ms }) => ms));
   }
 }
@@ -87,21 +87,21 @@ export class SlownessMeter {
     this.#report = report;
   }
 
-  /** Samples the slowness. The call was due `dueMs` after the previous one. */
-  look(dueMs: number): void {
+  /** Samples the slowness. The call was due `intervalMs` after the previous one. */
+  sample(intervalMs: number): void {
     const nowMs = performance.now();
-    this.#slowness.look(nowMs, dueMs);
-    this.#sinceReportMs += dueMs;
+    this.#slowness.sample(nowMs, intervalMs);
+    this.#sinceReportMs += intervalMs;
     if (this.#sinceReportMs < REPORT_MS) return;
     this.#sinceReportMs = 0;
     this.#report(Math.round(this.#slowness.read(nowMs)));
   }
 
-  writeBegan(): void {
-    this.#slowness.writeBegan(performance.now());
+  onWriteStart(): void {
+    this.#slowness.onWriteStart(performance.now());
   }
 
-  writeEnded(): void {
-    this.#slowness.writeEnded(performance.now());
+  onWriteEnd(): void {
+    this.#slowness.onWriteEnd(performance.now());
   }
 }

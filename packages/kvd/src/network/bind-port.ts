@@ -5,9 +5,9 @@ import { badUsage, EXIT, StartError } from '../process/exit-codes.js';
 import { formatAddress, type HostPort } from '../options/addresses.js';
 import type { HttpServer } from '../http/http-server.js';
 
-const PAUSE_MS = 500;
+const RETRY_DELAY_MS = 500;
 /** How long to keep retrying after each of these transient errors. */
-const WAITS_MS: ReadonlyMap<string, number> = new Map([
+const RETRY_MS_BY_CODE: ReadonlyMap<string, number> = new Map([
   ['EAI_AGAIN', 30_000],
   // The address may be assigned to the machine at any time.
   ['EADDRNOTAVAIL', Number.POSITIVE_INFINITY],
@@ -19,25 +19,26 @@ const WAITS_MS: ReadonlyMap<string, number> = new Map([
  */
 export async function bindPort(
   server: Pick<HttpServer, 'listen'>,
-  where: HostPort,
+  listenAddress: HostPort,
   trace: Trace,
 ): Promise<HostPort> {
   const startMs = performance.now();
   for (;;) {
     try {
-      return await server.listen(where);
+      return await server.listen(listenAddress);
     } catch (error) {
       const code = error instanceof Error && 'code' in error ? String(error.code) : '';
-      if (performance.now() - startMs >= (WAITS_MS.get(code) ?? 0)) throw startError(error, code, where);
+      if (performance.now() - startMs >= (RETRY_MS_BY_CODE.get(code) ?? 0))
+        throw startError(error, code, listenAddress);
       const event = code === 'EAI_AGAIN' ? 'own-name-unknown' : 'own-address-missing';
-      trace.event('warn', event, { host: where.host, reason: String(error) });
-      await sleep(PAUSE_MS);
+      trace.event('warn', event, { host: listenAddress.host, reason: String(error) });
+      await sleep(RETRY_DELAY_MS);
     }
   }
 }
 
-function startError(cause: unknown, code: string, where: HostPort): StartError {
-  const address = formatAddress(where);
+function startError(cause: unknown, code: string, listenAddress: HostPort): StartError {
+  const address = formatAddress(listenAddress);
   if (code === 'EADDRINUSE')
     return new StartError(EXIT.portTaken, `${address} is already in use by another process`);
   return badUsage(`cannot listen on ${address}: ${code}`, { cause });

@@ -3,18 +3,18 @@
  * determine which replicas to connect to. The authoritative membership is in the log.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { errorMessage, foundingMembers, namesMembers } from '@kvd/protocol';
+import { errorMessage, foundingMembers, matchesMembers } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
-import { describePeers, type Founder, type PeerAddress } from '../options/addresses.js';
+import { formatPeers, type FoundingMember, type PeerAddress } from '../options/addresses.js';
 import type { Certificates } from '../tls/certificates.js';
 import { type HttpGetResponse, httpGet, NoTlsError } from './http-get.js';
 import * as v from 'valibot';
 
-const RESPONSE_MS_MAX = 2_000;
+const RESPONSE_TIMEOUT_MS = 2_000;
 const BACK_OFF_MIN_MS = 100;
 const BACK_OFF_MAX_MS = 5_000;
 /** How long to look for a replica that knows the current membership. All machines may be starting at the same time. */
-const MEMBERS_MS_MAX = 10_000;
+const MEMBERS_TIMEOUT_MS = 10_000;
 
 /** The fields of GET /v1/status that are needed. */
 const STATUS = v.object({
@@ -31,7 +31,7 @@ const STATUS = v.object({
   ),
 });
 
-export interface Cluster {
+export interface DiscoveredCluster {
   readonly clusterId: string;
   /** Whether the responding replica knows a leader with a quorum. */
   readonly ready: boolean;
@@ -47,7 +47,7 @@ export async function findCluster(
   addresses: readonly string[],
   trace: Trace,
   certificates: Certificates | null = null,
-): Promise<Cluster> {
+): Promise<DiscoveredCluster> {
   const found = await pollUntil(addresses, trace, certificates, (cluster) => cluster);
   if (found === null) throw new Error('cluster discovery ended without a result');
   return found;
@@ -57,22 +57,22 @@ export async function findCluster(
  * Whether `peers` are the current members. Queries all replicas except this one, which has been offline. Also returns
  * false if none of them can say in time.
  */
-export async function areMembers(
-  peers: readonly Founder[],
+export async function matchesCurrentMembers(
+  peers: readonly FoundingMember[],
   self: number,
   trace: Trace,
   certificates: Certificates | null,
 ): Promise<boolean> {
   const addresses = peers.filter(({ id }) => id !== self).map(({ address }) => address);
-  const list = foundingMembers(describePeers(peers));
-  const decide = ({ members, ready }: Cluster): boolean | null =>
-    namesMembers(
+  const list = foundingMembers(formatPeers(peers));
+  const decide = ({ members, ready }: DiscoveredCluster): boolean | null =>
+    matchesMembers(
       list,
       members.map((member) => ({ ...member, replicaId: member.id })),
     ) || (ready ? false : null);
-  const isSo =
-    addresses.length > 0 && (await pollUntil(addresses, trace, certificates, decide, MEMBERS_MS_MAX));
-  return isSo === true;
+  const matches =
+    addresses.length > 0 && (await pollUntil(addresses, trace, certificates, decide, MEMBERS_TIMEOUT_MS));
+  return matches === true;
 }
 
 /** Polls with exponential backoff until `decide` returns a result for the response. Returns null on timeout. */
@@ -80,8 +80,8 @@ async function pollUntil<T>(
   addresses: readonly string[],
   trace: Trace,
   certificates: Certificates | null,
-  decide: (cluster: Cluster) => T | null,
-  msMax = Number.POSITIVE_INFINITY,
+  decide: (cluster: DiscoveredCluster) => T | null,
+  timeoutMs = Number.POSITIVE_INFINITY,
 ): Promise<T | null> {
   const logged = new Set<string>();
   const onProblem = (address: string, reason: string): void => {
@@ -89,11 +89,11 @@ async function pollUntil<T>(
     logged.add(`${address} ${reason}`);
     trace.event('warn', 'join-waits', { address, reason });
   };
-  const endMs = performance.now() + msMax;
+  const deadlineMs = performance.now() + timeoutMs;
   for (let backOffMs = BACK_OFF_MIN_MS; ; backOffMs = Math.min(BACK_OFF_MAX_MS, backOffMs * 2)) {
     const cluster = await queryAll(addresses, onProblem, certificates);
     const decision = cluster === null ? null : decide(cluster);
-    if (decision !== null || performance.now() + backOffMs > endMs) return decision;
+    if (decision !== null || performance.now() + backOffMs > deadlineMs) return decision;
     await sleep(backOffMs);
   }
 }
@@ -106,19 +106,19 @@ export async function queryAll(
   addresses: readonly string[],
   onProblem: (address: string, reason: string) => void,
   certificates: Certificates | null = null,
-): Promise<Cluster | null> {
-  const answers = new Map<string, Cluster>();
-  const asked = addresses.map(async (address) => {
+): Promise<DiscoveredCluster | null> {
+  const clustersByAddress = new Map<string, DiscoveredCluster>();
+  const queries = addresses.map(async (address) => {
     try {
-      answers.set(address, await ask(address, certificates));
+      clustersByAddress.set(address, await queryCluster(address, certificates));
     } catch (error) {
       onProblem(address, errorMessage(error));
     }
   });
-  await Promise.all(asked);
-  const clusters = [...answers.values()];
+  await Promise.all(queries);
+  const clusters = [...clustersByAddress.values()];
   if (new Set(clusters.map(({ clusterId }) => clusterId)).size > 1) {
-    for (const [address, { clusterId }] of answers)
+    for (const [address, { clusterId }] of clustersByAddress)
       onProblem(
         address,
         `belongs to cluster ${clusterId}, but other listed replicas belong to a different cluster`,
@@ -129,7 +129,10 @@ export async function queryAll(
 }
 
 /** @throws Error if the replica does not know the cluster */
-export async function ask(address: string, certificates: Certificates | null): Promise<Cluster> {
+export async function queryCluster(
+  address: string,
+  certificates: Certificates | null,
+): Promise<DiscoveredCluster> {
   const { status, text } = await getStatus(address, certificates);
   if (status !== 200) throw new Error(`responded with status ${status}: ${text.trim().slice(0, 200)}`);
   const parsed = v.safeParse(STATUS, parseJson(text));
@@ -141,8 +144,8 @@ export async function ask(address: string, certificates: Certificates | null): P
 
 /** Tries TLS first, and falls back to plaintext only if this replica also accepts connections without TLS. */
 async function getStatus(address: string, certificates: Certificates | null): Promise<HttpGetResponse> {
-  const get = (tls = certificates?.dialNamed() ?? null): Promise<HttpGetResponse> =>
-    httpGet(address, '/v1/status', RESPONSE_MS_MAX, tls);
+  const get = (tls = certificates?.dialWithHostCheck() ?? null): Promise<HttpGetResponse> =>
+    httpGet(address, '/v1/status', RESPONSE_TIMEOUT_MS, tls);
   try {
     return await get();
   } catch (error) {

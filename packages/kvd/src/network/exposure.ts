@@ -17,21 +17,21 @@ export function exposureOf(
       'it accepts connections without TLS, so tokens can be intercepted, and anyone can impersonate a replica: ' +
       'start it with --tls-cert, and without --tls accept'
     );
-  const everybody = 'anyone who can reach its port can read and modify all data';
+  const consequence = 'anyone who can reach its port can read and modify all data';
   if (tls === null)
     return (
-      `it listens on a non-loopback address without TLS or tokens, so ${everybody}: ` +
+      `it listens on a non-loopback address without TLS or tokens, so ${consequence}: ` +
       'restrict access to replicas and clients with a firewall, or listen on 127.0.0.1'
     );
   if (tls.mode === 'accept')
-    return `it accepts connections without TLS, so ${everybody}: remove --tls accept once all clients use TLS`;
+    return `it accepts connections without TLS, so ${consequence}: remove --tls accept once all clients use TLS`;
   if (tls.clients === 'optional')
-    return `it accepts clients without a certificate or a token, so ${everybody}: enable authentication, or start it with --tls-clients required`;
+    return `it accepts clients without a certificate or a token, so ${consequence}: enable authentication, or start it with --tls-clients required`;
   return '';
 }
 
 /** Returns a warning if the directory is accessible to all users of the machine, or an empty string. */
-export function whyOpenToAll(directory: string): string {
+export function worldAccessWarning(directory: string): string {
   const mode = statSync(directory).mode & 0o777;
   if ((mode & 0o007) === 0) return '';
   return `${directory} has mode ${mode.toString(8)}, so all users of this machine can read the data: run chmod 700 on it`;

@@ -5,7 +5,7 @@
 import http, { type IncomingMessage } from 'node:http';
 import https from 'node:https';
 import type { ConnectionOptions } from 'node:tls';
-import { whyNoTls } from '@kvd/protocol';
+import { describeTlsError } from '@kvd/protocol';
 import { DialDeadline } from '@kvd/socket';
 
 const RESPONSE_BYTES_MAX = 1024 * 1024;
@@ -50,7 +50,7 @@ export function httpGet(
         ? http.get(`http://${address}${path}`, options, onResponse)
         : https.get(`https://${address}${path}`, options, onResponse);
     request.on('error', (error) => {
-      const noTls = whyNoTls(error);
+      const noTls = describeTlsError(error);
       reject(noTls === undefined ? error : new NoTlsError(noTls));
     });
     request.on('close', () => deadline.clear());

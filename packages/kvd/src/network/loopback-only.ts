@@ -11,7 +11,7 @@ import { isLocalhost, isLoopback } from './loopback.js';
  * Returns the warning, or null. `requested` is the address to bind, `bound` the IP address that it resolved to.
  * There is no warning when all replicas are on this machine.
  */
-export async function whyOnlyLocal(
+export async function loopbackOnlyWarning(
   requested: HostPort,
   bound: HostPort,
   others: readonly PeerAddress[],
@@ -22,8 +22,8 @@ export async function whyOnlyLocal(
     others.map(({ address }) => resolvesToLoopback(parseAddress(address).host)),
   );
   if (areLocal.length > 0 && areLocal.every((isLocal) => isLocal)) return null;
-  const instead = formatAddress({ host: isIPv6(bound.host) ? '::' : '0.0.0.0', port });
-  return `it listens on ${bound.host} only, because ${host} resolves to that address on this machine: no other machine can reach it. Start it with --listen ${instead}, or with the address of this machine`;
+  const suggestion = formatAddress({ host: isIPv6(bound.host) ? '::' : '0.0.0.0', port });
+  return `it listens on ${bound.host} only, because ${host} resolves to that address on this machine: no other machine can reach it. Start it with --listen ${suggestion}, or with the address of this machine`;
 }
 
 async function resolvesToLoopback(host: string): Promise<boolean> {

@@ -10,7 +10,7 @@ import type { Clock, Timer } from '../time/clock.js';
 interface PeerPollerPorts {
   /** The replicas that are connected now. */
   readonly peers: () => readonly number[];
-  readonly tellOwner: (to: number, topic: string, body: Uint8Array) => boolean;
+  readonly sendToHost: (to: number, topic: string, body: Uint8Array) => boolean;
   /** The size of the local state. */
   readonly stateBytes: () => number;
   readonly readers: LogReaders;
@@ -30,14 +30,14 @@ interface PollResponse extends PollRequest {
 
 interface PeerSample {
   /** How far the local clock is ahead of the peer's. */
-  readonly aheadMs: number;
+  readonly offsetMs: number;
   readonly stateBytes: number;
 }
 
 const REQUEST_TOPIC = 'facts-asked';
 const RESPONSE_TOPIC = 'facts-told';
-const FIRST_MS = 2_000;
-const PAUSE_MS = 5_000;
+const FAST_POLL_MS = 2_000;
+const POLL_MS = 5_000;
 /** A response with a longer round trip says little about the peer's clock. */
 const ROUND_TRIP_MS_MAX = 1_000;
 
@@ -50,12 +50,12 @@ export class PeerPoller {
     this.#ports = ports;
   }
 
-  start(pauseMs = FIRST_MS): void {
-    this.#timer = this.#ports.clock.after(pauseMs, () => {
+  start(delayMs = FAST_POLL_MS): void {
+    this.#timer = this.#ports.clock.after(delayMs, () => {
       this.#poll();
       const sizes = [...this.#samples.values()].map(({ stateBytes }) => stateBytes);
       // Poll again soon if a size is missing: it is measured in the background, after the first request for it.
-      this.start(sizes.length === 0 || sizes.includes(0) ? FIRST_MS : PAUSE_MS);
+      this.start(sizes.length === 0 || sizes.includes(0) ? FAST_POLL_MS : POLL_MS);
     });
   }
 
@@ -66,10 +66,10 @@ export class PeerPoller {
   /** How far this clock is ahead of the cluster's median clock, or null if no peer has responded. */
   get clockOffsetMs(): number | null {
     if (this.#samples.size === 0) return null;
-    const sorted = [0, ...[...this.#samples.values()].map(({ aheadMs }) => aheadMs)].sort((a, b) => a - b);
+    const sorted = [0, ...[...this.#samples.values()].map(({ offsetMs }) => offsetMs)].sort((a, b) => a - b);
     const middle = sorted.length / 2;
-    const around = sorted.slice(Math.ceil(middle) - 1, Math.floor(middle) + 1);
-    return Math.round(around.reduce((sum, each) => sum + each, 0) / around.length);
+    const medians = sorted.slice(Math.ceil(middle) - 1, Math.floor(middle) + 1);
+    return Math.round(medians.reduce((sum, each) => sum + each, 0) / medians.length);
   }
 
   /** Returns 0 if unknown. */
@@ -77,13 +77,13 @@ export class PeerPoller {
     return this.#samples.get(id)?.stateBytes ?? 0;
   }
 
-  onOwnerMessage(from: number, topic: string, body: Uint8Array): void {
-    const { nowMs, stateBytes, readers, tellOwner } = this.#ports;
+  onHostMessage(from: number, topic: string, body: Uint8Array): void {
+    const { nowMs, stateBytes, readers, sendToHost } = this.#ports;
     if (topic === REQUEST_TOPIC) {
       const { askedMs } = JSON.parse(Buffer.from(body).toString()) as PollRequest;
-      const facts = { wallMs: nowMs(), stateBytes: stateBytes(), readers: readers.report() };
-      const answer: PollResponse = { askedMs, ...facts };
-      tellOwner(from, RESPONSE_TOPIC, Buffer.from(JSON.stringify(answer)));
+      const sample = { wallMs: nowMs(), stateBytes: stateBytes(), readers: readers.report() };
+      const response: PollResponse = { askedMs, ...sample };
+      sendToHost(from, RESPONSE_TOPIC, Buffer.from(JSON.stringify(response)));
     } else if (topic === RESPONSE_TOPIC) {
       const {
         askedMs,
@@ -92,16 +92,16 @@ export class PeerPoller {
         readers: reportedReaders,
       } = JSON.parse(Buffer.from(body).toString()) as PollResponse;
       const now = nowMs();
-      readers.hear(reportedReaders);
+      readers.merge(reportedReaders);
       if (now - askedMs <= ROUND_TRIP_MS_MAX)
-        this.#samples.set(from, { stateBytes: bytes, aheadMs: (askedMs + now) / 2 - wallMs });
+        this.#samples.set(from, { stateBytes: bytes, offsetMs: (askedMs + now) / 2 - wallMs });
     }
   }
 
   #poll(): void {
     const peers = this.#ports.peers();
     for (const id of this.#samples.keys()) if (!peers.includes(id)) this.#samples.delete(id);
-    const question: PollRequest = { askedMs: this.#ports.nowMs() };
-    for (const id of peers) this.#ports.tellOwner(id, REQUEST_TOPIC, Buffer.from(JSON.stringify(question)));
+    const request: PollRequest = { askedMs: this.#ports.nowMs() };
+    for (const id of peers) this.#ports.sendToHost(id, REQUEST_TOPIC, Buffer.from(JSON.stringify(request)));
   }
 }

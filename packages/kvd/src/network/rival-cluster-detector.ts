@@ -11,13 +11,13 @@
 import type { ReplicaStatus } from '@kvd/replica';
 import type { PeerHandshake } from '@kvd/transport';
 import type { Certificates } from '../tls/certificates.js';
-import { type Cluster, ask } from './discovery.js';
+import { type DiscoveredCluster, queryCluster } from './discovery.js';
 
 interface RivalClusterDetectorPorts {
   status(): ReplicaStatus;
   readonly certificates: Certificates | null;
   /** Called when this replica has to yield to the other cluster. */
-  giveWay(cluster: Cluster): void;
+  yieldToCluster(cluster: DiscoveredCluster): void;
 }
 
 export class RivalClusterDetector {
@@ -26,14 +26,14 @@ export class RivalClusterDetector {
   constructor(private readonly ports: RivalClusterDetectorPorts) {}
 
   /** Called when a replica of another cluster has connected to this one as one of its members. */
-  async onDialled({ address, clusterId }: PeerHandshake): Promise<void> {
+  async onRivalConnected({ address, clusterId }: PeerHandshake): Promise<void> {
     const { id, members } = this.ports.status();
     if (this.#isQuerying || members.length !== 1) return;
     this.#isQuerying = true;
-    const cluster = await ask(address, this.ports.certificates).catch(() => null);
+    const cluster = await queryCluster(address, this.ports.certificates).catch(() => null);
     this.#isQuerying = false;
     const member = cluster?.members.find((each) => each.id === id);
     if (cluster?.ready === true && cluster.clusterId === clusterId && member?.connected === false)
-      this.ports.giveWay(cluster);
+      this.ports.yieldToCluster(cluster);
   }
 }

@@ -6,10 +6,10 @@ import { PROTOCOL_VERSION, type Welcome } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
 import type { PeerAddress } from '../options/addresses.js';
 
-/** `firstPeers` are listed until the members are known. */
-export function welcomeOf(status: ReplicaStatus, firstPeers: readonly PeerAddress[]): Welcome {
+/** `seedPeers` are listed until the members are known. */
+export function welcomeOf(status: ReplicaStatus, seedPeers: readonly PeerAddress[]): Welcome {
   const { id, clusterId, leader, members } = status;
-  const known = members.length > 0 ? members : firstPeers;
+  const known = members.length > 0 ? members : seedPeers;
   return {
     type: 'welcome',
     protocolVersion: PROTOCOL_VERSION,

@@ -17,7 +17,7 @@ export interface PeerAddress {
 }
 
 /** A founding member, as --peers lists it. */
-export interface Founder extends PeerAddress {
+export interface FoundingMember extends PeerAddress {
   readonly role: 'voter' | 'witness';
 }
 
@@ -33,19 +33,20 @@ const IPV6_IN_BRACKETS = /^\[([0-9A-Fa-f:.]+(%[A-Za-z0-9_.-]+)?)\]$/;
 
 /** @throws Error when `text` is not HOST:PORT. The message begins with the text. */
 export function parseAddress(text: string): HostPort {
-  const bad = (why: string): Error => new Error(`"${text}" is not HOST:PORT: ${why}`);
-  if (Buffer.byteLength(text) > ADDRESS_BYTES_MAX) throw bad(`it is longer than ${ADDRESS_BYTES_MAX} bytes`);
+  const invalid = (reason: string): Error => new Error(`"${text}" is not HOST:PORT: ${reason}`);
+  if (Buffer.byteLength(text) > ADDRESS_BYTES_MAX)
+    throw invalid(`it is longer than ${ADDRESS_BYTES_MAX} bytes`);
   const colon = text.lastIndexOf(':');
-  if (colon < 0 || text.endsWith(']')) throw bad('the port is missing');
+  if (colon < 0 || text.endsWith(']')) throw invalid('the port is missing');
   const hostText = text.slice(0, colon);
   const portText = text.slice(colon + 1);
-  if (hostText === '') throw bad('the host is missing');
+  if (hostText === '') throw invalid('the host is missing');
   const port = /^\d{1,5}$/.test(portText) ? Number(portText) : 0;
-  if (port < 1 || port > 65_535) throw bad(`the port must be from 1 to 65535, not "${portText}"`);
+  if (port < 1 || port > 65_535) throw invalid(`the port must be from 1 to 65535, not "${portText}"`);
   const ipv6 = IPV6_IN_BRACKETS.exec(hostText)?.[1];
   if (ipv6 !== undefined) return { host: ipv6, port };
-  if (hostText.includes(':')) throw bad('an IPv6 address goes in brackets, as in [::1]:15000');
-  if (!HOST_NAME.test(hostText)) throw bad(`"${hostText}" is not a host name`);
+  if (hostText.includes(':')) throw invalid('an IPv6 address goes in brackets, as in [::1]:15000');
+  if (!HOST_NAME.test(hostText)) throw invalid(`"${hostText}" is not a host name`);
   return { host: hostText, port };
 }
 
@@ -68,7 +69,7 @@ export function whyUnreachable(address: string): string | null {
 }
 
 /** True for a wildcard address (all interfaces), which can be listened on but not connected to. */
-export function isUnspecified(where: HostPort): boolean {
+export function isWildcard(where: HostPort): boolean {
   const url = `http://${formatAddress(where)}/`;
   return URL.canParse(url) && ['0.0.0.0', '[::]'].includes(new URL(url).hostname);
 }
@@ -88,14 +89,14 @@ export function parseAddresses(text: string): string[] {
  * Parses `1=127.0.0.1:15000,2=[::1]:15000,3=db3:15000/witness` and sorts the members by id.
  * @throws Error naming the entry that is malformed or given twice
  */
-export function parsePeers(text: string): Founder[] {
+export function parsePeers(text: string): FoundingMember[] {
   const parts = text.split(',').map((part) => part.trim());
   if (parts.length > MEMBERS_MAX) throw new Error(`${parts.length} members; the limit is ${MEMBERS_MAX}`);
-  const peers: Founder[] = [];
+  const peers: FoundingMember[] = [];
   for (const part of parts) {
     const role = part.endsWith(WITNESS_SUFFIX) ? 'witness' : 'voter';
-    const named = role === 'witness' ? part.slice(0, -WITNESS_SUFFIX.length) : part;
-    const match = /^(\d{1,10})=(.+)$/.exec(named);
+    const entry = role === 'witness' ? part.slice(0, -WITNESS_SUFFIX.length) : part;
+    const match = /^(\d{1,10})=(.+)$/.exec(entry);
     const id = Number(match?.[1] ?? 0);
     if (match === null || id < 1 || id > REPLICA_ID_MAX) {
       throw new Error(`"${part}" is not ID=HOST:PORT with a positive number as ID`);
@@ -121,7 +122,7 @@ export function parseDial(text: string): PeerAddress[] {
 }
 
 /** Formats members as --peers takes them. */
-export function describePeers(peers: readonly Founder[]): string {
+export function formatPeers(peers: readonly FoundingMember[]): string {
   return peers
     .map(({ id, address, role }) => `${id}=${address}${role === 'witness' ? WITNESS_SUFFIX : ''}`)
     .join(',');

@@ -1,5 +1,5 @@
 /** Parses the command-line flags and prints --help. The options are defined in option-table.ts. */
-import { nearest } from '@kvd/protocol';
+import { closestName } from '@kvd/protocol';
 import type { Argv } from 'yargs';
 import { badUsage } from '../process/exit-codes.js';
 import { helpText, isList, OPTION_NAMES, OPTION_TABLE, type OptionName } from './option-table.js';
@@ -8,7 +8,7 @@ import yargs from 'yargs';
 const HELP_COLUMNS = 80;
 const MAIN_GROUP = 'Options:';
 /** The rate for -f without a number. */
-const FAIL_RATE = 0.25;
+const DEFAULT_FAIL_RATE = 0.25;
 
 function groupOf(name: OptionName): string {
   if (name.startsWith('chaos-')) return 'Fault injection, for tests:';
@@ -79,7 +79,7 @@ export async function readFlags(
   }
   parser = parser.option('f', {
     type: 'string',
-    describe: `short for --chaos-fail-rate [${FAIL_RATE}]`,
+    describe: `short for --chaos-fail-rate [${DEFAULT_FAIL_RATE}]`,
     group: groupOf('chaos-fail-rate'),
   });
   let text = '';
@@ -90,8 +90,8 @@ export async function readFlags(
   if (parsed['help'] === true || parsed['version'] === true) return text;
   const flags = new Map<string, string>();
   for (const name of [...OPTION_NAMES, 'config']) {
-    const given = parsed[name];
-    const value = Array.isArray(given) && isList(name) ? given.join(',') : given;
+    const rawValue = parsed[name];
+    const value = Array.isArray(rawValue) && isList(name) ? rawValue.join(',') : rawValue;
     if (Array.isArray(value)) throw badUsage(`--${name} is given ${value.length} times`);
     if (typeof value === 'string') flags.set(name, value);
   }
@@ -99,12 +99,12 @@ export async function readFlags(
   return flags;
 }
 
-/** `given` is the number after -f, an empty string for a bare -f, or undefined if there is no -f. */
-function addFailRate(flags: Map<string, string>, given: unknown): void {
-  if (given === undefined) return;
-  if (typeof given !== 'string' || flags.has('chaos-fail-rate'))
+/** `rawValue` is the number after -f, an empty string for a bare -f, or undefined if there is no -f. */
+function addFailRate(flags: Map<string, string>, rawValue: unknown): void {
+  if (rawValue === undefined) return;
+  if (typeof rawValue !== 'string' || flags.has('chaos-fail-rate'))
     throw badUsage('-f is short for --chaos-fail-rate: specify only one of them, once');
-  flags.set('chaos-fail-rate', String(given || FAIL_RATE));
+  flags.set('chaos-fail-rate', String(rawValue || DEFAULT_FAIL_RATE));
 }
 
 /**
@@ -120,6 +120,6 @@ function withPlainHelp(parser: Argv): Argv {
 /** Adds a "did you mean" suggestion to a yargs error message. */
 function withSuggestion(message: string): string {
   const [, typed = ''] = /^Unknown arguments?: ([\w-]+)/.exec(message) ?? [];
-  const meant = typed === '' ? undefined : nearest(typed, [...OPTION_NAMES, 'config']);
-  return meant === undefined ? message : `${message}; did you mean --${meant}?`;
+  const suggestion = typed === '' ? undefined : closestName(typed, [...OPTION_NAMES, 'config']);
+  return suggestion === undefined ? message : `${message}; did you mean --${suggestion}?`;
 }

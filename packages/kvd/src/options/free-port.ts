@@ -6,7 +6,7 @@ import { listen } from '../network/listen.js';
 /** The options that name the replica's own address. */
 const OWN_ADDRESS = ['listen', 'advertise'] as const;
 
-interface Given {
+interface RawOption {
   readonly value: unknown;
 }
 
@@ -15,20 +15,22 @@ interface Given {
  * same port.
  */
 export async function withFreePort(
-  givenAs: (name: string) => Given | undefined,
+  sourceOf: (name: string) => RawOption | undefined,
 ): Promise<ReadonlyMap<string, string>> {
   const textOf = (name: string): string => {
-    const value = givenAs(name)?.value;
+    const value = sourceOf(name)?.value;
     return typeof value === 'string' ? value : '';
   };
-  const inList = new RegExp(`((?:^|,)\\s*${Number(givenAs('id')?.value)}=[^,]*:)0(?=[,/]|$)`);
-  const own = OWN_ADDRESS.filter((name) => textOf(name).endsWith(':0'));
-  const isInList = inList.test(textOf('peers'));
-  if (own.length === 0 && !isInList) return new Map();
+  const peersEntryPattern = new RegExp(`((?:^|,)\\s*${Number(sourceOf('id')?.value)}=[^,]*:)0(?=[,/]|$)`);
+  const optionsWithPortZero = OWN_ADDRESS.filter((name) => textOf(name).endsWith(':0'));
+  const isInPeers = peersEntryPattern.test(textOf('peers'));
+  if (optionsWithPortZero.length === 0 && !isInPeers) return new Map();
   const port = await freePort();
-  const found = new Map<string, string>(own.map((name) => [name, textOf(name).replace(/0$/, String(port))]));
-  if (isInList) found.set('peers', textOf('peers').replace(inList, `$1${port}`));
-  return found;
+  const substituted = new Map<string, string>(
+    optionsWithPortZero.map((name) => [name, textOf(name).replace(/0$/, String(port))]),
+  );
+  if (isInPeers) substituted.set('peers', textOf('peers').replace(peersEntryPattern, `$1${port}`));
+  return substituted;
 }
 
 /** The port is free now, and the operating system will not assign it to another process for a while. */

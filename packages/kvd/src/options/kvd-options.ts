@@ -1,7 +1,7 @@
 /** The options of a daemon after parsing and validation, with the defaults applied. options.ts produces them. */
 import type { HistoryBounds, PaxosRole } from '@kvd/replica';
 import type { TlsSettings } from '../tls/tls-settings.js';
-import type { Founder, HostPort, PeerAddress } from './addresses.js';
+import type { FoundingMember, HostPort, PeerAddress } from './addresses.js';
 import type { OptionValue } from './option-table.js';
 
 export interface ChaosSettings {
@@ -24,7 +24,7 @@ export interface KvdOptions {
    * The founding members, sorted by id. Null when not given, as for a replica that joins, or whose data
    * directory was used before.
    */
-  readonly peers: readonly Founder[] | null;
+  readonly peers: readonly FoundingMember[] | null;
   /**
    * HOST:PORT of the replicas to query for the membership, excluding this one. Null if this replica founds the cluster
    * or does not need discovery.
@@ -37,7 +37,7 @@ export interface KvdOptions {
   /** Where to serve the etcd API, or null if it is disabled. */
   readonly etcd: EtcdOptions | null;
   /** Addresses of other replicas that override those in the log. */
-  readonly dial: readonly PeerAddress[];
+  readonly dialOverrides: readonly PeerAddress[];
   /** Host names accepted in requests over loopback, in addition to the replica's own. */
   readonly allowHosts: readonly string[];
   /** Origins whose pages may use this replica. */

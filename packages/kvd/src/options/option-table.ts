@@ -36,8 +36,8 @@ function reachable<T>(
   return (text) => {
     const parsed = parse(text);
     for (const address of addressesOf(parsed)) {
-      const why = whyUnreachable(address);
-      if (why !== null) throw new Error(`cannot connect to "${address}": ${why}`);
+      const reason = whyUnreachable(address);
+      if (reason !== null) throw new Error(`cannot connect to "${address}": ${reason}`);
     }
     return parsed;
   };
@@ -54,9 +54,9 @@ export interface OptionSpec<T = unknown> {
   /** The type in a configuration file: a number, true or false, a string, or an array of strings. */
   readonly kind: 'number' | 'switch' | 'text' | 'list';
   readonly schema: v.GenericSchema<unknown, T>;
-  readonly fallback?: T | undefined;
+  readonly defaultValue?: T | undefined;
   /** Describes the default when it depends on other options. */
-  readonly otherwise?: string | undefined;
+  readonly defaultDescription?: string | undefined;
 }
 
 const LOG_LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'fatal', 'silent'] as const;
@@ -66,26 +66,26 @@ function integer(
   describe: string,
   min: number,
   max: number,
-  fallback?: number,
-  otherwise?: string,
+  defaultValue?: number,
+  defaultDescription?: string,
 ): OptionSpec<number> {
   return {
     describe,
     allowed: `an integer from ${min} to ${max}`,
     kind: 'number',
     schema: integerIn(min, max),
-    fallback,
-    otherwise,
+    defaultValue,
+    defaultDescription,
   };
 }
 
 /** A boolean option. The flag without a value means true. */
-function onOrOff(describe: string): OptionSpec<boolean> {
-  return { describe, allowed: 'true or false', kind: 'switch', schema: v.boolean(), fallback: false };
+function booleanOption(describe: string): OptionSpec<boolean> {
+  return { describe, allowed: 'true or false', kind: 'switch', schema: v.boolean(), defaultValue: false };
 }
 
 /** A schema action that transforms the value with `parse`. An exception becomes the message of the validation issue. */
-function parsedBy<I, T>(parse: (given: I) => T): v.RawTransformAction<I, T> {
+function parsedBy<I, T>(parse: (input: I) => T): v.RawTransformAction<I, T> {
   return v.rawTransform<I, T>(({ dataset, addIssue, NEVER }) => {
     try {
       return parse(dataset.value);
@@ -101,29 +101,29 @@ function parsed<T>(
   describe: string,
   allowed: string,
   parse: (text: string) => T,
-  fallback?: T,
-  otherwise?: string,
+  defaultValue?: T,
+  defaultDescription?: string,
 ): OptionSpec<T> {
   return {
     describe,
     allowed,
     kind: 'text',
     schema: v.pipe(v.string(), parsedBy(parse)),
-    fallback,
-    otherwise,
+    defaultValue,
+    defaultDescription,
   };
 }
 
 const file = (describe: string): OptionSpec<string> => parsed(describe, 'the path of a file', parsePath);
 
 /** An address that others connect to. */
-const advertised = (describe: string, otherwise: string): OptionSpec<HostPort> =>
+const advertised = (describe: string, defaultDescription: string): OptionSpec<HostPort> =>
   parsed(
     describe,
     'HOST:PORT',
     reachable(parseAddress, (address) => [formatAddress(address)]),
     undefined,
-    otherwise,
+    defaultDescription,
   );
 
 /** An option that may be given several times, or once with a list. */
@@ -132,33 +132,33 @@ function list(
   allowed: string,
   parse: (item: string) => string,
 ): OptionSpec<readonly string[]> {
-  const parseAll = (given: string | string[]): readonly string[] => {
-    const items = [given].flat().flatMap((text) => text.split(','));
+  const parseAll = (input: string | string[]): readonly string[] => {
+    const items = [input].flat().flatMap((text) => text.split(','));
     return [...new Set(items.map((item) => parse(item.trim())))];
   };
   const schema = v.pipe(v.union([v.string(), v.array(v.string())]), parsedBy(parseAll));
-  return { describe, allowed, kind: 'list', schema, fallback: [] };
+  return { describe, allowed, kind: 'list', schema, defaultValue: [] };
 }
 
-function parseLevel(text: string): (typeof LOG_LEVELS)[number] {
+function parseLogLevel(text: string): (typeof LOG_LEVELS)[number] {
   const level = LOG_LEVELS.find((known) => known === text);
   if (level === undefined) throw new Error(`unknown log level "${text}"`);
   return level;
 }
 
 /** An option that is one of two words. */
-function either<const Word extends string>(
+function choiceOption<const Word extends string>(
   describe: string,
   words: readonly [Word, Word],
-  fallback?: NoInfer<Word>,
-  otherwise?: string,
+  defaultValue?: NoInfer<Word>,
+  defaultDescription?: string,
 ): OptionSpec<Word> {
   const parse = (text: string): Word => {
     const word = words.find((known) => known === text);
     if (word === undefined) throw new Error(`"${text}" is not allowed`);
     return word;
   };
-  return parsed(describe, words.join(' or '), parse, fallback, otherwise);
+  return parsed(describe, words.join(' or '), parse, defaultValue, defaultDescription);
 }
 
 /** @throws Error for an unknown role, or one that is given twice */
@@ -220,22 +220,22 @@ export const OPTION_TABLE = {
     'trust only certificates issued by the CA in this PEM file; one that names a host identifies a replica',
   ),
   'tls-crl': file('reject the certificates in this PEM revocation list (CRL)'),
-  tls: either(
+  tls: choiceOption(
     'require TLS, or also accept connections without it while a cluster is migrated to TLS',
     ['require', 'accept'],
     undefined,
     'require, with a certificate',
   ),
-  'tls-clients': either(
+  'tls-clients': choiceOption(
     'set whether clients must present a certificate issued by the CA (mutual TLS): optional or required',
     ['optional', 'required'],
     undefined,
     'optional',
   ),
-  witness: onOrOff(
+  witness: booleanOption(
     'vote, but store no keys and never lead; takes effect only when the data directory is created',
   ),
-  readmit: either(
+  readmit: choiceOption(
     'readmit members that lost their disk: auto, or manual with kvctl member readmit',
     ['auto', 'manual'],
     'auto',
@@ -255,11 +255,11 @@ export const OPTION_TABLE = {
   'log-level': parsed(
     `log at this level: ${LOG_LEVELS.join(', ')}`,
     `one of ${LOG_LEVELS.join(', ')}`,
-    parseLevel,
+    parseLogLevel,
     'info',
   ),
-  ephemeral: onOrOff('for tests: reserve no disk space; when stdin closes, exit and delete the data'),
-  'log-reads': onOrOff('log which client reads which keys (audit log; event: read)'),
+  ephemeral: booleanOption('for tests: reserve no disk space; when stdin closes, exit and delete the data'),
+  'log-reads': booleanOption('log which client reads which keys (audit log; event: read)'),
   'tick-ms': integer(
     'count time in ticks of this many ms',
     1,
@@ -313,7 +313,7 @@ export const OPTION_TABLE = {
     allowed: 'a number from 0 to 1',
     kind: 'number',
     schema: v.pipe(v.number(), v.minValue(0), v.maxValue(1)),
-    fallback: 0,
+    defaultValue: 0,
   } satisfies OptionSpec<number>,
   'chaos-interval-ms': integer('set the fault injection interval in ms', 10, CHAOS_MS_MAX, 1_000),
   'chaos-down-ms': integer('keep a failed role down for this many ms', 1, CHAOS_MS_MAX, 1_000),
@@ -344,18 +344,18 @@ export function isList(name: string): boolean {
 
 /** The default as a user would write it, or empty. */
 function defaultText(name: OptionName): string {
-  const { fallback }: OptionSpec = OPTION_TABLE[name];
-  return fallback === undefined ? '' : JSON.stringify(fallback).replaceAll(/["[\]]/g, '');
+  const { defaultValue }: OptionSpec = OPTION_TABLE[name];
+  return defaultValue === undefined ? '' : JSON.stringify(defaultValue).replaceAll(/["[\]]/g, '');
 }
 
 /** The help text of an option: its description, allowed range and default. */
 export function helpText(name: OptionName): string {
-  const { describe, allowed, otherwise }: OptionSpec = OPTION_TABLE[name];
+  const { describe, allowed, defaultDescription }: OptionSpec = OPTION_TABLE[name];
   const [, range] = /from (.*)/.exec(allowed) ?? [];
-  const fallback = otherwise ?? defaultText(name);
+  const defaultValue = defaultDescription ?? defaultText(name);
   return [
     describe,
     ...(range === undefined ? [] : [`(${range})`]),
-    ...(fallback === '' ? [] : [`[${fallback}]`]),
+    ...(defaultValue === '' ? [] : [`[${defaultValue}]`]),
   ].join(' ');
 }

@@ -3,11 +3,11 @@
  * no file except the --config file, and prints nothing. Every error is a StartError (exit 2).
  */
 import { readFileSync } from 'node:fs';
-import { JsonError, parseJson, readPlainText, reasonOf } from '@kvd/protocol';
+import { JsonError, parseJson, readPlainText, fsErrorReason } from '@kvd/protocol';
 import * as v from 'valibot';
 import { badUsage, type StartError } from '../process/exit-codes.js';
 import type { TlsSettings } from '../tls/tls-settings.js';
-import { formatAddress, type HostPort, isUnspecified, parseAddress, whyUnreachable } from './addresses.js';
+import { formatAddress, type HostPort, isWildcard, parseAddress, whyUnreachable } from './addresses.js';
 import { readFlags } from './flags.js';
 import { withFreePort } from './free-port.js';
 import { expandHome } from './home-path.js';
@@ -30,10 +30,10 @@ export type ParsedCommandLine =
 /** A raw option value, and where it came from, for error messages. */
 export interface OptionSource {
   readonly value: unknown;
-  readonly where: string;
+  readonly origin: string;
 }
 
-type Values = { [N in OptionName]?: OptionValue<N> };
+type OptionValues = { [N in OptionName]?: OptionValue<N> };
 
 const CONFIG_BYTES_MAX = 1024 * 1024;
 /** The defaults, which shrink if the longer intervals are set lower. Every tick wakes up an idle replica. */
@@ -49,10 +49,13 @@ export async function parseCommandLine(
   env: Readonly<Record<string, string | undefined>>,
   version: string,
 ): Promise<ParsedCommandLine> {
-  const given = await readFlags(argv, version);
-  if (typeof given === 'string') return { type: 'print', text: given };
+  const flagValues = await readFlags(argv, version);
+  if (typeof flagValues === 'string') return { type: 'print', text: flagValues };
   const flags = new Map<string, OptionSource>(
-    [...given].map(([name, text]) => [name, { value: fromText(name, text), where: 'on the command line' }]),
+    [...flagValues].map(([name, text]) => [
+      name,
+      { value: fromText(name, text), origin: 'on the command line' },
+    ]),
   );
   const configPath = flags.get('config') ?? fromEnvironment(env, 'config');
   const config =
@@ -64,22 +67,22 @@ export async function parseCommandLine(
 }
 
 /**
- * Validates the options that `givenAs` returns by name, and applies the defaults.
+ * Validates the options that `sourceOf` returns by name, and applies the defaults.
  * @throws StartError (exit 2)
  */
-export async function readOptions(givenAs: (name: string) => OptionSource | undefined): Promise<KvdOptions> {
-  const ports = await withFreePort(givenAs);
-  const values: Values = {};
+export async function readOptions(sourceOf: (name: string) => OptionSource | undefined): Promise<KvdOptions> {
+  const ports = await withFreePort(sourceOf);
+  const values: OptionValues = {};
   const foundingOptions = new Map<FoundingOption, number>();
   for (const name of OPTION_NAMES) {
     const value = ports.get(name);
-    const found = value === undefined ? givenAs(name) : { value, where: 'with a free port' };
-    assignValue(values, name, found);
+    const source = value === undefined ? sourceOf(name) : { value, origin: 'with a free port' };
+    assignValue(values, name, source);
     const foundingOption = FOUNDING_OPTIONS.find((option) => option === name);
-    if (foundingOption !== undefined && found !== undefined)
+    if (foundingOption !== undefined && source !== undefined)
       foundingOptions.set(foundingOption, required(values, foundingOption));
     // A small --alpha on its own must not be rejected, so it caps the default of --in-flight-slots.
-    if (name === 'in-flight-slots' && found === undefined) {
+    if (name === 'in-flight-slots' && source === undefined) {
       values[name] = Math.min(required(values, name), required(values, 'alpha'));
     }
   }
@@ -111,52 +114,57 @@ function fromEnvironment(
   const variable = `KVD_${name.toUpperCase().replaceAll('-', '_')}`;
   const text = env[variable];
   if (text === undefined || text === '') return undefined;
-  return { value: fromText(name, text), where: `${variable} in the environment` };
+  return { value: fromText(name, text), origin: `${variable} in the environment` };
 }
 
 function readConfig(path: string): Map<string, OptionSource> {
-  const bad = (why: string): StartError => badUsage(`--config ${path}: ${why}`);
+  const invalid = (reason: string): StartError => badUsage(`--config ${path}: ${reason}`);
   let content: unknown;
   try {
     const bytes = readFileSync(expandHome(path));
     if (bytes.length > CONFIG_BYTES_MAX) throw new Error(`it is larger than ${CONFIG_BYTES_MAX} bytes`);
     content = parseJson(readPlainText(bytes));
   } catch (error) {
-    throw bad(error instanceof JsonError ? `not JSON: ${error.message}` : reasonOf(error));
+    throw invalid(error instanceof JsonError ? `not JSON: ${error.message}` : fsErrorReason(error));
   }
   if (typeof content !== 'object' || content === null || Array.isArray(content)) {
-    throw bad('the file must hold one JSON object');
+    throw invalid('the file must hold one JSON object');
   }
   const config = new Map<string, OptionSource>();
   for (const [name, value] of Object.entries(content)) {
     if (!isOptionName(name))
-      throw bad(`unknown name ${JSON.stringify(name)}; the names are those of the flags`);
-    config.set(name, { value, where: `in ${path}` });
+      throw invalid(`unknown name ${JSON.stringify(name)}; the names are those of the flags`);
+    config.set(name, { value, origin: `in ${path}` });
   }
   return config;
 }
 
-function assignValue<N extends OptionName>(values: Values, name: N, found: OptionSource | undefined): void {
+function assignValue<N extends OptionName>(
+  values: OptionValues,
+  name: N,
+  source: OptionSource | undefined,
+): void {
   const spec: OptionSpec = OPTION_TABLE[name];
-  if (found === undefined) {
-    if (spec.fallback !== undefined) values[name] = spec.fallback as Values[N];
+  if (source === undefined) {
+    if (spec.defaultValue !== undefined) values[name] = spec.defaultValue as OptionValues[N];
     return;
   }
-  const result = v.safeParse(spec.schema, found.value);
+  const result = v.safeParse(spec.schema, source.value);
   if (!result.success) {
     const issue = result.issues[0];
-    const why = issue.type === 'raw_transform' ? `${issue.message}` : `not ${JSON.stringify(found.value)}`;
-    throw badUsage(`--${name} must be ${spec.allowed}: ${why} (${found.where})`);
+    const reason =
+      issue.type === 'raw_transform' ? `${issue.message}` : `not ${JSON.stringify(source.value)}`;
+    throw badUsage(`--${name} must be ${spec.allowed}: ${reason} (${source.origin})`);
   }
-  values[name] = result.output as Values[N];
+  values[name] = result.output as OptionValues[N];
 }
 
-function toOptions(values: Values, foundingOptions: KvdOptions['foundingOptions']): KvdOptions {
+function toOptions(values: OptionValues, foundingOptions: KvdOptions['foundingOptions']): KvdOptions {
   const { peers = null, listen = null } = values;
   const id = required(values, 'id');
   const address = addressOf(values, id);
   const electionTimeoutMs = required(values, 'election-timeout-ms');
-  const heartbeatMs = values['heartbeat-ms'] ?? partOf(electionTimeoutMs, 4, HEARTBEAT_MS);
+  const heartbeatMs = values['heartbeat-ms'] ?? fractionOf(electionTimeoutMs, 4, HEARTBEAT_MS);
   const options: KvdOptions = {
     id,
     peers,
@@ -164,13 +172,13 @@ function toOptions(values: Values, foundingOptions: KvdOptions['foundingOptions'
     listen,
     address,
     etcd: etcdOf(values, address),
-    dial: values.dial ?? [],
+    dialOverrides: values.dial ?? [],
     allowHosts: required(values, 'allow-host'),
     allowOrigins: required(values, 'allow-origin'),
     witness: witnessOf(values, id),
     dataDirectory: required(values, 'data'),
     tls: tlsOf(values),
-    tickMs: values['tick-ms'] ?? partOf(heartbeatMs, 2, TICK_MS),
+    tickMs: values['tick-ms'] ?? fractionOf(heartbeatMs, 2, TICK_MS),
     electionTimeoutMs,
     heartbeatMs,
     readmit: required(values, 'readmit'),
@@ -202,11 +210,11 @@ function toOptions(values: Values, foundingOptions: KvdOptions['foundingOptions'
 }
 
 /** A fraction of `ms`, capped at `msMax`, so that a user who shortens one interval need not shorten the others. */
-function partOf(ms: number, parts: number, msMax: number): number {
+function fractionOf(ms: number, parts: number, msMax: number): number {
   return Math.max(1, Math.min(msMax, Math.floor(ms / parts)));
 }
 
-function required<N extends OptionName>(values: Values, name: N): NonNullable<Values[N]> {
+function required<N extends OptionName>(values: OptionValues, name: N): NonNullable<OptionValues[N]> {
   const value = values[name];
   if (value === undefined || value === null) {
     throw badUsage(`--${name} is missing: ${OPTION_TABLE[name].allowed}; see kvd --help`);
@@ -215,27 +223,27 @@ function required<N extends OptionName>(values: Values, name: N): NonNullable<Va
 }
 
 /** This replica's address as given at this start. --listen is used only if no other option specifies it. */
-function addressOf({ advertise, listen, peers, join }: Values, id: number): string | null {
-  const own = peers?.find((peer) => peer.id === id);
+function addressOf({ advertise, listen, peers, join }: OptionValues, id: number): string | null {
+  const ownEntry = peers?.find((peer) => peer.id === id);
   if (advertise !== undefined) return formatAddress(advertise);
-  if (own !== undefined) return own.address;
-  return join === undefined ? null : addressIn(listen ?? null);
+  if (ownEntry !== undefined) return ownEntry.address;
+  return join === undefined ? null : connectableAddressOf(listen ?? null);
 }
 
 /** The address to bind, if others can connect to it, else null. */
-export function addressIn(listen: HostPort | null): string | null {
-  if (listen === null || isUnspecified(listen)) return null;
+export function connectableAddressOf(listen: HostPort | null): string | null {
+  if (listen === null || isWildcard(listen)) return null;
   const address = formatAddress(listen);
   return whyUnreachable(address) === null ? address : null;
 }
 
 /** If the listener binds all interfaces, etcd clients are directed to the host of the replica's own address. */
 function etcdOf(
-  { etcd: listen, 'etcd-advertise': advertise }: Values,
+  { etcd: listen, 'etcd-advertise': advertise }: OptionValues,
   replica: string | null,
 ): EtcdOptions | null {
   if (listen !== undefined) {
-    const host = isUnspecified(listen) && replica !== null ? parseAddress(replica).host : listen.host;
+    const host = isWildcard(listen) && replica !== null ? parseAddress(replica).host : listen.host;
     return { listen, address: formatAddress(advertise ?? { host, port: listen.port }) };
   }
   if (advertise === undefined) return null;
@@ -245,7 +253,7 @@ function etcdOf(
 const TLS_FILES = ['tls-cert', 'tls-key', 'tls-ca'] as const;
 
 /** @throws StartError if only some of the required TLS options are given */
-function tlsOf(values: Values): TlsSettings | null {
+function tlsOf(values: OptionValues): TlsSettings | null {
   const { 'tls-cert': cert, 'tls-key': key, 'tls-ca': ca, 'tls-crl': crl } = values;
   const { tls: mode = 'require', 'tls-clients': clients = 'optional' } = values;
   if (cert !== undefined && key !== undefined && ca !== undefined)
@@ -257,8 +265,8 @@ function tlsOf(values: Values): TlsSettings | null {
   throw badUsage(`--${first} needs ${missing.join(' and ')}, too`);
 }
 
-function witnessOf({ witness = false, peers, join }: Values, id: number): boolean | null {
-  const own = peers?.find((peer) => peer.id === id);
-  if (own !== undefined) return witness || own.role === 'witness';
+function witnessOf({ witness = false, peers, join }: OptionValues, id: number): boolean | null {
+  const ownEntry = peers?.find((peer) => peer.id === id);
+  if (ownEntry !== undefined) return witness || ownEntry.role === 'witness';
   return witness || join !== undefined ? witness : null;
 }

@@ -10,7 +10,7 @@ import { type Clock, every, type Timer } from '../time/clock.js';
 
 const CHECK_MS = 1_000;
 /** This much growth since the last collection justifies another one. */
-const GROWN_BYTES = 128 * MIB;
+const GROWTH_BYTES = 128 * MIB;
 /** After this many checks another collection may help, since what was live at the last one may be garbage now. */
 const CHECKS_MIN = 3;
 const CHECKS_MAX = 600;
@@ -21,38 +21,38 @@ const IDLE_CPU_FRACTION = 0.2;
 /** Collect after this many consecutive idle checks: once early, and once the requests of the burst have timed out. */
 const IDLE_CHECKS = [5, 70];
 /** When idle, this much growth since the last collection justifies another one. */
-const LEFT_OVER_BYTES = 32 * MIB;
+const IDLE_GROWTH_BYTES = 32 * MIB;
 /** After a burst most of the heap is garbage, which adds nothing to the pause. */
 const IDLE_HEAP_BYTES_MAX = 4 * HEAP_BYTES_MAX;
 
-export function collectGarbage(clock: Clock): Timer {
+export function scheduleGarbageCollection(clock: Clock): Timer {
   // `gc` is available in contexts that are created after the flag is set.
   setFlagsFromString('--expose-gc');
   const collect = runInNewContext('gc') as () => void;
   const checkIdle = collectWhenIdle(collect);
-  let leftBytes = 0;
+  let baselineBytes = 0;
   let checks = 0;
   /** Doubled after a collection that freed little and was not triggered by growth. */
-  let checksWanted = CHECKS_MIN;
+  let checksUntilDue = CHECKS_MIN;
   return every(clock, CHECK_MS, () => {
     checkIdle();
     const { arrayBuffers, heapUsed } = process.memoryUsage();
-    leftBytes = Math.min(leftBytes, arrayBuffers);
+    baselineBytes = Math.min(baselineBytes, arrayBuffers);
     checks += 1;
-    const hasGrown = arrayBuffers - leftBytes >= GROWN_BYTES;
-    const isDue = arrayBuffers >= GROWN_BYTES && checks >= checksWanted;
+    const hasGrown = arrayBuffers - baselineBytes >= GROWTH_BYTES;
+    const isDue = arrayBuffers >= GROWTH_BYTES && checks >= checksUntilDue;
     if (heapUsed > HEAP_BYTES_MAX || !(hasGrown || isDue)) return;
     collect();
-    leftBytes = process.memoryUsage().arrayBuffers;
-    const isInVain = !hasGrown && leftBytes > arrayBuffers / 2;
-    checksWanted = isInVain ? Math.min(2 * checksWanted, CHECKS_MAX) : CHECKS_MIN;
+    baselineBytes = process.memoryUsage().arrayBuffers;
+    const wasIneffective = !hasGrown && baselineBytes > arrayBuffers / 2;
+    checksUntilDue = wasIneffective ? Math.min(2 * checksUntilDue, CHECKS_MAX) : CHECKS_MIN;
     checks = 0;
   });
 }
 
 /** Returns the function to call on each check. */
 function collectWhenIdle(collect: () => void): () => void {
-  let left = process.memoryUsage();
+  let baseline = process.memoryUsage();
   let cpu = process.cpuUsage();
   let idleChecks = 0;
   return () => {
@@ -61,13 +61,13 @@ function collectWhenIdle(collect: () => void): () => void {
     idleChecks = user + system < IDLE_CPU_FRACTION * CHECK_MS * 1_000 ? idleChecks + 1 : 0;
     if (!IDLE_CHECKS.includes(idleChecks)) return;
     const now = process.memoryUsage();
-    if (usedBytesOf(now) < usedBytesOf(left)) left = now;
-    const isQuick = left.heapUsed <= HEAP_BYTES_MAX && now.heapUsed <= IDLE_HEAP_BYTES_MAX;
-    if (!isQuick || usedBytesOf(now) - usedBytesOf(left) < LEFT_OVER_BYTES) return;
+    if (usedBytesOf(now) < usedBytesOf(baseline)) baseline = now;
+    const isPauseShort = baseline.heapUsed <= HEAP_BYTES_MAX && now.heapUsed <= IDLE_HEAP_BYTES_MAX;
+    if (!isPauseShort || usedBytesOf(now) - usedBytesOf(baseline) < IDLE_GROWTH_BYTES) return;
     collect();
     // A second collection compacts what the first one left and frees the pages.
     if (process.memoryUsage().heapUsed <= HEAP_BYTES_MAX) collect();
-    left = process.memoryUsage();
+    baseline = process.memoryUsage();
     cpu = process.cpuUsage();
   };
 }

@@ -2,10 +2,10 @@
  * Runs a health check against kvd, finding its address as kvd does: from its flags, environment and configuration file.
  */
 import { httpGet } from '../network/http-get.js';
-import { formatAddress, type HostPort, isUnspecified, parseAddress } from '../options/addresses.js';
+import { formatAddress, type HostPort, isWildcard, parseAddress } from '../options/addresses.js';
 import { parseCommandLine } from '../options/options.js';
 
-const ANSWER_MS_MAX = 2_500;
+const TIMEOUT_MS = 2_500;
 
 async function listenAddressOf(
   flags: readonly string[],
@@ -15,7 +15,7 @@ async function listenAddressOf(
   const { listen, address, tls } = parsed.options;
   if (listen === null && address === null) throw new Error('neither KVD_LISTEN nor an address is given');
   const where = listen ?? parseAddress(address ?? '');
-  const host = isUnspecified(where) ? (where.host.includes(':') ? '::1' : '127.0.0.1') : where.host;
+  const host = isWildcard(where) ? (where.host.includes(':') ? '::1' : '127.0.0.1') : where.host;
   return { where: { host, port: where.port }, hasTls: tls !== null };
 }
 
@@ -26,5 +26,5 @@ export async function requestHealth(
   const { where, hasTls } = await listenAddressOf(flags);
   // This checks the process on this machine, which an expired certificate does not make unhealthy.
   const tls = hasTls ? { rejectUnauthorized: false } : null;
-  return httpGet(formatAddress(where), path, ANSWER_MS_MAX, tls);
+  return httpGet(formatAddress(where), path, TIMEOUT_MS, tls);
 }

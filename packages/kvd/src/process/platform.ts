@@ -1,11 +1,11 @@
 /** Refuses to start a replica on an operating system or a runtime that cannot run one. */
-import { whyNoReplicaOn } from '@kvd/protocol';
+import { unsupportedPlatformReason } from '@kvd/protocol';
 import * as perfHooks from 'node:perf_hooks';
 import { badUsage } from './exit-codes.js';
 
 /** Called before anything is written. @throws StartError */
 export function requireReplicaPlatform(): void {
-  const reason = whyNoReplicaOn(process.platform);
+  const reason = unsupportedPlatformReason(process.platform);
   if (reason !== null) throw badUsage(reason);
   // The first of several things that a replica needs and Deno 2.3 lacks.
   if (typeof perfHooks.createHistogram !== 'function')

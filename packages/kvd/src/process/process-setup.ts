@@ -19,12 +19,12 @@ export function buildVersion(): string {
   return readFileSync(new URL('../../../../bin/dist/version', import.meta.url), 'utf8').trim();
 }
 
-export function growHeapFreely(): void {
+export function configureHeapGrowth(): void {
   setFlagsFromString(`--heap-growing-percent=${HEAP_GROWING_PERCENT}`);
 }
 
 /** Logs any uncaught error and exits the process. */
-export function exitOnFault(log: DaemonLog): void {
+export function exitOnUncaughtError(log: DaemonLog): void {
   const onFault = (error: unknown): void => {
     const fault = error instanceof Error ? error : new Error(String(error));
     log.logger.fatal({ event: 'internal-error', reason: fault.message }, `internal error: ${fault.message}`);

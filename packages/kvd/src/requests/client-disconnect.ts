@@ -7,11 +7,11 @@ import type { Socket } from 'node:net';
 
 const GRACE_MS = 1_000;
 
-/** Calls `giveUp` after the client has been disconnected for the grace period. Returns a function that cancels this. */
-export function whenGone(client: Socket | undefined, giveUp: () => void): () => void {
+/** Calls `cancel` after the client has been disconnected for the grace period. Returns a function that cancels this. */
+export function onClientDisconnect(client: Socket | undefined, cancel: () => void): () => void {
   let timer: NodeJS.Timeout | undefined;
   const onClose = (): void => {
-    timer = setTimeout(giveUp, GRACE_MS);
+    timer = setTimeout(cancel, GRACE_MS);
   };
   if (client?.destroyed) onClose();
   else client?.once('close', onClose);

@@ -18,22 +18,22 @@ import {
 import { Session } from '@kvd/client/core';
 import { steadyMs } from '@kvd/socket';
 import type { Socket } from 'node:net';
-import { whenGone } from './client-disconnect.js';
+import { onClientDisconnect } from './client-disconnect.js';
 
 /**
  * The replicas retain all results from the lowest unacknowledged number on. One slow request must not use up the window
  * for the others.
  */
-const NUMBERS_MAX = SESSION_IN_FLIGHT_MAX / 2;
+const UNACKNOWLEDGED_MAX = SESSION_IN_FLIGHT_MAX / 2;
 /**
  * The timeout for opening a session. A request waits only until its own timeout, but the session is still opened for
  * later requests.
  */
-const OPEN_MS = 60_000;
+const OPEN_TIMEOUT_MS = 60_000;
 
 type SendRequest = (request: Request, client?: Socket) => Promise<Response>;
 
-export class OwnSession {
+export class GatewaySession {
   readonly #request: SendRequest;
   readonly #now: () => number;
   #session: Session | null = null;
@@ -57,24 +57,24 @@ export class OwnSession {
     encode: (origin: Origin) => Uint8Array,
     client?: Socket,
   ): Promise<Response> {
-    const beganMs = this.#now();
-    if (this.#session?.isStale(beganMs) !== false || this.#session.kept > NUMBERS_MAX) {
+    const startMs = this.#now();
+    if (this.#session?.isStale(startMs) !== false || this.#session.retainedResults > UNACKNOWLEDGED_MAX) {
       this.#session = null;
       const refusal = await this.#open(timeoutMs, client);
       if (refusal !== null) return refusal;
     }
     const nowMs = this.#now();
-    const leftMs = Math.max(1, Math.ceil(timeoutMs - Math.max(0, nowMs - beganMs)));
+    const remainingMs = Math.max(1, Math.ceil(timeoutMs - Math.max(0, nowMs - startMs)));
     const session = this.#session;
     // The cluster is at its session limit. Send the command without a sequence number, and without retries.
-    if (session === null) return this.#send(leftMs, encode(NO_ORIGIN), client);
+    if (session === null) return this.#send(remainingMs, encode(NO_ORIGIN), client);
     // A command that is too large throws here, before it gets a number.
-    const command = encode(session.tell());
-    const sequenceNumber = session.number();
-    const response = await this.#send(leftMs, command, client);
+    const command = encode(session.reportOrigin());
+    const sequenceNumber = session.nextSequenceNumber();
+    const response = await this.#send(remainingMs, command, client);
     sequenceNumber.state = 'known';
     if (errorIn(response)?.code !== 'KVD_SESSION_EXPIRED') {
-      if (response.type === 'result') session.used(nowMs);
+      if (response.type === 'result') session.recordUse(nowMs);
       return response;
     }
     if (this.#session === session) this.#session = null;
@@ -91,18 +91,18 @@ export class OwnSession {
    */
   async #open(timeoutMs: number, client?: Socket): Promise<Response | null> {
     this.#opening ??= this.#openSession();
-    let endWait = (): void => undefined;
-    const givenUp = new Promise<Response>((resolve) => {
-      const giveUp = (): void => resolve(notDone('no leader accepted the request in time'));
-      const timer = setTimeout(giveUp, timeoutMs);
-      const unwatch = whenGone(client, giveUp);
-      endWait = () => {
+    let cleanUp = (): void => undefined;
+    const aborted = new Promise<Response>((resolve) => {
+      const abort = (): void => resolve(notDone('no leader accepted the request in time'));
+      const timer = setTimeout(abort, timeoutMs);
+      const unwatch = onClientDisconnect(client, abort);
+      cleanUp = () => {
         clearTimeout(timer);
         unwatch();
       };
     });
-    const response = await Promise.race([this.#opening, givenUp]);
-    endWait();
+    const response = await Promise.race([this.#opening, aborted]);
+    cleanUp();
     if (response.type !== 'error') return null;
     return response.outcome === 'not-done'
       ? response
@@ -111,7 +111,7 @@ export class OwnSession {
 
   async #openSession(): Promise<Response> {
     const command = encodeCommand({ type: 'open-session' });
-    const response = await this.#send(OPEN_MS, command);
+    const response = await this.#send(OPEN_TIMEOUT_MS, command);
     this.#opening = null;
     if (response.type === 'result' && response.result.type === 'session')
       this.#session = new Session(response.result.session, this.#now());

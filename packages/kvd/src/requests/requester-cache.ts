@@ -1,7 +1,7 @@
 /** An LRU cache of Requesters: one per token, and one for requests without a token. */
 import { NO_TOKEN, type TokenId } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/replica';
-import type { ReadLog } from '../auth/read-audit-log.js';
+import type { ReadAuditLog } from '../auth/read-audit-log.js';
 import { Requester } from './requester.js';
 
 /**
@@ -10,36 +10,36 @@ import { Requester } from './requester.js';
  */
 const CACHED_MAX = 1_024;
 
-export class Requesters {
-  readonly #replica: Pick<ReplicaApi, 'request' | 'forgetSink'>;
-  readonly #log: ReadLog | null;
+export class RequesterCache {
+  readonly #replica: Pick<ReplicaApi, 'request' | 'dropRequests'>;
+  readonly #auditLog: ReadAuditLog | null;
   readonly #byToken = new Map<TokenId, Requester>();
-  readonly withoutToken: Requester;
+  readonly anonymous: Requester;
 
   /** `log` is the audit log of clients' reads, or null if it is disabled. */
-  constructor(replica: Pick<ReplicaApi, 'request' | 'forgetSink'>, log: ReadLog | null = null) {
+  constructor(replica: Pick<ReplicaApi, 'request' | 'dropRequests'>, log: ReadAuditLog | null = null) {
     this.#replica = replica;
-    this.#log = log;
-    this.withoutToken = new Requester(replica, NO_TOKEN, log);
+    this.#auditLog = log;
+    this.anonymous = new Requester(replica, NO_TOKEN, log);
   }
 
-  of(token: TokenId): Requester {
-    if (token === NO_TOKEN) return this.withoutToken;
-    const known = this.#byToken.get(token);
-    const requester = known ?? new Requester(this.#replica, token, this.#log);
-    // Keep the map in order of last use, so that #dropIdle() finds the least recently used first.
+  forToken(token: TokenId): Requester {
+    if (token === NO_TOKEN) return this.anonymous;
+    const cached = this.#byToken.get(token);
+    const requester = cached ?? new Requester(this.#replica, token, this.#auditLog);
+    // Keep the map in order of last use, so that #evictIdle() finds the least recently used first.
     this.#byToken.delete(token);
     this.#byToken.set(token, requester);
-    if (known === undefined) this.#dropIdle();
+    if (cached === undefined) this.#evictIdle();
     return requester;
   }
 
   /** Fails all pending requests, because the replica has stopped. */
   close(): void {
-    for (const requester of [this.withoutToken, ...this.#byToken.values()]) requester.close();
+    for (const requester of [this.anonymous, ...this.#byToken.values()]) requester.close();
   }
 
-  #dropIdle(): void {
+  #evictIdle(): void {
     if (this.#byToken.size <= CACHED_MAX) return;
     const idle = [...this.#byToken].filter(([, requester]) => requester.isIdle);
     // Prefer to keep Requesters that have a session: a new session would count against the cluster's limit, and their

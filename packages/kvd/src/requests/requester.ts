@@ -4,57 +4,67 @@
  * unavailable for reads.
  */
 import type { ReplicaApi, ReplySink } from '@kvd/replica';
-import { errorResponse, isChange, NO_TOKEN, type Request, type Response, type TokenId } from '@kvd/protocol';
+import {
+  errorResponse,
+  isMutation,
+  NO_TOKEN,
+  type Request,
+  type Response,
+  type TokenId,
+} from '@kvd/protocol';
 import type { Socket } from 'node:net';
-import type { ReadLog } from '../auth/read-audit-log.js';
-import { OwnSession } from './gateway-session.js';
-import { whenGone } from './client-disconnect.js';
+import type { ReadAuditLog } from '../auth/read-audit-log.js';
+import { GatewaySession } from './gateway-session.js';
+import { onClientDisconnect } from './client-disconnect.js';
 
-const GONE = errorResponse('KVD_OUTCOME_UNKNOWN', 'the client closed the connection');
-const STOPPED = errorResponse('KVD_OUTCOME_UNKNOWN', 'this replica stopped before the outcome was known');
+const CLIENT_DISCONNECTED = errorResponse('KVD_OUTCOME_UNKNOWN', 'the client closed the connection');
+const REPLICA_STOPPED = errorResponse(
+  'KVD_OUTCOME_UNKNOWN',
+  'this replica stopped before the outcome was known',
+);
 /** How long after its deadline a request may still get a response. */
 const GRACE_MS = 2_000;
 
 export class Requester implements ReplySink {
   readonly token: TokenId;
-  readonly #replica: Pick<ReplicaApi, 'request' | 'forgetSink'>;
-  readonly #log: ReadLog | null;
-  readonly #waiting = new Map<number, (response: Response) => void>();
+  readonly #replica: Pick<ReplicaApi, 'request' | 'dropRequests'>;
+  readonly #auditLog: ReadAuditLog | null;
+  readonly #pending = new Map<number, (response: Response) => void>();
   #lastId = 0;
   /** The session for writes without an Idempotency-Key. */
-  readonly session = new OwnSession((request, client) => this.request(request, client));
+  readonly session = new GatewaySession((request, client) => this.request(request, client));
 
   /** `token` is sent with all requests, so the session is usable only by this token. */
   constructor(
-    replica: Pick<ReplicaApi, 'request' | 'forgetSink'>,
+    replica: Pick<ReplicaApi, 'request' | 'dropRequests'>,
     token: TokenId = NO_TOKEN,
-    log: ReadLog | null = null,
+    log: ReadAuditLog | null = null,
   ) {
     this.#replica = replica;
-    this.#log = log;
+    this.#auditLog = log;
     this.token = token;
   }
 
   get isIdle(): boolean {
-    return this.#waiting.size === 0;
+    return this.#pending.size === 0;
   }
 
   /**
    * Sends a request. Never rejects: errors are returned as responses. Gives up shortly after `client` disconnects
-   * (client-disconnect.ts). `from` supplies the client's address for the log.
+   * (client-disconnect.ts). `auditSocket` supplies the client's address for the log.
    */
-  request(request: Request, client?: Socket, from = client): Promise<Response> {
-    this.#log?.onRequest(this.token, from?.remoteAddress ?? '', request);
+  request(request: Request, client?: Socket, auditSocket = client): Promise<Response> {
+    this.#auditLog?.onRequest(this.token, auditSocket?.remoteAddress ?? '', request);
     return new Promise((settle) => {
       this.#lastId = (this.#lastId + 1) % 2 ** 31;
       const id = this.#lastId;
-      const timer = setTimeout(() => this.reply(id, unanswered(request)), request.timeoutMs + GRACE_MS);
-      const unwatch = whenGone(client, () => {
-        this.#replica.forgetSink(this, id);
-        this.reply(id, GONE);
+      const timer = setTimeout(() => this.reply(id, timeoutResponse(request)), request.timeoutMs + GRACE_MS);
+      const unwatch = onClientDisconnect(client, () => {
+        this.#replica.dropRequests(this, id);
+        this.reply(id, CLIENT_DISCONNECTED);
       });
-      this.#waiting.set(id, (response) => {
-        this.#waiting.delete(id);
+      this.#pending.set(id, (response) => {
+        this.#pending.delete(id);
         clearTimeout(timer);
         unwatch();
         settle(response);
@@ -64,17 +74,17 @@ export class Requester implements ReplySink {
   }
 
   reply(requestId: number, response: Response): void {
-    this.#waiting.get(requestId)?.(response);
+    this.#pending.get(requestId)?.(response);
   }
 
   /** Fails all pending requests, because the replica has stopped. */
   close(): void {
-    this.#replica.forgetSink(this);
-    for (const id of this.#waiting.keys()) this.reply(id, STOPPED);
+    this.#replica.dropRequests(this);
+    for (const id of this.#pending.keys()) this.reply(id, REPLICA_STOPPED);
   }
 }
 
-function unanswered(request: Request): Response {
-  const code = isChange(request) ? 'KVD_OUTCOME_UNKNOWN' : 'KVD_TIMEOUT';
+function timeoutResponse(request: Request): Response {
+  const code = isMutation(request) ? 'KVD_OUTCOME_UNKNOWN' : 'KVD_TIMEOUT';
   return errorResponse(code, `no response within ${request.timeoutMs} ms`);
 }

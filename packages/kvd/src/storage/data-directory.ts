@@ -9,17 +9,16 @@ import type { Configuration } from '@kvd/paxos';
 import type { FoundingReplica, Trace } from '@kvd/replica';
 import { DirectoryError, type DirectoryErrorKind } from '@kvd/storage';
 import type { StartupListener } from '../http/startup-listener.js';
-import { warnLoudly } from '../log/warn.js';
-import { areMembers, type Cluster, findCluster, queryAll } from '../network/discovery.js';
+import { warnAndPrint } from '../log/warn.js';
 import {
-  describePeers,
-  NO_ADDRESS,
-  parseAddress,
-  parsePeers,
-  type PeerAddress,
-} from '../options/addresses.js';
+  matchesCurrentMembers,
+  type DiscoveredCluster,
+  findCluster,
+  queryAll,
+} from '../network/discovery.js';
+import { formatPeers, NO_ADDRESS, parseAddress, parsePeers, type PeerAddress } from '../options/addresses.js';
 import type { KvdOptions } from '../options/kvd-options.js';
-import { addressIn } from '../options/options.js';
+import { connectableAddressOf } from '../options/options.js';
 import { EXIT, type ExitCode, StartError } from '../process/exit-codes.js';
 import type { Certificates } from '../tls/certificates.js';
 
@@ -39,7 +38,7 @@ export interface DataDirectory {
   readonly address: string;
 }
 
-const EXIT_OF: Readonly<Record<DirectoryErrorKind, ExitCode>> = {
+const EXIT_CODE_BY_KIND: Readonly<Record<DirectoryErrorKind, ExitCode>> = {
   foreign: EXIT.directory,
   locked: EXIT.directory,
   'newer-format': EXIT.directory,
@@ -61,7 +60,7 @@ export async function openDataDirectory(
   startupListener: Pick<StartupListener, 'onWait' | 'step'>,
 ): Promise<DataDirectory> {
   const { id: replicaId, peers, join, witness, ephemeral } = options;
-  const founding = peers !== null ? describePeers(peers) : join !== null ? '' : null;
+  const founding = peers !== null ? formatPeers(peers) : join !== null ? '' : null;
   const diskWait = { onWait: startupListener.onWait };
   const request = { replicaId, reserve: !ephemeral, diskWait, ...(witness !== null && { witness }) };
   const open = (list: string | null): Promise<OpenedDirectory> =>
@@ -70,14 +69,15 @@ export async function openDataDirectory(
     .catch(async (error: unknown) => {
       // The membership may have changed while this replica was offline.
       const differs = error instanceof DirectoryError && error.kind === 'founding-differs';
-      if (differs && (await areMembers(peers ?? [], replicaId, trace, certificates))) return open('');
+      if (differs && (await matchesCurrentMembers(peers ?? [], replicaId, trace, certificates)))
+        return open('');
       throw error;
     })
     .catch((error: unknown) => {
       throw startError(error, options);
     });
-  for (const what of opened.setAside)
-    warnLoudly(
+  for (const what of opened.repairNotices)
+    warnAndPrint(
       trace,
       'directory-set-aside',
       { what },
@@ -101,70 +101,76 @@ async function resolveMembership(
 ): Promise<DataDirectory> {
   const { foundingList, identity } = opened;
   const { id } = options;
-  const written = foundingList === '' ? null : parsePeers(foundingList);
+  const storedFounders = foundingList === '' ? null : parsePeers(foundingList);
   const configuration = opened.log.recovered.configurations.at(-1)?.configuration;
   const known = (configuration?.members ?? []).map((member) => ({ ...member, id: member.replicaId }));
-  const founder = written?.find((each) => each.id === id)?.address;
+  const founder = storedFounders?.find((each) => each.id === id)?.address;
   const member = known.find((each) => each.id === id);
-  const address = ownAddress(options, founder, member?.address);
+  const address = advertisedAddressOf(options, founder, member?.address);
   const given = options.peers ?? [];
   const currentAddress = (each: PeerAddress): string =>
     each.id === id ? address : (given.find((peer) => peer.id === each.id)?.address ?? each.address);
-  const founding = written?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
-  warnOfIgnored(options, configuration, trace);
-  warnOfOldAddress(options, address, trace);
+  const founding = storedFounders?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
+  warnAboutIgnoredOptions(options, configuration, trace);
+  warnAboutOldAddress(options, address, trace);
   const cluster =
     member?.incarnation === identity.incarnation
       ? null
-      : await clusterToJoin(options, written !== null || known.length > 0, trace, certificates);
+      : await clusterToJoin(options, storedFounders !== null || known.length > 0, trace, certificates);
   if (cluster !== null) {
     opened.setClusterId(cluster.clusterId);
     trace.event('info', 'cluster-found', { ...cluster });
-    const namesake = cluster.members.find((each) => each.id === id);
-    if (namesake?.connected && namesake.incarnation !== identity.incarnation) {
+    const sameIdMember = cluster.members.find((each) => each.id === id);
+    if (sameIdMember?.connected && sameIdMember.incarnation !== identity.incarnation) {
       const reason = 'another running process is already a member with the id of this replica';
-      trace.event('warn', 'number-in-use', { ...namesake, reason });
+      trace.event('warn', 'number-in-use', { ...sameIdMember, reason });
     }
   }
-  const asKnown = written === null ? known : [];
-  const contacts = [...given, ...(cluster?.members ?? asKnown)]
+  const loggedMembers = storedFounders === null ? known : [];
+  const contacts = [...given, ...(cluster?.members ?? loggedMembers)]
     .filter((each) => each.id !== id)
     .map((each) => ({ id: each.id, address: each.address }));
   return { opened, founding, contacts, address };
 }
 
 /**
- * Determines this replica's advertised address. `founded` is its address in the founding list, and `known` its address
+ * Determines this replica's advertised address. `foundingAddress` is its address in the founding list, and `known` its address
  * in the log.
  * @throws StartError if no source specifies it
  */
-function ownAddress(
+function advertisedAddressOf(
   { id, address, listen }: KvdOptions,
-  founded: string | undefined,
+  foundingAddress: string | undefined,
   known: string | undefined,
 ): string {
-  const isFounder = founded !== undefined && founded !== NO_ADDRESS;
-  const named = [isFounder ? null : addressIn(listen), known, founded].find(
+  const isFounder = foundingAddress !== undefined && foundingAddress !== NO_ADDRESS;
+  const named = [isFounder ? null : connectableAddressOf(listen), known, foundingAddress].find(
     (each) => each && each !== NO_ADDRESS,
   );
-  const found = address ?? named ?? (listen === null ? founded : undefined);
+  const found = address ?? named ?? (listen === null ? foundingAddress : undefined);
   if (found !== undefined) return found;
-  const why = founded === undefined ? 'no known configuration contains it' : 'it has not had a port before';
+  const cause =
+    foundingAddress === undefined ? 'no known configuration contains it' : 'it has not had a port before';
   throw new StartError(
     EXIT.badUsage,
-    `the address of replica ${id} is not known, because ${why}: specify --advertise`,
+    `the address of replica ${id} is not known, because ${cause}: specify --advertise`,
   );
 }
 
 /** Warns about options that take effect only at founding, if the cluster has different values. */
-function warnOfIgnored(options: KvdOptions, present: Configuration | undefined, trace: Trace): void {
-  if (present === undefined && options.join === null) return;
+function warnAboutIgnoredOptions(
+  options: KvdOptions,
+  configuration: Configuration | undefined,
+  trace: Trace,
+): void {
+  if (configuration === undefined && options.join === null) return;
   for (const [option, given] of options.foundingOptions) {
-    const value = option === 'alpha' ? present?.alpha : present?.acceptQuorum;
+    const value = option === 'alpha' ? configuration?.alpha : configuration?.acceptQuorum;
     if (value === given) continue;
-    const has = value === undefined ? '' : `, and this one has ${value === 0 ? 'a majority' : value}`;
-    const reason = `--${option} ${given} is ignored: it takes effect only when a cluster is founded${has}`;
-    warnLoudly(trace, 'option-ignored', { option, given, reason }, `replica ${options.id}: ${reason}`);
+    const actualValueText =
+      value === undefined ? '' : `, and this one has ${value === 0 ? 'a majority' : value}`;
+    const reason = `--${option} ${given} is ignored: it takes effect only when a cluster is founded${actualValueText}`;
+    warnAndPrint(trace, 'option-ignored', { option, given, reason }, `replica ${options.id}: ${reason}`);
   }
 }
 
@@ -172,11 +178,17 @@ function warnOfIgnored(options: KvdOptions, present: Configuration | undefined, 
  * Only warns, because --listen may be the internal address of a forwarded port. Only the operator knows whether the
  * replica has moved.
  */
-function warnOfOldAddress({ id, address, listen }: KvdOptions, kept: string, trace: Trace): void {
-  const bound = addressIn(listen);
-  if (address !== null || bound === null || bound === kept || isIP(parseAddress(kept).host) === 0) return;
-  const reason = `peers and clients still connect to it at ${kept}: if it has moved, specify --advertise ${bound}`;
-  warnLoudly(trace, 'address-kept', { address: kept, reason }, `replica ${id}: ${reason}`);
+function warnAboutOldAddress({ id, address, listen }: KvdOptions, storedAddress: string, trace: Trace): void {
+  const bound = connectableAddressOf(listen);
+  if (
+    address !== null ||
+    bound === null ||
+    bound === storedAddress ||
+    isIP(parseAddress(storedAddress).host) === 0
+  )
+    return;
+  const reason = `peers and clients still connect to it at ${storedAddress}: if it has moved, specify --advertise ${bound}`;
+  warnAndPrint(trace, 'address-kept', { address: storedAddress, reason }, `replica ${id}: ${reason}`);
 }
 
 /**
@@ -188,7 +200,7 @@ async function clusterToJoin(
   knowsPeers: boolean,
   trace: Trace,
   certificates: Certificates | null,
-): Promise<Cluster | null> {
+): Promise<DiscoveredCluster | null> {
   if (join === null) {
     if (knowsPeers) return null;
     const message = `${dataDirectory} joined a cluster and knows none of its members yet: --join must be given again`;
@@ -210,5 +222,5 @@ function startError(error: unknown, options: KvdOptions): StartError {
     error.kind === 'founding-missing'
       ? ` (--peers; or --join, for a cluster that others founded; the directory is ${options.dataDirectory})`
       : '';
-  return new StartError(EXIT_OF[error.kind], `${reason}${hint}`, { cause: error });
+  return new StartError(EXIT_CODE_BY_KIND[error.kind], `${reason}${hint}`, { cause: error });
 }

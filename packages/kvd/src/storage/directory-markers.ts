@@ -6,7 +6,7 @@ import type { OpenedDirectory } from '@kvd/directory';
 import type { ReplicaStatus, Trace } from '@kvd/replica';
 import { KvState } from '@kvd/state';
 import { DirectoryError, isUnreadable, StoreError } from '@kvd/storage';
-import type { Cluster } from '../network/discovery.js';
+import type { DiscoveredCluster } from '../network/discovery.js';
 import { EXIT, type ExitCode } from '../process/exit-codes.js';
 import { scrubThrottle } from './scrub-throttle.js';
 
@@ -17,7 +17,7 @@ export interface DirectoryMarkersPorts {
   isStopping(): boolean;
   readonly trace: Trace;
   /** Stops the daemon. */
-  giveUp(reason: string, exitCode: ExitCode): void;
+  shutDown(reason: string, exitCode: ExitCode): void;
 }
 
 export class DirectoryMarkers {
@@ -33,57 +33,57 @@ export class DirectoryMarkers {
     try {
       this.#directory.setClusterId(clusterId);
     } catch (error) {
-      const foreign = error instanceof DirectoryError && error.kind === 'foreign';
-      this.#ports.giveUp(String(error), foreign ? EXIT.directory : EXIT.storage);
+      const isForeign = error instanceof DirectoryError && error.kind === 'foreign';
+      this.#ports.shutDown(String(error), isForeign ? EXIT.directory : EXIT.storage);
     }
   }
 
-  condemnLog(reason: string): void {
-    this.#writeMarker(() => this.#directory.condemnLog(reason));
+  markLogCorrupt(reason: string): void {
+    this.#writeMarker(() => this.#directory.markLogCorrupt(reason));
   }
 
   /** Records the removal, so that the next start exits immediately without disturbing the cluster. */
   onRemoved(slot: number): void {
     const { replicaId } = this.#directory.identity;
     const message = `replica ${replicaId} was removed from the cluster (configuration of slot ${slot})`;
-    this.#writeMarker(() => this.#directory.noteRemoved(message));
-    this.#ports.giveUp(message, EXIT.removed);
+    this.#writeMarker(() => this.#directory.recordRemoval(message));
+    this.#ports.shutDown(message, EXIT.removed);
   }
 
   /**
    * Handles a replica that founded its own cluster although it is a member of the given one. Returns true if the next
    * start rejoins that cluster. Data that clients have written here is never quarantined automatically.
    */
-  giveWay({ clusterId, members }: Cluster): boolean {
-    const { id, address, revision, needsToken, clusterId: own } = this.#ports.status();
+  yieldToCluster({ clusterId, members }: DiscoveredCluster): boolean {
+    const { id, address, revision, needsToken, clusterId: ownClusterId } = this.#ports.status();
     const others = members.filter((member) => member.id !== id).map((member) => member.address);
-    const what = `replica ${id} founded cluster ${own} on an empty directory, but it is a member of cluster ${clusterId}`;
+    const problem = `replica ${id} founded cluster ${ownClusterId} on an empty directory, but it is a member of cluster ${clusterId}`;
     if (revision === 0 && !needsToken) {
-      this.#writeMarker(() => this.#directory.leaveCluster(what));
-      this.#ports.giveUp(`${what}: rejoining that cluster`, EXIT.removed);
+      this.#writeMarker(() => this.#directory.leaveCluster(problem));
+      this.#ports.shutDown(`${problem}: rejoining that cluster`, EXIT.removed);
       return true;
     }
     const path = this.#ports.dataDirectory;
-    const message = `${what}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with --join ${others.join()}. To keep using this data instead, delete ${path}/removed and start on an address other than ${address}`;
-    this.#writeMarker(() => this.#directory.noteRemoved(message));
-    this.#ports.giveUp(message, EXIT.removed);
+    const message = `${problem}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with --join ${others.join()}. To keep using this data instead, delete ${path}/removed and start on an address other than ${address}`;
+    this.#writeMarker(() => this.#directory.recordRemoval(message));
+    this.#ports.shutDown(message, EXIT.removed);
     return false;
   }
 
   onStateDamage({ message }: StoreError): void {
     const { id, members, cutThrough } = this.#ports.status();
     const others = members.some((member) => member.id !== id && member.role !== 'witness');
-    const rebuilds = others || cutThrough === 0;
-    if (rebuilds) this.#writeMarker(() => this.#directory.condemnState(message));
-    const next = rebuilds ? 'the next start rebuilds it' : 'no other replica has it';
-    this.#ports.giveUp(`the state is damaged (${message}); ${next}`, EXIT.storage);
+    const canRebuild = others || cutThrough === 0;
+    if (canRebuild) this.#writeMarker(() => this.#directory.markStateCorrupt(message));
+    const next = canRebuild ? 'the next start rebuilds it' : 'no other replica has it';
+    this.#ports.shutDown(`the state is damaged (${message}); ${next}`, EXIT.storage);
   }
 
   /**
-   * Scrubs the whole state in the background, because LevelDB alone does not detect every flipped bit. `hurry` is
+   * Scrubs the whole state in the background, because LevelDB alone does not detect every flipped bit. `checkTablesNow` is
    * called if a part cannot be read, so that the table checksums are verified soon.
    */
-  scrub(hurry: () => void): void {
+  scrub(checkTablesNow: () => void): void {
     const { isNew, state } = this.#directory;
     if (isNew || !(state instanceof KvState)) return;
     state.scrub((error) => {
@@ -94,7 +94,7 @@ export class DirectoryMarkers {
       }
       // All other errors are caused by a reload of the state or by the shutdown, not by the disk.
       if (error instanceof StoreError && error.kind === 'damaged') this.onStateDamage(error);
-      else if (isUnreadable(error)) hurry();
+      else if (isUnreadable(error)) checkTablesNow();
     }, scrubThrottle(state));
   }
 

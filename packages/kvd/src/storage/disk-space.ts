@@ -11,7 +11,7 @@ export interface DiskSpace {
   /** The size of the files in the data directory, as last measured. */
   readonly dataBytes: number;
   /** Whether the disk is so full that the replica has released its reserve. */
-  readonly livesOnReserve: boolean;
+  readonly isReserveReleased: boolean;
   readonly repairs: readonly Repair[];
 }
 
@@ -30,13 +30,13 @@ export class DiskSpaceMonitor {
   }
 
   /** The free bytes if the replica has released its reserve, or null if it still holds it. */
-  get lastBytes(): number | null {
+  get freeBytesOnReserve(): number | null {
     return this.#hasReserve() ? null : (this.disk?.freeBytes ?? 0);
   }
 
   read(): DiskSpace {
     const dataBytes = this.#size.read(performance.now());
-    return { disk: this.disk, dataBytes, livesOnReserve: !this.#hasReserve(), repairs: this.repairs };
+    return { disk: this.disk, dataBytes, isReserveReleased: !this.#hasReserve(), repairs: this.repairs };
   }
 
   /** Repairs are reported until the operator deletes the file that records them. */

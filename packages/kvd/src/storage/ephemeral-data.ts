@@ -8,13 +8,13 @@ import { EXIT, StartError } from '../process/exit-codes.js';
 
 export class EphemeralData {
   readonly #directory: string;
-  readonly #mark: string;
+  readonly #markerPath: string;
 
   /** @throws StartError if the directory holds data that is not ephemeral */
   constructor(directory: string) {
     this.#directory = directory;
-    this.#mark = path.join(directory, 'ephemeral');
-    if (existsSync(path.join(directory, 'identity.json')) && !existsSync(this.#mark))
+    this.#markerPath = path.join(directory, 'ephemeral');
+    if (existsSync(path.join(directory, 'identity.json')) && !existsSync(this.#markerPath))
       throw new StartError(
         EXIT.badUsage,
         `--ephemeral: ${directory} already contains data that is not ephemeral`,
@@ -22,11 +22,11 @@ export class EphemeralData {
   }
 
   /** To be called once the directory exists. */
-  begin(): void {
-    writeFileSync(this.#mark, '');
+  writeMarker(): void {
+    writeFileSync(this.#markerPath, '');
   }
 
   remove(): void {
-    if (existsSync(this.#mark)) rmSync(this.#directory, { recursive: true, force: true });
+    if (existsSync(this.#markerPath)) rmSync(this.#directory, { recursive: true, force: true });
   }
 }

@@ -8,11 +8,11 @@ import type { Done, LogStore, ReplicaListeners } from '@kvd/replica';
 export type StorePart = 'log' | 'state';
 
 export interface StorageObserver {
-  /** A write of the log begins. logWritten() or failed() follows. */
-  logWriting(): void;
-  logWritten(entries: number, bytes: number, seconds: number): void;
-  stateFlushed(seconds: number): void;
-  failed(part: StorePart, error: Error): void;
+  /** A write of the log begins. onLogWritten() or onFailure() follows. */
+  onLogWriteStart(): void;
+  onLogWritten(entries: number, bytes: number, seconds: number): void;
+  onStateFlushed(seconds: number): void;
+  onFailure(part: StorePart, error: Error): void;
 }
 
 export class ObservedLog implements LogStore {
@@ -29,12 +29,12 @@ export class ObservedLog implements LogStore {
   }
 
   write(batch: Persist, done: Done<number>): void {
-    const began = performance.now();
-    this.#observer.logWriting();
+    const startMs = performance.now();
+    this.#observer.onLogWriteStart();
     this.#log.write(batch, (error, marker) => {
       if (error === null)
-        this.#observer.logWritten(batch.entries.length, valueBytes(batch), secondsSince(began));
-      else this.#observer.failed('log', error);
+        this.#observer.onLogWritten(batch.entries.length, valueBytes(batch), secondsSince(startMs));
+      else this.#observer.onFailure('log', error);
       done(error, marker);
     });
   }
@@ -45,7 +45,7 @@ export class ObservedLog implements LogStore {
 
   reload(done: Done<RecoveredLog>): void {
     this.#log.reload((error, recovered) => {
-      if (error !== null) this.#observer.failed('log', error);
+      if (error !== null) this.#observer.onFailure('log', error);
       done(error, recovered);
     });
   }
@@ -58,16 +58,16 @@ export class ObservedLog implements LogStore {
 /** Returns the listener through which a replica reports operations on its state store. */
 export function stateListener(observer: StorageObserver): NonNullable<ReplicaListeners['onStateWork']> {
   return (work) => {
-    const began = performance.now();
+    const startMs = performance.now();
     return (error) => {
-      if (error !== null) observer.failed('state', error);
-      else if (work === 'flush') observer.stateFlushed(secondsSince(began));
+      if (error !== null) observer.onFailure('state', error);
+      else if (work === 'flush') observer.onStateFlushed(secondsSince(startMs));
     };
   };
 }
 
-function secondsSince(began: number): number {
-  return (performance.now() - began) / 1e3;
+function secondsSince(startMs: number): number {
+  return (performance.now() - startMs) / 1e3;
 }
 
 function valueBytes(batch: Persist): number {

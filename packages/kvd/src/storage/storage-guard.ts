@@ -28,30 +28,30 @@ export interface StorageGuardPorts {
   /** Creates or removes the reserve file. Throws if there is no space for it. */
   readonly setReserve: (held: boolean) => void;
   /** Makes the next start quarantine the whole directory. */
-  readonly condemnLog: (reason: string) => void;
+  readonly markLogCorrupt: (reason: string) => void;
   /** Returns the free bytes on the disk of the data directory. */
   readonly freeBytes: () => number;
   /** The free bytes if the replica has released its reserve, or null if it still holds it. */
-  readonly lastBytes: () => number | null;
+  readonly freeBytesOnReserve: () => number | null;
   readonly clock: Clock;
   readonly log: (level: 'info' | 'warn', event: string, fields: Readonly<Record<string, unknown>>) => void;
   /** Exits the process with EXIT.storage, because only a restart helps. */
-  readonly giveUp: (reason: string) => void;
+  readonly shutDown: (reason: string) => void;
 }
 
 export class StorageGuard {
   readonly #ports: StorageGuardPorts;
   /** Recovery attempts since the last successful log write, or 0 if the log is healthy. */
   #attempts = 0;
-  #attempt: { cancel(): void } | null = null;
-  #reserveCheck: { cancel(): void } | null = null;
+  #retryTimer: { cancel(): void } | null = null;
+  #reserveTimer: { cancel(): void } | null = null;
   #reserveCheckMs = RESERVE_CHECK_MS;
-  #isTakenAgain = false;
+  #wasReserveReallocated = false;
   #stopped = false;
 
   constructor(ports: StorageGuardPorts) {
     this.#ports = ports;
-    this.#keepReserve();
+    this.#allocateReserve();
   }
 
   /** True from the first log write that fails for lack of space until the next one that succeeds. */
@@ -78,15 +78,16 @@ export class StorageGuard {
   #onRolledBack(): void {
     const reason =
       'the data directory is an older copy of itself, or a copy of it was in use: peers know of newer writes';
-    this.#ports.condemnLog(reason);
-    this.#giveUp(`${reason}; the next start quarantines it and resyncs from the peers`);
+    this.#ports.markLogCorrupt(reason);
+    this.#shutDown(`${reason}; the next start quarantines it and resyncs from the peers`);
   }
 
   /** Called with the error of a store before the replica handles it. */
   onStoreError(error: Error): void {
     if (this.#stopped || kindOf(error) !== 'no-space') return;
-    if (this.#isTakenAgain) this.#reserveCheckMs = Math.min(RESERVE_CHECK_MS_MAX, this.#reserveCheckMs * 2);
-    this.#isTakenAgain = false;
+    if (this.#wasReserveReallocated)
+      this.#reserveCheckMs = Math.min(RESERVE_CHECK_MS_MAX, this.#reserveCheckMs * 2);
+    this.#wasReserveReallocated = false;
     this.#setReserve(false);
     this.#checkReserveLater();
   }
@@ -101,23 +102,23 @@ export class StorageGuard {
 
   stop(): void {
     this.#stopped = true;
-    this.#attempt?.cancel();
-    this.#reserveCheck?.cancel();
+    this.#retryTimer?.cancel();
+    this.#reserveTimer?.cancel();
   }
 
   #onLogFailure(error: Error): void {
     const kind = kindOf(error);
     if (kind === 'closed') return;
     if (kind !== 'no-space') {
-      this.#giveUp(`the log failed: ${error.message}`);
+      this.#shutDown(`the log failed: ${error.message}`);
       return;
     }
-    if (this.#attempt !== null) return;
+    if (this.#retryTimer !== null) return;
     const waitMs = Math.min(BACK_OFF_MAX_MS, BACK_OFF_MIN_MS * 2 ** this.#attempts);
     this.#attempts += 1;
     this.#ports.log('warn', 'log-out-of-space', { attempt: this.#attempts, waitMs });
-    this.#attempt = this.#ports.clock.after(waitMs, () => {
-      this.#attempt = null;
+    this.#retryTimer = this.#ports.clock.after(waitMs, () => {
+      this.#retryTimer = null;
       this.#recover();
     });
   }
@@ -128,25 +129,25 @@ export class StorageGuard {
     });
   }
 
-  #giveUp(reason: string): void {
+  #shutDown(reason: string): void {
     this.stop();
-    this.#ports.giveUp(reason);
+    this.#ports.shutDown(reason);
   }
 
   /** Reallocates the reserve, but never while the log needs the space. */
-  #keepReserve(): boolean {
+  #allocateReserve(): boolean {
     if (this.#stopped || this.#attempts > 0) return false;
     const held = this.#ports.freeBytes() >= FREE_BYTES_MIN && this.#setReserve(true);
     // Reported here because an idle replica may write nothing for a long time, and would notice a full disk too late.
-    this.#ports.replica.isDiskFull = (this.#ports.lastBytes() ?? VOTE_BYTES) < VOTE_BYTES;
+    this.#ports.replica.isDiskFull = (this.#ports.freeBytesOnReserve() ?? VOTE_BYTES) < VOTE_BYTES;
     if (!held) this.#checkReserveLater();
     return held;
   }
 
   #checkReserveLater(): void {
-    this.#reserveCheck?.cancel();
-    this.#reserveCheck = this.#ports.clock.after(this.#reserveCheckMs, () => {
-      this.#isTakenAgain = this.#keepReserve();
+    this.#reserveTimer?.cancel();
+    this.#reserveTimer = this.#ports.clock.after(this.#reserveCheckMs, () => {
+      this.#wasReserveReallocated = this.#allocateReserve();
     });
   }
 

@@ -21,23 +21,23 @@ export interface TableScrubberPorts {
 export class TableScrubber {
   readonly #ports: TableScrubberPorts;
   readonly #stopping = new AbortController();
-  #next: { cancel(): void };
+  #timer: { cancel(): void };
   #isChecking = false;
 
   constructor(ports: TableScrubberPorts) {
     this.#ports = ports;
-    this.#next = this.#scheduleNext();
+    this.#timer = this.#scheduleNext();
   }
 
   stop(): void {
-    this.#next.cancel();
+    this.#timer.cancel();
     this.#stopping.abort();
   }
 
   /** Runs the next check now. */
-  hurry(): void {
+  checkNow(): void {
     if (this.#isChecking || this.#stopping.signal.aborted) return;
-    this.#next.cancel();
+    this.#timer.cancel();
     void this.#check();
   }
 
@@ -64,6 +64,6 @@ export class TableScrubber {
       log('warn', 'tables-not-checked', { reason: String(error) });
     }
     this.#isChecking = false;
-    this.#next = this.#scheduleNext();
+    this.#timer = this.#scheduleNext();
   }
 }

@@ -17,33 +17,33 @@ const JUMP_DELAY_ALONE_MS = 300_000;
 export class AgreedClock {
   readonly #clocks: Clocks;
   /** How far this machine's clock is ahead of the majority, or null if no peer has responded. */
-  readonly #aheadMs: () => number | null;
+  readonly #skewMs: () => number | null;
   /** This clock minus the monotonic clock. */
   #offsetMs: number;
   /** The monotonic time since which this clock has differed from its target, or null if it matches. */
-  #wrongSinceMs: number | null = null;
-  #hasAgreed = false;
+  #divergedSinceMs: number | null = null;
+  #hasPeerSample = false;
 
-  constructor(aheadMs: () => number | null, clocks = SYSTEM_CLOCKS) {
-    this.#aheadMs = aheadMs;
+  constructor(skewMs: () => number | null, clocks = SYSTEM_CLOCKS) {
+    this.#skewMs = skewMs;
     this.#clocks = clocks;
-    this.#offsetMs = clocks.wallMs() - clocks.steadyMs();
+    this.#offsetMs = clocks.wallMs() - clocks.monotonicMs();
   }
 
   /** Returns integer milliseconds since 1970. Called on every tick. */
   nowMs(): number {
-    const steadyMs = this.#clocks.steadyMs();
-    const aheadMs = this.#aheadMs();
-    const wantedMs = this.#clocks.wallMs() - (aheadMs ?? 0) - steadyMs;
-    const isNear = Math.abs(wantedMs - this.#offsetMs) < SKEW_TOLERANCE_MS;
-    this.#wrongSinceMs ??= steadyMs;
+    const steadyMs = this.#clocks.monotonicMs();
+    const skewMs = this.#skewMs();
+    const targetOffsetMs = this.#clocks.wallMs() - (skewMs ?? 0) - steadyMs;
+    const isWithinTolerance = Math.abs(targetOffsetMs - this.#offsetMs) < SKEW_TOLERANCE_MS;
+    this.#divergedSinceMs ??= steadyMs;
     // The first peer measurement after startup is adopted at once, because there was no better information before.
-    const jumpDelayMs = aheadMs === null ? JUMP_DELAY_ALONE_MS : this.#hasAgreed ? JUMP_DELAY_MS : 0;
-    if (isNear || steadyMs - this.#wrongSinceMs >= jumpDelayMs) {
-      this.#offsetMs = wantedMs;
-      this.#wrongSinceMs = null;
+    const jumpDelayMs = skewMs === null ? JUMP_DELAY_ALONE_MS : this.#hasPeerSample ? JUMP_DELAY_MS : 0;
+    if (isWithinTolerance || steadyMs - this.#divergedSinceMs >= jumpDelayMs) {
+      this.#offsetMs = targetOffsetMs;
+      this.#divergedSinceMs = null;
     }
-    this.#hasAgreed ||= aheadMs !== null;
+    this.#hasPeerSample ||= skewMs !== null;
     return Math.round(steadyMs + this.#offsetMs);
   }
 }

@@ -18,15 +18,15 @@ export const systemClock: Clock = {
 /** Runs a task periodically, waiting `ms` after the end of each run. */
 export function every(clock: Clock, ms: number, task: () => Promise<void> | void): Timer {
   let timer: Timer | null;
-  const plan = (): void => {
+  const scheduleNext = (): void => {
     if (timer === null) return;
     timer = clock.after(ms, () => {
       const running = task();
-      if (running === undefined) plan();
-      else void running.finally(plan);
+      if (running === undefined) scheduleNext();
+      else void running.finally(scheduleNext);
     });
   };
-  plan();
+  scheduleNext();
   return {
     cancel() {
       timer?.cancel();

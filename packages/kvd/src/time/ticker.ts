@@ -6,19 +6,19 @@ import type { ReplicaApi } from '@kvd/replica';
 
 /** Called each time the timer fires, with the scheduled interval since the previous time. */
 interface TickMeter {
-  look(dueMs: number): void;
+  sample(intervalMs: number): void;
 }
 
 export class Ticker {
   readonly #tickMs: number;
-  readonly #replica: Pick<ReplicaApi, 'tick' | 'isQuiet'>;
+  readonly #replica: Pick<ReplicaApi, 'tick' | 'isIdle'>;
   readonly #meters: readonly TickMeter[];
   readonly #agreedMs: () => number;
   #timer: NodeJS.Timeout | null = null;
 
   constructor(
     tickMs: number,
-    replica: Pick<ReplicaApi, 'tick' | 'isQuiet'>,
+    replica: Pick<ReplicaApi, 'tick' | 'isIdle'>,
     meters: readonly TickMeter[],
     agreedMs: () => number = Date.now,
   ) {
@@ -29,16 +29,16 @@ export class Ticker {
   }
 
   start(): void {
-    const isQuiet = this.#replica.isQuiet;
-    const dueMs = (isQuiet ? 2 : 1) * this.#tickMs;
+    const isQuiet = this.#replica.isIdle;
+    const intervalMs = (isQuiet ? 2 : 1) * this.#tickMs;
     // Ticks missed while the process was stalled are not made up.
     this.#timer = setTimeout(() => {
-      for (const meter of this.#meters) meter.look(dueMs);
+      for (const meter of this.#meters) meter.sample(intervalMs);
       // A request may have arrived since the last tick, and must not see two ticks at once.
-      const ticks = isQuiet && this.#replica.isQuiet ? 2 : 1;
+      const ticks = isQuiet && this.#replica.isIdle ? 2 : 1;
       this.start();
       for (let i = 0; i < ticks; i += 1) this.#replica.tick(Date.now(), this.#agreedMs());
-    }, dueMs);
+    }, intervalMs);
   }
 
   stop(): void {

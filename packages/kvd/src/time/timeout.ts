@@ -1,7 +1,7 @@
 /** A timeout for promises. */
 
 /** Waits for `work` for at most `ms`. Returns null on timeout. */
-export async function within<T>(ms: number, work: Promise<T>): Promise<T | null> {
+export async function withTimeout<T>(ms: number, work: Promise<T>): Promise<T | null> {
   let timer: NodeJS.Timeout | undefined;
   const deadline = new Promise<null>((resolve) => {
     timer = setTimeout(resolve, ms, null);

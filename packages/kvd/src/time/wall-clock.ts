@@ -7,10 +7,10 @@ import { performance } from 'node:perf_hooks';
 export interface Clocks {
   /** Integer milliseconds. */
   readonly wallMs: () => number;
-  readonly steadyMs: () => number;
+  readonly monotonicMs: () => number;
 }
 
-export const SYSTEM_CLOCKS: Clocks = { wallMs: () => Date.now(), steadyMs: () => performance.now() };
+export const SYSTEM_CLOCKS: Clocks = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
 
 export class WallClock {
   #offsetMs: number;
@@ -22,17 +22,17 @@ export class WallClock {
   }
 
   nowMs(): number {
-    return this.#offsetMs + this.#clocks.steadyMs();
+    return this.#offsetMs + this.#clocks.monotonicMs();
   }
 
   /**
    * Resynchronizes with the system clock; call it periodically. The system clock is read between two readings of the
    * monotonic clock. If the process was paused in between, the readings are far apart and cause little correction.
    */
-  look(): void {
-    const beforeMs = this.#clocks.steadyMs();
+  sample(): void {
+    const beforeMs = this.#clocks.monotonicMs();
     const wallMs = this.#clocks.wallMs();
-    const afterMs = this.#clocks.steadyMs();
+    const afterMs = this.#clocks.monotonicMs();
     this.#offsetMs = Math.min(wallMs + 1 - beforeMs, Math.max(wallMs - afterMs, this.#offsetMs));
   }
 }

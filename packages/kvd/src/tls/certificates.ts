@@ -6,11 +6,11 @@
 import type { X509Certificate } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { type ConnectionOptions, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
-import { reasonOf, whyUntrusted } from '@kvd/protocol';
+import { fsErrorReason, describeCertificateError } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
 import type { PeerTls } from '@kvd/transport';
 import { messageOf } from '../log/error-message.js';
-import { warnLoudly } from '../log/warn.js';
+import { warnAndPrint } from '../log/warn.js';
 import { parseAddress } from '../options/addresses.js';
 import { badUsage } from '../process/exit-codes.js';
 import { CertifiedConnections } from './certified-connections.js';
@@ -22,9 +22,9 @@ import {
   isTrusted,
   parseCredentials,
   type Pems,
-  whyNotOfReplica,
+  replicaCertificateProblemOf,
 } from './credentials.js';
-import { PARTS, read, unreadable } from './pem-files.js';
+import { PEM_PARTS, readPemFile, unreadableFileError } from './pem-files.js';
 import type { Revocations } from './revocations.js';
 import type { TlsReport, TlsSettings } from './tls-settings.js';
 
@@ -37,19 +37,19 @@ export class Certificates implements PeerTls {
   readonly settings: TlsSettings;
   #credentials: Credentials;
   #context: SecureContext;
-  /** The host that this replica advertises. Empty before begin(). */
+  /** The host that this replica advertises. Empty before startWatching(). */
   #host = '';
   #trace: Trace = { event: () => undefined };
   #timer: NodeJS.Timeout | null = null;
   /** The contents of the files at the last poll, or the error from reading them. */
-  #seen: string;
+  #lastRead: string;
   /** The value of `seen` when the files were last accepted or rejected. */
   #evaluated: string;
   /** Why new files are not used, or empty. */
-  #refused = '';
+  #filesProblem = '';
   #onRenewed: (pems: Pems) => void = () => undefined;
   /** Why a new --tls-crl is not used, or empty. */
-  #refusedCrl = '';
+  #crlProblem = '';
   /** Null without --tls-crl. */
   #revocations: Revocations | null = null;
   /** The text of the revocation list that was loaded last. */
@@ -63,10 +63,14 @@ export class Certificates implements PeerTls {
     this.settings = settings;
     const { paths } = settings;
     try {
-      const pems = { cert: read('cert', paths), key: read('key', paths), ca: read('ca', paths) };
+      const pems = {
+        cert: readPemFile('cert', paths),
+        key: readPemFile('key', paths),
+        ca: readPemFile('ca', paths),
+      };
       this.#credentials = parseCredentials(pems, paths);
       this.#context = createSecureContext(pems);
-      this.#seen = this.#evaluated = JSON.stringify(pems);
+      this.#lastRead = this.#evaluated = JSON.stringify(pems);
     } catch (error) {
       throw badUsage(messageOf(error), { cause: error });
     }
@@ -82,7 +86,7 @@ export class Certificates implements PeerTls {
     try {
       await this.#readRevocations(await readFile(crl, 'latin1'));
     } catch (error) {
-      const message = `--tls-crl: ${crl}: ${reasonOf(error)}`;
+      const message = `--tls-crl: ${crl}: ${fsErrorReason(error)}`;
       throw badUsage(message, { cause: error });
     }
   }
@@ -99,16 +103,16 @@ export class Certificates implements PeerTls {
   }
 
   /** Returns why a certificate is invalid although its CA is trusted, or null if it is valid. */
-  whyRevoked(certificate: X509Certificate): string | null {
+  revocationReasonOf(certificate: X509Certificate): string | null {
     return this.#revocations?.has(certificate) ? 'its certificate was revoked' : null;
   }
 
-  #endUntrusted(): void {
+  #closeUntrusted(): void {
     const nowMs = Date.now();
-    this.#certified.endWhere((certificate) => {
+    this.#certified.closeWhere((certificate) => {
       if (!isTrusted(certificate, this.#credentials.authorities, nowMs))
         return 'the CA of its certificate is no longer trusted';
-      return this.whyRevoked(certificate);
+      return this.revocationReasonOf(certificate);
     });
   }
 
@@ -121,12 +125,12 @@ export class Certificates implements PeerTls {
   }
 
   /** Warns if others will reject the certificate, and starts watching the files. */
-  begin(replicaId: number, address: string, trace: Trace, onRenewed: (pems: Pems) => void): void {
+  startWatching(replicaId: number, address: string, trace: Trace, onRenewed: (pems: Pems) => void): void {
     this.#host = parseAddress(address).host;
     this.#trace = trace;
     this.#onRenewed = onRenewed;
-    for (const { reason } of this.#faults())
-      warnLoudly(
+    for (const { reason } of this.#problems())
+      warnAndPrint(
         trace,
         'tls-certificate-bad',
         { reason },
@@ -140,23 +144,26 @@ export class Certificates implements PeerTls {
     if (this.#timer !== null) clearInterval(this.#timer);
   }
 
-  dial(): ConnectionOptions {
+  connectionOptions(): ConnectionOptions {
     // Skip the host name check here: the peer's hello message determines which host its certificate must name.
-    return { ...this.dialNamed(), checkServerIdentity: () => undefined };
+    return { ...this.dialWithHostCheck(), checkServerIdentity: () => undefined };
   }
 
   /** Options for connecting to an address whose replica is not known yet. */
-  dialNamed(): ConnectionOptions {
+  dialWithHostCheck(): ConnectionOptions {
     // Set explicitly, so that no Node.js environment variable can turn off verification.
     return { secureContext: this.#context, rejectUnauthorized: true };
   }
 
-  whyNoReplica(socket: TLSSocket, address: string): string | null {
+  whyNotReplica(socket: TLSSocket, address: string): string | null {
     const certificate = socket.getPeerX509Certificate();
     if (certificate === undefined) return 'it presented no certificate';
-    if (!socket.authorized) return whyUntrusted(String(socket.authorizationError));
+    if (!socket.authorized) return describeCertificateError(String(socket.authorizationError));
     this.follow(socket);
-    return this.whyRevoked(certificate) ?? whyNotOfReplica(certificate, parseAddress(address).host);
+    return (
+      this.revocationReasonOf(certificate) ??
+      replicaCertificateProblemOf(certificate, parseAddress(address).host)
+    );
   }
 
   expiry(): { readonly certMs: number; readonly caMs: number } {
@@ -166,48 +173,48 @@ export class Certificates implements PeerTls {
   report(): TlsReport {
     const { mode, clients } = this.settings;
     const { certMs, caMs } = this.expiry();
-    const [fault] = this.#faults();
+    const [firstProblem] = this.#problems();
     return {
       mode,
       clients,
       certExpires: new Date(certMs).toISOString(),
       caExpires: new Date(caMs).toISOString(),
-      problem: fault?.reason ?? (this.#refused || this.#refusedCrl || this.#staleCrl),
+      problem: firstProblem?.reason ?? (this.#filesProblem || this.#crlProblem || this.#staleCrl),
     };
   }
 
   /** A warning if the revocation list is out of date, or else an empty string. An outdated list is still enforced. */
   get #staleCrl(): string {
-    const nextMs = this.#revocations?.nextMs ?? Number.POSITIVE_INFINITY;
+    const nextMs = this.#revocations?.nextUpdateMs ?? Number.POSITIVE_INFINITY;
     return nextMs > Date.now() ? '' : `--tls-crl: the next list was due at ${new Date(nextMs).toISOString()}`;
   }
 
-  #faults(credentials = this.#credentials): readonly CertificateProblem[] {
+  #problems(credentials = this.#credentials): readonly CertificateProblem[] {
     return certificateProblemsOf(credentials, this.#host, Date.now());
   }
 
   async #poll(): Promise<void> {
-    this.#certified.endExpired(Date.now());
+    this.#certified.closeExpired(Date.now());
     await this.#pollRevocations();
     const { paths } = this.settings;
-    const found = await Promise.all(
-      PARTS.map((part) =>
-        readFile(paths[part], 'latin1').catch((error: unknown) => unreadable(part, paths, error)),
+    const contents = await Promise.all(
+      PEM_PARTS.map((part) =>
+        readFile(paths[part], 'latin1').catch((error: unknown) => unreadableFileError(part, paths, error)),
       ),
     );
-    const failed = found.find((each) => each instanceof Error);
-    const [cert = '', key = '', ca = ''] = found.map(String);
+    const failed = contents.find((each) => each instanceof Error);
+    const [cert = '', key = '', ca = ''] = contents.map(String);
     const text = failed?.message ?? JSON.stringify({ cert, key, ca });
-    const isSettled = text === this.#seen;
-    this.#seen = text;
-    if (!isSettled || text === this.#evaluated) return;
+    const isStable = text === this.#lastRead;
+    this.#lastRead = text;
+    if (!isStable || text === this.#evaluated) return;
     this.#evaluated = text;
     try {
       if (failed !== undefined) throw failed;
       this.#install({ cert, key, ca });
     } catch (error) {
       const reason = messageOf(error);
-      this.#refused = `the new files are not used: ${reason}`;
+      this.#filesProblem = `the new files are not used: ${reason}`;
       this.#trace.event('error', 'tls-files-refused', { reason });
     }
   }
@@ -220,27 +227,27 @@ export class Certificates implements PeerTls {
       const text = await readFile(crl, 'latin1');
       if (text === this.#crl) return;
       await this.#readRevocations(text);
-      this.#refusedCrl = '';
+      this.#crlProblem = '';
       this.#trace.event('info', 'tls-crl-renewed', {});
-      this.#endUntrusted();
+      this.#closeUntrusted();
     } catch (error) {
-      const reason = `--tls-crl: ${crl}: ${reasonOf(error)}`;
-      if (reason !== this.#refusedCrl) this.#trace.event('error', 'tls-files-refused', { reason });
-      this.#refusedCrl = reason;
+      const reason = `--tls-crl: ${crl}: ${fsErrorReason(error)}`;
+      if (reason !== this.#crlProblem) this.#trace.event('error', 'tls-files-refused', { reason });
+      this.#crlProblem = reason;
     }
   }
 
   /** @throws Error if the files are unusable, or have a problem that the current ones do not */
   #install(pems: Pems): void {
     const next = parseCredentials(pems, this.settings.paths);
-    const present = new Set(this.#faults().map(({ kind }) => kind));
-    const worse = this.#faults(next).find(({ kind }) => !present.has(kind));
-    if (worse !== undefined) throw new Error(worse.reason);
+    const currentKinds = new Set(this.#problems().map(({ kind }) => kind));
+    const newProblem = this.#problems(next).find(({ kind }) => !currentKinds.has(kind));
+    if (newProblem !== undefined) throw new Error(newProblem.reason);
     this.#context = createSecureContext(pems);
-    this.#refused = '';
+    this.#filesProblem = '';
     if (JSON.stringify(pems) === JSON.stringify(this.pems)) return;
     this.#credentials = next;
-    this.#endUntrusted();
+    this.#closeUntrusted();
     this.#onRenewed(pems);
     const { certExpires, caExpires } = this.report();
     this.#trace.event('info', 'tls-files-renewed', { certExpires, caExpires });

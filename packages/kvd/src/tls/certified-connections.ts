@@ -7,38 +7,38 @@ import type { TLSSocket } from 'node:tls';
 
 export class CertifiedConnections {
   /** The connections, with the expiration times of their certificates. */
-  readonly #endsMs = new Map<TLSSocket, number>();
-  readonly #onEnded: (socket: TLSSocket, reason: string) => void;
+  readonly #expiresAtMs = new Map<TLSSocket, number>();
+  readonly #onClosed: (socket: TLSSocket, reason: string) => void;
 
-  constructor(onEnded: (socket: TLSSocket, reason: string) => void) {
-    this.#onEnded = onEnded;
+  constructor(onClosed: (socket: TLSSocket, reason: string) => void) {
+    this.#onClosed = onClosed;
   }
 
   add(socket: TLSSocket): void {
     const certificate = socket.authorized ? socket.getPeerX509Certificate() : undefined;
-    if (certificate === undefined || this.#endsMs.has(socket)) return;
-    this.#endsMs.set(socket, Date.parse(certificate.validTo));
-    socket.once('close', () => this.#endsMs.delete(socket));
+    if (certificate === undefined || this.#expiresAtMs.has(socket)) return;
+    this.#expiresAtMs.set(socket, Date.parse(certificate.validTo));
+    socket.once('close', () => this.#expiresAtMs.delete(socket));
   }
 
   /** Closes the connections whose certificates have expired. */
-  endExpired(nowMs: number): void {
-    for (const [socket, endsMs] of this.#endsMs)
-      if (nowMs >= endsMs) this.#end(socket, 'its certificate has expired');
+  closeExpired(nowMs: number): void {
+    for (const [socket, expiresAtMs] of this.#expiresAtMs)
+      if (nowMs >= expiresAtMs) this.#close(socket, 'its certificate has expired');
   }
 
-  /** Closes the connections for whose certificates `whyNot` returns a reason. */
-  endWhere(whyNot: (certificate: X509Certificate) => string | null): void {
-    for (const socket of this.#endsMs.keys()) {
+  /** Closes the connections for whose certificates `reasonToClose` returns a reason. */
+  closeWhere(reasonToClose: (certificate: X509Certificate) => string | null): void {
+    for (const socket of this.#expiresAtMs.keys()) {
       const certificate = socket.getPeerX509Certificate();
-      const reason = certificate === undefined ? null : whyNot(certificate);
-      if (reason !== null) this.#end(socket, reason);
+      const reason = certificate === undefined ? null : reasonToClose(certificate);
+      if (reason !== null) this.#close(socket, reason);
     }
   }
 
-  #end(socket: TLSSocket, reason: string): void {
-    this.#endsMs.delete(socket);
-    this.#onEnded(socket, reason);
+  #close(socket: TLSSocket, reason: string): void {
+    this.#expiresAtMs.delete(socket);
+    this.#onClosed(socket, reason);
     socket.destroy();
   }
 }

@@ -2,7 +2,14 @@
  * Parses the certificate, key and CA of a replica, and determines why other replicas and clients would reject them.
  * Keeps no state and logs nothing.
  */
-import { certificatesIn, commonNameIn, isForClients, isForServers, namesHost, namesIn } from '@kvd/protocol';
+import {
+  certificatesIn,
+  commonNameIn,
+  isForClients,
+  isForServers,
+  matchesHost,
+  parseAltNames,
+} from '@kvd/protocol';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 
 /** The options --tls-cert, --tls-key, --tls-ca and --tls-crl: paths of PEM files. */
@@ -38,17 +45,18 @@ const CLIENT_URI = 'urn:kvd:client:';
  * @throws Error naming the option whose file holds no certificate or key, or a key that does not match the certificate
  */
 export function parseCredentials(pems: Pems, paths: TlsPaths): Credentials {
-  const [own, ...between] = readCertificates('cert', pems, paths);
+  const [leaf, ...intermediates] = readCertificates('cert', pems, paths);
   const authorities = readCertificates('ca', pems, paths);
-  if (own === undefined || authorities.length === 0) throw new Error('no certificate');
-  let belongs: boolean;
+  if (leaf === undefined || authorities.length === 0) throw new Error('no certificate');
+  let keyMatches: boolean;
   try {
-    belongs = own.checkPrivateKey(createPrivateKey(pems.key));
+    keyMatches = leaf.checkPrivateKey(createPrivateKey(pems.key));
   } catch {
     throw new Error(`--tls-key: ${paths.key} contains no unencrypted private key in PEM format`);
   }
-  if (!belongs) throw new Error(`--tls-key: ${paths.key} is not the key of the certificate in ${paths.cert}`);
-  return { pems, chain: [own, ...between], authorities };
+  if (!keyMatches)
+    throw new Error(`--tls-key: ${paths.key} is not the key of the certificate in ${paths.cert}`);
+  return { pems, chain: [leaf, ...intermediates], authorities };
 }
 
 function readCertificates(part: 'cert' | 'ca', pems: Pems, paths: TlsPaths): X509Certificate[] {
@@ -67,50 +75,50 @@ export function certificateProblemsOf(
   host: string,
   nowMs: number,
 ): readonly CertificateProblem[] {
-  const [own] = credentials.chain;
-  const faults: CertificateProblem[] = [];
-  const add = (kind: CertificateProblem['kind'], reason: string) => faults.push({ kind, reason });
-  const { startsMs, endsMs } = validityOf(credentials);
-  if (nowMs >= endsMs) add('dates', `the certificate expired at ${new Date(endsMs).toISOString()}`);
-  else if (nowMs < startsMs)
-    add('dates', `the certificate is not valid before ${new Date(startsMs).toISOString()}`);
+  const [leaf] = credentials.chain;
+  const problems: CertificateProblem[] = [];
+  const add = (kind: CertificateProblem['kind'], reason: string) => problems.push({ kind, reason });
+  const { notBeforeMs, notAfterMs } = validityOf(credentials);
+  if (nowMs >= notAfterMs) add('dates', `the certificate expired at ${new Date(notAfterMs).toISOString()}`);
+  else if (nowMs < notBeforeMs)
+    add('dates', `the certificate is not valid before ${new Date(notBeforeMs).toISOString()}`);
   if (issuerOf(credentials) === null) add('issuer', 'the certificate was not issued by the CA in --tls-ca');
-  if (!isForServers(own) || !isForClients(own))
+  if (!isForServers(leaf) || !isForClients(leaf))
     add('purpose', 'the certificate must be for servers and for clients (extended key usage)');
-  if (!namesHost(own, host)) add('host', notNamed(own, host));
-  return faults;
+  if (!matchesHost(leaf, host)) add('host', hostMismatchMessage(leaf, host));
+  return problems;
 }
 
 /**
  * Returns why a certificate issued by the CA does not prove that its holder is a replica at `host`, or null if it does.
  */
-export function whyNotOfReplica(certificate: X509Certificate, host: string): string | null {
+export function replicaCertificateProblemOf(certificate: X509Certificate, host: string): string | null {
   if (!isForServers(certificate)) return 'its certificate is for clients only';
-  return namesHost(certificate, host) ? null : notNamed(certificate, host).replace('the', 'its');
+  return matchesHost(certificate, host) ? null : hostMismatchMessage(certificate, host).replace('the', 'its');
 }
 
 /** Returns the client name in a certificate, or null if it names none or is also a server certificate. */
-export function clientIn(certificate: X509Certificate): string | null {
+export function clientNameOf(certificate: X509Certificate): string | null {
   if (isForServers(certificate)) return null;
-  const own = namesIn(certificate.subjectAltName).find((name) => name.startsWith(CLIENT_URI));
-  return own?.slice(CLIENT_URI.length) ?? commonNameIn(certificate.subject);
+  const leaf = parseAltNames(certificate.subjectAltName).find((name) => name.startsWith(CLIENT_URI));
+  return leaf?.slice(CLIENT_URI.length) ?? commonNameIn(certificate.subject);
 }
 
 /** When the certificate and the CA that issued it expire, in ms since 1970. */
 export function expiryOf(credentials: Credentials): { readonly certMs: number; readonly caMs: number } {
-  const ends = credentials.authorities.map(({ validTo }) => Date.parse(validTo));
+  const expiries = credentials.authorities.map(({ validTo }) => Date.parse(validTo));
   const issuer = issuerOf(credentials);
   return {
-    certMs: validityOf(credentials).endsMs,
-    caMs: issuer === null ? Math.max(...ends) : Date.parse(issuer.validTo),
+    certMs: validityOf(credentials).notAfterMs,
+    caMs: issuer === null ? Math.max(...expiries) : Date.parse(issuer.validTo),
   };
 }
 
 /** The period in which all certificates of the chain are valid. */
-function validityOf({ chain }: Credentials): { readonly startsMs: number; readonly endsMs: number } {
+function validityOf({ chain }: Credentials): { readonly notBeforeMs: number; readonly notAfterMs: number } {
   return {
-    startsMs: Math.max(...chain.map(({ validFrom }) => Date.parse(validFrom))),
-    endsMs: Math.min(...chain.map(({ validTo }) => Date.parse(validTo))),
+    notBeforeMs: Math.max(...chain.map(({ validFrom }) => Date.parse(validFrom))),
+    notAfterMs: Math.min(...chain.map(({ validTo }) => Date.parse(validTo))),
   };
 }
 
@@ -138,12 +146,12 @@ function issuerOf({
 }: Pick<Credentials, 'chain' | 'authorities'>): X509Certificate | null {
   let at: X509Certificate | undefined = chain[0];
   for (let i = 0; i < CHAIN_MAX && at !== undefined; i++) {
-    const here: X509Certificate = at;
+    const current: X509Certificate = at;
     const issuer = authorities.find(
-      (ca) => ca.fingerprint256 === here.fingerprint256 || isIssuedBy(here, ca),
+      (ca) => ca.fingerprint256 === current.fingerprint256 || isIssuedBy(current, ca),
     );
     if (issuer !== undefined) return issuer;
-    at = chain.find((other) => other !== here && isIssuedBy(here, other));
+    at = chain.find((other) => other !== current && isIssuedBy(current, other));
   }
   return null;
 }
@@ -152,6 +160,6 @@ function isIssuedBy(certificate: X509Certificate, issuer: X509Certificate): bool
   return certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey);
 }
 
-function notNamed({ subjectAltName = 'no host' }: X509Certificate, host: string): string {
+function hostMismatchMessage({ subjectAltName = 'no host' }: X509Certificate, host: string): string {
   return `the certificate names ${subjectAltName}, and not ${host}`;
 }

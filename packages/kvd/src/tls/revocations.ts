@@ -5,13 +5,13 @@ import { verify, type X509Certificate } from 'node:crypto';
 
 export interface Revocations {
   /** When the next list is due, or Infinity if no list specifies that. */
-  readonly nextMs: number;
+  readonly nextUpdateMs: number;
   has(certificate: X509Certificate): boolean;
 }
 
-interface List {
+interface RevocationList {
   readonly authority: X509Certificate;
-  readonly nextMs: number;
+  readonly nextUpdateMs: number;
   readonly serials: ReadonlySet<string>;
 }
 
@@ -34,7 +34,7 @@ export function readRevocations(pem: string, authorities: readonly X509Certifica
   );
   if (lists.length === 0) throw new Error('it contains no certificate revocation list in PEM format');
   return {
-    nextMs: Math.min(...lists.map(({ nextMs }) => nextMs)),
+    nextUpdateMs: Math.min(...lists.map(({ nextUpdateMs }) => nextUpdateMs)),
     has: (certificate) =>
       lists.some(
         ({ authority, serials }) =>
@@ -43,14 +43,14 @@ export function readRevocations(pem: string, authorities: readonly X509Certifica
   };
 }
 
-function readList(der: Buffer, authorities: readonly X509Certificate[]): List {
+function readList(der: Buffer, authorities: readonly X509Certificate[]): RevocationList {
   const crl = AsnConvert.parse(der, CertificateList);
   const authority = authorities.find((ca) => hasSigned(ca, crl));
   if (authority === undefined) throw new Error('none of the CAs in --tls-ca has signed it');
   const { nextUpdate, revokedCertificates = [] } = crl.tbsCertList;
   return {
     authority,
-    nextMs: nextUpdate?.getTime().getTime() ?? Number.POSITIVE_INFINITY,
+    nextUpdateMs: nextUpdate?.getTime().getTime() ?? Number.POSITIVE_INFINITY,
     serials: new Set(
       revokedCertificates.map(({ userCertificate }) =>
         normalizeSerial(Buffer.from(userCertificate).toString('hex')),

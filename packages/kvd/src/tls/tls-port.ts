@@ -5,18 +5,18 @@
  */
 import type { Server, Socket } from 'node:net';
 import { createServer, type Server as TlsServer, TLSSocket } from 'node:tls';
-import { KvdError, whyNoTls, whyUntrusted } from '@kvd/protocol';
+import { KvdError, describeTlsError, describeCertificateError } from '@kvd/protocol';
 import type { Fields } from '../log/fields.js';
 import type { Certificates } from './certificates.js';
 import type { Pems } from './credentials.js';
 
 /** The first byte of a TLS handshake (RFC 8446, 5.1). No HTTP request begins with it. */
-const HANDSHAKE = 0x16;
+const TLS_HANDSHAKE_BYTE = 0x16;
 /**
  * The error message for a plaintext connection when TLS is required. It must not change: replicas of other releases
  * match it (insecure-members.ts).
  */
-export const ONLY_TLS = 'this port takes only TLS';
+export const TLS_REQUIRED_MESSAGE = 'this port takes only TLS';
 /** Each address that connects without TLS is logged once, up to this many addresses. */
 const LOGGED_ADDRESSES_MAX = 1_000;
 
@@ -35,10 +35,10 @@ export class TlsPort {
   readonly #options: TlsPortOptions;
   readonly #tls: TlsServer;
   /** Connections that have not been passed to the HTTP server yet, by remote endpoint. */
-  readonly #waiting = new Map<string, Socket>();
+  readonly #pending = new Map<string, Socket>();
   readonly #loggedAddresses = new Set<string>();
   readonly #served = new WeakSet<Socket>();
-  #plain = 0;
+  #plainConnections = 0;
 
   constructor(options: TlsPortOptions) {
     this.#options = options;
@@ -53,21 +53,21 @@ export class TlsPort {
       rejectUnauthorized: false,
     });
     this.#tls.on('tlsClientError', (error, { remoteAddress }) => {
-      log('debug', 'tls-failed', { remoteAddress, reason: whyNoTls(error) ?? error.message });
+      log('debug', 'tls-failed', { remoteAddress, reason: describeTlsError(error) ?? error.message });
     });
   }
 
   /** The number of open connections without TLS. */
   get plainConnections(): number {
-    return this.#plain;
+    return this.#plainConnections;
   }
 
   /** Intercepts the server's connections. Call it after all of the server's connection listeners have been added. */
-  guard(server: Server): void {
+  attachTo(server: Server): void {
     const listeners = server.listeners('connection');
     const serve = (socket: Socket): void => {
       // With TLS this is not the socket object in #waiting, but it has the same remote endpoint.
-      this.#waiting.delete(remoteEndpointOf(socket));
+      this.#pending.delete(remoteEndpointOf(socket));
       this.#served.add(socket);
       for (const listener of listeners) Reflect.apply(listener, server, [socket]);
     };
@@ -89,7 +89,7 @@ export class TlsPort {
   }
 
   /** Returns why a client's connection fails the certificate check, or null if it passes. */
-  whyRefused(socket: Socket): KvdError | null {
+  certificateRefusalOf(socket: Socket): KvdError | null {
     if (!(socket instanceof TLSSocket)) return null;
     const certificate = socket.getPeerX509Certificate();
     if (certificate === undefined) {
@@ -99,27 +99,30 @@ export class TlsPort {
         'this replica requires a client certificate (--tls-cert, --tls-key)',
       );
     }
-    const revoked = this.#options.certificates.whyRevoked(certificate);
+    const revoked = this.#options.certificates.revocationReasonOf(certificate);
     if (socket.authorized && revoked === null) return null;
-    const why = (revoked ?? whyUntrusted(String(socket.authorizationError))).replace(/^its/, 'your');
-    return new KvdError('KVD_UNAUTHENTICATED', why.replace('trusted here', 'trusted by this replica'));
+    const message = (revoked ?? describeCertificateError(String(socket.authorizationError))).replace(
+      /^its/,
+      'your',
+    );
+    return new KvdError('KVD_UNAUTHENTICATED', message.replace('trusted here', 'trusted by this replica'));
   }
 
   /** Closes the connections that have not been passed to the HTTP server. */
   close(): void {
-    for (const socket of this.#waiting.values()) socket.destroy();
+    for (const socket of this.#pending.values()) socket.destroy();
   }
 
   #detectProtocol(socket: Socket, serve: (socket: Socket) => void): void {
     const { certificates, handshakeMs, refuse } = this.#options;
     const name = remoteEndpointOf(socket);
-    this.#waiting.set(name, socket);
+    this.#pending.set(name, socket);
     const onError = (): void => void socket.destroy();
     const timer = setTimeout(onError, handshakeMs);
     socket.on('error', onError);
     socket.once('close', () => {
       clearTimeout(timer);
-      this.#waiting.delete(name);
+      this.#pending.delete(name);
     });
     // The peer closed the connection without sending anything.
     socket.once('end', onError);
@@ -128,21 +131,21 @@ export class TlsPort {
       socket.off('end', onError);
       socket.pause();
       socket.unshift(first);
-      if (first[0] === HANDSHAKE) {
+      if (first[0] === TLS_HANDSHAKE_BYTE) {
         socket.allowHalfOpen = false;
         this.#tls.emit('connection', socket);
         return;
       }
       if (certificates.acceptsPlain) {
         socket.off('error', onError);
-        this.#plain += 1;
-        socket.once('close', () => (this.#plain -= 1));
+        this.#plainConnections += 1;
+        socket.once('close', () => (this.#plainConnections -= 1));
         serve(socket);
         socket.resume();
         return;
       }
       this.#logPlainRefused(socket.remoteAddress ?? '');
-      refuse(socket, `${ONLY_TLS}: connect by https://, with the CA of the cluster (--tls-ca)`);
+      refuse(socket, `${TLS_REQUIRED_MESSAGE}: connect by https://, with the CA of the cluster (--tls-ca)`);
       socket.resume();
     });
   }

@@ -8,7 +8,7 @@
 import type { FoundingMember, NodeOptions } from '../../src/context.js';
 import { ConfigurationHistory, trimConfigurations } from '../../src/configuration.js';
 import type { Message } from '../../src/messages.js';
-import type { Input, Role } from '../../src/input.js';
+import type { PaxosInput, Role } from '../../src/input.js';
 import type { Ready } from '../../src/ready.js';
 import { PaxosNode } from '../../src/node.js';
 import type { Envelope, FetchRequest } from '../../src/outbox.js';
@@ -146,7 +146,7 @@ export class Cluster {
 
   // Inputs of one replica
 
-  step(id: ReplicaId, input: Input): void {
+  step(id: ReplicaId, input: PaxosInput): void {
     const replica = this.at(id);
     if (!replica.node) return;
     replica.node.step(input);

@@ -299,7 +299,8 @@ export class Replicas {
         const { ballot, slot } = message;
         const digest = { slot: 0, hash: '' };
         const heartbeat = { type: 'heartbeat', ballot, round: 1, chosenThrough: slot, digest } as const;
-        if (replica.acceptor.hasNoHigherPromise(heartbeat)) replica.learner.onLeaderSays(from, ballot, slot);
+        if (replica.acceptor.hasNoHigherPromise(heartbeat))
+          replica.learner.onLeaderChosenThrough(from, ballot, slot);
       }
     }
   }

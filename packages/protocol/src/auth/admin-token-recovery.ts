@@ -4,13 +4,13 @@
  * write there, and it cannot be done over the network.
  */
 
-export const OWNER_REQUEST_FILE = 'admin-token.json';
+export const ADMIN_RECOVERY_FILE = 'admin-token.json';
 
-export interface OwnerRequest {
+export interface AdminRecoveryRequest {
   readonly id: string;
 }
 
 /** `refused` is the reason, or empty. */
-export interface OwnerResponse {
+export interface AdminRecoveryResponse {
   readonly refused: string;
 }

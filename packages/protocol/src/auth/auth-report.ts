@@ -1,6 +1,6 @@
 /** The response to an `auth` request: whether authentication is enabled, and the tokens and roles. */
 import type { Quota, TokenStorageUsage } from './quotas.js';
-import type { Role, ExtendedRights, Token, HeldResourceCounts } from './token-records.js';
+import type { Role, ExtendedPermissions, Token, HeldResourceCounts } from './token-records.js';
 
 export interface AuthReport {
   /** Whether authentication is enabled. */
@@ -22,10 +22,10 @@ export interface ReportedToken extends Token {
   /** Absent if it was not requested, or if not every member of the cluster supports it. */
   readonly held?: HeldResourceCounts;
   /** Absent if not every member supports it. */
-  readonly more?: ExtendedRights;
+  readonly more?: ExtendedPermissions;
   /** Whether the token has a password. */
   readonly hasPassword?: boolean;
-  /** Both are absent below QUOTAS_LEVEL. */
+  /** Both are absent below QUOTAS_VERSION. */
   readonly quota?: Quota;
   readonly used?: TokenStorageUsage;
 }

@@ -5,7 +5,7 @@
  * A refusal can become the result of a command, which is replicated state. All releases must agree on its message byte
  * for byte, so the messages in this file must not be reworded.
  */
-import { ETCD_LEVEL, LEVEL } from '../cluster-version.js';
+import { ETCD_COMPAT_VERSION, CLUSTER_VERSION } from '../cluster-version.js';
 import type { LeaseId, SessionId } from '../commands/base-types.js';
 import type { ErrorCode } from '../errors.js';
 import { prefixEnd } from '../prefix.js';
@@ -17,7 +17,7 @@ import {
   BACKUP_ROLE,
   type RangeAccess,
   type RangeGrant,
-  type TokenRights,
+  type TokenPermissions,
 } from './token-records.js';
 import { KeyRanges } from './key-ranges.js';
 
@@ -28,18 +28,18 @@ export interface Principal {
   readonly owner: string;
   readonly admin: boolean;
   /** Whether it may take backups. */
-  readonly backups: boolean;
+  readonly mayTakeBackups: boolean;
   readonly readable: KeyRanges;
   readonly writable: KeyRanges;
   readonly quota: Quota;
 }
 
 /** Looks up the owners of the sessions and leases in the state machine. */
-export interface Owners {
+export interface OwnerLookup {
   /** The owner of the session; undefined: it is not open. */
-  ofSession(session: SessionId): string | undefined;
+  sessionOwner(session: SessionId): string | undefined;
   /** The owner of the lease. Empty if it was granted before tokens existed; undefined if there is no such lease. */
-  ofLease(lease: LeaseId): string | undefined;
+  leaseOwner(lease: LeaseId): string | undefined;
   keysOfLease(lease: LeaseId): Iterable<Uint8Array>;
 }
 
@@ -71,7 +71,7 @@ export function principalOf({
   readonly name: string;
   /** The number of the token; absent: 0. */
   readonly identity?: number;
-  readonly rights: Pick<TokenRights, 'admin' | 'grants'>;
+  readonly rights: Pick<TokenPermissions, 'admin' | 'grants'>;
   /** Its range permissions, including those of its roles. */
   readonly ranges?: readonly RangeGrant[];
   /** The names of its roles. */
@@ -83,78 +83,89 @@ export function principalOf({
     ...grants.map(({ access, prefix }): RangeGrant => ({ access, ...rangeOfPrefix(prefix) })),
     ...ranges,
   ];
-  const of = (wanted: readonly RangeAccess[]): KeyRanges =>
+  const rangesWith = (wanted: readonly RangeAccess[]): KeyRanges =>
     new KeyRanges(all.filter(({ access }) => wanted.includes(access)));
   return {
     name,
     owner: ownerOf(name, identity),
     admin,
-    backups: admin || roles.includes(BACKUP_ROLE),
-    readable: of(['read', 'write']),
-    writable: admin ? ALL_KEYS : of(['write', 'write-only']),
+    mayTakeBackups: admin || roles.includes(BACKUP_ROLE),
+    readable: rangesWith(['read', 'write']),
+    writable: admin ? ALL_KEYS : rangesWith(['write', 'write-only']),
     quota,
   };
 }
 
 /**
  * Checks the required permissions. Returns why the request is denied, or null if it is allowed. A null principal means
- * that there is no valid token. For a command that is being applied, `level` is the cluster version of its slot.
+ * that there is no valid token. For a command that is being applied, `clusterVersion` is the cluster version of its slot.
  */
 export function refusalOf(
-  needs: readonly RequiredPermission[],
+  requiredPermissions: readonly RequiredPermission[],
   principal: Principal | null,
-  owners: Owners,
-  level = LEVEL,
+  owners: OwnerLookup,
+  clusterVersion = CLUSTER_VERSION,
 ): Refusal | null {
-  if (needs.length === 0) return null;
+  if (requiredPermissions.length === 0) return null;
   if (principal === null) return UNAUTHENTICATED;
   if (principal.admin) return null;
-  for (const need of needs) {
-    if (need.type === 'new-lease' && level >= ETCD_LEVEL) continue;
-    const refusal = refusalOfOne(need, principal, owners);
+  for (const permission of requiredPermissions) {
+    if (permission.type === 'new-lease' && clusterVersion >= ETCD_COMPAT_VERSION) continue;
+    const refusal = checkPermission(permission, principal, owners);
     if (refusal !== null) return refusal;
   }
   return null;
 }
 
-function refusalOfOne(need: RequiredPermission, principal: Principal, owners: Owners): Refusal | null {
-  switch (need.type) {
+function checkPermission(
+  permission: RequiredPermission,
+  principal: Principal,
+  owners: OwnerLookup,
+): Refusal | null {
+  switch (permission.type) {
     case 'token':
       return null;
     case 'admin':
       return forbidden(principal, 'is not for an admin');
     case 'backup':
-      return principal.backups
+      return principal.mayTakeBackups
         ? null
         : forbidden(principal, `may not take backups: it needs the role ${BACKUP_ROLE}`);
     case 'new-lease':
     case 'some-write':
       return principal.writable.isEmpty ? forbidden(principal, 'may not write anything') : null;
     case 'key':
-      return rangesFor(principal, need.access).has(need.key)
+      return rangesFor(principal, permission.access).has(permission.key)
         ? null
-        : forbidden(principal, `may not ${need.access} ${shown(need.key)}`);
+        : forbidden(principal, `may not ${permission.access} ${formatKey(permission.key)}`);
     case 'range':
-      return rangesFor(principal, need.access).covers(need.from, need.to)
+      return rangesFor(principal, permission.access).covers(permission.from, permission.to)
         ? null
-        : forbidden(principal, `may not ${need.access} all keys ${shownRange(need.from, need.to)}`);
+        : forbidden(
+            principal,
+            `may not ${permission.access} all keys ${formatRange(permission.from, permission.to)}`,
+          );
     case 'new-key': {
-      const { access, prefix } = need;
-      return refusalOfOne({ type: 'range', access, from: prefix, to: prefixEnd(prefix) }, principal, owners);
+      const { access, prefix } = permission;
+      return checkPermission(
+        { type: 'range', access, from: prefix, to: prefixEnd(prefix) },
+        principal,
+        owners,
+      );
     }
     case 'session': {
-      const owner = owners.ofSession(need.session);
+      const owner = owners.sessionOwner(permission.session);
       if (owner === undefined || owner === principal.owner) return null;
       // The same error as for an expired session, so that the client opens its own.
       return {
         code: 'KVD_SESSION_EXPIRED',
-        message: `session ${need.session} is not one of ${principal.name}`,
+        message: `session ${permission.session} is not one of ${principal.name}`,
       };
     }
     case 'lease':
-      return ownsLease(need.lease, principal, owners)
+      return ownsLease(permission.lease, principal, owners)
         ? null
-        : forbidden(principal, `was not granted lease ${need.lease}`);
+        : forbidden(principal, `was not granted lease ${permission.lease}`);
   }
 }
 
@@ -162,8 +173,8 @@ function rangeOfPrefix(from: Uint8Array): { readonly from: Uint8Array; readonly 
   return { from, to: prefixEnd(from) };
 }
 
-function ownsLease(lease: LeaseId, principal: Principal, owners: Owners): boolean {
-  const owner = owners.ofLease(lease);
+function ownsLease(lease: LeaseId, principal: Principal, owners: OwnerLookup): boolean {
+  const owner = owners.leaseOwner(lease);
   if (owner !== '') return owner === undefined || owner === principal.owner;
   if (principal.writable.isEmpty) return false;
   for (const key of owners.keysOfLease(lease)) if (!principal.writable.has(key)) return false;
@@ -174,15 +185,15 @@ function rangesFor(principal: Principal, access: Access): KeyRanges {
   return access === 'write' ? principal.writable : principal.readable;
 }
 
-function forbidden({ name }: Principal, why: string): Refusal {
-  return { code: 'KVD_FORBIDDEN', message: `the token ${name} ${why}` };
+function forbidden({ name }: Principal, reason: string): Refusal {
+  return { code: 'KVD_FORBIDDEN', message: `the token ${name} ${reason}` };
 }
 
 /** The beginning of a key, on one line, for an error message. */
-function shown(key: Uint8Array): string {
+function formatKey(key: Uint8Array): string {
   return JSON.stringify(Buffer.from(key.subarray(0, 64)).toString('utf8'));
 }
 
-function shownRange(from: Uint8Array, to: Uint8Array): string {
-  return to.length === 0 ? `from ${shown(from)} on` : `from ${shown(from)} to ${shown(to)}`;
+function formatRange(from: Uint8Array, to: Uint8Array): string {
+  return to.length === 0 ? `from ${formatKey(from)} on` : `from ${formatKey(from)} to ${formatKey(to)}`;
 }

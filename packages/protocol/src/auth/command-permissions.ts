@@ -7,17 +7,17 @@
  */
 import { decodeCommand } from '../commands/command-codec.js';
 import type { Command, Compare } from '../commands/commands.js';
-import { needsOfOperation } from '../operations/operations.js';
+import { requiredPermissionsOfOperation } from '../operations/operations.js';
 import {
   ADMIN,
   ANY_TOKEN,
   type RequiredPermission,
-  NOTHING,
-  ofJournal,
-  ofSession,
-  range,
-  read,
-  write,
+  NO_PERMISSIONS,
+  journalPermission,
+  sessionPermissions,
+  rangePermission,
+  readPermission,
+  writePermission,
 } from './required-permission.js';
 
 type Rules = {
@@ -28,38 +28,47 @@ type Rules = {
 
 const RULES: Rules = {
   'open-session': () => ANY_TOKEN,
-  'keep-alive': ({ session }) => ofSession(session),
-  'close-session': ({ session }) => ofSession(session),
-  put: ({ origin, key }) => [...ofSession(origin.session), write(key)],
-  delete: ({ origin, key }) => [...ofSession(origin.session), write(key)],
-  'delete-range': (command) => [...ofSession(command.origin.session), range('write', command)],
+  'keep-alive': ({ session }) => sessionPermissions(session),
+  'close-session': ({ session }) => sessionPermissions(session),
+  put: ({ origin, key }) => [...sessionPermissions(origin.session), writePermission(key)],
+  delete: ({ origin, key }) => [...sessionPermissions(origin.session), writePermission(key)],
+  'delete-range': (command) => [
+    ...sessionPermissions(command.origin.session),
+    rangePermission('write', command),
+  ],
   txn: ({ origin, compares, ranges = [], success, failure }) => [
     { type: 'token' },
-    ...ofSession(origin.session),
-    ...compares.map(({ key }: Compare) => read(key)),
-    ...ranges.map((compare) => range('read', compare)),
-    ...success.flatMap(needsOfOperation),
-    ...failure.flatMap(needsOfOperation),
+    ...sessionPermissions(origin.session),
+    ...compares.map(({ key }: Compare) => readPermission(key)),
+    ...ranges.map((compare) => rangePermission('read', compare)),
+    ...success.flatMap(requiredPermissionsOfOperation),
+    ...failure.flatMap(requiredPermissionsOfOperation),
   ],
-  'lease-grant': ({ origin }) => [...ofSession(origin.session), { type: 'new-lease' }],
-  'lease-revoke': ({ origin, lease }) => [...ofSession(origin.session), { type: 'lease', lease }],
+  'lease-grant': ({ origin }) => [...sessionPermissions(origin.session), { type: 'new-lease' }],
+  'lease-revoke': ({ origin, lease }) => [...sessionPermissions(origin.session), { type: 'lease', lease }],
   'lease-keep-alive': ({ lease }) => [{ type: 'lease', lease }],
   // Only the leader sends this. It expires only leases that are due anyway, so it would be harmless from any other
   // sender.
-  'expire-leases': () => NOTHING,
+  'expire-leases': () => NO_PERMISSIONS,
   'tend-queues': () => ADMIN,
   compact: () => ADMIN,
   'compact-programs': () => ADMIN,
   'set-retention': () => ADMIN,
-  'keep-journal': ({ origin, journal }) => [...ofSession(origin.session), ofJournal('write', journal)],
-  outcome: ({ session }) => [{ type: 'token' }, ...ofSession(session)],
+  'keep-journal': ({ origin, journal }) => [
+    ...sessionPermissions(origin.session),
+    journalPermission('write', journal),
+  ],
+  outcome: ({ session }) => [{ type: 'token' }, ...sessionPermissions(session)],
   // Each token has its own idempotency keys, so it can query only its own changes.
   'keyed-outcome': () => ANY_TOKEN,
-  keyed: ({ command }) => [{ type: 'token' }, ...needsOfCommand(decodeCommand(command))],
-  noted: ({ command }) => needsOfCommand(decodeCommand(command)),
-  guarded: ({ origin, command }) => [...ofSession(origin.session), ...needsOfCommand(command)],
+  keyed: ({ command }) => [{ type: 'token' }, ...requiredPermissionsOfCommand(decodeCommand(command))],
+  noted: ({ command }) => requiredPermissionsOfCommand(decodeCommand(command)),
+  guarded: ({ origin, command }) => [
+    ...sessionPermissions(origin.session),
+    ...requiredPermissionsOfCommand(command),
+  ],
   // Authorized according to its inner command. A client cannot send one.
-  asked: ({ command }) => needsOfCommand(decodeCommand(command)),
+  asked: ({ command }) => requiredPermissionsOfCommand(decodeCommand(command)),
   'token-create': () => ADMIN,
   'token-rotate': () => ADMIN,
   'token-update': () => ADMIN,
@@ -76,6 +85,6 @@ const RULES: Rules = {
   'login-key': () => ADMIN,
 };
 
-export function needsOfCommand(command: Command): readonly RequiredPermission[] {
+export function requiredPermissionsOfCommand(command: Command): readonly RequiredPermission[] {
   return (RULES[command.type] as (command: Command) => readonly RequiredPermission[])(command);
 }

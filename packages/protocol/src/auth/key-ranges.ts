@@ -15,13 +15,13 @@ export class KeyRanges {
 
   constructor(ranges: readonly KeyRange[]) {
     const sorted = ranges.toSorted((a, b) => Buffer.compare(a.from, b.from));
-    const joined: KeyRange[] = [];
+    const merged: KeyRange[] = [];
     for (const range of sorted) {
-      const last = joined.at(-1);
-      if (last === undefined || isBeyond(range.from, last.to)) joined.push(range);
-      else if (endsBefore(last.to, range.to)) joined[joined.length - 1] = { from: last.from, to: range.to };
+      const last = merged.at(-1);
+      if (last === undefined || hasGapBefore(range.from, last.to)) merged.push(range);
+      else if (endsBefore(last.to, range.to)) merged[merged.length - 1] = { from: last.from, to: range.to };
     }
-    this.ranges = joined;
+    this.ranges = merged;
   }
 
   get isEmpty(): boolean {
@@ -29,16 +29,16 @@ export class KeyRanges {
   }
 
   has(key: Uint8Array): boolean {
-    return this.rangeWith(key) !== undefined;
+    return this.rangeContaining(key) !== undefined;
   }
 
   /** The range that contains the key. It is the same object each time. */
-  rangeWith(key: Uint8Array): KeyRange | undefined {
+  rangeContaining(key: Uint8Array): KeyRange | undefined {
     return this.ranges.find(({ from, to }) => Buffer.compare(from, key) <= 0 && isBefore(key, to));
   }
 
   /** Whether the other range overlaps any of these. */
-  meets(other: KeyRange): boolean {
+  overlaps(other: KeyRange): boolean {
     return this.ranges.some(({ from, to }) => isBefore(from, other.to) && isBefore(other.from, to));
   }
 
@@ -53,7 +53,7 @@ function isBefore(key: Uint8Array, end: Uint8Array): boolean {
 }
 
 /** Is there a key between the exclusive end `to` and `from`? */
-function isBeyond(from: Uint8Array, to: Uint8Array): boolean {
+function hasGapBefore(from: Uint8Array, to: Uint8Array): boolean {
   return to.length > 0 && Buffer.compare(from, to) > 0;
 }
 

@@ -26,8 +26,8 @@ export function updatedQuota(before: Quota, update: QuotaUpdate | undefined): Qu
 }
 
 /** The number of keys charged to a token, and the total bytes of those keys and their values. */
-export const usedCodec = record('use', { keys: uint('keys'), bytes: uint('bytes') });
-export type TokenStorageUsage = Decoded<typeof usedCodec>;
+export const storageUsageCodec = record('use', { keys: uint('keys'), bytes: uint('bytes') });
+export type TokenStorageUsage = Decoded<typeof storageUsageCodec>;
 
 /** The prefix of a quota error's message. Its code is KVD_FORBIDDEN, because 0.3.0 clients cannot decode a new code. */
 export const QUOTA_EXCEEDED = 'quota exceeded';

@@ -18,7 +18,7 @@ export type RequiredPermission =
   | { readonly type: 'new-key'; readonly access: 'write'; readonly prefix: Uint8Array }
   /** Write permission on at least one key. */
   | { readonly type: 'some-write' }
-  /** The same below ETCD_LEVEL. From that cluster version on, any token. */
+  /** The same below ETCD_COMPAT_VERSION. From that cluster version on, any token. */
   | { readonly type: 'new-lease' }
   /** Ownership of the session: the token must have opened it. */
   | { readonly type: 'session'; readonly session: SessionId }
@@ -26,20 +26,24 @@ export type RequiredPermission =
   | { readonly type: 'lease'; readonly lease: LeaseId };
 
 /** For requests that require no permission, not even a token. */
-export const NOTHING: readonly RequiredPermission[] = [];
+export const NO_PERMISSIONS: readonly RequiredPermission[] = [];
 export const ANY_TOKEN: readonly RequiredPermission[] = [{ type: 'token' }];
 export const ADMIN: readonly RequiredPermission[] = [{ type: 'admin' }];
 export const BACKUP: readonly RequiredPermission[] = [{ type: 'backup' }];
-export const SOME_WRITE: readonly RequiredPermission[] = [{ type: 'some-write' }];
+export const ANY_WRITE: readonly RequiredPermission[] = [{ type: 'some-write' }];
 
-export const read = (key: Uint8Array): RequiredPermission => ({ type: 'key', access: 'read', key });
-export const write = (key: Uint8Array): RequiredPermission => ({ type: 'key', access: 'write', key });
-export const newKey = (prefix: string): RequiredPermission => ({
+export const readPermission = (key: Uint8Array): RequiredPermission => ({ type: 'key', access: 'read', key });
+export const writePermission = (key: Uint8Array): RequiredPermission => ({
+  type: 'key',
+  access: 'write',
+  key,
+});
+export const newKeyPermission = (prefix: string): RequiredPermission => ({
   type: 'new-key',
   access: 'write',
   prefix: Buffer.from(prefix),
 });
-export function range(
+export function rangePermission(
   access: Access,
   { from, to }: { from: Uint8Array; to: Uint8Array },
 ): RequiredPermission {
@@ -47,23 +51,23 @@ export function range(
 }
 
 /** Requires nothing for session 0, which means no session. */
-export function ofSession(session: SessionId): readonly RequiredPermission[] {
-  return session === 0 ? NOTHING : [{ type: 'session', session }];
+export function sessionPermissions(session: SessionId): readonly RequiredPermission[] {
+  return session === 0 ? NO_PERMISSIONS : [{ type: 'session', session }];
 }
 
 /** Permission for all entries of a journal, or of all journals if the name is empty. */
-export function ofJournal(access: Access, name: string): RequiredPermission {
+export function journalPermission(access: Access, name: string): RequiredPermission {
   const from = Buffer.from(name === '' ? JOURNALS_PREFIX : journalPrefix(name));
-  return range(access, { from, to: prefixEnd(from) });
+  return rangePermission(access, { from, to: prefixEnd(from) });
 }
 
 /** Permission for all keys of a queue. */
-export function ofQueue(access: Access, name: string): RequiredPermission {
+export function queuePermission(access: Access, name: string): RequiredPermission {
   const from = Buffer.from(queuePrefix(name));
-  return range(access, { from, to: prefixEnd(from) });
+  return rangePermission(access, { from, to: prefixEnd(from) });
 }
 
 /** Requires nothing for lease 0, which means no lease. */
-export function ofLease(lease: LeaseId): readonly RequiredPermission[] {
-  return lease === 0 ? NOTHING : [{ type: 'lease', lease }];
+export function leasePermissions(lease: LeaseId): readonly RequiredPermission[] {
+  return lease === 0 ? NO_PERMISSIONS : [{ type: 'lease', lease }];
 }

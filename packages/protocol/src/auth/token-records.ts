@@ -30,7 +30,7 @@ import {
 } from '../msgpack/codec.js';
 import { identifier } from '../msgpack/identifier-codec.js';
 
-export const NO_EXTENDED_RIGHTS: ExtendedRights = { ranges: [], roles: [] };
+export const NO_EXTENDED_PERMISSIONS: ExtendedPermissions = { ranges: [], roles: [] };
 
 /** This role grants all permissions, as in etcd. */
 export const ROOT_ROLE = 'root';
@@ -39,14 +39,14 @@ export const ROOT_ROLE = 'root';
 export const BACKUP_ROLE = 'kvd-backup';
 
 /** Whether this is a built-in role, which can be granted without being created. */
-export function isBuiltIn(role: string): boolean {
+export function isBuiltInRole(role: string): boolean {
   return role === ROOT_ROLE || role === BACKUP_ROLE;
 }
 
 /** A name is printed in tables and logs, so it has no white space and no control characters. */
 const NAME = /^[\p{L}\p{N}\p{P}\p{S}]+$/u;
 /** What NAME rejects in every version of Unicode. The state machine relies on names having no control characters. */
-const NEVER_A_NAME = /^$|[ \p{Cc}]/u;
+const ALWAYS_INVALID_NAME = /^$|[ \p{Cc}]/u;
 
 /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
 export function checkTokenName(name: string): void {
@@ -71,7 +71,7 @@ const storedName: Codec<string> = codec(
   (out, name) => out.str(name, TOKEN_NAME_BYTES_MAX),
   (reader) => {
     const name = reader.readStr('token name', TOKEN_NAME_BYTES_MAX);
-    if (reader.purpose === 'request' || NEVER_A_NAME.test(name)) checkTokenName(name);
+    if (reader.purpose === 'request' || ALWAYS_INVALID_NAME.test(name)) checkTokenName(name);
     return name;
   },
 );
@@ -111,13 +111,13 @@ export const roleRanges = list('ranges', ROLE_GRANTS_MAX, rangeGrant);
 export const roleCodec = record('role', { name: storedName, ranges: roleRanges });
 export type Role = Decoded<typeof roleCodec>;
 
-/** Permissions that members below ROLES_LEVEL do not support. */
-export const extendedRights = record('more rights', {
+/** Permissions that members below ROLES_VERSION do not support. */
+export const extendedPermissionsCodec = record('more rights', {
   ranges: list('ranges', TOKEN_GRANTS_MAX, rangeGrant),
   /** Role names. The token has all permissions of each role. */
   roles: list('roles', TOKEN_ROLES_MAX, storedName),
 });
-export type ExtendedRights = Decoded<typeof extendedRights>;
+export type ExtendedPermissions = Decoded<typeof extendedPermissionsCodec>;
 
 /** A password as the cluster stores it. */
 export const password = record('password', {
@@ -131,27 +131,27 @@ export const password = record('password', {
 });
 export type Password = Decoded<typeof password>;
 
-const granted = { admin: bool('admin'), grants: list('grants', TOKEN_GRANTS_MAX, grant) };
+const grantFields = { admin: bool('admin'), grants: list('grants', TOKEN_GRANTS_MAX, grant) };
 /** The wall-clock time at which the token expires; 0 if it never does. */
 const endsMs = uint('end');
 /** The rate limit in requests per second; 0 if the token has no limit of its own. */
 const rate = uint('rate', TOKEN_RATE_MAX);
 
-export const tokenRights = record('rights', { ...granted, endsMs, rate });
-export type TokenRights = Decoded<typeof tokenRights>;
+export const tokenPermissionsCodec = record('rights', { ...grantFields, endsMs, rate });
+export type TokenPermissions = Decoded<typeof tokenPermissionsCodec>;
 
 const limits = { endsMs: optional(endsMs), rate: optional(rate) };
 export const limitsUpdate = record('limits', limits);
 
 /** New permissions for a token. Null fields are left unchanged. */
-export const rightsUpdate = record('rights', { ...granted, ...limits });
-export type RightsUpdate = Decoded<typeof rightsUpdate>;
+export const permissionsUpdateCodec = record('rights', { ...grantFields, ...limits });
+export type PermissionsUpdate = Decoded<typeof permissionsUpdateCodec>;
 
 /** A token as the state machine stores it. */
 export const tokenFields = {
   name: storedName,
   id: identifier('token id'),
-  rights: tokenRights,
+  rights: tokenPermissionsCodec,
   /** The wall-clock time at which it got its current secret. */
   createdMs: uint('creation'),
 };
@@ -159,9 +159,9 @@ export type Token = Decoded<typeof tokenFields>;
 export const tokenCodec = record('token', tokenFields);
 
 /** How many of the cluster-wide limited resources a token holds. */
-export const heldCodec = record('held', {
+export const resourceCountsCodec = record('held', {
   sessions: uint('sessions'),
   leases: uint('leases'),
   idempotencyKeys: uint('idempotency keys'),
 });
-export type HeldResourceCounts = Decoded<typeof heldCodec>;
+export type HeldResourceCounts = Decoded<typeof resourceCountsCodec>;

@@ -1,6 +1,6 @@
 /** How a token is identified: by the hash of its secret, by a certificate, or as an owner of resources (RIGHTS.md). */
 import { createHash } from 'node:crypto';
-import { IDENTITY_LEVEL } from '../cluster-version.js';
+import { TOKEN_IDENTITY_VERSION } from '../cluster-version.js';
 import { TOKEN_NAME_BYTES_MAX } from '../limits.js';
 import type { Token } from './token-records.js';
 
@@ -15,13 +15,13 @@ export const OWNER_BYTES_MAX = TOKEN_NAME_BYTES_MAX + 17;
 /** The id of a request that has no token. */
 export const NO_TOKEN: TokenId = '';
 /** The id that replicas use for their own internal requests. No token has it. */
-export const OWN_TOKEN: TokenId = '0'.repeat(32);
+export const INTERNAL_TOKEN: TokenId = '0'.repeat(32);
 
 export const TOKEN_PREFIX = 'kvd_';
 
 /**
  * The owner of sessions, leases and Idempotency-Keys: a token, identified by its name and number. A later token with
- * the same name therefore owns nothing of the earlier one. Tokens created before IDENTITY_LEVEL have the number 0, and
+ * the same name therefore owns nothing of the earlier one. Tokens created before TOKEN_IDENTITY_VERSION have the number 0, and
  * are identified by name alone.
  */
 export function ownerOf(name: string, identity: number): string {
@@ -65,16 +65,18 @@ export function datedCertificateIdOf(name: string, validFromMs: number): TokenId
 }
 
 /**
- * The id as it is sent to other replicas. From IDENTITY_LEVEL on, the id of a certificate is a prefix of the name's id,
+ * The id as it is sent to other replicas. From TOKEN_IDENTITY_VERSION on, the id of a certificate is a prefix of the name's id,
  * followed by the date. Members at lower cluster versions do not support the date.
  */
-export function sentIdOf(id: TokenId, level: number): TokenId {
+export function wireIdOf(id: TokenId, clusterVersion: number): TokenId {
   if (id.length <= ID_DIGITS) return id;
-  return level < IDENTITY_LEVEL ? id.slice(0, ID_DIGITS) : id.slice(0, NAME_DIGITS) + id.slice(ID_DIGITS);
+  return clusterVersion < TOKEN_IDENTITY_VERSION
+    ? id.slice(0, ID_DIGITS)
+    : id.slice(0, NAME_DIGITS) + id.slice(ID_DIGITS);
 }
 
 /** Splits an id that was sent with a date into the same id with the date zeroed (1970), and the date. */
-export function splitSentId(id: TokenId): { readonly undated: TokenId; readonly validFromMs: number } {
+export function splitWireId(id: TokenId): { readonly undated: TokenId; readonly validFromMs: number } {
   const undated = id.slice(0, NAME_DIGITS).padEnd(ID_DIGITS, '0');
   return { undated, validFromMs: Number.parseInt(id.slice(NAME_DIGITS), 16) * 1_000 };
 }

@@ -36,7 +36,7 @@ import { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import { MsgpackWriter } from '../msgpack/msgpack-writer.js';
 import {
   checkIdempotencyKey,
-  checkLeft,
+  checkRemainingTtl,
   checkOrigin,
   checkSize,
   checkText,
@@ -46,7 +46,7 @@ import {
   readIdempotencyKey,
   readKey,
   readOrigin,
-  sized,
+  boundedBytes,
   valueCodec,
   writeOrigin,
 } from './command-fields.js';
@@ -55,38 +55,38 @@ import { leaseIdCodec } from './lease-id.js';
 import { jobId } from '../operations/enqueue.js';
 import { journalName, nameCodec } from '../journal/journals.js';
 import {
-  GUARDS_LEVEL,
-  HISTORY_LEVEL,
-  IDENTITY_LEVEL,
-  JOBS_LEVEL,
-  JOURNALS_LEVEL,
-  MANY_RANGES_LEVEL,
-  QUOTAS_LEVEL,
-  RANGES_LEVEL,
-  ROLES_LEVEL,
-  TOKENS_LEVEL,
+  GUARDS_VERSION,
+  SYSTEM_HISTORY_VERSION,
+  TOKEN_IDENTITY_VERSION,
+  JOBS_VERSION,
+  JOURNALS_VERSION,
+  MANY_RANGES_VERSION,
+  QUOTAS_VERSION,
+  RANGES_VERSION,
+  ROLES_VERSION,
+  TOKENS_VERSION,
 } from '../cluster-version.js';
 import { quotaUpdate } from '../auth/quotas.js';
 import { NO_TOKEN, type TokenId } from '../auth/tokens.js';
 import {
   checkTokenName,
   limitsUpdate,
-  extendedRights,
-  type ExtendedRights,
-  NO_EXTENDED_RIGHTS,
+  extendedPermissionsCodec,
+  type ExtendedPermissions,
+  NO_EXTENDED_PERMISSIONS,
   password,
   rangeGrant,
-  rightsUpdate,
+  permissionsUpdateCodec,
   tokenName,
-  tokenRights,
+  tokenPermissionsCodec,
 } from '../auth/token-records.js';
-import { checkTxn, levelOfTxn, txnBytesHint, txnFields } from './txn-codec.js';
+import { checkTxn, clusterVersionOfTxn, txnBytesHint, txnFields } from './txn-codec.js';
 
 /** The size of the headers and numbers of the longest command. */
 const OVERHEAD_BYTES = 64;
 
 /** The maximum number of bytes that a `keyed` or `noted` wrapper adds to its inner command. */
-const OUTER_BYTES_MAX =
+const WRAPPER_BYTES_MAX =
   Math.max(IDEMPOTENCY_KEY_BYTES_MAX, PRINCIPAL_BYTES_MAX + REASON_BYTES_MAX) + OVERHEAD_BYTES;
 
 export interface CommandType {
@@ -95,9 +95,9 @@ export interface CommandType {
    * How duplicates of the command are handled. 'safe': it is idempotent. 'session': its session deduplicates it.
    * 'inner': it depends on the inner command.
    */
-  readonly twice: 'safe' | 'session' | 'inner';
+  readonly deduplication: 'safe' | 'session' | 'inner';
   /** The cluster version that this command requires (cluster-version.ts). */
-  readonly level: number;
+  readonly clusterVersion: number;
   readonly fields: Codec<Command>;
 }
 
@@ -105,11 +105,11 @@ type CommandOf<Type> = Extract<Command, { readonly type: Type }>;
 
 function type<Type extends Command['type']>(
   name: Type,
-  twice: CommandType['twice'],
+  deduplication: CommandType['deduplication'],
   table: Fields<Omit<CommandOf<Type>, 'type'>> | Codec<CommandOf<Type>>,
-  level = 0,
+  clusterVersion = 0,
 ): CommandType {
-  return { name, twice, level, fields: typed<Command>(name, table) };
+  return { name, deduplication, clusterVersion, fields: typed<Command>(name, table) };
 }
 
 const origin: Codec<Origin> = codec(writeOrigin, readOrigin, 3);
@@ -150,42 +150,47 @@ const put: Codec<CommandOf<'put'>> = codec(
 );
 
 /** `leftMs` is written as 0 when it is absent. */
-const chosenLease: Codec<CommandOf<'lease-grant'>> = codec(
+const leaseGrantWithId: Codec<CommandOf<'lease-grant'>> = codec(
   (out, { origin: from, ttlMs: ms, id = 0n, leftMs = 0 }) => {
     writeOrigin(out, from);
     ttlMs.write(out, ms);
     leaseIdCodec.write(out, id);
-    checkLeft(leftMs, ms);
+    checkRemainingTtl(leftMs, ms);
     out.uint(leftMs);
   },
   (reader) => {
     const granted = { origin: readOrigin(reader), ttlMs: ttlMs.read(reader), id: leaseIdCodec.read(reader) };
     const leftMs = reader.readUint('time left');
-    checkLeft(leftMs, granted.ttlMs);
+    checkRemainingTtl(leftMs, granted.ttlMs);
     return { type: 'lease-grant', ...granted, ...(leftMs > 0 && { leftMs }) };
   },
   6,
 );
 
 /** Absent permissions are encoded as empty. */
-const more: Codec<ExtendedRights> = {
-  ...extendedRights,
-  write: (out, given: ExtendedRights | undefined) => {
-    const rights = given ?? NO_EXTENDED_RIGHTS;
+const extendedPermissions: Codec<ExtendedPermissions> = {
+  ...extendedPermissionsCodec,
+  write: (out, value: ExtendedPermissions | undefined) => {
+    const rights = value ?? NO_EXTENDED_PERMISSIONS;
     for (const role of rights.roles) checkTokenName(role);
-    extendedRights.write(out, rights);
+    extendedPermissionsCodec.write(out, rights);
   },
 };
-const somePassword = optional(password);
+const optionalPassword = optional(password);
 const createWithRoles: Fields<Omit<CommandOf<'token-create'>, 'type' | 'quota'>> = {
   origin,
   name: tokenName,
   token,
-  rights: tokenRights,
-  more,
-  password: { ...somePassword, write: (out, kept = null) => somePassword.write(out, kept) },
+  rights: tokenPermissionsCodec,
+  more: extendedPermissions,
+  password: { ...optionalPassword, write: (out, stored = null) => optionalPassword.write(out, stored) },
 };
-const updateWithRoles = { origin, name: tokenName, rights: rightsUpdate, more };
+const updateWithRoles = {
+  origin,
+  name: tokenName,
+  rights: permissionsUpdateCodec,
+  more: extendedPermissions,
+};
 
 /** An outcome query for a mutation, which must have a session. */
 const outcome: Codec<CommandOf<'outcome'>> = codec(
@@ -215,8 +220,8 @@ const TYPES: readonly (CommandType | undefined)[] = [
   type('delete', 'session', { origin, key: keyCodec }),
   type('delete-range', 'session', {
     origin,
-    from: sized('from', KEY_BYTES_MAX),
-    to: sized('to', KEY_BYTES_MAX),
+    from: boundedBytes('from', KEY_BYTES_MAX),
+    to: boundedBytes('to', KEY_BYTES_MAX),
   }),
   type('keyed', 'safe', { idempotencyKey, command: inner('keyed', 'asked') }),
   type('open-session', 'safe', { principal }),
@@ -239,42 +244,52 @@ const TYPES: readonly (CommandType | undefined)[] = [
   type('outcome', 'safe', outcome),
   type('keyed-outcome', 'safe', { idempotencyKey }),
   type('txn', 'session', txn(1), 1),
-  type('asked', 'inner', { token, command: wrapped() }, TOKENS_LEVEL),
-  type('token-create', 'session', { origin, name: tokenName, token, rights: tokenRights }, TOKENS_LEVEL),
-  type('token-rotate', 'session', { origin, name: tokenName, token }, TOKENS_LEVEL),
-  type('token-revoke', 'session', { origin, name: tokenName }, TOKENS_LEVEL),
-  type('auth-enable', 'session', { origin, name: tokenName, token }, TOKENS_LEVEL),
-  type('auth-disable', 'session', { origin }, TOKENS_LEVEL),
-  type('txn', 'session', txn(RANGES_LEVEL), RANGES_LEVEL),
-  type('lease-grant', 'session', chosenLease, RANGES_LEVEL),
-  type('txn', 'session', txn(MANY_RANGES_LEVEL), MANY_RANGES_LEVEL),
-  type('token-update', 'session', { origin, name: tokenName, rights: rightsUpdate }, IDENTITY_LEVEL),
+  type('asked', 'inner', { token, command: wrapped() }, TOKENS_VERSION),
+  type(
+    'token-create',
+    'session',
+    { origin, name: tokenName, token, rights: tokenPermissionsCodec },
+    TOKENS_VERSION,
+  ),
+  type('token-rotate', 'session', { origin, name: tokenName, token }, TOKENS_VERSION),
+  type('token-revoke', 'session', { origin, name: tokenName }, TOKENS_VERSION),
+  type('auth-enable', 'session', { origin, name: tokenName, token }, TOKENS_VERSION),
+  type('auth-disable', 'session', { origin }, TOKENS_VERSION),
+  type('txn', 'session', txn(RANGES_VERSION), RANGES_VERSION),
+  type('lease-grant', 'session', leaseGrantWithId, RANGES_VERSION),
+  type('txn', 'session', txn(MANY_RANGES_VERSION), MANY_RANGES_VERSION),
+  type(
+    'token-update',
+    'session',
+    { origin, name: tokenName, rights: permissionsUpdateCodec },
+    TOKEN_IDENTITY_VERSION,
+  ),
   type(
     'keep-journal',
     'session',
     { origin, journal: journalName, keepEntries: uint('entries to keep'), keepMs: uint('ms to keep') },
-    JOURNALS_LEVEL,
+    JOURNALS_VERSION,
   ),
-  type('token-create', 'session', createWithRoles, ROLES_LEVEL),
-  type('token-update', 'session', updateWithRoles, ROLES_LEVEL),
-  type('token-password', 'session', { origin, name: tokenName, password }, ROLES_LEVEL),
+  type('token-create', 'session', createWithRoles, ROLES_VERSION),
+  type('token-update', 'session', updateWithRoles, ROLES_VERSION),
+  type('token-password', 'session', { origin, name: tokenName, password }, ROLES_VERSION),
   type(
     'token-role',
     'session',
     { origin, name: tokenName, role: tokenName, given: bool('given') },
-    ROLES_LEVEL,
+    ROLES_VERSION,
   ),
-  type('role-create', 'session', { origin, role: tokenName }, ROLES_LEVEL),
-  type('role-delete', 'session', { origin, role: tokenName }, ROLES_LEVEL),
+  type('role-create', 'session', { origin, role: tokenName }, ROLES_VERSION),
+  type('role-delete', 'session', { origin, role: tokenName }, ROLES_VERSION),
   type(
     'role-grant',
     'session',
     { origin, role: tokenName, grant: rangeGrant, given: bool('given') },
-    ROLES_LEVEL,
+    ROLES_VERSION,
   ),
-  type('auth-resume', 'session', { origin }, ROLES_LEVEL),
-  type('login-key', 'session', { origin, key: bin('login key', LOGIN_KEY_BYTES) }, ROLES_LEVEL),
-  type('txn', 'session', txn(JOBS_LEVEL), JOBS_LEVEL),
+  type('auth-resume', 'session', { origin }, ROLES_VERSION),
+  type('login-key', 'session', { origin, key: bin('login key', LOGIN_KEY_BYTES) }, ROLES_VERSION),
+  type('txn', 'session', txn(JOBS_VERSION), JOBS_VERSION),
   type(
     'tend-queues',
     'safe',
@@ -291,32 +306,33 @@ const TYPES: readonly (CommandType | undefined)[] = [
         }),
       ),
     },
-    JOBS_LEVEL,
+    JOBS_VERSION,
   ),
-  type('compact-programs', 'safe', { revision: uint('revision') }, HISTORY_LEVEL),
-  type('token-create', 'session', { ...createWithRoles, quota: quotaUpdate }, QUOTAS_LEVEL),
-  type('token-update', 'session', { ...updateWithRoles, quota: quotaUpdate }, QUOTAS_LEVEL),
+  type('compact-programs', 'safe', { revision: uint('revision') }, SYSTEM_HISTORY_VERSION),
+  type('token-create', 'session', { ...createWithRoles, quota: quotaUpdate }, QUOTAS_VERSION),
+  type('token-update', 'session', { ...updateWithRoles, quota: quotaUpdate }, QUOTAS_VERSION),
   type(
     'token-limit',
     'session',
     { origin, name: tokenName, limits: limitsUpdate, quota: quotaUpdate },
-    QUOTAS_LEVEL,
+    QUOTAS_VERSION,
   ),
   type(
     'guarded',
     'session',
     { origin, historyFrom: uint('revision'), authRevision: uint('auth revision'), command: guardable() },
-    GUARDS_LEVEL,
+    GUARDS_VERSION,
   ),
 ];
 /** The type number of the newest, most expressive form of a command. */
-const newest = (name: Command['type']): number => TYPES.findLastIndex((each) => each?.name === name);
-const OPEN_SESSION_BY = newest('open-session');
-const LEASE_GRANT_AS_CHOSEN = newest('lease-grant');
+const newestTypeNumber = (name: Command['type']): number =>
+  TYPES.findLastIndex((each) => each?.name === name);
+const OPEN_SESSION_WITH_PRINCIPAL = newestTypeNumber('open-session');
+const LEASE_GRANT_WITH_ID = newestTypeNumber('lease-grant');
 /** The type number of the newest form that was introduced with a cluster version. */
-const ofLevel = (name: Command['type'], level: number): number =>
-  TYPES.findLastIndex((each) => each?.name === name && each.level === level);
-const ASKED = newest('asked');
+const typeNumberAt = (name: Command['type'], clusterVersion: number): number =>
+  TYPES.findLastIndex((each) => each?.name === name && each.clusterVersion === clusterVersion);
+const TOKEN_WRAPPER_TYPE = newestTypeNumber('asked');
 /** The type numbers of transactions: one for each cluster version that extended them. */
 const TXN_NUMBERS = [...TYPES.keys()].filter((number) => TYPES[number]?.name === 'txn');
 /** The lowest number of each type. */
@@ -330,7 +346,7 @@ const writer = new MsgpackWriter();
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: decodeCommand would reject it
  */
 export function encodeCommand(command: Command): Uint8Array {
-  const number = numberOf(command);
+  const number = typeNumberOf(command);
   writer.begin(payloadBytes(command) + OVERHEAD_BYTES);
   writeCommand(writer, number, command);
   checkLength(writer.length);
@@ -377,7 +393,7 @@ interface CommandWithToken {
  * returned unchanged, without a token.
  */
 export function splitToken(bytes: Uint8Array): CommandWithToken {
-  if (bytes[1] === ASKED) {
+  if (bytes[1] === TOKEN_WRAPPER_TYPE) {
     const reader = new MsgpackReader(bytes, 'request');
     try {
       if (readType(reader).name === 'asked') return readCommandWithToken(reader);
@@ -414,15 +430,15 @@ export function typeOfNumber(number: number): CommandType | undefined {
   return TYPES[number];
 }
 
-function numberOf(command: Command): number {
-  if (command.type === 'open-session' && command.principal) return OPEN_SESSION_BY;
-  if (command.type === 'txn') return numberOfTxn(command);
+function typeNumberOf(command: Command): number {
+  if (command.type === 'open-session' && command.principal) return OPEN_SESSION_WITH_PRINCIPAL;
+  if (command.type === 'txn') return typeNumberOfTxn(command);
   if (command.type === 'lease-grant' && (command.id ?? command.leftMs) !== undefined)
-    return LEASE_GRANT_AS_CHOSEN;
+    return LEASE_GRANT_WITH_ID;
   if (command.type === 'token-create' || command.type === 'token-update') {
-    if (command.quota) return newest(command.type);
+    if (command.quota) return newestTypeNumber(command.type);
     if (command.more ?? (command.type === 'token-create' && command.password))
-      return ofLevel(command.type, ROLES_LEVEL);
+      return typeNumberAt(command.type, ROLES_VERSION);
   }
   const number = NUMBERS.get(command.type);
   if (number === undefined) throw new KvdError('KVD_BAD_REQUEST', `unknown command type '${command.type}'`);
@@ -430,11 +446,11 @@ function numberOf(command: Command): number {
 }
 
 /** The lowest type number whose cluster version supports everything in the transaction. */
-function numberOfTxn(command: TxnCommand): number {
-  const level = levelOfTxn(command);
-  const number = TXN_NUMBERS.find((each) => (TYPES[each]?.level ?? 0) >= level);
+function typeNumberOfTxn(command: TxnCommand): number {
+  const clusterVersion = clusterVersionOfTxn(command);
+  const number = TXN_NUMBERS.find((each) => (TYPES[each]?.clusterVersion ?? 0) >= clusterVersion);
   if (number === undefined)
-    throw new KvdError('KVD_INTERNAL', `no transaction encoding for cluster version ${level}`);
+    throw new KvdError('KVD_INTERNAL', `no transaction encoding for cluster version ${clusterVersion}`);
   return number;
 }
 
@@ -446,7 +462,7 @@ function payloadBytes(command: Command): number {
     case 'keyed':
     case 'noted':
     case 'asked':
-      return OUTER_BYTES_MAX + command.command.length;
+      return WRAPPER_BYTES_MAX + command.command.length;
     case 'txn':
       return txnBytesHint(command);
     case 'guarded':
@@ -456,11 +472,11 @@ function payloadBytes(command: Command): number {
   }
 }
 
-function txn(level: number): Codec<TxnCommand> {
-  const parts = txnFields(level);
+function txn(clusterVersion: number): Codec<TxnCommand> {
+  const parts = txnFields(clusterVersion);
   return codec(
     (out, command) => {
-      checkTxn(command, level);
+      checkTxn(command, clusterVersion);
       writeOrigin(out, command.origin);
       parts.write(out, command);
     },
@@ -479,15 +495,15 @@ function text(what: string, bytesMax: number): Codec<string> {
   );
 }
 
-/** A command nested in another. The types in `refused` are not allowed inside, which bounds the nesting depth. */
-function inner(...refused: readonly Command['type'][]): Codec<Uint8Array> {
+/** A command nested in another. The types in `forbiddenTypes` are not allowed inside, which bounds the nesting depth. */
+function inner(...forbiddenTypes: readonly Command['type'][]): Codec<Uint8Array> {
   return codec(
     (out, bytes) => {
-      checkSize('request', bytes, REQUEST_BYTES_MAX - OUTER_BYTES_MAX);
+      checkSize('request', bytes, REQUEST_BYTES_MAX - WRAPPER_BYTES_MAX);
       out.bin(bytes);
     },
     (reader) => {
-      const bytes = readInner(reader, refused);
+      const bytes = readInner(reader, forbiddenTypes);
       decodeFor(reader.purpose === 'log' ? 'log' : 'request', bytes);
       return bytes;
     },
@@ -499,13 +515,13 @@ function inner(...refused: readonly Command['type'][]): Codec<Uint8Array> {
  * does.
  */
 function guardable(): Codec<GuardableCommand> {
-  const check = ({ name, level }: CommandType): void => {
-    if (level > GUARDS_LEVEL || !GUARDABLE_TYPES.some((each) => each === name))
+  const check = ({ name, clusterVersion }: CommandType): void => {
+    if (clusterVersion > GUARDS_VERSION || !GUARDABLE_TYPES.some((each) => each === name))
       throw new KvdError('KVD_BAD_REQUEST', `a ${name} command cannot be guarded`);
   };
   return codec(
     (out, command) => {
-      const number = numberOf(command);
+      const number = typeNumberOf(command);
       check(TYPES[number] as CommandType);
       writeCommand(out, number, command);
     },
@@ -523,9 +539,9 @@ function wrapped(): Codec<Uint8Array> {
 }
 
 /** Reads the bytes of a command inside another, and checks only its type. */
-export function readInner(reader: MsgpackReader, refused: readonly Command['type'][]): Uint8Array {
+export function readInner(reader: MsgpackReader, forbiddenTypes: readonly Command['type'][]): Uint8Array {
   const bytes = reader.readBin('command', REQUEST_BYTES_MAX);
   const { name } = readType(new MsgpackReader(bytes, 'request'));
-  if (refused.includes(name)) reader.refuse(`a ${name} command is never inside this one`);
+  if (forbiddenTypes.includes(name)) reader.refuse(`a ${name} command is never inside this one`);
   return bytes;
 }

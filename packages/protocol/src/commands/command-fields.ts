@@ -91,7 +91,7 @@ export function checkTtl(ttlMs: number): void {
 }
 
 /** Validates the initial remaining TTL of a new lease. `leftMs` 0 means the full `ttlMs`. */
-export function checkLeft(leftMs: number, ttlMs: number): void {
+export function checkRemainingTtl(leftMs: number, ttlMs: number): void {
   if (leftMs >= 0 && leftMs <= ttlMs && Number.isInteger(leftMs)) return;
   throw new KvdError('KVD_BAD_REQUEST', `of ${ttlMs} ms a lease cannot have ${leftMs} ms left`);
 }
@@ -127,7 +127,7 @@ export const keyCodec: Codec<Uint8Array> = codec((out, bytes) => {
 }, readKey);
 
 /** A byte string with a maximum length, which is enforced on encoding as well as decoding. */
-export function sized(what: string, bytesMax: number): Codec<Uint8Array> {
+export function boundedBytes(what: string, bytesMax: number): Codec<Uint8Array> {
   return codec(
     (out, bytes) => {
       checkSize(what, bytes, bytesMax);
@@ -137,4 +137,4 @@ export function sized(what: string, bytesMax: number): Codec<Uint8Array> {
   );
 }
 
-export const valueCodec: Codec<Uint8Array> = sized('value', VALUE_BYTES_MAX);
+export const valueCodec: Codec<Uint8Array> = boundedBytes('value', VALUE_BYTES_MAX);

@@ -29,10 +29,10 @@ export interface CommandPeek {
  */
 export function peekCommand(bytes: Uint8Array): CommandPeek {
   const reader = new MsgpackReader(bytes, 'request');
-  const { name, twice } = readType(reader);
+  const { name, deduplication } = readType(reader);
   if (name === 'asked') return peekCommand(readInnerOf(name, reader));
-  if (twice === 'inner') return { ...peekCommand(readInnerOf(name, reader)), type: name };
-  if (twice === 'session')
+  if (deduplication === 'inner') return { ...peekCommand(readInnerOf(name, reader)), type: name };
+  if (deduplication === 'session')
     return { type: name, session: reader.readUint('session'), sequence: reader.readUint('sequence') };
   const hasSession = name === 'keep-alive' || name === 'close-session';
   return { type: name, session: hasSession ? reader.readUint('session') : 0, sequence: 0 };
@@ -47,18 +47,18 @@ export function peekCommand(bytes: Uint8Array): CommandPeek {
 export function isRetrySafe(bytes: Uint8Array): boolean {
   const reader = new MsgpackReader(bytes, 'request');
   try {
-    const { name, twice } = readType(reader);
-    if (twice === 'inner') return isRetrySafe(readInnerOf(name, reader));
-    return twice === 'safe' || reader.readUint('session') > 0;
+    const { name, deduplication } = readType(reader);
+    if (deduplication === 'inner') return isRetrySafe(readInnerOf(name, reader));
+    return deduplication === 'safe' || reader.readUint('session') > 0;
   } catch {
     return false;
   }
 }
 
 /** The cluster version that a command requires (cluster-version.ts); 0 for bytes that are not a command. */
-export function levelOfCommand(bytes: Uint8Array): number {
+export function clusterVersionOfCommand(bytes: Uint8Array): number {
   const plain = plainTypeOf(bytes);
-  return plain === undefined ? deepestLevel(bytes) : plain.level;
+  return plain === undefined ? nestedClusterVersion(bytes) : plain.clusterVersion;
 }
 
 /**
@@ -67,17 +67,17 @@ export function levelOfCommand(bytes: Uint8Array): number {
  */
 function plainTypeOf(bytes: Uint8Array): CommandType | undefined {
   const type = typeOfNumber(bytes[1] ?? 0);
-  const isPlain = type !== undefined && type.name !== 'keyed' && type.twice !== 'inner';
+  const isPlain = type !== undefined && type.name !== 'keyed' && type.deduplication !== 'inner';
   return isPlain && bytes[0] === (FIXARRAY | (1 + type.fields.width)) ? type : undefined;
 }
 
 /** The highest cluster version that the command or any nested command requires; 0 for bytes that are not a command. */
-function deepestLevel(bytes: Uint8Array): number {
+function nestedClusterVersion(bytes: Uint8Array): number {
   const reader = new MsgpackReader(bytes, 'request');
   try {
-    const { name, twice, level } = readType(reader);
-    if (twice !== 'inner' && name !== 'keyed') return level;
-    return Math.max(level, deepestLevel(readInnerOf(name, reader)));
+    const { name, deduplication, clusterVersion } = readType(reader);
+    if (deduplication !== 'inner' && name !== 'keyed') return clusterVersion;
+    return Math.max(clusterVersion, nestedClusterVersion(readInnerOf(name, reader)));
   } catch {
     return 0;
   }

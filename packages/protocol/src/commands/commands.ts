@@ -8,11 +8,11 @@ import type { TxnOperation, TxnOperationResult } from '../operations/operations.
 import type { QuotaUpdate } from '../auth/quotas.js';
 import type { TokenId } from '../auth/tokens.js';
 import type {
-  ExtendedRights,
+  ExtendedPermissions,
   Password,
   RangeGrant,
-  RightsUpdate,
-  TokenRights,
+  PermissionsUpdate,
+  TokenPermissions,
 } from '../auth/token-records.js';
 import type { GUARDABLE_TYPES } from './command-fields.js';
 import type { LeaseId, Origin, Revision, SessionId } from './base-types.js';
@@ -190,8 +190,8 @@ type UnguardedCommand =
       readonly origin: Origin;
       readonly name: string;
       readonly token: TokenId;
-      readonly rights: TokenRights;
-      readonly more?: ExtendedRights;
+      readonly rights: TokenPermissions;
+      readonly more?: ExtendedPermissions;
       readonly password?: Password | null;
       readonly quota?: QuotaUpdate;
     }
@@ -207,9 +207,9 @@ type UnguardedCommand =
       readonly type: 'token-update';
       readonly origin: Origin;
       readonly name: string;
-      readonly rights: RightsUpdate;
+      readonly rights: PermissionsUpdate;
       /** Absent: none. */
-      readonly more?: ExtendedRights;
+      readonly more?: ExtendedPermissions;
       /** Absent: unchanged. */
       readonly quota?: QuotaUpdate;
     }
@@ -218,7 +218,7 @@ type UnguardedCommand =
       readonly type: 'token-limit';
       readonly origin: Origin;
       readonly name: string;
-      readonly limits: Pick<RightsUpdate, 'endsMs' | 'rate'>;
+      readonly limits: Pick<PermissionsUpdate, 'endsMs' | 'rate'>;
       readonly quota: QuotaUpdate;
     }
   /** Changes the token's password. Logins made with the old one become invalid. */
@@ -298,7 +298,7 @@ export type CommandResult =
   | { readonly type: 'error'; readonly code: ErrorCode; readonly message: string };
 
 /** The commands that change authentication or permissions. */
-export type RightsCommand = Extract<
+export type AuthCommand = Extract<
   Command,
   {
     readonly type:
@@ -320,8 +320,8 @@ export type RightsCommand = Extract<
 >;
 
 /** A permission change, as replicas report it in the event rights-changed. */
-export interface RightsChange {
-  readonly what: RightsCommand['type'];
+export interface AuthChange {
+  readonly what: AuthCommand['type'];
   /** The token that changed; empty: none. */
   readonly name: string;
   /** The role that was changed, granted or revoked; empty for none. */

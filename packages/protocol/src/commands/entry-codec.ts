@@ -12,15 +12,15 @@ const OVERHEAD_BYTES = 64;
  */
 export const entryCodec: Codec<Entry> = codec(
   (out, { key, value, createRevision, modRevision, version, lease, leaseId }) => {
-    const isWide = leaseId !== undefined && !out.isForClients;
-    out.array(isWide ? 7 : 6);
+    const hasLeaseId = leaseId !== undefined && !out.isForClients;
+    out.array(hasLeaseId ? 7 : 6);
     out.bin(key);
     out.bin(value);
     out.uint(createRevision);
     out.uint(modRevision);
     out.uint(version);
     out.uint(lease);
-    if (isWide) leaseIdCodec.write(out, leaseId);
+    if (hasLeaseId) leaseIdCodec.write(out, leaseId);
   },
   (reader) => {
     const length = reader.readArrayHeader(7, 'entry');

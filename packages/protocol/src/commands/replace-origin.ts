@@ -19,7 +19,7 @@ const writer = new MsgpackWriter();
  */
 export function withOrigin(command: Uint8Array, origin: Origin): Uint8Array {
   const reader = new MsgpackReader(command, 'request');
-  if (readType(reader).twice !== 'session')
+  if (readType(reader).deduplication !== 'session')
     throw new Error('cannot set the origin: this type of command has none');
   const headBytes = reader.offset;
   readOrigin(reader);

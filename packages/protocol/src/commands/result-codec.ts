@@ -108,17 +108,17 @@ export function resultBytesHint(result: CommandResult): number {
     return resultBytesHint(result.outcome.result);
   if (result.type !== 'txn') return 0;
   let bytes = 0;
-  for (const part of result.results) bytes += partBytesHint(part);
+  for (const part of result.results) bytes += operationResultBytesHint(part);
   return bytes;
 }
 
 /** About how many bytes the result of one operation takes. */
-export function partBytesHint(part: TxnOperationResult): number {
+export function operationResultBytesHint(part: TxnOperationResult): number {
   return PART_BYTES + resultPayloadBytes(part);
 }
 
 /** The revision that a command created; 0 if it changed nothing, or if its result does not report one. */
-export function revisionMade(result: CommandResult): Revision {
+export function createdRevisionOf(result: CommandResult): Revision {
   if (result.type === 'put') return result.revision;
   if (result.type === 'deleted') return result.deleted > 0 ? result.revision : 0;
   return result.type === 'txn' && result.results.some(hasChanged) ? result.revision : 0;

@@ -20,10 +20,10 @@ import { type Codec, codec, fields, list, word } from '../msgpack/codec.js';
 import type { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import type { MsgpackWriter } from '../msgpack/msgpack-writer.js';
 import { checkDisjoint, rangesWritten } from '../operations/disjoint.js';
-import { levelOfOperation, operationCodec, type TxnOperation } from '../operations/operations.js';
+import { clusterVersionOfOperation, operationCodec, type TxnOperation } from '../operations/operations.js';
 import { checkKey, checkSize, checkValue, readKey, valueCodec } from './command-fields.js';
 import type { Compare, Comparison, RangeCompare, TxnCommand } from './commands.js';
-import { MANY_RANGES_LEVEL, RANGES_LEVEL } from '../cluster-version.js';
+import { MANY_RANGES_VERSION, RANGES_VERSION } from '../cluster-version.js';
 
 /** Bytes of a condition or operation, besides its keys and values. */
 const PART_BYTES = 48;
@@ -94,14 +94,14 @@ const MANY_RANGES: RangeLimits = { deletions: TXN_RANGES_MAX, compares: TXN_RANG
 /**
  * The limits of a cluster version never change, because members running an older release reject anything beyond them.
  */
-function limitsOf(level: number): RangeLimits {
-  return level >= MANY_RANGES_LEVEL ? MANY_RANGES : FEW_RANGES;
+function limitsOf(clusterVersion: number): RangeLimits {
+  return clusterVersion >= MANY_RANGES_VERSION ? MANY_RANGES : FEW_RANGES;
 }
 
 /** The fields of a transaction command, without its origin, for this cluster version. */
-export function txnFields(level: number): Codec<TxnParts> {
-  const limits = limitsOf(level);
-  const operations = list('operations', TXN_OPERATIONS_MAX, operationCodec(level));
+export function txnFields(clusterVersion: number): Codec<TxnParts> {
+  const limits = limitsOf(clusterVersion);
+  const operations = list('operations', TXN_OPERATIONS_MAX, operationCodec(clusterVersion));
   const branch: Codec<readonly TxnOperation[]> = codec(
     (out, each) => operations.write(out, each),
     (reader) => {
@@ -117,7 +117,7 @@ export function txnFields(level: number): Codec<TxnParts> {
   );
   return fields<TxnParts>({
     compares: list('compares', TXN_COMPARES_MAX, compare),
-    ...(level >= RANGES_LEVEL && { ranges }),
+    ...(clusterVersion >= RANGES_VERSION && { ranges }),
     success: branch,
     failure: branch,
   });
@@ -137,11 +137,14 @@ export function txnBytesHint({ compares, ranges = [], success, failure }: TxnPar
 }
 
 /**
- * `level` is the cluster version of the command.
+ * `clusterVersion` is the cluster version of the command.
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
-export function checkTxn({ compares, ranges = [], success, failure }: TxnParts, level: number): void {
-  const limits = limitsOf(level);
+export function checkTxn(
+  { compares, ranges = [], success, failure }: TxnParts,
+  clusterVersion: number,
+): void {
+  const limits = limitsOf(clusterVersion);
   checkCount('compares of ranges', ranges.length, limits.compares);
   for (const compare of ranges) {
     checkSize('from', compare.from, KEY_BYTES_MAX);
@@ -162,15 +165,16 @@ export function checkTxn({ compares, ranges = [], success, failure }: TxnParts, 
 }
 
 /** The lowest cluster version whose command format can encode the transaction. */
-export function levelOfTxn({ ranges = [], success, failure }: TxnParts): number {
-  let level = ranges.length === 0 ? 0 : RANGES_LEVEL;
-  if (ranges.length > FEW_RANGES.compares) level = MANY_RANGES_LEVEL;
+export function clusterVersionOfTxn({ ranges = [], success, failure }: TxnParts): number {
+  let clusterVersion = ranges.length === 0 ? 0 : RANGES_VERSION;
+  if (ranges.length > FEW_RANGES.compares) clusterVersion = MANY_RANGES_VERSION;
   for (const branch of [success, failure]) {
-    for (const operation of branch) level = Math.max(level, levelOfOperation(operation));
+    for (const operation of branch)
+      clusterVersion = Math.max(clusterVersion, clusterVersionOfOperation(operation));
     const isMany = branch.length > FEW_RANGES.deletions && rangesWritten(branch) > FEW_RANGES.deletions;
-    if (isMany) level = Math.max(level, MANY_RANGES_LEVEL);
+    if (isMany) clusterVersion = Math.max(clusterVersion, MANY_RANGES_VERSION);
   }
-  return level;
+  return clusterVersion;
 }
 
 function writeCompare(out: MsgpackWriter, each: Compare): void {

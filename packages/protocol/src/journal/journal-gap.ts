@@ -12,7 +12,7 @@ export const JOURNAL_END = ':';
  *
  * @throws KvdError KVD_COMPACTED: entries were deleted before they could be read
  */
-export async function readJournalOn(
+export async function readJournalAcrossGap(
   read: (from: number) => Promise<JournalPage>,
   from: number,
   firstNewIndex: number | null,

@@ -5,7 +5,7 @@
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
  * on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
-import { JOBS_LEVEL } from '../cluster-version.js';
+import { JOBS_VERSION } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
 import { JOURNAL_NAME_BYTES_MAX } from '../limits.js';
 import { type Codec, codec } from '../msgpack/codec.js';
@@ -82,14 +82,14 @@ const QUEUE_POSITION = /^(kvd\/queue\/([^/]+)\/)(?:ready\/|later\/\d{16}-)([+:]\
  */
 export function numberInKey(
   key: string,
-  level: number,
+  clusterVersion: number,
 ): { readonly prefix: string; readonly number: number } | null {
   const [, order = '', journal, object, entry] = ENTRY.exec(key) ?? [];
   if (entry !== undefined)
     return isName('journal', journal ?? object ?? '') ? { prefix: order, number: Number(entry) } : null;
-  const [, prefix = '', queue = '', priority, place] = QUEUE_POSITION.exec(key) ?? [];
-  const isKnown = place !== undefined && (priority === undefined || level >= JOBS_LEVEL);
-  return isKnown && isName('queue', queue) ? { prefix, number: Number(place) } : null;
+  const [, prefix = '', queue = '', priority, sequence] = QUEUE_POSITION.exec(key) ?? [];
+  const isKnown = sequence !== undefined && (priority === undefined || clusterVersion >= JOBS_VERSION);
+  return isKnown && isName('queue', queue) ? { prefix, number: Number(sequence) } : null;
 }
 
 /** Whether this is a valid journal or queue name. Keys written by hand may contain any name. */
@@ -108,18 +108,19 @@ export function checkJournalName(name: string): void {
 }
 
 /** The name that was validated last. The next entry is usually for the same journal. */
-let checked = '';
+let lastValidName = '';
 
 /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
 export function checkName(what: 'journal' | 'queue', name: string): void {
-  if (what === 'journal' && name !== '' && name === checked) return;
-  const bad = (why: string): KvdError => new KvdError('KVD_BAD_REQUEST', `the name of a ${what} ${why}`);
+  if (what === 'journal' && name !== '' && name === lastValidName) return;
+  const bad = (reason: string): KvdError =>
+    new KvdError('KVD_BAD_REQUEST', `the name of a ${what} ${reason}`);
   if (typeof name !== 'string' || name === '') throw bad('is text with at least one character');
   // With a slash, the keys of one journal could fall among those of another.
-  const own = what === 'journal' && name.startsWith(OBJECT) ? name.slice(OBJECT.length) : name;
-  if (own === '' || /[/\p{Cc}]/u.test(own) || !name.isWellFormed())
+  const baseName = what === 'journal' && name.startsWith(OBJECT) ? name.slice(OBJECT.length) : name;
+  if (baseName === '' || /[/\p{Cc}]/u.test(baseName) || !name.isWellFormed())
     throw bad('has no slash and no control characters');
   if (Buffer.byteLength(name) > JOURNAL_NAME_BYTES_MAX)
     throw new KvdError('KVD_TOO_LARGE', `the name of a ${what} has at most ${JOURNAL_NAME_BYTES_MAX} bytes`);
-  if (what === 'journal') checked = name;
+  if (what === 'journal') lastValidName = name;
 }

@@ -2,7 +2,7 @@
 import { isUtf8 } from 'node:buffer';
 import { decodeCommand } from '../commands/command-codec.js';
 import type { Command, TxnCommand } from '../commands/commands.js';
-import { needsOfOperation } from '../operations/operations.js';
+import { requiredPermissionsOfOperation } from '../operations/operations.js';
 import type { Request } from '../requests/requests.js';
 import type { JsonFields } from './entry-json.js';
 import { operationId } from '../commands/operation-id.js';
@@ -76,7 +76,7 @@ function summaryOf(command: Command): JsonFields {
 function txnKeys({ success, failure }: TxnCommand): JsonFields {
   const keys = new Map<string, JsonFields>();
   for (const operation of [...success, ...failure]) {
-    for (const need of needsOfOperation(operation)) {
+    for (const need of requiredPermissionsOfOperation(operation)) {
       if (!('access' in need) || need.access === 'read' || need.type === 'range') continue;
       const field = keyField('key', need.type === 'key' ? need.key : need.prefix);
       keys.set(JSON.stringify(field), field);

@@ -22,7 +22,7 @@ function validJson(bytes: Uint8Array): string | undefined {
 }
 
 /** The data of a job as it was sent. */
-export function dataIn(record: Uint8Array): JsonText {
+export function jobDataOf(record: Uint8Array): JsonText {
   return new JsonText(membersOf(record).get('data') ?? 'null');
 }
 
@@ -49,7 +49,7 @@ export function isIsolated(job: Attempt): boolean {
  * Returns the job as one line of JSON.
  * @param more additional fields
  */
-export function jobJson(job: StoredJob, more: object = {}): string {
+export function jobJson(job: StoredJob, extraFields: object = {}): string {
   const { id, state, attempt, startMs, endMs } = job;
   const record = membersOf(job.record);
   // A job whose last worker is gone is dispatched once more, only to be marked as failed.
@@ -67,7 +67,7 @@ export function jobJson(job: StoredJob, more: object = {}): string {
     startMs: startMs === 0 ? undefined : String(startMs),
     endMs: endMs === 0 ? undefined : String(endMs),
   };
-  const others = Object.entries(more).map(([name, value]): [string, string | undefined] => {
+  const others = Object.entries(extraFields).map(([name, value]): [string, string | undefined] => {
     if (value === undefined) return [name, undefined];
     return [name, value instanceof JsonText ? value.text : writeJson(value, name)];
   });

@@ -5,12 +5,12 @@
 import { KvdError } from '../errors.js';
 
 /** @throws KvdError KVD_BAD_REQUEST, always */
-export function refuseAt(path: string, message: string): never {
+export function rejectField(path: string, message: string): never {
   throw new KvdError('KVD_BAD_REQUEST', `${path}: ${message}`);
 }
 
 export function readArray<T>(json: unknown, path: string, read: (item: unknown, path: string) => T): T[] {
-  if (!Array.isArray(json)) return refuseAt(path, 'must be an array');
+  if (!Array.isArray(json)) return rejectField(path, 'must be an array');
   return json.map((item, index) => read(item, `${path}[${index}]`));
 }
 
@@ -30,7 +30,7 @@ export function parseBase64(text: string): Uint8Array | null {
 
 export class JsonObject {
   private readonly fields: Readonly<Record<string, unknown>>;
-  private readonly left: Set<string>;
+  private readonly unconsumed: Set<string>;
 
   /** @param prefix What the paths of its fields begin with */
   constructor(
@@ -38,12 +38,13 @@ export class JsonObject {
     readonly path: string,
     private readonly prefix = `${path}.`,
   ) {
-    if (typeof json !== 'object' || json === null || Array.isArray(json)) refuseAt(path, 'must be an object');
+    if (typeof json !== 'object' || json === null || Array.isArray(json))
+      rejectField(path, 'must be an object');
     this.fields = json as Readonly<Record<string, unknown>>;
-    this.left = new Set(Object.keys(this.fields));
+    this.unconsumed = new Set(Object.keys(this.fields));
   }
 
-  at(name: string): string {
+  pathOf(name: string): string {
     return `${this.prefix}${name}`;
   }
 
@@ -63,41 +64,42 @@ export class JsonObject {
 
   /** Returns the value as peek() does, and marks the field as consumed for end(). */
   take(name: string): unknown {
-    this.left.delete(name);
+    this.unconsumed.delete(name);
     return this.peek(name);
   }
 
   /** The bytes of the field `name`, which is text, or `nameBase64`. */
   bytes(name: string): Uint8Array {
     const encoded = `${name}Base64`;
-    if (this.has(name) && this.has(encoded)) refuseAt(this.at(name), `cannot be combined with ${encoded}`);
+    if (this.has(name) && this.has(encoded))
+      rejectField(this.pathOf(name), `cannot be combined with ${encoded}`);
     if (this.has(encoded)) {
       const text = this.take(encoded);
       const bytes = typeof text === 'string' ? parseBase64(text) : null;
-      return bytes ?? refuseAt(this.at(encoded), 'must be base64');
+      return bytes ?? rejectField(this.pathOf(encoded), 'must be base64');
     }
-    if (!this.has(name)) refuseAt(this.at(name), `is missing (${name}, or ${encoded} for bytes)`);
+    if (!this.has(name)) rejectField(this.pathOf(name), `is missing (${name}, or ${encoded} for bytes)`);
     const text = this.take(name);
-    if (typeof text !== 'string') return refuseAt(this.at(name), 'must be a string');
+    if (typeof text !== 'string') return rejectField(this.pathOf(name), 'must be a string');
     // A lone surrogate has no UTF-8 encoding, and would become another character.
     if (!text.isWellFormed())
-      refuseAt(this.at(name), `is not valid Unicode; use ${encoded} for arbitrary bytes`);
+      rejectField(this.pathOf(name), `is not valid Unicode; use ${encoded} for arbitrary bytes`);
     return Buffer.from(text, 'utf8');
   }
 
   /** Reads a non-negative integer. */
-  wholeNumber(name: string): number {
+  nonNegativeInteger(name: string): number {
     const value = this.take(name);
     if (Number.isSafeInteger(value) && (value as number) >= 0) return value as number;
-    return refuseAt(this.at(name), this.has(name) ? 'must be a non-negative integer' : 'is missing');
+    return rejectField(this.pathOf(name), this.has(name) ? 'must be a non-negative integer' : 'is missing');
   }
 
   /** Runs a check of a field's value, and adds the field's name to the error. */
-  checked(name: string, check: () => void): void {
+  validate(name: string, check: () => void): void {
     try {
       check();
     } catch (error) {
-      if (error instanceof KvdError) throw new KvdError(error.code, `${this.at(name)}: ${error.message}`);
+      if (error instanceof KvdError) throw new KvdError(error.code, `${this.pathOf(name)}: ${error.message}`);
       throw error;
     }
   }
@@ -107,8 +109,8 @@ export class JsonObject {
    * @param known The names of all valid fields, for the message
    */
   end(known: string): void {
-    const [unknown] = this.left;
+    const [unknown] = this.unconsumed;
     if (unknown !== undefined)
-      refuseAt(this.at(unknown.slice(0, 64)), `unknown field; expected one of: ${known}`);
+      rejectField(this.pathOf(unknown.slice(0, 64)), `unknown field; expected one of: ${known}`);
   }
 }

@@ -47,7 +47,7 @@ export function parseJson(text: string): unknown {
   }
 }
 
-const BLANK = /[ \t\r\n]*/y;
+const WHITESPACE = /[ \t\r\n]*/y;
 const PLAIN = /(?:-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null)(?![\w.+-])/y;
 /** Text up to its end, an escape, or a character that is not allowed. */
 const CHARACTERS = /[ !#-[\]-\uffff]*/y;
@@ -56,46 +56,47 @@ const WORD = /[^\s,:{}[\]"]{1,20}/y;
 
 /** Reads a sequence of values from a text: JSON Lines, or pretty-printed values that span many lines. */
 export class JsonReader {
-  private at = 0;
+  private offset = 0;
   private depth = 0;
 
   constructor(private readonly text: string) {}
 
   /** The next value; null at the end of the text. @throws JsonError */
   next(): JsonNode | null {
-    this.skip(BLANK);
-    return this.at === this.text.length ? null : this.value();
+    this.skip(WHITESPACE);
+    return this.offset === this.text.length ? null : this.value();
   }
 
   /** The line of an offset, from 1. Fast when offsets ascend. */
   lineAt(offset: number): number {
-    if (offset < this.lineKnownAt) [this.lineKnownAt, this.lineKnown, this.lineEnd] = [0, 1, undefined];
-    this.lineEnd ??= this.text.indexOf('\n');
-    while (this.lineEnd >= 0 && this.lineEnd < offset) {
-      this.lineKnown++;
-      this.lineKnownAt = this.lineEnd + 1;
-      this.lineEnd = this.text.indexOf('\n', this.lineKnownAt);
+    if (offset < this.cachedLineStart)
+      [this.cachedLineStart, this.cachedLine, this.cachedLineEnd] = [0, 1, undefined];
+    this.cachedLineEnd ??= this.text.indexOf('\n');
+    while (this.cachedLineEnd >= 0 && this.cachedLineEnd < offset) {
+      this.cachedLine++;
+      this.cachedLineStart = this.cachedLineEnd + 1;
+      this.cachedLineEnd = this.text.indexOf('\n', this.cachedLineStart);
     }
-    return this.lineKnown;
+    return this.cachedLine;
   }
 
-  private lineKnown = 1;
-  private lineKnownAt = 0;
+  private cachedLine = 1;
+  private cachedLineStart = 0;
   /** Where that line ends, or -1. Searching again for every value of a long line would take quadratic time. */
-  private lineEnd: number | undefined;
+  private cachedLineEnd: number | undefined;
 
   errorAt(offset: number, why: string): JsonError {
     const line = this.lineAt(offset);
-    return new JsonError(line, offset - this.lineKnownAt + 1, why);
+    return new JsonError(line, offset - this.cachedLineStart + 1, why);
   }
 
   private value(): JsonNode {
-    this.skip(BLANK);
-    const start = this.at;
+    this.skip(WHITESPACE);
+    const start = this.offset;
     const c = this.text[start];
     if (c === '"') {
       const text = this.string();
-      return { type: 'string', text, start, end: this.at };
+      return { type: 'string', text, start, end: this.offset };
     }
     if (c === '{' || c === '[') {
       if (++this.depth > JSON_DEPTH_MAX)
@@ -105,93 +106,97 @@ export class JsonReader {
       return node;
     }
     if (this.skip(PLAIN) === 0) throw this.unexpected('a value');
-    return { type: 'plain', start, end: this.at };
+    return { type: 'plain', start, end: this.offset };
   }
 
   private object(start: number): JsonNode {
     const members: JsonMember[] = [];
     this.list('}', () => {
-      const nameAt = this.at;
+      const nameAt = this.offset;
       if (this.text[nameAt] !== '"') throw this.unexpected('a name in quotes');
       const name = this.string();
-      this.skip(BLANK);
-      if (this.text[this.at] !== ':') throw this.unexpected('a colon');
-      this.at++;
+      this.skip(WHITESPACE);
+      if (this.text[this.offset] !== ':') throw this.unexpected('a colon');
+      this.offset++;
       members.push({ name, start: nameAt, value: this.value() });
     });
-    return { type: 'object', members, start, end: this.at };
+    return { type: 'object', members, start, end: this.offset };
   }
 
   private array(start: number): JsonNode {
     const items: JsonNode[] = [];
     this.list(']', () => items.push(this.value()));
-    return { type: 'array', items, start, end: this.at };
+    return { type: 'array', items, start, end: this.offset };
   }
 
   /** Reads items with commas between them, up to the closing bracket. */
   private list(close: string, readItem: () => void): void {
-    this.at++;
-    this.skip(BLANK);
-    if (this.text[this.at] === close) {
-      this.at++;
+    this.offset++;
+    this.skip(WHITESPACE);
+    if (this.text[this.offset] === close) {
+      this.offset++;
       return;
     }
     for (;;) {
-      this.skip(BLANK);
+      this.skip(WHITESPACE);
       readItem();
-      this.skip(BLANK);
-      const comma = this.at;
-      const c = this.text[this.at];
+      this.skip(WHITESPACE);
+      const comma = this.offset;
+      const c = this.text[this.offset];
       if (c !== ',' && c !== close) throw this.unexpected(`a comma or ${close}`);
-      this.at++;
+      this.offset++;
       if (c === close) return;
-      this.skip(BLANK);
-      if (this.text[this.at] === close) throw this.errorAt(comma, `trailing comma before ${close}`);
+      this.skip(WHITESPACE);
+      if (this.text[this.offset] === close) throw this.errorAt(comma, `trailing comma before ${close}`);
     }
   }
 
   private string(): string {
-    const start = this.at++;
+    const start = this.offset++;
     for (;;) {
       this.skip(CHARACTERS);
-      const c = this.text[this.at];
+      const c = this.text[this.offset];
       if (c === '"') break;
       if (c === undefined) throw this.errorAt(start, 'unterminated string');
       if (c === '\n')
         throw this.errorAt(start, 'unterminated string; write a line break inside a string as \\n');
-      if (c !== '\\') throw this.errorAt(this.at, `control character ${nameOf(c)} in a string`);
+      if (c !== '\\')
+        throw this.errorAt(this.offset, `control character ${describeCharacter(c)} in a string`);
       if (this.skip(ESCAPE) === 0)
         throw this.errorAt(
-          this.at,
-          `invalid escape ${this.text.slice(this.at, this.at + 2)}; write a backslash as \\\\`,
+          this.offset,
+          `invalid escape ${this.text.slice(this.offset, this.offset + 2)}; write a backslash as \\\\`,
         );
     }
-    this.at++;
-    return JSON.parse(this.text.slice(start, this.at)) as string;
+    this.offset++;
+    return JSON.parse(this.text.slice(start, this.offset)) as string;
   }
 
   /** Returns how many characters were skipped. */
   private skip(pattern: RegExp): number {
-    pattern.lastIndex = this.at;
+    pattern.lastIndex = this.offset;
     if (!pattern.test(this.text)) return 0;
-    const count = pattern.lastIndex - this.at;
-    this.at = pattern.lastIndex;
+    const count = pattern.lastIndex - this.offset;
+    this.offset = pattern.lastIndex;
     return count;
   }
 
-  private unexpected(wanted: string): JsonError {
-    const { at } = this;
-    const c = String.fromCodePoint(this.text.codePointAt(at) ?? 0);
-    if (at >= this.text.length) return this.errorAt(at, `expected ${wanted}, found the end of the input`);
-    if (TYPOGRAPHIC_QUOTE.test(c)) return this.errorAt(at, `${c} is a typographic quote; JSON requires "`);
-    if (UNUSUAL_SPACE.test(c)) return this.errorAt(at, `expected ${wanted}, found ${describeSpace(c)}`);
-    if (/^(```|~~~)/.test(this.text.slice(at, at + 3))) return this.errorAt(at, CODE_FENCE_PROBLEM);
-    if (c === "'") return this.errorAt(at, 'JSON requires double quotes, not single quotes');
-    if (c === '#' || /^\/[/*]/.test(this.text.slice(at, at + 2)))
-      return this.errorAt(at, 'JSON does not allow comments');
+  private unexpected(expected: string): JsonError {
+    const { offset } = this;
+    const c = String.fromCodePoint(this.text.codePointAt(offset) ?? 0);
+    if (offset >= this.text.length)
+      return this.errorAt(offset, `expected ${expected}, found the end of the input`);
+    if (TYPOGRAPHIC_QUOTE.test(c))
+      return this.errorAt(offset, `${c} is a typographic quote; JSON requires "`);
+    if (UNUSUAL_SPACE.test(c)) return this.errorAt(offset, `expected ${expected}, found ${describeSpace(c)}`);
+    if (/^(```|~~~)/.test(this.text.slice(offset, offset + 3)))
+      return this.errorAt(offset, CODE_FENCE_PROBLEM);
+    if (c === "'") return this.errorAt(offset, 'JSON requires double quotes, not single quotes');
+    if (c === '#' || /^\/[/*]/.test(this.text.slice(offset, offset + 2)))
+      return this.errorAt(offset, 'JSON does not allow comments');
     const length = this.skip(WORD);
-    const found = length > 1 ? `'${this.text.slice(at, at + length)}'` : nameOf(c);
-    return this.errorAt(at, `expected ${wanted}, found ${found}`);
+    const found = length > 1 ? `'${this.text.slice(offset, offset + length)}'` : describeCharacter(c);
+    return this.errorAt(offset, `expected ${expected}, found ${found}`);
   }
 }
 
@@ -199,7 +204,7 @@ export class JsonReader {
 export const TYPOGRAPHIC_QUOTE = /[\u2018-\u201f\u00ab\u00bb\u2039\u203a\u2032\u2033]/;
 
 /** A character, or its code if it may be invisible. */
-function nameOf(c: string): string {
+function describeCharacter(c: string): string {
   return /^[\x21-\x7e\p{L}]$/u.test(c)
     ? `'${c}'`
     : `U+${(c.codePointAt(0) ?? 0).toString(16).toUpperCase().padStart(4, '0')}`;

@@ -38,18 +38,18 @@ export function writeJson(value: unknown, path: string): string {
   return write(value, path, '', []);
 }
 
-function write(given: unknown, path: string, name: string, ancestors: readonly unknown[]): string {
-  if (given instanceof JsonText) {
+function write(input: unknown, path: string, name: string, ancestors: readonly unknown[]): string {
+  if (input instanceof JsonText) {
     const levelsLeft = JSON_DEPTH_MAX - ancestors.length;
-    if (given.text.length > 2 * levelsLeft && (jsonDepth(given.text) ?? 0) > levelsLeft) throw tooDeep(path);
-    return given.text;
+    if (input.text.length > 2 * levelsLeft && (jsonDepth(input.text) ?? 0) > levelsLeft) throw tooDeep(path);
+    return input.text;
   }
-  const { toJSON } = (given ?? {}) as { readonly toJSON?: unknown };
-  const value: unknown = typeof toJSON === 'function' ? toJSON.call(given, name) : given;
+  const { toJSON } = (input ?? {}) as { readonly toJSON?: unknown };
+  const value: unknown = typeof toJSON === 'function' ? toJSON.call(input, name) : input;
   const refuse = (what: string): never => {
     throw new KvdError('KVD_BAD_REQUEST', `${path} is not JSON: ${what}`);
   };
-  if (isDate(given) && value === null) refuse('an invalid date');
+  if (isDate(input) && value === null) refuse('an invalid date');
   if (value === null || typeof value === 'string' || typeof value === 'boolean') return JSON.stringify(value);
   if (typeof value === 'number') {
     if (!Number.isFinite(value)) refuse(`${value}`);
@@ -90,9 +90,9 @@ export function parseJsonKeeping(name: string, text: string): unknown {
   // A name may be written with escapes.
   if (!text.includes(`"${name}"`) && !text.includes('\\u')) return json;
   const valueOf = (node: JsonNode): unknown => {
-    const own = text.slice(node.start, node.end);
+    const source = text.slice(node.start, node.end);
     if (node.type === 'array') return node.items.map(valueOf);
-    if (node.type !== 'object') return JSON.parse(own);
+    if (node.type !== 'object') return JSON.parse(source);
     return Object.fromEntries(
       node.members.map((member) => [
         member.name,

@@ -12,7 +12,7 @@
  *
  * Missing, unknown or mistyped fields are rejected with KVD_BAD_REQUEST. The response is a MembersReport as JSON.
  */
-import { JsonObject, refuseAt } from './json-object.js';
+import { JsonObject, rejectField } from './json-object.js';
 import { MEMBERS_MAX, REPLICA_ID_MAX } from '../limits.js';
 import type { MemberChange, MembersQuery, MembersReport } from '../membership/members.js';
 
@@ -44,7 +44,7 @@ export function membersQueryJson({ change, plan, force }: MembersQuery): unknown
 export function parseMembersReport(text: string): MembersReport {
   const report = parseJson(text);
   if (typeof report !== 'object' || report === null || !Array.isArray(Reflect.get(report, 'members')))
-    return refuseAt('members report', 'must be an object with a members array');
+    return rejectField('members report', 'must be an object with a members array');
   return report as MembersReport;
 }
 
@@ -52,7 +52,7 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch {
-    return refuseAt('request', 'is not valid JSON');
+    return rejectField('request', 'is not valid JSON');
   }
 }
 
@@ -87,25 +87,25 @@ function readChange(json: unknown): MemberChange {
       return { type, replicaId };
     }
     case 'accept-quorum': {
-      const size = change.wholeNumber('size');
-      if (size > MEMBERS_MAX) refuseAt(change.at('size'), `must be at most ${MEMBERS_MAX}`);
+      const size = change.nonNegativeInteger('size');
+      if (size > MEMBERS_MAX) rejectField(change.pathOf('size'), `must be at most ${MEMBERS_MAX}`);
       change.end('type, size');
       return { type, size };
     }
     default:
-      return refuseAt(change.at('type'), `must be one of ${CHANGES}`);
+      return rejectField(change.pathOf('type'), `must be one of ${CHANGES}`);
   }
 }
 
 function readId(object: JsonObject, name = 'id', lowest = 1): number {
-  const id = object.wholeNumber(name);
+  const id = object.nonNegativeInteger(name);
   if (id < lowest || id > REPLICA_ID_MAX)
-    refuseAt(object.at(name), `must be a replica id from ${lowest} to ${REPLICA_ID_MAX}`);
+    rejectField(object.pathOf(name), `must be a replica id from ${lowest} to ${REPLICA_ID_MAX}`);
   return id;
 }
 
 function readFlag(object: JsonObject, name: string, byDefault: boolean): boolean {
   if (!object.has(name)) return byDefault;
   const value = object.take(name);
-  return typeof value === 'boolean' ? value : refuseAt(object.at(name), 'must be true or false');
+  return typeof value === 'boolean' ? value : rejectField(object.pathOf(name), 'must be true or false');
 }

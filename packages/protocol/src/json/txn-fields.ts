@@ -6,7 +6,7 @@ import { KvdError } from '../errors.js';
 import { KEY_BYTES_MAX } from '../limits.js';
 import { prefixEnd } from '../prefix.js';
 import { parseLease } from './entry-json.js';
-import { type JsonObject, refuseAt } from './json-object.js';
+import { type JsonObject, rejectField } from './json-object.js';
 
 interface Range {
   readonly from: Uint8Array;
@@ -19,24 +19,25 @@ export function readPrefix(fields: JsonObject): Range {
   const from = fields.bytes('prefix');
   // A variable that is empty by mistake must not delete everything.
   if (from.length === 0)
-    refuseAt(fields.at('prefix'), 'must not be empty; use the range {"from":""} for all keys');
-  if (from.length > KEY_BYTES_MAX) tooLong(fields.at('prefix'), from);
+    rejectField(fields.pathOf('prefix'), 'must not be empty; use the range {"from":""} for all keys');
+  if (from.length > KEY_BYTES_MAX) tooLong(fields.pathOf('prefix'), from);
   return { from, to: prefixEnd(from) };
 }
 
 export function readRange(fields: JsonObject): Range {
   const bounds = ['from', 'to'].filter((bound) => fields.hasBytes(bound));
-  if (bounds.length === 0) refuseAt(fields.path, 'requires from, to or both; use {"from":""} for all keys');
+  if (bounds.length === 0)
+    rejectField(fields.path, 'requires from, to or both; use {"from":""} for all keys');
   const [from = NOTHING, to = NOTHING] = ['from', 'to'].map((bound) => readBound(fields, bound));
   if (bounds.includes('to') && to.length === 0)
-    refuseAt(fields.at('to'), 'must not be empty; omit it for no upper bound');
+    rejectField(fields.pathOf('to'), 'must not be empty; omit it for no upper bound');
   return { from, to };
 }
 
 function readBound(fields: JsonObject, name: string): Uint8Array {
   if (!fields.hasBytes(name)) return NOTHING;
   const bound = fields.bytes(name);
-  if (bound.length > KEY_BYTES_MAX) tooLong(fields.at(name), bound);
+  if (bound.length > KEY_BYTES_MAX) tooLong(fields.pathOf(name), bound);
   return bound;
 }
 
@@ -46,27 +47,29 @@ function tooLong(path: string, bytes: Uint8Array): never {
 
 export function readKey(fields: JsonObject): Uint8Array {
   const key = fields.bytes('key');
-  fields.checked('key', () => checkKey(key));
+  fields.validate('key', () => checkKey(key));
   return key;
 }
 
 export function readValue(fields: JsonObject): Uint8Array {
   const value = fields.bytes('value');
-  fields.checked('value', () => checkValue(value));
+  fields.validate('value', () => checkValue(value));
   return value;
 }
 
 /** The id of a lease, as text or as a number. */
 export function readLease(fields: JsonObject): LeaseId {
-  const given = fields.take('lease');
-  const lease = typeof given === 'string' || typeof given === 'number' ? parseLease(String(given)) : null;
-  return lease ?? refuseAt(fields.at('lease'), 'must be a lease id, as returned by grant');
+  const input = fields.take('lease');
+  const lease = typeof input === 'string' || typeof input === 'number' ? parseLease(String(input)) : null;
+  return lease ?? rejectField(fields.pathOf('lease'), 'must be a lease id, as returned by grant');
 }
 
 /** A signed 64-bit integer, as a string or a number. */
 export function readInt64(fields: JsonObject, name: string): bigint {
-  const given = fields.take(name);
-  const isExact = typeof given === 'string' || Number.isSafeInteger(given);
-  const number = isExact ? parseInt64(String(given)) : null;
-  return number ?? refuseAt(fields.at(name), 'must be a 64-bit integer, written as a string above 2^53');
+  const input = fields.take(name);
+  const isExact = typeof input === 'string' || Number.isSafeInteger(input);
+  const number = isExact ? parseInt64(String(input)) : null;
+  return (
+    number ?? rejectField(fields.pathOf(name), 'must be a 64-bit integer, written as a string above 2^53')
+  );
 }

@@ -18,7 +18,7 @@ import type { TxnParts } from '../commands/txn-codec.js';
 import { KvdError } from '../errors.js';
 import { OPERATION_READERS, type TxnOperation } from '../operations/operations.js';
 import { parseJsonKeeping } from './json-text.js';
-import { JsonObject, readArray, refuseAt } from './json-object.js';
+import { JsonObject, readArray, rejectField } from './json-object.js';
 import { readKey, readLease, readPrefix, readRange, readValue } from './txn-fields.js';
 
 const COMPARISONS = ['=', '!=', '<', '>'] as const satisfies Comparison[];
@@ -80,9 +80,17 @@ function readRangeCompare(fields: JsonObject): RangeCompare {
     name === 'value' ? fields.hasBytes(name) : fields.has(name),
   );
   if (names.length !== 1)
-    refuseAt(path, `expected exactly one of value, ${NUMBER_NAMES.join(', ')}, count; found ${names.length}`);
+    rejectField(
+      path,
+      `expected exactly one of value, ${NUMBER_NAMES.join(', ')}, count; found ${names.length}`,
+    );
   const compare: RangeCompare = fields.has('count')
-    ? { ...range, target: 'count', number: fields.wholeNumber('count'), comparison: readComparison(fields) }
+    ? {
+        ...range,
+        target: 'count',
+        number: fields.nonNegativeInteger('count'),
+        comparison: readComparison(fields),
+      }
     : { ...range, ...readOperand(fields) };
   fields.end(`${hasPrefix ? 'prefix' : 'from, to'}, value, ${NUMBER_NAMES.join(', ')}, count, op`);
   return compare;
@@ -97,7 +105,7 @@ function readCompare(fields: JsonObject): Compare {
     ...NUMBER_NAMES.filter((name) => fields.has(name)),
   ].filter((name) => name !== '');
   if (targets.length !== 1)
-    refuseAt(
+    rejectField(
       path,
       `expected exactly one of exists, value, ${NUMBER_NAMES.join(', ')}; found ${targets.length}`,
     );
@@ -109,9 +117,9 @@ function readCompare(fields: JsonObject): Compare {
 function readTarget(fields: JsonObject, key: Uint8Array): Compare {
   if (fields.has('exists')) {
     const exists = fields.take('exists');
-    if (typeof exists !== 'boolean') return refuseAt(fields.at('exists'), 'must be true or false');
+    if (typeof exists !== 'boolean') return rejectField(fields.pathOf('exists'), 'must be true or false');
     if (fields.has('op'))
-      refuseAt(fields.at('op'), 'cannot be combined with exists, only with a value or a number');
+      rejectField(fields.pathOf('op'), 'cannot be combined with exists, only with a value or a number');
     return { key, target: 'exists', exists };
   }
   return { key, ...readOperand(fields) };
@@ -128,26 +136,26 @@ function readOperand(fields: JsonObject): Operand {
   }
   const name = NUMBER_NAMES.find((each) => fields.has(each)) ?? 'version';
   const number =
-    name === 'lease' && fields.peek('lease') !== 0 ? readLease(fields) : fields.wholeNumber(name);
+    name === 'lease' && fields.peek('lease') !== 0 ? readLease(fields) : fields.nonNegativeInteger(name);
   return { target: NUMBERS[name], comparison: readComparison(fields), number };
 }
 
 function readComparison(fields: JsonObject): Comparison {
   const op = fields.take('op') ?? '=';
   const comparison = COMPARISONS.find((each) => each === op);
-  return comparison ?? refuseAt(fields.at('op'), `must be one of ${COMPARISONS.join(' ')}`);
+  return comparison ?? rejectField(fields.pathOf('op'), `must be one of ${COMPARISONS.join(' ')}`);
 }
 
 function readOperation(json: unknown, path: string): TxnOperation {
   const outer = new JsonObject(json, path);
   const named = [...OPERATION_READERS].filter(([name]) => outer.has(name));
   const names = named.map(([name]) => name);
-  if (names.length > 1) refuseAt(path, `must be a single operation, not ${names.join(' and ')}`);
+  if (names.length > 1) rejectField(path, `must be a single operation, not ${names.join(' and ')}`);
   const [found] = named;
   if (found === undefined)
-    return refuseAt(path, `must be one of ${[...OPERATION_READERS.keys()].join(', ')}`);
+    return rejectField(path, `must be one of ${[...OPERATION_READERS.keys()].join(', ')}`);
   const [name, read] = found;
-  const fields = new JsonObject(outer.take(name), outer.at(name));
+  const fields = new JsonObject(outer.take(name), outer.pathOf(name));
   outer.end(name);
   return read(fields);
 }

@@ -23,15 +23,16 @@ export function foundingMembers(founding: string): string {
  * Returns whether such a list of ids and roles matches these members. It may omit non-voting members, which `--peers`
  * cannot describe.
  */
-export function namesMembers(
+export function matchesMembers(
   list: string,
   members: readonly { readonly replicaId: number; readonly role: string }[],
 ): boolean {
-  const given = list.split(',');
-  const named = members.filter(({ replicaId, role }) =>
-    given.includes(`${replicaId}${role === 'witness' ? WITNESS_SUFFIX : ''}`),
+  const entries = list.split(',');
+  const listed = members.filter(({ replicaId, role }) =>
+    entries.includes(`${replicaId}${role === 'witness' ? WITNESS_SUFFIX : ''}`),
   );
   return (
-    named.length === given.length && members.every((each) => each.role === 'learner' || named.includes(each))
+    listed.length === entries.length &&
+    members.every((each) => each.role === 'learner' || listed.includes(each))
   );
 }

@@ -3,7 +3,7 @@ import { type Bytes, ownedBytes, toInt64 } from './arguments.js';
 import { keyCodec } from '../commands/command-fields.js';
 import { int64 } from '../commands/int64.js';
 import { readInt64, readKey } from '../json/txn-fields.js';
-import { read, write } from '../auth/required-permission.js';
+import { readPermission, writePermission } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /** Adds to the value, a signed 64-bit decimal integer. The key keeps its lease. An absent key counts as 0. */
@@ -28,9 +28,9 @@ const result: ResultDescription<AddDone> = {
 };
 
 export const add = {
-  forms: [{ number: 2, level: 0, fields: { key: keyCodec, delta: int64('delta') } }],
+  encodings: [{ number: 2, clusterVersion: 0, fields: { key: keyCodec, delta: int64('delta') } }],
   // The sum reveals the key's previous value, so read permission is required too.
-  needs: ({ key }) => [read(key), write(key)],
+  requiredPermissions: ({ key }) => [readPermission(key), writePermission(key)],
   result,
   json: {
     add: (fields) => {

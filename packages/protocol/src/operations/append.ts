@@ -1,13 +1,13 @@
 /** The append operation: adds an entry to a journal. */
 import { type Bytes, ownedBytes } from './arguments.js';
 import { valueCodec } from '../commands/command-fields.js';
-import { JOURNALS_LEVEL } from '../cluster-version.js';
+import { JOURNALS_VERSION } from '../cluster-version.js';
 import type { JsonObject } from '../json/json-object.js';
-import { refuseAt } from '../json/json-object.js';
+import { rejectField } from '../json/json-object.js';
 import { readValue } from '../json/txn-fields.js';
 import { checkJournalName, journalName, journalPrefix } from '../journal/journals.js';
 import { uint } from '../msgpack/codec.js';
-import { newKey } from '../auth/required-permission.js';
+import { newKeyPermission } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /** Stores a value under the next index of a journal. The state machine assigns the index (journals.ts). */
@@ -32,8 +32,10 @@ const result: ResultDescription<AppendDone> = {
 };
 
 export const append = {
-  forms: [{ number: 7, level: JOURNALS_LEVEL, fields: { journal: journalName, value: valueCodec } }],
-  needs: ({ journal }) => [newKey(journalPrefix(journal))],
+  encodings: [
+    { number: 7, clusterVersion: JOURNALS_VERSION, fields: { journal: journalName, value: valueCodec } },
+  ],
+  requiredPermissions: ({ journal }) => [newKeyPermission(journalPrefix(journal))],
   result,
   json: {
     append: (fields) => {
@@ -53,7 +55,7 @@ export const append = {
 
 function readName(fields: JsonObject): string {
   const name = fields.take('journal');
-  if (typeof name !== 'string') return refuseAt(fields.at('journal'), 'must be the name of a journal');
-  fields.checked('journal', () => checkJournalName(name));
+  if (typeof name !== 'string') return rejectField(fields.pathOf('journal'), 'must be the name of a journal');
+  fields.validate('journal', () => checkJournalName(name));
   return name;
 }

@@ -61,7 +61,7 @@ const RESTRICTING_OPTIONS: ReadonlySet<string> = new Set([
 ]);
 
 /** What checkOptions throws. */
-export class BadOption extends KvdError {}
+export class InvalidOptionError extends KvdError {}
 
 export const RANGE_OPTIONS: readonly string[] = ['prefix', 'from', 'to'];
 
@@ -78,11 +78,14 @@ export function checkOptions(options: unknown, supported: readonly string[] = []
   for (const name in options) {
     if (SHARED_OPTIONS.has(name)) continue;
     if (!RESTRICTING_OPTIONS.has(name))
-      throw new BadOption('KVD_BAD_REQUEST', `there is no option '${name}'`);
+      throw new InvalidOptionError('KVD_BAD_REQUEST', `there is no option '${name}'`);
     if (supported.includes(name)) continue;
     const value = (options as Record<string, unknown>)[name];
     if ((value !== undefined && value !== false) || name === 'ifUnchanged')
-      throw new BadOption('KVD_BAD_REQUEST', `this call does not support '${name}'; nothing was done`);
+      throw new InvalidOptionError(
+        'KVD_BAD_REQUEST',
+        `this call does not support '${name}'; nothing was done`,
+      );
   }
 }
 
@@ -116,12 +119,12 @@ export function ownedBytes(input: Bytes, what?: string): Uint8Array {
  * Returns the range of keys that match all of the given prefix, from and to.
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
-export function toRange(given: RangeOptions): KeyRange {
+export function toRange(options: RangeOptions): KeyRange {
   // Copies: the range is used again for every page and every attempt, and the caller may reuse its arrays.
-  const prefix = copyBytes(toBytes(given.prefix ?? '', 'prefix'));
+  const prefix = copyBytes(toBytes(options.prefix ?? '', 'prefix'));
   const end = prefixEnd(prefix);
-  const from = copyBytes(toBytes(given.from ?? '', "bound 'from'"));
-  const to = copyBytes(toBytes(given.to ?? '', "bound 'to'"));
+  const from = copyBytes(toBytes(options.from ?? '', "bound 'from'"));
+  const to = copyBytes(toBytes(options.to ?? '', "bound 'to'"));
   // A replica would close the connection on longer ones.
   checkBound('prefix', prefix, KEY_BYTES_MAX);
   checkBound('from', from, KEY_BYTES_MAX);

@@ -1,9 +1,9 @@
 /** The delete-range operation: deletes all keys of a range. */
 import { type Bytes, type RangeOptions, toBytes, toDeleteRange, toRange } from './arguments.js';
-import { sized } from '../commands/command-fields.js';
+import { boundedBytes } from '../commands/command-fields.js';
 import { readPrefix, readRange } from '../json/txn-fields.js';
 import { KEY_BYTES_MAX } from '../limits.js';
-import { range } from '../auth/required-permission.js';
+import { rangePermission } from '../auth/required-permission.js';
 import { type DeleteDone, deletedResult } from './delete.js';
 import type { OperationDescription } from './operation.js';
 
@@ -15,10 +15,14 @@ export interface DeleteRange {
 }
 
 export const rangeDeletion = {
-  forms: [
-    { number: 4, level: 0, fields: { from: sized('from', KEY_BYTES_MAX), to: sized('to', KEY_BYTES_MAX) } },
+  encodings: [
+    {
+      number: 4,
+      clusterVersion: 0,
+      fields: { from: boundedBytes('from', KEY_BYTES_MAX), to: boundedBytes('to', KEY_BYTES_MAX) },
+    },
   ],
-  needs: (operation) => [range('write', operation)],
+  requiredPermissions: (operation) => [rangePermission('write', operation)],
   result: deletedResult,
   json: {
     deletePrefix: (fields) => {

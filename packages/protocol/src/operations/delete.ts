@@ -3,7 +3,7 @@ import { type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec } from '../commands/command-fields.js';
 import { readKey } from '../json/txn-fields.js';
 import { uint } from '../msgpack/codec.js';
-import { write } from '../auth/required-permission.js';
+import { writePermission } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 export interface Delete {
@@ -26,8 +26,8 @@ export const deletedResult: ResultDescription<DeleteDone> = {
 };
 
 export const deletion = {
-  forms: [{ number: 3, level: 0, fields: { key: keyCodec } }],
-  needs: ({ key }) => [write(key)],
+  encodings: [{ number: 3, clusterVersion: 0, fields: { key: keyCodec } }],
+  requiredPermissions: ({ key }) => [writePermission(key)],
   result: deletedResult,
   json: {
     delete: (fields) => {

@@ -7,7 +7,7 @@
 import { KvdError } from '../errors.js';
 import { prefixEnd } from '../prefix.js';
 import type { RequiredPermission } from '../auth/required-permission.js';
-import { needsOfOperation, type TxnOperation } from './operations.js';
+import { requiredPermissionsOfOperation, type TxnOperation } from './operations.js';
 
 interface TextRange {
   readonly from: string;
@@ -16,10 +16,10 @@ interface TextRange {
 }
 
 function isWrite<Type extends 'key' | 'range'>(
-  need: RequiredPermission,
+  permission: RequiredPermission,
   type: Type,
-): need is Extract<RequiredPermission, { readonly type: Type }> {
-  return need.type === type && 'access' in need && need.access === 'write';
+): permission is Extract<RequiredPermission, { readonly type: Type }> {
+  return permission.type === type && 'access' in permission && permission.access === 'write';
 }
 
 interface WriteSet {
@@ -29,31 +29,34 @@ interface WriteSet {
    * Prefixes under which the state machine generates keys. Only the state machine can determine whether another
    * operation refers to one of those keys.
    */
-  readonly places: readonly TextRange[];
+  readonly generatedKeyRanges: readonly TextRange[];
 }
 
 /** The keys and ranges that operations write, as key strings for fast comparison. */
 function writeSetOf(branch: readonly TxnOperation[]): WriteSet {
   const keys: string[] = [];
   const ranges: TextRange[] = [];
-  const places = new Map<string, TextRange>();
+  const generatedKeyRanges = new Map<string, TextRange>();
   for (const operation of branch)
-    for (const need of needsOfOperation(operation)) {
-      if (isWrite(need, 'key')) keys.push(textOf(need.key));
-      else if (isWrite(need, 'range')) ranges.push({ from: textOf(need.from), to: textOf(need.to) });
-      else if (need.type === 'new-key') {
-        const from = textOf(need.prefix);
-        if (!places.has(from)) places.set(from, { from, to: textOf(prefixEnd(need.prefix)) });
+    for (const permission of requiredPermissionsOfOperation(operation)) {
+      if (isWrite(permission, 'key')) keys.push(textOf(permission.key));
+      else if (isWrite(permission, 'range'))
+        ranges.push({ from: textOf(permission.from), to: textOf(permission.to) });
+      else if (permission.type === 'new-key') {
+        const from = textOf(permission.prefix);
+        if (!generatedKeyRanges.has(from))
+          generatedKeyRanges.set(from, { from, to: textOf(prefixEnd(permission.prefix)) });
       }
     }
-  return { keys, ranges, places: [...places.values()] };
+  return { keys, ranges, generatedKeyRanges: [...generatedKeyRanges.values()] };
 }
 
 /** The number of ranges that the operations write. */
 export function rangesWritten(branch: readonly TxnOperation[]): number {
   let count = 0;
   for (const operation of branch)
-    for (const need of needsOfOperation(operation)) if (isWrite(need, 'range')) count += 1;
+    for (const permission of requiredPermissionsOfOperation(operation))
+      if (isWrite(permission, 'range')) count += 1;
   return count;
 }
 
@@ -64,8 +67,8 @@ export function rangesWritten(branch: readonly TxnOperation[]): number {
 export function checkDisjoint(branch: readonly TxnOperation[], rangesMax: number): void {
   // Fast path: most transactions have one operation, and this runs for each of them on every replica.
   if (branch.length < 2) return;
-  const { keys, ranges, places } = writeSetOf(branch);
-  if (new Set(keys).size < keys.length) throw changedTwice();
+  const { keys, ranges, generatedKeyRanges } = writeSetOf(branch);
+  if (new Set(keys).size < keys.length) throw duplicateWriteError();
   if (ranges.length > rangesMax)
     throw new KvdError(
       'KVD_TOO_LARGE',
@@ -76,8 +79,8 @@ export function checkDisjoint(branch: readonly TxnOperation[], rangesMax: number
   ranges.forEach((range, i) => {
     const next = inOrder[lowerBound(inOrder, range.from)];
     const isHit = next !== undefined && (range.to === '' || next < range.to);
-    const others = [...ranges.slice(0, i), ...places];
-    if (isHit || others.some((other) => overlap(range, other))) throw changedTwice();
+    const others = [...ranges.slice(0, i), ...generatedKeyRanges];
+    if (isHit || others.some((other) => overlap(range, other))) throw duplicateWriteError();
   });
 }
 
@@ -96,7 +99,7 @@ function overlap(a: TextRange, b: TextRange): boolean {
   return (a.to === '' || b.from < a.to) && (b.to === '' || a.from < b.to);
 }
 
-function changedTwice(): KvdError {
+function duplicateWriteError(): KvdError {
   return new KvdError('KVD_BAD_REQUEST', 'a transaction changes a key at most once');
 }
 

@@ -4,23 +4,23 @@
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
  * on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
-import { checkText, sized } from '../commands/command-fields.js';
-import { JOBS_LEVEL, JOURNALS_LEVEL } from '../cluster-version.js';
+import { checkText, boundedBytes } from '../commands/command-fields.js';
+import { JOBS_VERSION, JOURNALS_VERSION } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
-import { type JsonObject, refuseAt } from '../json/json-object.js';
+import { type JsonObject, rejectField } from '../json/json-object.js';
 import { writeJson } from '../json/json-text.js';
 import { checkName, nameCodec } from '../journal/journals.js';
 import {
-  JOB_ATTEMPTS,
+  DEFAULT_JOB_ATTEMPTS,
   JOB_ATTEMPTS_MAX,
-  JOB_BACKOFF_MS,
+  DEFAULT_JOB_BACKOFF_MS,
   JOB_DATA_BYTES_MAX,
   JOB_DELAY_MS_MAX,
   JOB_ID_BYTES_MAX,
 } from '../limits.js';
 import { bool, type Codec, codec, fields as fieldsOf, str } from '../msgpack/codec.js';
 import { JOB_PRIORITY_MAX, queuePrefix } from '../queue/queues.js';
-import { newKey } from '../auth/required-permission.js';
+import { newKeyPermission } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /** The job options that the first version of queues did not have. 0 means not set. */
@@ -93,12 +93,12 @@ const result: ResultDescription<EnqueueDone> = {
 
 export const jobId: Codec<string> = codec(
   (out, text) => {
-    checkId(text);
+    checkJobId(text);
     out.str(text, JOB_ID_BYTES_MAX);
   },
   (reader) => {
     const text = reader.readStr('id of a job', JOB_ID_BYTES_MAX);
-    checkId(text);
+    checkJobId(text);
     return text;
   },
 );
@@ -128,40 +128,54 @@ function checkPriority(number: number): number {
 
 const plain = {
   queue: nameCodec('queue'),
-  data: sized('data of a job', JOB_DATA_BYTES_MAX),
+  data: boundedBytes('data of a job', JOB_DATA_BYTES_MAX),
   id: jobId,
   delayMs: bounded('delayMs', 0, JOB_DELAY_MS_MAX),
   attempts: bounded('attempts', 1, JOB_ATTEMPTS_MAX),
   backoffMs: bounded('backoffMs', 0, JOB_DELAY_MS_MAX),
 };
-const terms: Codec<ExtendedJobOptions> = fieldsOf<ExtendedJobOptions>({
+const extendedOptionsCodec: Codec<ExtendedJobOptions> = fieldsOf<ExtendedJobOptions>({
   priority,
   startMs: bounded('startMs', 0, Number.MAX_SAFE_INTEGER),
   attemptTimeoutMs: bounded('attemptTimeoutMs', 0, JOB_DELAY_MS_MAX),
   keepMs: bounded('keepMs', 0, JOB_DELAY_MS_MAX),
 });
 
-const TERMS = ['priority', 'startMs', 'attemptTimeoutMs', 'keepMs'] as const;
-const NAMES = ['id', 'delayMs', 'attempts', 'backoffMs', ...TERMS] as const;
+const EXTENDED_OPTION_NAMES = ['priority', 'startMs', 'attemptTimeoutMs', 'keepMs'] as const;
+const OPTION_NAMES = ['id', 'delayMs', 'attempts', 'backoffMs', ...EXTENDED_OPTION_NAMES] as const;
 
-function make(queue: string, job: unknown, options: EnqueueOptions): Enqueue {
-  const unknown = Object.keys(options).find((name) => !(NAMES as readonly string[]).includes(name));
+function buildEnqueue(queue: string, job: unknown, options: EnqueueOptions): Enqueue {
+  const unknown = Object.keys(options).find((name) => !(OPTION_NAMES as readonly string[]).includes(name));
   if (unknown !== undefined)
-    throw bad(`enqueue has no option '${unknown}'; valid options: ${NAMES.join(', ')}`);
+    throw bad(`enqueue has no option '${unknown}'; valid options: ${OPTION_NAMES.join(', ')}`);
   checkName('queue', queue);
   const json = writeJson(job, 'data');
-  const { id: name = '', delayMs = 0, attempts = JOB_ATTEMPTS, backoffMs = JOB_BACKOFF_MS } = options;
+  const {
+    id: name = '',
+    delayMs = 0,
+    attempts = DEFAULT_JOB_ATTEMPTS,
+    backoffMs = DEFAULT_JOB_BACKOFF_MS,
+  } = options;
   if (options.id !== undefined && name === '') throw bad('a job id must not be empty');
-  checkId(name);
+  checkJobId(name);
   const { priority = 0, startMs = 0, attemptTimeoutMs = 0, keepMs = 0 } = options;
-  const hasTerms = TERMS.some((each) => (options[each] ?? 0) !== 0);
-  const more = hasTerms && { terms: { priority, startMs, attemptTimeoutMs, keepMs } };
-  return { type: 'enqueue', queue, data: Buffer.from(json), id: name, delayMs, attempts, backoffMs, ...more };
+  const hasExtendedOptions = EXTENDED_OPTION_NAMES.some((each) => (options[each] ?? 0) !== 0);
+  const extended = hasExtendedOptions && { terms: { priority, startMs, attemptTimeoutMs, keepMs } };
+  return {
+    type: 'enqueue',
+    queue,
+    data: Buffer.from(json),
+    id: name,
+    delayMs,
+    attempts,
+    backoffMs,
+    ...extended,
+  };
 }
 
 function readPriority(fields: JsonObject): number {
   const number = fields.take('priority');
-  fields.checked('priority', () => checkPriority(number as number));
+  fields.validate('priority', () => checkPriority(number as number));
   return number as number;
 }
 
@@ -169,11 +183,11 @@ export function readName(fields: JsonObject, name: string): string {
   const text = fields.take(name);
   return typeof text === 'string' && text !== ''
     ? text
-    : refuseAt(fields.at(name), 'must be a non-empty string');
+    : rejectField(fields.pathOf(name), 'must be a non-empty string');
 }
 
 /** Validates a job id. An empty string means no id. */
-export function checkId(text: string): void {
+export function checkJobId(text: string): void {
   if (typeof text !== 'string' || /\p{Cc}/u.test(text) || !text.isWellFormed())
     throw bad('the id of a job is text without control characters');
   checkText('id of a job', text, JOB_ID_BYTES_MAX);
@@ -184,32 +198,32 @@ function bad(message: string): KvdError {
 }
 
 export const enqueue = {
-  forms: [
+  encodings: [
     {
       number: 9,
-      level: JOBS_LEVEL,
-      fields: { ...plain, terms },
-      isFor: (operation) => operation.terms !== undefined,
+      clusterVersion: JOBS_VERSION,
+      fields: { ...plain, terms: extendedOptionsCodec },
+      matches: (operation) => operation.terms !== undefined,
     },
-    { number: 8, level: JOURNALS_LEVEL, fields: plain },
+    { number: 8, clusterVersion: JOURNALS_VERSION, fields: plain },
   ],
-  needs: ({ queue }) => [newKey(queuePrefix(queue))],
+  requiredPermissions: ({ queue }) => [newKeyPermission(queuePrefix(queue))],
   result,
   json: {
     enqueue: (fields) => {
       const queue = readName(fields, 'queue');
-      if (!fields.has('data')) refuseAt(fields.at('data'), 'is missing; it can be any JSON value');
+      if (!fields.has('data')) rejectField(fields.pathOf('data'), 'is missing; it can be any JSON value');
       const job = fields.take('data');
-      const numbers = NAMES.filter((name) => name !== 'id' && fields.has(name)).map((name) => [
+      const numbers = OPTION_NAMES.filter((name) => name !== 'id' && fields.has(name)).map((name) => [
         name,
-        name === 'priority' ? readPriority(fields) : fields.wholeNumber(name),
+        name === 'priority' ? readPriority(fields) : fields.nonNegativeInteger(name),
       ]);
       const options: EnqueueOptions = {
         id: fields.has('id') ? readName(fields, 'id') : undefined,
         ...(Object.fromEntries(numbers) as EnqueueOptions),
       };
-      fields.end(`queue, data, ${NAMES.join(', ')}`);
-      return make(queue, job, options);
+      fields.end(`queue, data, ${OPTION_NAMES.join(', ')}`);
+      return buildEnqueue(queue, job, options);
     },
   },
   build: {
@@ -218,6 +232,6 @@ export const enqueue = {
      * `data` is any value that JSON can represent, or a JsonText, which is stored verbatim.
      */
     enqueue: (queue: string, data: unknown, options?: EnqueueOptions): Enqueue =>
-      make(queue, data, options ?? {}),
+      buildEnqueue(queue, data, options ?? {}),
   },
 } satisfies OperationDescription<Enqueue, EnqueueDone>;

@@ -6,7 +6,7 @@ import { entryCodec } from '../commands/entry-codec.js';
 import { entryJson } from '../json/entry-json.js';
 import { readKey } from '../json/txn-fields.js';
 import { optional } from '../msgpack/codec.js';
-import { read } from '../auth/required-permission.js';
+import { readPermission } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /** Reads a key. Sees what the operations before it in the branch did. */
@@ -30,8 +30,8 @@ const result: ResultDescription<GetDone> = {
 };
 
 export const get = {
-  forms: [{ number: 5, level: 0, fields: { key: keyCodec } }],
-  needs: ({ key }) => [read(key)],
+  encodings: [{ number: 5, clusterVersion: 0, fields: { key: keyCodec } }],
+  requiredPermissions: ({ key }) => [readPermission(key)],
   result,
   json: {
     get: (fields) => {

@@ -2,18 +2,18 @@
  * The move-job operation: completes or fails a job, or returns it to the queue (JOBS.md). Deleting a job's key `job`
  * removes it from its queue.
  */
-import { sized } from '../commands/command-fields.js';
-import { JOBS_LEVEL } from '../cluster-version.js';
+import { boundedBytes } from '../commands/command-fields.js';
+import { JOBS_VERSION } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
-import { refuseAt } from '../json/json-object.js';
+import { rejectField } from '../json/json-object.js';
 import { writeJson } from '../json/json-text.js';
 import { checkName, nameCodec } from '../journal/journals.js';
 import { JOB_DATA_BYTES_MAX, JOB_DELAY_MS_MAX } from '../limits.js';
 import { bool, uint, word } from '../msgpack/codec.js';
 import { queuePrefix } from '../queue/queues.js';
-import { newKey } from '../auth/required-permission.js';
+import { newKeyPermission } from '../auth/required-permission.js';
 import { checkOptionNames } from '../text/option-names.js';
-import { bounded, checkId, jobId, readName } from './enqueue.js';
+import { bounded, checkJobId, jobId, readName } from './enqueue.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /** The state of a job. */
@@ -68,10 +68,10 @@ const result: ResultDescription<JobMoved> = {
 
 const OPTIONS = ['claim', 'delayMs', 'keepMs', 'value'] as const;
 
-function make(queue: string, id: string, to: JobTarget, options?: MoveJobOptions): MoveJob {
+function buildMoveJob(queue: string, id: string, to: JobTarget, options?: MoveJobOptions): MoveJob {
   const { claim = 0, delayMs = 0, keepMs = 0, value } = checkOptionNames('moveJob', options ?? {}, OPTIONS);
   checkName('queue', queue);
-  checkId(id);
+  checkJobId(id);
   if (id === '') throw new KvdError('KVD_BAD_REQUEST', 'a job id must not be empty');
   if (!TARGETS.includes(to)) throw new KvdError('KVD_BAD_REQUEST', `cannot move a job to '${to}'`);
   const json = value === undefined ? '' : writeJson(value, 'value');
@@ -79,10 +79,10 @@ function make(queue: string, id: string, to: JobTarget, options?: MoveJobOptions
 }
 
 export const moveJob = {
-  forms: [
+  encodings: [
     {
       number: 10,
-      level: JOBS_LEVEL,
+      clusterVersion: JOBS_VERSION,
       fields: {
         queue: nameCodec('queue'),
         id: jobId,
@@ -90,27 +90,28 @@ export const moveJob = {
         claim: uint('claim'),
         delayMs: bounded('delayMs', 0, JOB_DELAY_MS_MAX),
         keepMs: bounded('keepMs', 0, JOB_DELAY_MS_MAX),
-        value: sized('result of a job', JOB_DATA_BYTES_MAX),
+        value: boundedBytes('result of a job', JOB_DATA_BYTES_MAX),
       },
     },
   ],
-  needs: ({ queue }) => [newKey(queuePrefix(queue))],
+  requiredPermissions: ({ queue }) => [newKeyPermission(queuePrefix(queue))],
   result,
   json: {
     moveJob: (fields) => {
       const [queue, id] = [readName(fields, 'queue'), readName(fields, 'id')];
       const to = fields.take('to') as JobTarget;
-      if (!TARGETS.includes(to)) refuseAt(fields.at('to'), `must be one of ${TARGETS.slice(1).join(', ')}`);
-      const number = (name: string) => (fields.has(name) ? fields.wholeNumber(name) : 0);
+      if (!TARGETS.includes(to))
+        rejectField(fields.pathOf('to'), `must be one of ${TARGETS.slice(1).join(', ')}`);
+      const number = (name: string) => (fields.has(name) ? fields.nonNegativeInteger(name) : 0);
       const numbers = { claim: number('claim'), delayMs: number('delayMs'), keepMs: number('keepMs') };
       const value = fields.take('value');
       fields.end('queue, id, to, claim, delayMs, keepMs, value');
-      return make(queue, id, to, { ...numbers, value });
+      return buildMoveJob(queue, id, to, { ...numbers, value });
     },
   },
   build: {
     /** Ends a job or moves it to another state. For applications that process jobs without `queue.work()`. */
-    moveJob: make,
+    moveJob: buildMoveJob,
   },
 } satisfies OperationDescription<MoveJob, JobMoved>;
 

@@ -20,11 +20,11 @@ export interface OperationEncoding<Op extends Tagged> {
   /** The number never changes: it is in the logs of running clusters. */
   readonly number: number;
   /** Only commands of this cluster version or higher may contain this encoding (cluster-version.ts). */
-  readonly level: number;
+  readonly clusterVersion: number;
   /** The field codecs reject invalid values, on both encoding and decoding. */
   readonly fields: Table<Op>;
   /** Selects the operations that use this encoding. If absent, all remaining ones. */
-  readonly isFor?: (operation: Op) => boolean;
+  readonly matches?: (operation: Op) => boolean;
 }
 
 /** What an operation returns. Operations may share one. */
@@ -41,12 +41,12 @@ export interface ResultDescription<Result extends Tagged> {
 
 export interface OperationDescription<Op extends Tagged, Result extends Tagged> {
   /** The first matching encoding is used. */
-  readonly forms: readonly OperationEncoding<Op>[];
+  readonly encodings: readonly OperationEncoding<Op>[];
   /**
    * The keys that the operation reads or writes, and the leases that it uses. The required permissions are derived from
    * them. A branch may write each key only once.
    */
-  readonly needs: (operation: Op) => readonly RequiredPermission[];
+  readonly requiredPermissions: (operation: Op) => readonly RequiredPermission[];
   readonly result: ResultDescription<Result>;
   /** Its names in JSON, each with the function that parses its fields. */
   readonly json: Readonly<Record<string, (fields: JsonObject) => Op>>;
@@ -54,5 +54,5 @@ export interface OperationDescription<Op extends Tagged, Result extends Tagged> 
    * Its names in `op` of @kvd/client, each with the function that builds the operation from the application's
    * arguments.
    */
-  readonly build: Readonly<Record<string, (...given: never[]) => Op>>;
+  readonly build: Readonly<Record<string, (...args: never[]) => Op>>;
 }

@@ -11,7 +11,7 @@ import type { JsonObject } from '../json/json-object.js';
 import { type Codec, codec, typed, Union, type Variants } from '../msgpack/codec.js';
 import type { RequiredPermission } from '../auth/required-permission.js';
 import { type Add, type AddDone, add } from './add.js';
-import { BadOption, checkOptions } from './arguments.js';
+import { InvalidOptionError, checkOptions } from './arguments.js';
 import { type Append, type AppendDone, append } from './append.js';
 import { type Delete, type DeleteDone, deletion } from './delete.js';
 import { type DeleteRange, rangeDeletion } from './delete-range.js';
@@ -67,7 +67,7 @@ const RESULTS: ReadonlyMap<string, Result> = new Map(ALL.map(([, { result }]) =>
 function descriptionOf(operation: TxnOperation): Description {
   const found = BY_TYPE.get(operation.type);
   if (found !== undefined) return found;
-  throw noOperation(operation);
+  throw unknownOperationError(operation);
 }
 
 function resultOf({ type }: TxnOperationResult): Result {
@@ -75,68 +75,69 @@ function resultOf({ type }: TxnOperationResult): Result {
 }
 
 /** A caller in plain JavaScript may pass an operation type that does not exist. */
-function noOperation({ type }: TxnOperation): KvdError {
+function unknownOperationError({ type }: TxnOperation): KvdError {
   return new KvdError('KVD_BAD_REQUEST', `unknown transaction operation '${type}'`);
 }
 
 /** The codec of one encoding of an operation. */
 interface EncodingCodec {
   readonly number: number;
-  readonly level: number;
+  readonly clusterVersion: number;
   /** How many values its array has. */
   readonly length: number;
   readonly fields: Codec<TxnOperation>;
-  readonly isFor: (operation: TxnOperation) => boolean;
+  readonly matches: (operation: TxnOperation) => boolean;
 }
 
-const FORMS: ReadonlyMap<string, readonly EncodingCodec[]> = new Map(
-  ALL.map(([type, { forms }]) => [
+const ENCODINGS: ReadonlyMap<string, readonly EncodingCodec[]> = new Map(
+  ALL.map(([type, { encodings }]) => [
     type,
-    forms.map(({ number, level, fields, isFor = () => true }) => {
-      const own = typed<TxnOperation>(type, fields);
-      return { number, level, length: 1 + own.width, fields: own, isFor };
+    encodings.map(({ number, clusterVersion, fields, matches = () => true }) => {
+      const fieldsCodec = typed<TxnOperation>(type, fields);
+      return { number, clusterVersion, length: 1 + fieldsCodec.width, fields: fieldsCodec, matches };
     }),
   ]),
 );
 
-function formOf(operation: TxnOperation): EncodingCodec {
-  const form = FORMS.get(operation.type)?.find(({ isFor }) => isFor(operation));
-  if (form !== undefined) return form;
-  throw noOperation(operation);
+function encodingOf(operation: TxnOperation): EncodingCodec {
+  const encoding = ENCODINGS.get(operation.type)?.find(({ matches }) => matches(operation));
+  if (encoding !== undefined) return encoding;
+  throw unknownOperationError(operation);
 }
 
 /** The lowest cluster version whose commands may contain the operation. */
-export function levelOfOperation(operation: TxnOperation): number {
-  return formOf(operation).level;
+export function clusterVersionOfOperation(operation: TxnOperation): number {
+  return encodingOf(operation).clusterVersion;
 }
 
 /**
  * The codec for operations in a command of this cluster version. All members at that version must accept the same
  * commands, so none may decode an operation of a higher version.
  */
-export function operationCodec(level: number): Codec<TxnOperation> {
+export function operationCodec(clusterVersion: number): Codec<TxnOperation> {
   const byNumber: (EncodingCodec | undefined)[] = [];
-  for (const form of [...FORMS.values()].flat()) if (form.level <= level) byNumber[form.number] = form;
-  const lengthMax = Math.max(...byNumber.map((form) => form?.length ?? 0));
+  for (const encoding of [...ENCODINGS.values()].flat())
+    if (encoding.clusterVersion <= clusterVersion) byNumber[encoding.number] = encoding;
+  const lengthMax = Math.max(...byNumber.map((encoding) => encoding?.length ?? 0));
   return codec(
     (out, operation) => {
-      const form = formOf(operation);
-      if (form.level > level)
+      const encoding = encodingOf(operation);
+      if (encoding.clusterVersion > clusterVersion)
         throw new KvdError(
           'KVD_INTERNAL',
-          `cannot encode operation '${operation.type}' at cluster version ${level}`,
+          `cannot encode operation '${operation.type}' at cluster version ${clusterVersion}`,
         );
-      out.array(form.length);
-      out.uint(form.number);
-      form.fields.write(out, operation);
+      out.array(encoding.length);
+      out.uint(encoding.number);
+      encoding.fields.write(out, operation);
     },
     (reader) => {
       const length = reader.readArrayHeader(lengthMax, 'operation');
       const number = reader.readUint('operation type');
-      const form = byNumber[number];
-      if (form === undefined || form.length !== length)
+      const encoding = byNumber[number];
+      if (encoding === undefined || encoding.length !== length)
         return reader.refuse(`no operation has type ${number} and ${length} fields`);
-      return form.fields.read(reader);
+      return encoding.fields.read(reader);
     },
   );
 }
@@ -149,8 +150,8 @@ export const operationResultCodec: Codec<TxnOperationResult> = new Union<TxnOper
 );
 
 /** The keys that the operation reads or writes, and the leases that it uses. */
-export function needsOfOperation(operation: TxnOperation): readonly RequiredPermission[] {
-  return descriptionOf(operation).needs(operation);
+export function requiredPermissionsOfOperation(operation: TxnOperation): readonly RequiredPermission[] {
+  return descriptionOf(operation).requiredPermissions(operation);
 }
 
 /** Result of one operation of a transaction. */
@@ -187,13 +188,13 @@ type UnionToIntersection<Union> = (Union extends unknown ? (each: Union) => void
 export const op = Object.fromEntries(
   ALL.flatMap(([, { build }]) => Object.entries(build)).map(([name, build]) => [
     name,
-    (...given: never[]) => {
+    (...args: never[]) => {
       try {
         // The caller may have passed a condition to an operation that takes no options.
-        checkOptions(given[build.length]);
-        return build(...given);
+        checkOptions(args[build.length]);
+        return build(...args);
       } catch (error) {
-        if (!(error instanceof BadOption)) throw error;
+        if (!(error instanceof InvalidOptionError)) throw error;
         // Defer the error until the transaction is committed, where applications expect it.
         return {
           get type(): never {

@@ -1,13 +1,13 @@
 /** The put operation: stores a value under a key. */
 import { checkKeepLease, checkLease, checkOptions, type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec, valueCodec } from '../commands/command-fields.js';
-import { ETCD_LEVEL } from '../cluster-version.js';
+import { ETCD_COMPAT_VERSION } from '../cluster-version.js';
 import type { LeaseId } from '../commands/base-types.js';
 import { KvdError } from '../errors.js';
-import { refuseAt } from '../json/json-object.js';
+import { rejectField } from '../json/json-object.js';
 import { readKey, readLease, readValue } from '../json/txn-fields.js';
 import { bool, type Codec, codec, record, typed, uint } from '../msgpack/codec.js';
-import { ofLease, write } from '../auth/required-permission.js';
+import { leasePermissions, writePermission } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /** `lease` 0 detaches the key from any lease, unless `keepLease` is set, which keeps its current lease. */
@@ -76,17 +76,17 @@ const keeping = typed<Put & { readonly keeps: Keeps }>('put', {
 });
 
 export const put = {
-  forms: [
+  encodings: [
     {
       number: 11,
-      level: ETCD_LEVEL,
+      clusterVersion: ETCD_COMPAT_VERSION,
       fields: keeping as Codec<Put>,
-      isFor: ({ keeps }) => keeps !== undefined,
+      matches: ({ keeps }) => keeps !== undefined,
     },
-    { number: 6, level: 1, fields: keepingLease, isFor: ({ keepLease }) => keepLease === true },
-    { number: 1, level: 0, fields: plain },
+    { number: 6, clusterVersion: 1, fields: keepingLease, matches: ({ keepLease }) => keepLease === true },
+    { number: 1, clusterVersion: 0, fields: plain },
   ],
-  needs: ({ key, lease }) => [write(key), ...ofLease(lease)],
+  requiredPermissions: ({ key, lease }) => [writePermission(key), ...leasePermissions(lease)],
   result,
   json: {
     put: (fields) => {
@@ -94,8 +94,8 @@ export const put = {
       const value = readValue(fields);
       const lease = fields.has('lease') ? readLease(fields) : 0;
       const keepLease = fields.take('keepLease') ?? false;
-      if (typeof keepLease !== 'boolean') refuseAt(fields.at('keepLease'), 'must be true or false');
-      if (keepLease && lease !== 0) refuseAt(fields.at('keepLease'), 'cannot be combined with lease');
+      if (typeof keepLease !== 'boolean') rejectField(fields.pathOf('keepLease'), 'must be true or false');
+      if (keepLease && lease !== 0) rejectField(fields.pathOf('keepLease'), 'cannot be combined with lease');
       fields.end('key, value, lease, keepLease');
       return { type: 'put', key, value, lease, ...(keepLease === true && { keepLease }) };
     },

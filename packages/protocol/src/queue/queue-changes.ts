@@ -48,12 +48,12 @@ export function afterFailure(
 }
 
 /** The reason to record for a canceled job. Clients waiting for its result read it from the history. */
-export function whyCancelled(reason = ''): string {
+export function cancellationReason(reason = ''): string {
   return reason === '' ? CANCELLED : `${CANCELLED}: ${reason}`;
 }
 
 /** The segment of a key after the queue's prefix. These names are stored; JOBS.md, "Keys", explains each. */
-type Kind =
+type QueueKeyKind =
   | 'job'
   | 'ready'
   | 'later'
@@ -85,7 +85,7 @@ export class QueueKeys {
   }
 
   /** The key of a job, a worker or a schedule. Without an id, the prefix of all of this kind. */
-  of(kind: Kind, id = ''): string {
+  keyOf(kind: QueueKeyKind, id = ''): string {
     return `${this.prefix}${kind}/${id}`;
   }
 
@@ -110,12 +110,12 @@ export class QueueKeys {
   }
 
   /** Deletes a failed job. Also works below cluster version 6. */
-  drop(id: string): TxnParts {
+  removeFailed(id: string): TxnParts {
     return txn([this.has('failed', id)], ...this.deletes(id, 'failed', 'tries', 'job'));
   }
 
   /** Deletes a completed job that is still retained. */
-  dropDone(id: string): TxnParts {
+  removeDone(id: string): TxnParts {
     return txn([this.has('done', id)], ...this.deletes(id, 'job'));
   }
 
@@ -124,8 +124,8 @@ export class QueueKeys {
   }
 
   /** Applies the operations if the job is still running with this claim. */
-  whileHeld(id: string, claim: number, ...operations: readonly TxnOperation[]): TxnParts {
-    const key = Buffer.from(this.of('running', id));
+  ifClaimed(id: string, claim: number, ...operations: readonly TxnOperation[]): TxnParts {
+    const key = Buffer.from(this.keyOf('running', id));
     return txn([{ key, target: 'mod-revision', comparison: '=', number: claim }], ...operations);
   }
 
@@ -161,17 +161,17 @@ export class QueueKeys {
       throw new KvdError('KVD_BAD_REQUEST', `the jobs of a schedule have no option '${unknown}'`);
     // Rejects data and options that would not be valid for a job.
     for (const each of [id, scheduledJobId(id, 0)]) op.enqueue(this.queue, data, { ...options, id: each });
-    const terms = { attempts, backoffMs, priority, attemptTimeoutMs, keepMs: keepMs || undefined };
-    const record = JSON.stringify({ ...checkTimetable(timetable, nowMs), ...terms });
-    const declared = op.put(this.of('said', id), record);
-    const putData = op.put(this.of('scheduled', id), writeJson(data, 'data'));
+    const jobOptions = { attempts, backoffMs, priority, attemptTimeoutMs, keepMs: keepMs || undefined };
+    const record = JSON.stringify({ ...checkTimetable(timetable, nowMs), ...jobOptions });
+    const declared = op.put(this.keyOf('said', id), record);
+    const putData = op.put(this.keyOf('scheduled', id), writeJson(data, 'data'));
     return {
       compares: [
         this.has('schedule', id),
         { key: declared.key, target: 'value', comparison: '=', value: declared.value },
       ],
       success: [putData],
-      failure: [putData, declared, op.put(this.of('schedule', id), record)],
+      failure: [putData, declared, op.put(this.keyOf('schedule', id), record)],
     };
   }
 
@@ -181,7 +181,7 @@ export class QueueKeys {
    */
   reopenSchedule(id: string, stored: string | undefined): TxnParts | null {
     if (stored === undefined || !hasScheduleEnded(stored)) return null;
-    const key = Buffer.from(this.of('schedule', id));
+    const key = Buffer.from(this.keyOf('schedule', id));
     return txn(
       [{ key, target: 'value', comparison: '=', value: Buffer.from(stored) }],
       ...this.deletes(id, 'said'),
@@ -192,11 +192,11 @@ export class QueueKeys {
     return txn([this.has('schedule', id)], ...this.deletes(id, 'schedule', 'scheduled', 'said'));
   }
 
-  deletes(id: string, ...kinds: readonly Kind[]): readonly TxnOperation[] {
-    return kinds.map((kind) => op.delete(this.of(kind, id)));
+  deletes(id: string, ...kinds: readonly QueueKeyKind[]): readonly TxnOperation[] {
+    return kinds.map((kind) => op.delete(this.keyOf(kind, id)));
   }
 
-  private has(kind: Kind, id: string, exists = true): Compare {
-    return { key: Buffer.from(this.of(kind, id)), target: 'exists', exists };
+  private has(kind: QueueKeyKind, id: string, exists = true): Compare {
+    return { key: Buffer.from(this.keyOf(kind, id)), target: 'exists', exists };
   }
 }

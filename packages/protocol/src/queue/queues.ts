@@ -13,7 +13,7 @@ export interface JobRecord {
   readonly attemptTimeoutMs?: number;
   /** How long the job and its id are retained after it has finished. */
   readonly keepMs?: number;
-  /** Missing below JOBS_LEVEL. */
+  /** Missing below JOBS_VERSION. */
   readonly addedMs?: number;
 }
 

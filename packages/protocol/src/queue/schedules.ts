@@ -65,33 +65,33 @@ function instantOfDate(text: string, zone: TimeZone): number {
  * Validates a timetable, and returns its fields in a fixed order.
  * @throws KvdError KVD_BAD_REQUEST: it would add no job after `nowMs`
  */
-export function checkTimetable(given: Timetable, nowMs: number): Timetable {
+export function checkTimetable(timetable: Timetable, nowMs: number): Timetable {
   const { cron, timeZone, everyMs, ...others }: Partial<CronLine & { readonly everyMs: number }> =
-    given ?? {};
-  const forms = "a schedule has either { cron, timeZone }, as in { cron: '0 7 * * *' }, or { everyMs }";
-  if (typeof given !== 'object') throw bad(forms);
+    timetable ?? {};
+  const usage = "a schedule has either { cron, timeZone }, as in { cron: '0 7 * * *' }, or { everyMs }";
+  if (typeof timetable !== 'object') throw bad(usage);
   const [unknown] = Object.keys(others);
-  if (unknown !== undefined) throw bad(`unknown option ${quoted(unknown)}: ${forms}`);
+  if (unknown !== undefined) throw bad(`unknown option ${quoted(unknown)}: ${usage}`);
   if (typeof cron === 'string' && everyMs === undefined) {
-    checkCronLine({ cron, timeZone }, nowMs);
+    checkCronSchedule({ cron, timeZone }, nowMs);
     return { cron, timeZone };
   }
-  if (everyMs === undefined || (cron ?? timeZone) !== undefined) throw bad(forms);
+  if (everyMs === undefined || (cron ?? timeZone) !== undefined) throw bad(usage);
   if (Number.isInteger(everyMs) && everyMs > 0 && everyMs <= JOB_DELAY_MS_MAX) return { everyMs };
   throw bad(`everyMs: ${everyMs} is not an integer from 1 to ${JOB_DELAY_MS_MAX}`);
 }
 
-function checkCronLine(line: CronLine, nowMs: number): void {
+function checkCronSchedule(line: CronLine, nowMs: number): void {
   const { cron } = line;
   const timeZone = line.timeZone ?? '';
   if (typeof timeZone !== 'string') throw bad(`timeZone must be a string: ${timeZoneAdvice('')}`);
   const zone = findTimeZone(timeZone);
   if (zone === null) throw bad(`unknown time zone ${quoted(timeZone)}: ${timeZoneAdvice(timeZone)}`);
   if (nextTime(line, nowMs).kind !== 'at')
-    throw bad(`invalid cron expression ${quoted(cron)}: ${whyNoRun(cron, zone, nowMs)}`);
+    throw bad(`invalid cron expression ${quoted(cron)}: ${noRunReason(cron, zone, nowMs)}`);
 }
 
-function whyNoRun(cron: string, zone: TimeZone, nowMs: number): string {
+function noRunReason(cron: string, zone: TimeZone, nowMs: number): string {
   const expression = parseCron(cron);
   switch (expression.kind) {
     case 'invalid':

@@ -81,7 +81,7 @@ const noteFields = {
  * given.
  */
 export interface RevisionNote extends Decoded<typeof noteFields> {
-  /** The cluster's time. Available only to replicas, from TIMES_LEVEL on. */
+  /** The cluster's time. Available only to replicas, from TIME_INDEX_VERSION on. */
   readonly clusterMs?: ClusterMs;
 }
 

@@ -8,16 +8,16 @@
  */
 import { decodeCommand } from '../commands/command-codec.js';
 import { readKey } from '../commands/command-fields.js';
-import { levelOfCommand } from '../commands/command-peek.js';
+import { clusterVersionOfCommand } from '../commands/command-peek.js';
 import type { Revision } from '../commands/commands.js';
 import {
-  BACKWARDS_LEVEL,
-  CLUSTER_VERSION_LEVEL,
-  JOBS_LEVEL,
-  JOURNALS_LEVEL,
-  PROMPT_LEVEL,
-  TIMES_LEVEL,
-  TOKENS_LEVEL,
+  REVERSE_HISTORY_VERSION,
+  VERSION_QUERY_VERSION,
+  JOBS_VERSION,
+  JOURNALS_VERSION,
+  CHOSEN_NOTIFICATION_VERSION,
+  TIME_INDEX_VERSION,
+  TOKENS_VERSION,
 } from '../cluster-version.js';
 import { journalName, nameCodec } from '../journal/journals.js';
 import { membersQueryJson, parseMembersQuery } from '../json/members-json.js';
@@ -45,16 +45,16 @@ import {
   word,
 } from '../msgpack/codec.js';
 import { JOB_STATES } from '../operations/move-job.js';
-import { needsOfCommand } from '../auth/command-permissions.js';
+import { requiredPermissionsOfCommand } from '../auth/command-permissions.js';
 import {
   ADMIN,
   ANY_TOKEN,
   type RequiredPermission,
-  NOTHING,
-  ofJournal,
-  ofQueue,
-  range,
-  read,
+  NO_PERMISSIONS,
+  journalPermission,
+  queuePermission,
+  rangePermission,
+  readPermission,
 } from '../auth/required-permission.js';
 import { positionCodec, revision, type WatchRequest } from './history.js';
 
@@ -146,30 +146,32 @@ const members: Codec<MembersRequest> = codec(
 );
 
 /** The permissions that a request requires. */
-type Needs<Asked> = (request: Asked) => readonly RequiredPermission[];
+type PermissionsOf<R> = (request: R) => readonly RequiredPermission[];
 
-/** `level`: the cluster version that members need to support the request. */
+/** `clusterVersion`: the cluster version that members need to support the request. */
 function defineRequest<const Table>(
   number: number,
   table: Table,
-  needs: Needs<Decoded<Table>>,
-  level = 0,
-): readonly [number, Table, Needs<Decoded<Table>>, number] {
-  return [number, table, needs, level];
+  permissionsOf: PermissionsOf<Decoded<Table>>,
+  clusterVersion = 0,
+): readonly [number, Table, PermissionsOf<Decoded<Table>>, number] {
+  return [number, table, permissionsOf, clusterVersion];
 }
 
 /** The fields that every read request begins with. */
-const reading = { timeoutMs, consistency };
+const readFields = { timeoutMs, consistency };
 
 const REQUESTS = {
-  mutate: defineRequest(1, mutate, ({ command }) => needsOfCommand(decodeCommand(command))),
+  mutate: defineRequest(1, mutate, ({ command }) => requiredPermissionsOfCommand(decodeCommand(command))),
   // Clients read the key consisting of one zero byte to get the current revision, or to check that a replica is alive.
-  get: defineRequest(2, get, ({ key }) => (key.length === 1 && key[0] === 0 ? ANY_TOKEN : [read(key)])),
+  get: defineRequest(2, get, ({ key }) =>
+    key.length === 1 && key[0] === 0 ? ANY_TOKEN : [readPermission(key)],
+  ),
   /** Reads one page of a range, in order. */
   scan: defineRequest(
     3,
     {
-      ...reading,
+      ...readFields,
       from: bin('from', RANGE_END_BYTES_MAX),
       to,
       limit,
@@ -185,7 +187,7 @@ const REQUESTS = {
   /** Reads one lease with its keys. With `lease` 0, a page of the leases with ids above `after`, without keys. */
   leases: defineRequest(
     4,
-    { ...reading, lease: uint('lease'), after: uint('after') },
+    { ...readFields, lease: uint('lease'), after: uint('after') },
     // The list has no keys, but it reveals the activity of other tokens.
     ({ lease }) => (lease === 0 ? ADMIN : [{ type: 'lease', lease }]),
   ),
@@ -193,7 +195,7 @@ const REQUESTS = {
    * Reads one page of the change history of a range, with authors and reasons. It begins at `start`, or with revision 0
    * at the oldest retained revision. `limit` counts revisions.
    */
-  history: defineRequest(5, { ...reading, from, to, start: positionCodec, limit }, readsRange),
+  history: defineRequest(5, { ...readFields, from, to, start: positionCodec, limit }, readsRange),
   members: defineRequest(6, members, () => ADMIN),
   /**
    * Reports whether authentication is enabled and which token came with the request; this requires no permission. With
@@ -201,9 +203,9 @@ const REQUESTS = {
    */
   auth: defineRequest(
     7,
-    { ...reading, list: bool('list') },
-    ({ list }) => (list ? ADMIN : NOTHING),
-    TOKENS_LEVEL,
+    { ...readFields, list: bool('list') },
+    ({ list }) => (list ? ADMIN : NO_PERMISSIONS),
+    TOKENS_VERSION,
   ),
   /**
    * Like `history`, but with the newest revision first, and only events before `before`. If its revision is 0, all
@@ -211,21 +213,21 @@ const REQUESTS = {
    */
   'history-back': defineRequest(
     8,
-    { ...reading, from, to, before: positionCodec, limit },
+    { ...readFields, from, to, before: positionCodec, limit },
     readsRange,
-    BACKWARDS_LEVEL,
+    REVERSE_HISTORY_VERSION,
   ),
   /**
    * Requests the cluster's current revision: one that covers everything acknowledged earlier, and nothing proposed
    * later. The response has the form of a get without an entry.
    */
-  now: defineRequest(9, { timeoutMs }, () => ANY_TOKEN, PROMPT_LEVEL),
+  now: defineRequest(9, { timeoutMs }, () => ANY_TOKEN, CHOSEN_NOTIFICATION_VERSION),
   /** Reads one page of the journals whose names come after `after`. */
   journals: defineRequest(
     10,
-    { ...reading, after: str('after', JOURNAL_NAME_BYTES_MAX) },
-    () => [ofJournal('read', '')],
-    JOURNALS_LEVEL,
+    { ...readFields, after: str('after', JOURNAL_NAME_BYTES_MAX) },
+    () => [journalPermission('read', '')],
+    JOURNALS_VERSION,
   ),
   /**
    * Reads one page of a journal, starting at the entry with index `from`, or at the oldest retained entry if that is 0.
@@ -233,15 +235,15 @@ const REQUESTS = {
    */
   journal: defineRequest(
     11,
-    { ...reading, journal: journalName, from: uint('from'), limit },
-    ({ journal }) => [ofJournal('read', journal)],
-    JOURNALS_LEVEL,
+    { ...readFields, journal: journalName, from: uint('from'), limit },
+    ({ journal }) => [journalPermission('read', journal)],
+    JOURNALS_VERSION,
   ),
   /** Reads jobs of a queue. */
   jobs: defineRequest(
     12,
     {
-      ...reading,
+      ...readFields,
       queue: nameCodec('queue'),
       /** Jobs of one state, in order; the job `name`; or those of the worker `name`. */
       of: word('kind of jobs', [...JOB_STATES, 'one', 'worker']),
@@ -254,8 +256,8 @@ const REQUESTS = {
       after: uint('claim'),
       limit,
     },
-    ({ queue }) => [ofQueue('read', queue)],
-    JOBS_LEVEL,
+    ({ queue }) => [queuePermission('read', queue)],
+    JOBS_VERSION,
   ),
   /**
    * Looks up the last revision at or before `atMs`. Rejected if that is ambiguous; the message then lists the candidate
@@ -263,12 +265,12 @@ const REQUESTS = {
    */
   'revision-at': defineRequest(
     13,
-    { ...reading, atMs: uint('time'), nowMs: uint('present') },
+    { ...readFields, atMs: uint('time'), nowMs: uint('present') },
     () => ANY_TOKEN,
-    TIMES_LEVEL,
+    TIME_INDEX_VERSION,
   ),
   /** Asks the leader for the cluster version. A cluster below version 7 refuses with KVD_LEVEL_TOO_LOW. */
-  'cluster-version': defineRequest(14, { timeoutMs }, () => ANY_TOKEN, CLUSTER_VERSION_LEVEL),
+  'cluster-version': defineRequest(14, { timeoutMs }, () => ANY_TOKEN, VERSION_QUERY_VERSION),
 };
 
 type RequestOf<Type extends keyof typeof REQUESTS> = OneOf<typeof REQUESTS, Type>;
@@ -284,7 +286,7 @@ export type RevisionAtRequest = RequestOf<'revision-at'>;
 
 export interface ScanRequest extends RequestOf<'scan'> {
   /** Local to this process and not sent on the wire: a page that comes from another replica has all entries. */
-  readonly sieve?: ScanPrefilter;
+  readonly prefilter?: ScanPrefilter;
 }
 
 /**
@@ -295,7 +297,7 @@ export interface ScanPrefilter {
   readonly inKeys: boolean;
   readonly inValues: boolean;
   /** True if the text is in these bytes, from `start` on. */
-  readonly finds: (bytes: Uint8Array, start: number) => boolean;
+  readonly matches: (bytes: Uint8Array, start: number) => boolean;
 }
 
 /**
@@ -304,12 +306,14 @@ export interface ScanPrefilter {
  */
 export const requestCodec = new Union<Request>('request', REQUESTS as Variants<Request>);
 
-export function needsOfRequest(request: Request): readonly RequiredPermission[] {
-  const [, , needs] = REQUESTS[request.type];
-  return (needs as Needs<Request>)(request);
+export function requiredPermissionsOfRequest(request: Request): readonly RequiredPermission[] {
+  const [, , permissionsOf] = REQUESTS[request.type];
+  return (permissionsOf as PermissionsOf<Request>)(request);
 }
 
-export function needsOfWatch(watch: Pick<WatchRequest, 'from' | 'to'>): readonly RequiredPermission[] {
+export function requiredPermissionsOfWatch(
+  watch: Pick<WatchRequest, 'from' | 'to'>,
+): readonly RequiredPermission[] {
   return readsRange(watch);
 }
 
@@ -317,18 +321,18 @@ function readsRange(keys: {
   readonly from: Uint8Array;
   readonly to: Uint8Array;
 }): readonly RequiredPermission[] {
-  return [range('read', keys)];
+  return [rangePermission('read', keys)];
 }
 
 /** The cluster version that the request requires. */
-export function levelOfRequest(request: Request): number {
-  if (request.type === 'mutate') return levelOfCommand(request.command);
-  const [, , , level] = REQUESTS[request.type];
-  return level;
+export function clusterVersionOfRequest(request: Request): number {
+  if (request.type === 'mutate') return clusterVersionOfCommand(request.command);
+  const [, , , clusterVersion] = REQUESTS[request.type];
+  return clusterVersion;
 }
 
 /** May the request change anything? */
-export function isChange(request: Request): boolean {
+export function isMutation(request: Request): boolean {
   return (
     request.type === 'mutate' || (request.type === 'members' && request.change !== null && !request.plan)
   );

@@ -43,11 +43,11 @@ import {
   word,
 } from '../msgpack/codec.js';
 import { packedVariant, UINT } from '../msgpack/packed.js';
-import { quotaCodec, usedCodec } from '../auth/quotas.js';
+import { quotaCodec, storageUsageCodec } from '../auth/quotas.js';
 import {
   type HeldResourceCounts,
-  heldCodec,
-  extendedRights,
+  resourceCountsCodec,
+  extendedPermissionsCodec,
   roleCodec,
   tokenFields,
 } from '../auth/token-records.js';
@@ -100,19 +100,26 @@ const entry: Codec<{ readonly type: 'entry'; readonly entry: Entry | null; reado
   );
 
 /** A token as it is on the wire. */
-type WideToken = Omit<ReportedToken, 'held'> & { readonly held?: HeldResourceCounts | null };
+type WireToken = Omit<ReportedToken, 'held'> & { readonly held?: HeldResourceCounts | null };
 
-const wideToken = extensibleRecord<WideToken>(
+const wireToken = extensibleRecord<WireToken>(
   'token',
   tokenFields,
-  ['more', { held: optional(heldCodec), more: extendedRights, hasPassword: bool('has a password') }],
-  ['quota', { quota: quotaCodec, used: usedCodec }],
+  [
+    'more',
+    {
+      held: optional(resourceCountsCodec),
+      more: extendedPermissionsCodec,
+      hasPassword: bool('has a password'),
+    },
+  ],
+  ['quota', { quota: quotaCodec, used: storageUsageCodec }],
 );
 const reportedToken: Codec<ReportedToken> = codec(
   (out, token) =>
-    wideToken.write(out, { ...token, held: token.held ?? null, hasPassword: token.hasPassword ?? false }),
+    wireToken.write(out, { ...token, held: token.held ?? null, hasPassword: token.hasPassword ?? false }),
   (reader) => {
-    const { held, ...token } = wideToken.read(reader);
+    const { held, ...token } = wireToken.read(reader);
     return held ? { ...token, held } : token;
   },
 );
@@ -264,8 +271,8 @@ export function errorResponse(code: ErrorCode, message: string): Response {
 export function errorIn(
   response: Response,
 ): { readonly code: ErrorCode; readonly message: string; readonly outcome?: Outcome } | null {
-  const answer = response.type === 'result' ? response.result : response;
-  return answer.type === 'error' ? answer : null;
+  const outcome = response.type === 'result' ? response.result : response;
+  return outcome.type === 'error' ? outcome : null;
 }
 
 /** About how many bytes a response takes. */
@@ -295,22 +302,24 @@ function bytesIn(value: unknown): number {
 }
 
 /**
- * A record with `later` fields that clients of earlier releases do not support. Those are sent only between replicas:
+ * A record with `extensions` fields that clients of earlier releases do not support. Those are sent only between replicas:
  * each group is written, together with all groups before it, if the value has the group's marker field `sign`.
  */
 function extensibleRecord<T extends object>(
   what: string,
   first: Partial<Fields<T>>,
-  ...later: readonly (readonly [sign: keyof T, fields: Partial<Fields<Required<T>>>])[]
+  ...extensions: readonly (readonly [sign: keyof T, fields: Partial<Fields<Required<T>>>])[]
 ): Codec<T> {
-  const tables = [first, ...later.map(([, table]) => table)];
+  const tables = [first, ...extensions.map(([, table]) => table)];
   const forms: readonly Codec<T>[] = tables.map((_, i) =>
     fields<T>(Object.assign({}, ...tables.slice(0, i + 1))),
   );
   const [narrow, widest] = [forms[0], forms.at(-1)] as [Codec<T>, Codec<T>];
   return codec(
     (out, value) => {
-      const groups = out.isForClients ? 0 : later.findLastIndex(([sign]) => value[sign] !== undefined) + 1;
+      const groups = out.isForClients
+        ? 0
+        : extensions.findLastIndex(([markerField]) => value[markerField] !== undefined) + 1;
       const form = forms[groups] as Codec<T>;
       out.array(form.width);
       form.write(out, value);

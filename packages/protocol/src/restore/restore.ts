@@ -40,7 +40,7 @@ export interface RestoreCounts {
   withoutLease: number;
 }
 
-export const noRestoreCounts = (): RestoreCounts => ({ put: 0, deleted: 0, same: 0, withoutLease: 0 });
+export const emptyRestoreCounts = (): RestoreCounts => ({ put: 0, deleted: 0, same: 0, withoutLease: 0 });
 
 /** Some of the keys, as many as fit into a transaction. */
 export interface RestorePart {
@@ -68,11 +68,11 @@ export async function* restoreParts(
 ): AsyncGenerator<RestorePart, void, void> {
   let keys: KeyToRestore[] = [];
   let bytes = 0;
-  let bytesOfAll = 0;
+  let totalBytes = 0;
   let isTooLarge = false;
   for await (const each of keysToRestore(source, counts)) {
     const size = 2 * each.key.length + (each.past?.value.length ?? 0) + OVERHEAD_BYTES;
-    bytesOfAll += size;
+    totalBytes += size;
     if (keys.length >= TXN_OPERATIONS_MAX || bytes + size > BYTES_MAX) {
       if (inParts) yield partOf(keys);
       else isTooLarge = true;
@@ -82,7 +82,7 @@ export async function* restoreParts(
     keys.push(each);
     bytes += size;
   }
-  if (isTooLarge) throw tooLarge(counts, bytesOfAll);
+  if (isTooLarge) throw tooLarge(counts, totalBytes);
   if (keys.length > 0 || !inParts) yield partOf(keys);
 }
 
@@ -115,7 +115,7 @@ async function* keysToRestore(
   counts: RestoreCounts,
 ): AsyncGenerator<KeyToRestore, void, void> {
   const leases = new Map<LeaseId, boolean>();
-  const isThere = async (lease: LeaseId): Promise<boolean> => {
+  const leaseExists = async (lease: LeaseId): Promise<boolean> => {
     const known = leases.get(lease) ?? (await hasLease(lease));
     leases.set(lease, known);
     return known;
@@ -126,7 +126,7 @@ async function* keysToRestore(
       yield { key: (now as Entry).key, past: null, present: now, lostLease: 0 };
       continue;
     }
-    const isLost = before.lease !== 0 && !(await isThere(before.lease));
+    const isLost = before.lease !== 0 && !(await leaseExists(before.lease));
     const wanted = isLost ? { ...before, lease: 0 } : before;
     if (now !== null && isSame(wanted, now)) {
       counts.same += 1;
@@ -149,10 +149,10 @@ async function* pairs(
   past: AsyncIterable<Entry>,
   now: AsyncIterable<Entry>,
 ): AsyncGenerator<Pair, void, void> {
-  const [befores, presents] = [past[Symbol.asyncIterator](), now[Symbol.asyncIterator]()];
+  const [pastEntries, presentEntries] = [past[Symbol.asyncIterator](), now[Symbol.asyncIterator]()];
   try {
-    let before = await befores.next();
-    let present = await presents.next();
+    let before = await pastEntries.next();
+    let present = await presentEntries.next();
     while (before.done !== true || present.done !== true) {
       const order =
         before.done === true
@@ -162,12 +162,12 @@ async function* pairs(
             : Buffer.compare(before.value.key, present.value.key);
       if (order > 0) yield [null, present.value as Entry];
       else yield [before.value as Entry, order === 0 ? (present.value as Entry) : null];
-      if (order <= 0) before = await befores.next();
-      if (order >= 0) present = await presents.next();
+      if (order <= 0) before = await pastEntries.next();
+      if (order >= 0) present = await presentEntries.next();
     }
   } finally {
-    await befores.return?.();
-    await presents.return?.();
+    await pastEntries.return?.();
+    await presentEntries.return?.();
   }
 }
 
@@ -187,7 +187,7 @@ export function restoreCountsJson({ withoutLease, ...counts }: RestoreCounts): J
 }
 
 /** The maximum number of changed keys listed in the message, and the maximum number of characters of each. */
-const NAMED_MAX = 5;
+const LISTED_KEYS_MAX = 5;
 const NAME_LENGTH_MAX = 100;
 
 /**
@@ -202,11 +202,11 @@ export async function changedSince(
   const names = new Set<string>();
   for await (const key of changed) {
     names.add(nameOfKey(key));
-    if (names.size > NAMED_MAX) break;
+    if (names.size > LISTED_KEYS_MAX) break;
   }
   if (names.size === 0) return null;
-  const more = names.size > NAMED_MAX ? ' and others' : '';
-  return `changed since revision ${since}: ${[...names].slice(0, NAMED_MAX).join(', ')}${more}`;
+  const suffix = names.size > LISTED_KEYS_MAX ? ' and others' : '';
+  return `changed since revision ${since}: ${[...names].slice(0, LISTED_KEYS_MAX).join(', ')}${suffix}`;
 }
 
 function nameOfKey(key: Uint8Array): string {

@@ -13,7 +13,7 @@ export function certificatesIn(text: string): readonly string[] {
 }
 
 /** Node.js writes 'DNS:a, IP Address:127.0.0.1, URI:"…"'. It puts quotes around what could be misread. */
-export function namesIn(subjectAltName = ''): readonly string[] {
+export function parseAltNames(subjectAltName = ''): readonly string[] {
   return [...subjectAltName.matchAll(/[^:,]+:("(?:[^"\\]|\\.)*"|[^,]*)(?:, |$)/g)].map(([, name = '']) =>
     name.startsWith('"') ? name.slice(1, -1) : name,
   );
@@ -25,7 +25,7 @@ export function commonNameIn(distinguishedName = ''): string | null {
 }
 
 /** `host` is a name or an IP address. Only the subjectAltName counts: a common name may be that of a client. */
-export function namesHost(certificate: X509Certificate, host: string): boolean {
+export function matchesHost(certificate: X509Certificate, host: string): boolean {
   const named =
     isIP(host) === 0 ? certificate.checkHost(host, { subject: 'never' }) : certificate.checkIP(host);
   return named !== undefined;

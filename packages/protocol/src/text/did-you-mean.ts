@@ -1,23 +1,23 @@
 /** "Did you mean" suggestions: finds the known name closest to a misspelled one, for error messages. Pure. */
 
 /** Undefined when no name is similar enough. */
-export function nearest(typed: string, known: Iterable<string>): string | undefined {
+export function closestName(typed: string, known: Iterable<string>): string | undefined {
   const word = typed.toLowerCase();
   // A short word may have one typo, a longer one two. Any prefix of a name also matches.
-  let least = word.length < 5 ? 1.5 : 2.5;
+  let bestDistance = word.length < 5 ? 1.5 : 2.5;
   let found: string | undefined;
   for (const name of known) {
-    const isBeginning = word.length >= 3 && name.toLowerCase().startsWith(word);
-    const distance = isBeginning ? 0.5 : distanceOf(word, name.toLowerCase());
-    if (distance >= least) continue;
-    least = distance;
+    const isPrefix = word.length >= 3 && name.toLowerCase().startsWith(word);
+    const distance = isPrefix ? 0.5 : editDistance(word, name.toLowerCase());
+    if (distance >= bestDistance) continue;
+    bestDistance = distance;
     found = name;
   }
   return found;
 }
 
 /** Number of letters to insert, remove, replace or swap with the next (optimal string alignment). */
-function distanceOf(a: string, b: string): number {
+function editDistance(a: string, b: string): number {
   const rows = [Array.from({ length: b.length + 1 }, (_, j) => j)];
   const at = (i: number, j: number): number => rows[i]?.[j] ?? 0;
   for (let i = 1; i <= a.length; i++) {

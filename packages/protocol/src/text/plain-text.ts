@@ -26,19 +26,19 @@ const [CR, LF] = [13, 10];
  * A streaming converter. Takes the bytes of a text in chunks of any size, and returns them as UTF-8 without a
  * byte-order mark and with LF line endings.
  */
-export class PlainText {
+export class TextNormalizer {
   private head = Buffer.alloc(0);
   private decoder: TextDecoder | null | undefined;
   /** The last piece ended with CR. An LF at the start of the next one belongs to the same line end. */
-  private afterReturn = false;
+  private endedWithCr = false;
 
   /** `keepsLineEnds`: preserve the file's line endings. */
   constructor(private readonly keepsLineEnds = false) {}
 
   /** @throws TextError The bytes are not text */
-  push(piece: Uint8Array): Buffer {
-    if (this.decoder !== undefined) return this.convert(piece, true);
-    this.head = Buffer.concat([this.head, piece]);
+  push(chunk: Uint8Array): Buffer {
+    if (this.decoder !== undefined) return this.convert(chunk, true);
+    this.head = Buffer.concat([this.head, chunk]);
     return this.head.length < HEAD_BYTES ? Buffer.alloc(0) : this.begin();
   }
 
@@ -54,10 +54,10 @@ export class PlainText {
     return this.convert(this.head.subarray(markBytes), true);
   }
 
-  private convert(piece: Uint8Array, more: boolean): Buffer {
-    if (!this.decoder) return this.withLineFeeds(Buffer.from(piece.buffer, piece.byteOffset, piece.length));
+  private convert(chunk: Uint8Array, hasMore: boolean): Buffer {
+    if (!this.decoder) return this.withLineFeeds(Buffer.from(chunk.buffer, chunk.byteOffset, chunk.length));
     try {
-      return this.withLineFeeds(Buffer.from(this.decoder.decode(piece, { stream: more })));
+      return this.withLineFeeds(Buffer.from(this.decoder.decode(chunk, { stream: hasMore })));
     } catch {
       throw new TextError(`it starts as UTF-16, but is not valid UTF-16; ${SAVE_AS_UTF8}`);
     }
@@ -65,10 +65,10 @@ export class PlainText {
 
   private withLineFeeds(bytes: Buffer): Buffer {
     if (bytes.length === 0 || this.keepsLineEnds) return bytes;
-    const own = this.afterReturn && bytes[0] === LF ? bytes.subarray(1) : bytes;
-    this.afterReturn = bytes.at(-1) === CR;
+    const rest = this.endedWithCr && bytes[0] === LF ? bytes.subarray(1) : bytes;
+    this.endedWithCr = bytes.at(-1) === CR;
     // As latin1 every byte is one character, which makes this the fastest way to replace some.
-    return own.includes(CR) ? Buffer.from(own.toString('latin1').replace(/\r\n?/g, '\n'), 'latin1') : own;
+    return rest.includes(CR) ? Buffer.from(rest.toString('latin1').replace(/\r\n?/g, '\n'), 'latin1') : rest;
   }
 }
 
@@ -77,33 +77,33 @@ const WINDOWS_1252 = '€?‚ƒ„…†‡ˆ‰Š‹Œ?Ž??‘’“”•–�
 
 const SAVE_AS_UTF8 = 'save it as UTF-8';
 
-/** Converts a whole text as PlainText does. @throws TextError The bytes are not text */
+/** Converts a whole text as TextNormalizer does. @throws TextError The bytes are not text */
 export function readPlainText(bytes: Uint8Array): string {
-  const text = new PlainText();
+  const text = new TextNormalizer();
   return decodePlain(Buffer.concat([text.push(bytes), text.end()]));
 }
 
-/** Decodes the bytes that PlainText returns. @throws TextError Names the first line that is not UTF-8 */
+/** Decodes the bytes that TextNormalizer returns. @throws TextError Names the first line that is not UTF-8 */
 export function decodePlain(plain: Buffer): string {
   if (isUtf8(plain)) return plain.toString('utf8');
   for (let [line, start] = [1, 0]; ; line++) {
     const next = plain.indexOf(LF, start);
     const bytes = plain.subarray(start, next < 0 ? plain.length : next);
-    if (!isUtf8(bytes)) throw new TextError(whyNoUtf8(bytes), line);
+    if (!isUtf8(bytes)) throw new TextError(describeInvalidUtf8(bytes), line);
     start = next + 1;
   }
 }
 
 /** Explains a line that is not UTF-8. Most of them were saved in the code page of Western Windows. */
-export function whyNoUtf8(line: Uint8Array): string {
-  const byte = line[firstBroken(line)] ?? 0;
+export function describeInvalidUtf8(line: Uint8Array): string {
+  const byte = line[firstInvalidOffset(line)] ?? 0;
   // Not TextDecoder: some versions of Node.js decode Windows-1252 as latin1.
   const shown = WINDOWS_1252[byte - 0x80] ?? String.fromCharCode(byte);
   return `not UTF-8: byte 0x${byte.toString(16)}, "${shown}" in Windows-1252; ${SAVE_AS_UTF8} (iconv -f WINDOWS-1252 -t UTF-8)`;
 }
 
 /** The offset of the first byte that does not start a valid UTF-8 sequence. */
-function firstBroken(bytes: Uint8Array): number {
+function firstInvalidOffset(bytes: Uint8Array): number {
   const text = new TextDecoder('utf-8', { ignoreBOM: true }).decode(bytes);
   let at = 0;
   for (const [index, part] of text.split(REPLACEMENT).entries()) {

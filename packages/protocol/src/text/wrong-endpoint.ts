@@ -1,19 +1,19 @@
 /** Explains why a request did not reach kvd: another service is listening there, or kvd accepts only TLS. Pure. */
-import { whyNoTls } from './tls-errors.js';
+import { describeTlsError } from './tls-errors.js';
 
 /** First bytes of TLS records: an alert, and a part of a handshake. */
 const TLS_RECORDS = [0x15, 0x16];
 
 /** Returns undefined if the error has another cause, which its own message then describes. */
-export function whyNoKvd(error: Error): string | undefined {
-  const noTls = whyNoTls(error);
-  if (noTls !== undefined) return noTls;
+export function describeWrongEndpoint(error: Error): string | undefined {
+  const tlsProblem = describeTlsError(error);
+  if (tlsProblem !== undefined) return tlsProblem;
   const code: unknown = Reflect.get(error, 'code');
   if (code === 'ECONNRESET' && error.message === 'socket hang up')
     return 'the connection was closed without a response; the port may accept only TLS';
   if (typeof code !== 'string' || !code.startsWith('HPE_')) return undefined;
-  const answer: unknown = Reflect.get(error, 'rawPacket');
-  const isTls = answer instanceof Uint8Array && TLS_RECORDS.includes(answer[0] ?? 0) && answer[1] === 3;
+  const response: unknown = Reflect.get(error, 'rawPacket');
+  const isTls = response instanceof Uint8Array && TLS_RECORDS.includes(response[0] ?? 0) && response[1] === 3;
   return isTls
     ? 'it requires TLS: use https:// or specify a CA'
     : 'this is not a kvd server: its response is not HTTP';

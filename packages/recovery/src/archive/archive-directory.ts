@@ -34,7 +34,7 @@ const DIGITS = 16;
 const BASE = /^base-(\d{16})\.backup$/;
 const SEGMENT = /^log-(\d{16})-(\d{16})\.part$/;
 /** Only the owner may read the archive, because it holds all of the cluster's data. */
-const OWNER_ONLY = { file: 0o600, folder: 0o700 };
+const OWNER_ONLY = { file: 0o600, directory: 0o700 };
 
 export interface BaseBackupName {
   readonly name: string;
@@ -73,7 +73,7 @@ export class ArchiveDirectory {
         throw new ArchiveError('no-archive', `${this.path} is not empty and is not an archive`);
       return null;
     }
-    const { format, clusterId } = objectIn(text);
+    const { format, clusterId } = parseJsonObject(text);
     if (typeof format !== 'number' || typeof clusterId !== 'string')
       throw new ArchiveError('damaged', `${join(this.path, IDENTITY)} is damaged`);
     if (format !== FORMAT)
@@ -84,14 +84,14 @@ export class ArchiveDirectory {
     return clusterId;
   }
 
-  async found(clusterId: ClusterId): Promise<void> {
+  async initialize(clusterId: ClusterId): Promise<void> {
     const identity = { format: FORMAT, clusterId, name: randomBytes(16).toString('hex') };
     await this.write(IDENTITY, [Buffer.from(`${JSON.stringify(identity)}\n`)]);
   }
 
   /** The name under which the replicas keep an archive spool of their log for this archive. */
   async name(): Promise<string> {
-    const { name, clusterId } = objectIn((await this.#identity()) ?? '');
+    const { name, clusterId } = parseJsonObject((await this.#identity()) ?? '');
     return String(name ?? clusterId);
   }
 
@@ -102,17 +102,17 @@ export class ArchiveDirectory {
   /** Base backups and log segments, each in ascending order. */
   async list(): Promise<{
     readonly bases: readonly BaseBackupName[];
-    readonly parts: readonly SegmentName[];
+    readonly segments: readonly SegmentName[];
   }> {
     const bases: BaseBackupName[] = [];
-    const parts: SegmentName[] = [];
+    const segments: SegmentName[] = [];
     for (const name of (await readdir(this.path)).sort()) {
       const base = BASE.exec(name);
-      const part = SEGMENT.exec(name);
+      const segment = SEGMENT.exec(name);
       if (base !== null) bases.push({ name, slot: Number(base[1]) });
-      if (part !== null) parts.push({ name, first: Number(part[1]), last: Number(part[2]) });
+      if (segment !== null) segments.push({ name, first: Number(segment[1]), last: Number(segment[2]) });
     }
-    return { bases, parts };
+    return { bases, segments };
   }
 
   async size(name: string): Promise<number> {
@@ -151,22 +151,27 @@ export class ArchiveDirectory {
     throw error;
   }
 
-  async write(name: string, pieces: readonly Uint8Array[]): Promise<void> {
-    const file = await this.begin(name);
+  async write(name: string, chunks: readonly Uint8Array[]): Promise<void> {
+    const file = await this.createFile(name);
     try {
-      for (const piece of pieces) await file.write(piece);
+      for (const chunk of chunks) await file.write(chunk);
       await file.commit();
     } catch (error) {
-      await file.drop();
+      await file.discard();
       throw error;
     }
   }
 
   /** Starts writing a file that appears atomically, once it is complete. */
-  async begin(name: string): Promise<PendingArchiveFile> {
-    const unfinished = join(this.path, `${name}${UNFINISHED}`);
-    await rm(unfinished, { force: true });
-    return new PendingArchiveFile(this.path, unfinished, name, await open(unfinished, 'wx', OWNER_ONLY.file));
+  async createFile(name: string): Promise<PendingArchiveFile> {
+    const temporaryPath = join(this.path, `${name}${UNFINISHED}`);
+    await rm(temporaryPath, { force: true });
+    return new PendingArchiveFile(
+      this.path,
+      temporaryPath,
+      name,
+      await open(temporaryPath, 'wx', OWNER_ONLY.file),
+    );
   }
 
   async remove(names: readonly string[]): Promise<void> {
@@ -175,25 +180,25 @@ export class ArchiveDirectory {
   }
 
   /** Removes the unfinished files that a killed process left behind. The caller must hold the lock. */
-  async tidy(): Promise<void> {
+  async removeUnfinished(): Promise<void> {
     for (const name of await readdir(this.path))
       if (name.endsWith(UNFINISHED)) await rm(join(this.path, name), { force: true });
   }
 
   async create(): Promise<void> {
-    await mkdir(this.path, { recursive: true, mode: OWNER_ONLY.folder });
+    await mkdir(this.path, { recursive: true, mode: OWNER_ONLY.directory });
   }
 
-  async progress(): Promise<ArchiveProgress | null> {
+  async readProgress(): Promise<ArchiveProgress | null> {
     const text = await readFile(join(this.path, PROGRESS), 'utf8').catch(ifMissing(null));
     if (text === null) return null;
-    const { completeMs, revision, slot } = objectIn(text);
-    const isWhole = [completeMs, revision, slot].every((each) => typeof each === 'number');
-    return isWhole ? ({ completeMs, revision, slot } as ArchiveProgress) : null;
+    const { completeMs, revision, slot } = parseJsonObject(text);
+    const isComplete = [completeMs, revision, slot].every((each) => typeof each === 'number');
+    return isComplete ? ({ completeMs, revision, slot } as ArchiveProgress) : null;
   }
 
   /** Writes the file without a sync: after a power failure, the log segments themselves show the archive's progress. */
-  async noteProgress(progress: ArchiveProgress): Promise<void> {
+  async writeProgress(progress: ArchiveProgress): Promise<void> {
     const path = join(this.path, PROGRESS);
     await writeFile(`${path}${UNFINISHED}`, `${JSON.stringify(progress)}\n`, { mode: OWNER_ONLY.file });
     await rename(`${path}${UNFINISHED}`, path);
@@ -203,8 +208,8 @@ export class ArchiveDirectory {
 /** A file that is being written under a temporary name. */
 export class PendingArchiveFile {
   constructor(
-    private readonly folder: string,
-    private readonly unfinished: string,
+    private readonly directory: string,
+    private readonly temporaryPath: string,
     private readonly name: string,
     private readonly file: FileHandle,
   ) {}
@@ -217,24 +222,24 @@ export class PendingArchiveFile {
   async commit(name = this.name): Promise<void> {
     await this.file.sync();
     await this.file.close();
-    await rename(this.unfinished, join(this.folder, name));
-    await syncArchiveDirectory(this.folder);
+    await rename(this.temporaryPath, join(this.directory, name));
+    await syncArchiveDirectory(this.directory);
   }
 
-  async drop(): Promise<void> {
+  async discard(): Promise<void> {
     // After a failed commit it is closed already.
     await this.file.close().catch(() => undefined);
-    await rm(this.unfinished, { force: true });
+    await rm(this.temporaryPath, { force: true });
   }
 }
 
 async function syncArchiveDirectory(path: string): Promise<void> {
   if (!CAN_SYNC_DIRECTORIES) return;
-  const folder = await open(path, 'r');
+  const directory = await open(path, 'r');
   try {
-    await folder.sync();
+    await directory.sync();
   } finally {
-    await folder.close();
+    await directory.close();
   }
 }
 
@@ -242,7 +247,7 @@ function padded(slot: Slot): string {
   return String(slot).padStart(DIGITS, '0');
 }
 
-function objectIn(text: string): Readonly<Record<string, unknown>> {
+function parseJsonObject(text: string): Readonly<Record<string, unknown>> {
   try {
     const value: unknown = JSON.parse(text);
     return typeof value === 'object' && value !== null ? { ...value } : {};

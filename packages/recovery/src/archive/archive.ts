@@ -3,7 +3,7 @@
  * files).
  */
 import type { ClusterId, Slot } from '@kvd/paxos';
-import { reasonOf } from '@kvd/protocol';
+import { fsErrorReason } from '@kvd/protocol';
 import { ArchiveError, BackupError } from '@kvd/storage';
 import { BackupDecoder } from '../backup/backup-decoder.js';
 import { checkBackup } from '../backup/backup-source.js';
@@ -11,7 +11,7 @@ import { ArchiveDirectory, type BaseBackupName, isMissing, type SegmentName } fr
 import { endOfSegment, readSegment } from './segments.js';
 import {
   type BaseBackup,
-  highest,
+  maxOf,
   type ArchiveSegment,
   type RecoveryWindow,
   recoveryWindowsOf,
@@ -25,18 +25,18 @@ interface DamagedFile {
 
 export interface ArchiveReport {
   readonly clusterId: ClusterId;
-  readonly stretches: readonly RecoveryWindow[];
+  readonly windows: readonly RecoveryWindow[];
   /** Unusable files. `readArchive()` detects damage only at the start or end of a file. */
-  readonly damages: readonly DamagedFile[];
+  readonly damagedFiles: readonly DamagedFile[];
   readonly bytes: number;
   /** All usable files, including those outside any recovery window. */
   readonly bases: readonly BaseBackup[];
-  readonly parts: readonly ArchiveSegment[];
+  readonly segments: readonly ArchiveSegment[];
 }
 
 /** @throws ArchiveError no-archive, newer-format */
-export function readArchive(folder: ArchiveDirectory): Promise<ArchiveReport> {
-  return retryIfFileRemoved(() => readOnce(folder));
+export function readArchive(directory: ArchiveDirectory): Promise<ArchiveReport> {
+  return retryIfFileRemoved(() => readOnce(directory));
 }
 
 /** Retries if `archive run` has just merged some files, which would look like a gap. */
@@ -50,31 +50,31 @@ export async function retryIfFileRemoved<T>(read: () => Promise<T>): Promise<T> 
   }
 }
 
-async function readOnce(folder: ArchiveDirectory): Promise<ArchiveReport> {
-  const clusterId = await folder.clusterId();
-  if (clusterId === null) throw new ArchiveError('no-archive', `there is no archive in ${folder.path}`);
-  const names = await folder.list();
-  const damages: DamagedFile[] = [];
-  const usable = async <N extends { name: string }, T>(
+async function readOnce(directory: ArchiveDirectory): Promise<ArchiveReport> {
+  const clusterId = await directory.clusterId();
+  if (clusterId === null) throw new ArchiveError('no-archive', `there is no archive in ${directory.path}`);
+  const names = await directory.list();
+  const damagedFiles: DamagedFile[] = [];
+  const readUsable = async <N extends { name: string }, T>(
     files: readonly N[],
     read: (folder: ArchiveDirectory, file: N) => Promise<T>,
   ): Promise<T[]> => {
     const found: T[] = [];
     for (const file of files) {
       try {
-        found.push(await read(folder, file));
+        found.push(await read(directory, file));
       } catch (error) {
         if (!(error instanceof ArchiveError || error instanceof BackupError)) throw error;
-        damages.push({ name: file.name, reason: error.message });
+        damagedFiles.push({ name: file.name, reason: error.message });
       }
     }
     return found;
   };
-  const bases = await usable(names.bases, readBase);
-  const parts = await usable(names.parts, readEnd);
-  const bytes = [...bases, ...parts].reduce((sum, each) => sum + each.bytes, 0);
-  const stretches = recoveryWindowsOf(bases, parts, await folder.progress());
-  return { clusterId, stretches, damages, bytes, bases, parts };
+  const bases = await readUsable(names.bases, readBase);
+  const segments = await readUsable(names.segments, readEnd);
+  const bytes = [...bases, ...segments].reduce((sum, each) => sum + each.bytes, 0);
+  const windows = recoveryWindowsOf(bases, segments, await directory.readProgress());
+  return { clusterId, windows, damagedFiles, bytes, bases, segments };
 }
 
 /**
@@ -83,19 +83,19 @@ async function readOnce(folder: ArchiveDirectory): Promise<ArchiveReport> {
  * clock cannot cause the archive to be deleted.
  */
 export async function maintainArchive(
-  folder: ArchiveDirectory,
+  directory: ArchiveDirectory,
   keepMs: number,
   nowMs = Date.now(),
 ): Promise<Slot> {
-  const { bases, parts, stretches } = await readArchive(folder);
-  const newestMs = Math.max(highest(bases, 'wallMs'), highest(parts, 'latestMs'));
-  const expired = expiredFilesOf(bases, parts, Math.min(nowMs, newestMs) - keepMs);
-  if (expired.length > 0) await folder.remove(expired);
-  for (const stretch of stretches) {
-    const row = segmentsToMerge(stretch).filter(({ name }) => !expired.includes(name));
-    if (row.length > 1) await mergeSegments(folder, row);
+  const { bases, segments, windows } = await readArchive(directory);
+  const newestMs = Math.max(maxOf(bases, 'wallMs'), maxOf(segments, 'latestMs'));
+  const expired = expiredFilesOf(bases, segments, Math.min(nowMs, newestMs) - keepMs);
+  if (expired.length > 0) await directory.remove(expired);
+  for (const window of windows) {
+    const group = segmentsToMerge(window).filter(({ name }) => !expired.includes(name));
+    if (group.length > 1) await mergeSegments(directory, group);
   }
-  return stretches.at(-1)?.lastSlot ?? 0;
+  return windows.at(-1)?.lastSlot ?? 0;
 }
 
 /**
@@ -103,15 +103,18 @@ export async function maintainArchive(
  * @throws ArchiveError no-archive, newer-format
  */
 export async function checkArchive(
-  folder: ArchiveDirectory,
-  onFile: (done: number, of: number) => void,
+  directory: ArchiveDirectory,
+  onFile: (done: number, total: number) => void,
 ): Promise<ArchiveReport> {
-  const report = await readArchive(folder);
-  const { bases, parts } = await folder.list();
-  const damages: DamagedFile[] = [];
+  const report = await readArchive(directory);
+  const { bases, segments } = await directory.list();
+  const damagedFiles: DamagedFile[] = [];
   const all = [
-    ...bases.map(({ name }) => ({ name, check: () => checkBackup(folder.read(name)) })),
-    ...parts.map((part) => ({ name: part.name, check: () => readToEnd(readSegment(folder, part)) })),
+    ...bases.map(({ name }) => ({ name, check: () => checkBackup(directory.read(name)) })),
+    ...segments.map((segment) => ({
+      name: segment.name,
+      check: () => readToEnd(readSegment(directory, segment)),
+    })),
   ];
   for (const [i, { name, check }] of all.entries()) {
     try {
@@ -120,11 +123,11 @@ export async function checkArchive(
       // The file was merged with others, or removed, after the directory was listed.
       if (isMissing(error)) continue;
       // An unreadable file counts as damaged, too.
-      damages.push({ name, reason: reasonOf(error) });
+      damagedFiles.push({ name, reason: fsErrorReason(error) });
     }
     onFile(i + 1, all.length);
   }
-  return { ...report, damages };
+  return { ...report, damagedFiles };
 }
 
 async function readToEnd(items: AsyncIterable<unknown>): Promise<void> {
@@ -136,11 +139,11 @@ async function readToEnd(items: AsyncIterable<unknown>): Promise<void> {
  * @throws BackupError
  */
 export async function readBase(
-  folder: ArchiveDirectory,
+  directory: ArchiveDirectory,
   { name, slot }: BaseBackupName,
 ): Promise<BaseBackup> {
   const decoder = new BackupDecoder();
-  for await (const bytes of folder.read(name)) {
+  for await (const bytes of directory.read(name)) {
     decoder.push(bytes);
     if (decoder.header !== null) break;
   }
@@ -151,10 +154,10 @@ export async function readBase(
       'the backup is damaged: its header is missing, or belongs to another backup',
     );
   const { wallMs, version, head } = header;
-  return { name, slot, wallMs, version, revision: head.revision, bytes: await folder.size(name) };
+  return { name, slot, wallMs, version, revision: head.revision, bytes: await directory.size(name) };
 }
 
-async function readEnd(folder: ArchiveDirectory, part: SegmentName): Promise<ArchiveSegment> {
-  const { latestMs, completeMs, revision } = await endOfSegment(folder, part);
-  return { ...part, latestMs, completeMs, revision, bytes: await folder.size(part.name) };
+async function readEnd(directory: ArchiveDirectory, segment: SegmentName): Promise<ArchiveSegment> {
+  const { latestMs, completeMs, revision } = await endOfSegment(directory, segment);
+  return { ...segment, latestMs, completeMs, revision, bytes: await directory.size(segment.name) };
 }

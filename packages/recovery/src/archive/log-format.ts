@@ -30,9 +30,9 @@ import {
   type Block,
   BLOCK_HEADER_BYTES,
   type BlockFile,
-  blockOf,
+  encodeBlockFrame,
   BlockReader,
-  endBodyOf,
+  encodeEndBody,
   readU53,
   SHA256_BYTES,
   U53_BYTES,
@@ -42,8 +42,8 @@ import type { ClockStamp } from '@kvd/state';
 export const LOG_MAGIC = Buffer.from('kvd log\n');
 export const LOG_FILE: BlockFile = {
   magic: LOG_MAGIC,
-  foreign: () => new ArchiveError('no-archive', 'this is not a kvd log'),
-  damaged: damagedLog,
+  wrongFormatError: () => new ArchiveError('no-archive', 'this is not a kvd log'),
+  damagedError: damagedLog,
 };
 const LOG_FORMAT = 1;
 
@@ -85,11 +85,11 @@ export type LogItem =
   | { readonly type: 'complete'; readonly agoMs: number }
   | ({ readonly type: 'end' } & LogEnd);
 
-interface Origin extends LogOrigin {
+interface EncodedOrigin extends LogOrigin {
   readonly format: number;
 }
 
-const ORIGIN: Codec<Origin> = record('origin of the log', {
+const ORIGIN: Codec<EncodedOrigin> = record('origin of the log', {
   format: uint('format'),
   clusterId: identifier('cluster id'),
   replicaId: uint('replica id', REPLICA_ID_MAX),
@@ -109,17 +109,17 @@ const KIND = { origin: 1, entry: 2, state: 3, complete: 4, end: 5 } as const;
 export function encodeLogItem(item: LogItem): Buffer {
   switch (item.type) {
     case 'origin':
-      return blockOf(KIND.origin, encodeAs(ORIGIN, { ...item, format: LOG_FORMAT }));
+      return encodeBlockFrame(KIND.origin, encodeAs(ORIGIN, { ...item, format: LOG_FORMAT }));
     case 'entry':
-      return blockOf(KIND.entry, encodeAs(ENTRY, item, valueBytesHint(item.value)));
+      return encodeBlockFrame(KIND.entry, encodeAs(ENTRY, item, valueBytesHint(item.value)));
     case 'state':
-      return blockOf(KIND.state, encodeAs(STATE, item));
+      return encodeBlockFrame(KIND.state, encodeAs(STATE, item));
     case 'complete':
-      return blockOf(KIND.complete, encodeAs(COMPLETE, item));
+      return encodeBlockFrame(KIND.complete, encodeAs(COMPLETE, item));
     case 'end':
-      return blockOf(
+      return encodeBlockFrame(
         KIND.end,
-        endBodyOf([item.lastSlot, item.latestMs, item.completeMs, item.revision], item.sha256),
+        encodeEndBody([item.lastSlot, item.latestMs, item.completeMs, item.revision], item.sha256),
       );
   }
 }
@@ -135,7 +135,7 @@ export class LogDecoder {
   readonly #blocks = new BlockReader(LOG_FILE);
 
   /** True if the input so far ends in the middle of the magic or of an item. */
-  get isInside(): boolean {
+  get isMidItem(): boolean {
     return !this.#blocks.hasMagic || this.#blocks.pendingBytes > 0;
   }
 
@@ -162,10 +162,10 @@ export function decodeLogItem({ kind, body }: Block): LogItem {
     }
   } catch (error) {
     // The checksum was valid, so this is not corruption.
-    if (error instanceof KvdError) throw newer(error.message);
+    if (error instanceof KvdError) throw newerFormatError(error.message);
     throw error;
   }
-  throw newer(`a block of kind ${kind}`);
+  throw newerFormatError(`a block of kind ${kind}`);
 }
 
 /** When the leader proposed the value. Undefined if the value is not a batch. */
@@ -175,7 +175,7 @@ export function stampOf(value: Value): ClockStamp | undefined {
 
 function originOf(body: Buffer): LogOrigin {
   const { format, ...origin } = decodeAs(ORIGIN, body, 'origin');
-  if (format !== LOG_FORMAT) throw newer(`format ${format}`);
+  if (format !== LOG_FORMAT) throw newerFormatError(`format ${format}`);
   return origin;
 }
 
@@ -195,6 +195,6 @@ export function damagedLog(message: string): ArchiveError {
   return new ArchiveError('damaged', message);
 }
 
-function newer(what: string): ArchiveError {
+function newerFormatError(what: string): ArchiveError {
   return new ArchiveError('newer-format', `a newer version of kvd wrote it: it has ${what}`);
 }

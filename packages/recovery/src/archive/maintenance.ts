@@ -5,8 +5,8 @@
 import { createHash, type Hash } from 'node:crypto';
 import { type ArchiveDirectory, segmentName } from './archive-directory.js';
 import { encodeLogItem, LOG_MAGIC, type LogEnd } from './log-format.js';
-import { blocksOf } from './segments.js';
-import { type BaseBackup, highest, type ArchiveSegment, type RecoveryWindow } from './recovery-windows.js';
+import { readSegmentBlocks } from './segments.js';
+import { type BaseBackup, maxOf, type ArchiveSegment, type RecoveryWindow } from './recovery-windows.js';
 
 /** Minimum number of consecutive segments that are merged into one. */
 const MERGED_SEGMENTS_MIN = 64;
@@ -25,7 +25,7 @@ const SPANS_MS = [60_000, 3_600_000];
  */
 export function expiredFilesOf(
   bases: readonly BaseBackup[],
-  parts: readonly ArchiveSegment[],
+  segments: readonly ArchiveSegment[],
   oldestMs: number,
 ): string[] {
   const ascending = [...bases].sort((a, b) => a.slot - b.slot);
@@ -33,38 +33,38 @@ export function expiredFilesOf(
   // clock is considered too.
   let latestMs = 0;
   const isOld = ascending.map(({ slot, wallMs }) => {
-    const part = parts.find(({ first, last }) => first <= slot && slot <= last);
-    latestMs = Math.max(latestMs, wallMs, part?.completeMs ?? 0);
+    const segment = segments.find(({ first, last }) => first <= slot && slot <= last);
+    latestMs = Math.max(latestMs, wallMs, segment?.completeMs ?? 0);
     return latestMs <= oldestMs;
   });
   const first = ascending[isOld.lastIndexOf(true)] ?? ascending[0];
   if (first === undefined) return [];
   const old = bases.filter(({ slot }) => slot < first.slot);
-  return [...old, ...parts.filter(({ last }) => last <= first.slot)].map(({ name }) => name);
+  return [...old, ...segments.filter(({ last }) => last <= first.slot)].map(({ name }) => name);
 }
 
 /** Consecutive segments that should be merged; empty if there are too few. A pure function. */
-export function segmentsToMerge({ parts, bases }: RecoveryWindow): readonly ArchiveSegment[] {
+export function segmentsToMerge({ segments, bases }: RecoveryWindow): readonly ArchiveSegment[] {
   for (const spanMs of SPANS_MS) {
-    let row: ArchiveSegment[] = [];
+    let group: ArchiveSegment[] = [];
     let bytes = 0;
     let sinceMs = bases[0]?.wallMs ?? 0;
-    for (const part of parts) {
-      const isSmall = part.bytes < SMALL_BYTES && part.completeMs - sinceMs < spanMs;
-      sinceMs = part.completeMs;
-      if (row.length >= MERGED_SEGMENTS_MIN && (!isSmall || bytes + part.bytes > MERGED_BYTES_MAX))
-        return row;
-      if (!isSmall || bytes + part.bytes > MERGED_BYTES_MAX) {
-        row = [];
+    for (const segment of segments) {
+      const isSmall = segment.bytes < SMALL_BYTES && segment.completeMs - sinceMs < spanMs;
+      sinceMs = segment.completeMs;
+      if (group.length >= MERGED_SEGMENTS_MIN && (!isSmall || bytes + segment.bytes > MERGED_BYTES_MAX))
+        return group;
+      if (!isSmall || bytes + segment.bytes > MERGED_BYTES_MAX) {
+        group = [];
         bytes = 0;
       }
       if (isSmall) {
-        row.push(part);
-        bytes += part.bytes;
+        group.push(segment);
+        bytes += segment.bytes;
       }
-      if (row.length >= 2 * MERGED_SEGMENTS_MIN) return row;
+      if (group.length >= 2 * MERGED_SEGMENTS_MIN) return group;
     }
-    if (row.length >= MERGED_SEGMENTS_MIN) return row;
+    if (group.length >= MERGED_SEGMENTS_MIN) return group;
   }
   return [];
 }
@@ -74,12 +74,12 @@ export function segmentsToMerge({ parts, bases }: RecoveryWindow): readonly Arch
  * @throws ArchiveError damaged: one of them is damaged
  */
 export async function mergeSegments(
-  folder: ArchiveDirectory,
-  parts: readonly ArchiveSegment[],
+  directory: ArchiveDirectory,
+  segments: readonly ArchiveSegment[],
 ): Promise<void> {
-  const [first, last] = [parts[0], parts.at(-1)];
+  const [first, last] = [segments[0], segments.at(-1)];
   if (first === undefined || last === undefined || first === last) return;
-  const file = await folder.begin('joined');
+  const file = await directory.createFile('joined');
   const hash: Hash = createHash('sha256');
   const write = async (bytes: Buffer): Promise<void> => {
     hash.update(bytes);
@@ -87,11 +87,12 @@ export async function mergeSegments(
   };
   try {
     await write(LOG_MAGIC);
-    for (const part of parts)
-      for await (const { item, bytes } of blocksOf(folder, part)) if (item.type !== 'end') await write(bytes);
+    for (const segment of segments)
+      for await (const { item, bytes } of readSegmentBlocks(directory, segment))
+        if (item.type !== 'end') await write(bytes);
     const end: LogEnd = {
       lastSlot: last.last,
-      latestMs: highest(parts, 'latestMs'),
+      latestMs: maxOf(segments, 'latestMs'),
       completeMs: last.completeMs,
       revision: last.revision,
       sha256: hash.digest(),
@@ -99,8 +100,8 @@ export async function mergeSegments(
     await file.write(encodeLogItem({ type: 'end', ...end }));
     await file.commit(segmentName(first.first, last.last));
   } catch (error) {
-    await file.drop();
+    await file.discard();
     throw error;
   }
-  await folder.remove(parts.map(({ name }) => name));
+  await directory.remove(segments.map(({ name }) => name));
 }

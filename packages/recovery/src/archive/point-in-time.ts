@@ -9,12 +9,16 @@ import type { SnapshotReader } from '@kvd/replica';
 import { ArchiveError, asPromise, BackupError } from '@kvd/storage';
 import { ambiguousTimeMessage, type ClockStamp } from '@kvd/state';
 import { type BackupProgress, inheritedSettingsOf } from '../backup/backup-source.js';
-import { seedDirectories, type SeededCluster, type SeedMember } from '../bootstrap/bootstrap-cluster.js';
+import {
+  bootstrapCluster,
+  type BootstrappedCluster,
+  type BootstrapMember,
+} from '../bootstrap/bootstrap-cluster.js';
 import { DEFAULT_REVISION_STEP, SLOT_STEP } from '../bootstrap/convert-snapshot.js';
 import { ArchiveDirectory } from './archive-directory.js';
 import { slotsAt } from './time-lookup.js';
 import { replayArchive, type ArchiveReplayResult } from './replay.js';
-import { highest, type RecoveryTarget, type RestorePlan, planRestore } from './recovery-windows.js';
+import { maxOf, type RecoveryTarget, type RestorePlan, planRestore } from './recovery-windows.js';
 import { type ArchiveReport, readArchive, retryIfFileRemoved } from './archive.js';
 
 interface ReplayOptions {
@@ -43,70 +47,83 @@ interface RestoredState extends Omit<ArchiveReplayResult, 'changed'> {
 }
 
 /** @throws ArchiveError, BackupError, StoreError */
-export async function bringBack(
+export async function restoreFromArchive(
   path: string,
   { revision, atMs }: RequestedTarget,
   options: ReplayOptions = {},
 ): Promise<RestoredState> {
-  const folder = new ArchiveDirectory(path);
-  if (atMs === undefined) return restoreToTarget(folder, await readArchive(folder), { revision }, options);
+  const directory = new ArchiveDirectory(path);
+  if (atMs === undefined)
+    return restoreToTarget(directory, await readArchive(directory), { revision }, options);
   const { report, at } = await retryIfFileRemoved(async () => {
-    const report = await readArchive(folder);
-    return { report, at: await slotsAt(folder, report.stretches, atMs) };
+    const report = await readArchive(directory);
+    return { report, at: await slotsAt(directory, report.windows, atMs) };
   });
   const choices = new Map<Revision, number | null>();
   let restored: RestoredState | undefined;
   for (const slot of at.slots) {
     await restored?.close();
-    restored = await restoreToTarget(folder, report, { slot }, options, at.timeOf);
+    restored = await restoreToTarget(directory, report, { slot }, options, at.timeOf);
     choices.set(restored.state.revision, restored.changedMs);
   }
   if (restored !== undefined && choices.size === 1 && !at.mayBeOlder) return restored;
   await restored?.close();
-  const named = [...choices].map(([revision, madeMs]) => ({ revision, madeMs }));
-  throw new ArchiveError('ambiguous', ambiguousTimeMessage(atMs, named));
+  const candidates = [...choices].map(([revision, madeMs]) => ({ revision, madeMs }));
+  throw new ArchiveError('ambiguous', ambiguousTimeMessage(atMs, candidates));
 }
 
 async function restoreToTarget(
-  folder: ArchiveDirectory,
-  { stretches, clusterId }: ArchiveReport,
+  directory: ArchiveDirectory,
+  { windows, clusterId }: ArchiveReport,
   target: RecoveryTarget,
   { scratch = tmpdir(), onProgress }: ReplayOptions,
   timeOf = ({ wallMs }: ClockStamp): number => wallMs,
 ): Promise<RestoredState> {
-  const restorePlan = planRestore(stretches, target);
+  const restorePlan = planRestore(windows, target);
   const scratchPath = mkdtempSync(join(scratch, 'kvd-archive-'));
-  const drop = (): void => rmSync(scratchPath, { recursive: true, force: true });
+  const removeScratch = (): void => rmSync(scratchPath, { recursive: true, force: true });
   try {
-    const { changed, ...replayed } = await replayFrom(folder, restorePlan, target, scratchPath, onProgress);
+    const { changed, ...replayed } = await replayFrom(
+      directory,
+      restorePlan,
+      target,
+      scratchPath,
+      onProgress,
+    );
     const close = async (): Promise<void> => {
       await asPromise<void>((done) => replayed.state.close(done));
-      drop();
+      removeScratch();
     };
     const newest = {
-      slot: highest(stretches, 'lastSlot'),
-      revision: highest(stretches, 'revision'),
+      slot: maxOf(windows, 'lastSlot'),
+      revision: maxOf(windows, 'revision'),
     };
     const changedMs = changed === undefined ? null : timeOf(changed);
     return { ...replayed, clusterId, newest, changedMs, close };
   } catch (error) {
-    drop();
+    removeScratch();
     throw error;
   }
 }
 
 /** If a base backup is damaged, falls back to the previous one, which yields the same state with more of the log. */
 async function replayFrom(
-  folder: ArchiveDirectory,
-  { base: wanted, stretch }: RestorePlan,
+  directory: ArchiveDirectory,
+  { base: wanted, window }: RestorePlan,
   target: RecoveryTarget,
   scratchPath: string,
   onProgress: BackupProgress | undefined,
 ): Promise<ArchiveReplayResult> {
-  const bases = stretch.bases.filter(({ slot }) => slot <= wanted.slot).reverse();
+  const bases = window.bases.filter(({ slot }) => slot <= wanted.slot).reverse();
   for (const [i, base] of bases.entries()) {
     try {
-      return await replayArchive(folder, { base, stretch }, target, join(scratchPath, String(i)), onProgress);
+      return await replayArchive(
+        directory,
+        { base, window },
+        target,
+        join(scratchPath, String(i)),
+        onProgress,
+      );
     } catch (error) {
       if (!(error instanceof BackupError) || i === bases.length - 1) throw error;
     }
@@ -119,20 +136,20 @@ async function replayFrom(
  * @param revisionStep default: the same step as for a backup, counted from the end of the archive
  * @throws BackupError, StoreError
  */
-export async function seedFromRestoredState(
+export async function bootstrapFromRestoredState(
   { state, newest }: RestoredState,
   directory: string,
-  members: readonly SeedMember[],
+  members: readonly BootstrapMember[],
   revisionStep = DEFAULT_REVISION_STEP + Math.max(0, newest.revision - state.revision),
-): Promise<SeededCluster> {
-  const terms = inheritedSettingsOf(state.configurations, 'archive');
+): Promise<BootstrappedCluster> {
+  const settings = inheritedSettingsOf(state.configurations, 'archive');
   const snapshot = await asPromise<SnapshotReader>((done) => state.openFlushed('present', done));
-  return seedDirectories(directory, {
+  return bootstrapCluster(directory, {
     clusterId: randomBytes(16).toString('hex'),
     members,
     slot: Math.max(state.appliedThrough, newest.slot) + SLOT_STEP,
     snapshot,
     revisionStep,
-    ...terms,
+    ...settings,
   });
 }

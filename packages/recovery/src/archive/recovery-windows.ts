@@ -29,12 +29,12 @@ export interface RecoveryWindow {
   /** Ascending, at least one. */
   readonly bases: readonly BaseBackup[];
   /** In ascending order, without gaps between them. */
-  readonly parts: readonly ArchiveSegment[];
+  readonly segments: readonly ArchiveSegment[];
   readonly lastSlot: Slot;
   /** The highest revision known to be in the window. */
   readonly revision: Revision;
   /** True if the window may contain higher revisions. */
-  readonly isOpen: boolean;
+  readonly mayHaveLaterRevisions: boolean;
   /** Everything chosen between the first base backup and this time is in the archive. */
   readonly completeMs: number;
 }
@@ -48,44 +48,44 @@ export interface RecoveryTarget {
 /** Returns the recovery windows in ascending order. Segments without an earlier base backup are left out. */
 export function recoveryWindowsOf(
   bases: readonly BaseBackup[],
-  parts: readonly ArchiveSegment[],
+  segments: readonly ArchiveSegment[],
   progress: ArchiveProgress | null = null,
 ): RecoveryWindow[] {
-  const chains: { first: Slot; last: Slot; parts: ArchiveSegment[]; bases: BaseBackup[] }[] = [];
-  const ordered = [...parts].sort((a, b) => a.first - b.first || b.last - a.last);
-  for (const part of ordered) {
+  const chains: { first: Slot; last: Slot; segments: ArchiveSegment[]; bases: BaseBackup[] }[] = [];
+  const ordered = [...segments].sort((a, b) => a.first - b.first || b.last - a.last);
+  for (const segment of ordered) {
     const chain = chains.at(-1);
     // A merged segment may still coexist with the segments that it was built from.
-    if (chain !== undefined && part.last <= chain.last) continue;
+    if (chain !== undefined && segment.last <= chain.last) continue;
     // Segments may overlap if the second one came from a lagging replica.
-    if (chain !== undefined && part.first <= chain.last + 1) {
-      chain.parts.push(part);
-      chain.last = part.last;
-    } else chains.push({ first: part.first, last: part.last, parts: [part], bases: [] });
+    if (chain !== undefined && segment.first <= chain.last + 1) {
+      chain.segments.push(segment);
+      chain.last = segment.last;
+    } else chains.push({ first: segment.first, last: segment.last, segments: [segment], bases: [] });
   }
   for (const base of [...bases].sort((a, b) => a.slot - b.slot)) {
     const chain = chains.find(({ first, last }) => first <= base.slot + 1 && base.slot <= last);
     if (chain !== undefined) chain.bases.push(base);
-    else chains.push({ first: base.slot + 1, last: base.slot, parts: [], bases: [base] });
+    else chains.push({ first: base.slot + 1, last: base.slot, segments: [], bases: [base] });
   }
   return chains
     .filter((chain) => chain.bases.length > 0)
     .sort((a, b) => a.first - b.first)
     .map((chain, i, { length }) => {
-      const all = [...chain.bases, ...chain.parts];
+      const all = [...chain.bases, ...chain.segments];
       // No segment is written while the log is idle. `progress` then shows that the archive is up to date.
       const isIdle = progress !== null && i === length - 1 && progress.slot <= chain.last;
       return {
         bases: chain.bases,
-        parts: chain.parts,
+        segments: chain.segments,
         lastSlot: chain.last,
-        revision: highest(all, 'revision'),
-        isOpen: chain.parts.at(-1)?.revision === 0,
+        revision: maxOf(all, 'revision'),
+        mayHaveLaterRevisions: chain.segments.at(-1)?.revision === 0,
         // Later base backups are ignored, because their replica's clock may have been fast.
         completeMs: Math.max(
           isIdle ? progress.completeMs : 0,
           chain.bases[0]?.wallMs ?? 0,
-          chain.parts.at(-1)?.completeMs ?? 0,
+          chain.segments.at(-1)?.completeMs ?? 0,
         ),
       };
     });
@@ -93,7 +93,7 @@ export function recoveryWindowsOf(
 
 export interface RestorePlan {
   readonly base: BaseBackup;
-  readonly stretch: RecoveryWindow;
+  readonly window: RecoveryWindow;
 }
 
 /**
@@ -101,31 +101,34 @@ export interface RestorePlan {
  * @throws ArchiveError out-of-range
  */
 export function planRestore(
-  stretches: readonly RecoveryWindow[],
+  windows: readonly RecoveryWindow[],
   { revision, slot }: RecoveryTarget,
 ): RestorePlan {
-  const stretch =
+  const window =
     revision === undefined
-      ? stretches.findLast(({ bases }) => slot === undefined || (bases[0]?.slot ?? 0) <= slot)
-      : stretches.findLast(({ bases }) => (bases[0]?.revision ?? 0) <= revision);
-  if (stretch === undefined || (revision !== undefined && revision > stretch.revision && !stretch.isOpen))
-    throw notInArchive(stretches, `revision ${revision ?? 0}`);
-  const { bases } = stretch;
+      ? windows.findLast(({ bases }) => slot === undefined || (bases[0]?.slot ?? 0) <= slot)
+      : windows.findLast(({ bases }) => (bases[0]?.revision ?? 0) <= revision);
+  if (
+    window === undefined ||
+    (revision !== undefined && revision > window.revision && !window.mayHaveLaterRevisions)
+  )
+    throw notInArchive(windows, `revision ${revision ?? 0}`);
+  const { bases } = window;
   const isBefore = (base: BaseBackup): boolean =>
     revision === undefined ? slot === undefined || base.slot < slot : base.revision < revision;
-  return { stretch, base: bases.findLast(isBefore) ?? (bases[0] as BaseBackup) };
+  return { window, base: bases.findLast(isBefore) ?? (bases[0] as BaseBackup) };
 }
 
-export function notInArchive(stretches: readonly RecoveryWindow[], what: string): ArchiveError {
-  const has =
-    stretches.length === 0
+export function notInArchive(windows: readonly RecoveryWindow[], what: string): ArchiveError {
+  const detail =
+    windows.length === 0
       ? 'has no base backup yet'
-      : `does not cover ${what}: it covers ${rangesText(stretches)}`;
-  return new ArchiveError('out-of-range', `the archive ${has}`);
+      : `does not cover ${what}: it covers ${rangesText(windows)}`;
+  return new ArchiveError('out-of-range', `the archive ${detail}`);
 }
 
-function rangesText(stretches: readonly RecoveryWindow[]): string {
-  return stretches
+function rangesText(windows: readonly RecoveryWindow[]): string {
+  return windows
     .map(({ bases: [first], revision, completeMs }) => {
       const fromMs = first?.wallMs ?? 0;
       const times = `${timeText(fromMs)} to ${timeText(completeMs)}`;
@@ -135,7 +138,7 @@ function rangesText(stretches: readonly RecoveryWindow[]): string {
 }
 
 /** The highest value of a field; 0 if there is none. */
-export function highest<Name extends string>(
+export function maxOf<Name extends string>(
   all: readonly Readonly<Record<Name, number>>[],
   name: Name,
 ): number {

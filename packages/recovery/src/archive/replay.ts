@@ -10,7 +10,7 @@ import {
   applyOffline,
   BackgroundFlush,
   type ClockStamp,
-  type Decoded,
+  type DecodedCommand,
   decodeSlot,
   DEFAULT_STATE_OPTIONS,
   type KvState,
@@ -18,7 +18,7 @@ import {
 } from '@kvd/state';
 import { BackupDecoder } from '../backup/backup-decoder.js';
 import type { BackupHeader } from '../backup/backup-format.js';
-import { type BackupBytes, type BackupProgress, snapshotIn } from '../backup/backup-source.js';
+import { type BackupBytes, type BackupProgress, backupToSnapshot } from '../backup/backup-source.js';
 import { createState } from '../recover/open-copy.js';
 import { type ArchiveDirectory, isMissing, type SegmentName } from './archive-directory.js';
 import { type LogItem, stampOf, type StateCheckpoint } from './log-format.js';
@@ -28,7 +28,7 @@ import type { RecoveryTarget, RestorePlan } from './recovery-windows.js';
 const FLUSH_KEYS = 20_000;
 const FLUSH_BYTES = 32 * 1024 * 1024;
 /** Maximum number of log bytes replayed past the target, only for verification. */
-const BEYOND_BYTES_MAX = 32 * 1024 * 1024;
+const BYTES_PAST_TARGET_MAX = 32 * 1024 * 1024;
 
 /**
  * More revisions than any slot creates. Commands are decoded twice only within this distance of the target revision.
@@ -51,17 +51,17 @@ export interface ArchiveReplayResult {
  * @throws ArchiveError damaged, differs, out-of-range; BackupError: the base backup is damaged
  */
 export async function replayArchive(
-  folder: ArchiveDirectory,
-  way: RestorePlan,
-  moment: RecoveryTarget,
+  directory: ArchiveDirectory,
+  plan: RestorePlan,
+  target: RecoveryTarget,
   scratch: string,
   onProgress?: BackupProgress,
 ): Promise<ArchiveReplayResult> {
   const state = await createState(scratch, { ...DEFAULT_STATE_OPTIONS, keepsHistory: false });
   try {
-    await installBase(state, folder.read(way.base.name), way.base.slot, onProgress);
-    const replay = new Replay(state, way, moment);
-    await replay.run(itemsAfter(folder, way));
+    await installBase(state, directory.read(plan.base.name), plan.base.slot, onProgress);
+    const replay = new Replay(state, plan, target);
+    await replay.run(itemsAfter(directory, plan));
     return { state, comparedThrough: replay.comparedThrough, changed: replay.changed };
   } catch (error) {
     await asPromise<void>((done) => state.close(done));
@@ -83,23 +83,23 @@ async function installBase(
     leader,
   });
   const installer = state.createInstaller();
-  for await (const chunk of snapshotIn(source, new BackupDecoder(), headOf, onProgress))
+  for await (const chunk of backupToSnapshot(source, new BackupDecoder(), headOf, onProgress))
     await asPromise<void>((done) => installer.write(chunk, done));
   await asPromise<void>((done) => installer.finish(slot, done));
 }
 
 async function* itemsAfter(
-  folder: ArchiveDirectory,
-  { base, stretch }: RestorePlan,
+  directory: ArchiveDirectory,
+  { base, window }: RestorePlan,
 ): AsyncGenerator<LogItem> {
-  let { parts }: { parts: readonly SegmentName[] } = stretch;
+  let { segments }: { segments: readonly SegmentName[] } = window;
   let through = base.slot;
-  while (through < stretch.lastSlot) {
-    const segment = parts.find(({ first, last }) => first <= through + 1 && last > through);
+  while (through < window.lastSlot) {
+    const segment = segments.find(({ first, last }) => first <= through + 1 && last > through);
     if (segment === undefined)
       throw new ArchiveError('damaged', `the log after slot ${through} was removed during the replay`);
     try {
-      for await (const item of readSegment(folder, segment)) {
+      for await (const item of readSegment(directory, segment)) {
         if ((item.type === 'entry' || item.type === 'state') && item.slot <= base.slot) continue;
         // A segment that was merged with others is read from where the previous one ended.
         if (item.type === 'entry' && item.slot <= through) continue;
@@ -109,7 +109,7 @@ async function* itemsAfter(
     } catch (error) {
       // `archive run` may have merged the segment with others.
       if (!isMissing(error)) throw error;
-      ({ parts } = await folder.list());
+      ({ segments } = await directory.list());
     }
   }
 }
@@ -120,15 +120,15 @@ class Replay {
   /** The kvd version of the replica whose state hashes are compared. */
   private version = '';
   /** The entry that created the target revision. It may have to be applied only in part. */
-  private last: Entry | null = null;
-  private isThere = false;
-  private beyondBytes = 0;
+  private targetEntry: Entry | null = null;
+  private hasReachedTarget = false;
+  private bytesPastTarget = 0;
   private readonly flush: BackgroundFlush;
 
   constructor(
     private readonly state: KvState,
-    private readonly way: RestorePlan,
-    private readonly moment: RecoveryTarget,
+    private readonly plan: RestorePlan,
+    private readonly target: RecoveryTarget,
   ) {
     this.flush = new BackgroundFlush(state);
   }
@@ -138,30 +138,30 @@ class Replay {
   }
 
   async run(items: AsyncIterable<LogItem>): Promise<void> {
-    const { state, moment } = this;
+    const { state, target } = this;
     let hasFailed = false;
     for await (const item of items) {
       if (item.type === 'origin') this.version = item.version;
       else if (item.type === 'state') {
-        this.compare(item);
-        if (this.isThere) break;
+        this.verifyCheckpoint(item);
+        if (this.hasReachedTarget) break;
       } else if (item.type === 'entry') {
-        if (!this.isThere && this.isLater(item)) await this.arrive();
-        if (this.isThere) {
-          this.beyondBytes += item.value.type === 'batch' ? item.value.bytes.length : 0;
-          if (this.beyondBytes > BEYOND_BYTES_MAX) break;
+        if (!this.hasReachedTarget && this.isPastTarget(item)) await this.onTargetReached();
+        if (this.hasReachedTarget) {
+          this.bytesPastTarget += item.value.type === 'batch' ? item.value.bytes.length : 0;
+          if (this.bytesPastTarget > BYTES_PAST_TARGET_MAX) break;
         }
-        hasFailed = !(await this.applyUnlessItFails(item));
+        hasFailed = !(await this.tryApply(item));
         if (hasFailed) break;
       }
     }
-    const { revision } = moment;
+    const { revision } = target;
     if (revision !== undefined && state.revision < revision)
       throw new ArchiveError('out-of-range', `the archive ends at revision ${state.revision}`);
     // Discard what was applied in memory but not flushed.
-    if (hasFailed || (state.appliedThrough > state.durableThrough && this.isThere))
+    if (hasFailed || (state.appliedThrough > state.durableThrough && this.hasReachedTarget))
       await asPromise<void>((done) => state.reload(done));
-    if (this.last !== null) await applyOffline(state, this.last, revision);
+    if (this.targetEntry !== null) await applyOffline(state, this.targetEntry, revision);
     await this.flush.end();
   }
 
@@ -169,14 +169,14 @@ class Replay {
    * Returns false if applying fails on an entry past the target, which is replayed only to compare states.
    * @throws ArchiveError apply-failed: the entry is needed to reach the target
    */
-  private async applyUnlessItFails(entry: Entry): Promise<boolean> {
+  private async tryApply(entry: Entry): Promise<boolean> {
     const { revision } = this.state;
     try {
       await this.apply(entry);
       return true;
     } catch (error) {
       if (!(error instanceof ApplyError)) throw error;
-      if (this.isThere) return false;
+      if (this.hasReachedTarget) return false;
       throw new ArchiveError(
         'apply-failed',
         `${error.message}. Revision ${revision} is the last one before that slot: restore it with --revision ${revision}, or use a release without this bug`,
@@ -185,42 +185,42 @@ class Replay {
   }
 
   private async apply(entry: Entry): Promise<void> {
-    const { state, isThere } = this;
-    const { revision = Number.POSITIVE_INFINITY } = this.moment;
+    const { state, hasReachedTarget } = this;
+    const { revision = Number.POSITIVE_INFINITY } = this.target;
     const { revision: before } = state;
-    const mayReach = !isThere && mayAdvanceBy(entry, revision - before);
+    const mayReach = !hasReachedTarget && mayAdvanceBy(entry, revision - before);
     if (mayReach) await this.flush.end();
     await applyOffline(state, entry);
-    if (!isThere && state.revision > before) this.changedBy = entry;
+    if (!hasReachedTarget && state.revision > before) this.changedBy = entry;
     if (mayReach && state.revision >= revision) {
-      this.last = entry;
-      this.isThere = true;
-    } else if (!isThere) await this.flush.onApplied(FLUSH_KEYS, FLUSH_BYTES);
+      this.targetEntry = entry;
+      this.hasReachedTarget = true;
+    } else if (!hasReachedTarget) await this.flush.onApplied(FLUSH_KEYS, FLUSH_BYTES);
   }
 
   /** True if the state has already reached the target before this entry. */
-  private isLater(entry: Entry): boolean {
-    const { revision = Number.POSITIVE_INFINITY, slot = Number.POSITIVE_INFINITY } = this.moment;
+  private isPastTarget(entry: Entry): boolean {
+    const { revision = Number.POSITIVE_INFINITY, slot = Number.POSITIVE_INFINITY } = this.target;
     return entry.slot > slot || this.state.revision >= revision;
   }
 
-  private async arrive(): Promise<void> {
-    this.isThere = true;
+  private async onTargetReached(): Promise<void> {
+    this.hasReachedTarget = true;
     await this.flush.end();
   }
 
-  private compare({ slot, revision, stateHash }: StateCheckpoint): void {
-    const { state, way, version } = this;
+  private verifyCheckpoint({ slot, revision, stateHash }: StateCheckpoint): void {
+    const { state, plan, version } = this;
     if (slot !== state.appliedThrough) return;
     if (stateHash === state.stateHash && revision === state.revision) {
       this.comparedThrough = slot;
       return;
     }
-    const made =
-      version === way.base.version ? '' : `, and the base backup was made with ${way.base.version}`;
+    const baseVersionNote =
+      version === plan.base.version ? '' : `, and the base backup was made with ${plan.base.version}`;
     throw new ArchiveError(
       'differs',
-      `after slot ${slot} the state differs from that of the replicas. They ran kvd ${version}${made}: restore with that version`,
+      `after slot ${slot} the state differs from that of the replicas. They ran kvd ${version}${baseVersionNote}: restore with that version`,
     );
   }
 }
@@ -228,16 +228,16 @@ class Replay {
 /** True if the entry may create this many revisions. Each command creates at most one, except for lease expiry. */
 function mayAdvanceBy({ value }: Entry, revisions: number): boolean {
   if (value.type !== 'batch' || revisions > NEAR_REVISIONS) return false;
-  let most = 0;
+  let revisionsMax = 0;
   for (const decoded of decodableCommands(value.bytes)) {
-    const isEnd = decoded.type === 'plain' && decoded.command.type === 'expire-leases';
-    most += isEnd ? decoded.command.leases.length : 1;
+    const isExpiry = decoded.type === 'plain' && decoded.command.type === 'expire-leases';
+    revisionsMax += isExpiry ? decoded.command.leases.length : 1;
   }
-  return most >= revisions;
+  return revisionsMax >= revisions;
 }
 
 /** Returns no commands if decoding throws. Applying the entry then reports that failure. */
-function decodableCommands(bytes: Uint8Array): readonly Decoded[] {
+function decodableCommands(bytes: Uint8Array): readonly DecodedCommand[] {
   try {
     return decodeSlot(bytes).commands;
   } catch {

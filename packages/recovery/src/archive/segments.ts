@@ -1,7 +1,7 @@
 /** Writes and reads the segments (`.part` files) of an archived log. */
 import { createHash } from 'node:crypto';
 import type { Slot } from '@kvd/paxos';
-import { ArchiveError, openBlock } from '@kvd/storage';
+import { ArchiveError, decodeBlock } from '@kvd/storage';
 import { type ArchiveDirectory, segmentName, type SegmentName } from './archive-directory.js';
 import {
   damagedLog,
@@ -57,7 +57,7 @@ export class SegmentBuilder {
    * Writes the segment file.
    * @param completeMs everything chosen up to this time is in the archive
    */
-  async write(folder: ArchiveDirectory, completeMs: number): Promise<SegmentName> {
+  async write(directory: ArchiveDirectory, completeMs: number): Promise<SegmentName> {
     const name = segmentName(this.first, this.last);
     const content = Buffer.concat([LOG_MAGIC, ...this.#pieces]);
     const end: LogEnd = {
@@ -67,7 +67,7 @@ export class SegmentBuilder {
       revision: this.#revision,
       sha256: createHash('sha256').update(content).digest(),
     };
-    await folder.write(name, [content, encodeLogItem({ type: 'end', ...end })]);
+    await directory.write(name, [content, encodeLogItem({ type: 'end', ...end })]);
     return { name, first: this.first, last: this.last };
   }
 }
@@ -76,27 +76,30 @@ export class SegmentBuilder {
  * Reads only the end block of a segment.
  * @throws ArchiveError damaged
  */
-export async function endOfSegment(folder: ArchiveDirectory, segment: SegmentName): Promise<LogEnd> {
-  const tail = await folder.tail(segment.name, END_BYTES);
+export async function endOfSegment(directory: ArchiveDirectory, segment: SegmentName): Promise<LogEnd> {
+  const tail = await directory.tail(segment.name, END_BYTES);
   try {
-    const item = tail.length === END_BYTES ? decodeLogItem(openBlock(tail, LOG_FILE)) : null;
+    const item = tail.length === END_BYTES ? decodeLogItem(decodeBlock(tail, LOG_FILE)) : null;
     if (item?.type === 'end' && item.lastSlot === segment.last) return item;
   } catch (error) {
-    throw inFile(segment, error);
+    throw withFileName(segment, error);
   }
-  throw inFile(segment, damagedLog('its end block is missing'));
+  throw withFileName(segment, damagedLog('its end block is missing'));
 }
 
-export async function* readSegment(folder: ArchiveDirectory, segment: SegmentName): AsyncGenerator<LogItem> {
-  for await (const { item } of blocksOf(folder, segment)) yield item;
+export async function* readSegment(
+  directory: ArchiveDirectory,
+  segment: SegmentName,
+): AsyncGenerator<LogItem> {
+  for await (const { item } of readSegmentBlocks(directory, segment)) yield item;
 }
 
 /**
  * Yields the items of a segment. Its integrity is confirmed only once the last item has been yielded.
  * @throws ArchiveError damaged, newer-format
  */
-export async function* blocksOf(
-  folder: ArchiveDirectory,
+export async function* readSegmentBlocks(
+  directory: ArchiveDirectory,
   segment: SegmentName,
 ): AsyncGenerator<DecodedLogItem> {
   const hash = createHash('sha256').update(LOG_MAGIC);
@@ -104,8 +107,8 @@ export async function* blocksOf(
   let next = segment.first;
   let hasEnded = false;
   try {
-    for await (const piece of folder.read(segment.name)) {
-      for (const { item, bytes } of decoder.push(piece)) {
+    for await (const chunk of directory.read(segment.name)) {
+      for (const { item, bytes } of decoder.push(chunk)) {
         if (hasEnded) throw damagedLog('it has trailing data');
         if (item.type === 'entry') {
           if (item.slot !== next) throw damagedLog(`slot ${next} is missing`);
@@ -119,14 +122,14 @@ export async function* blocksOf(
         yield { item, bytes };
       }
     }
-    if (!hasEnded || decoder.isInside) throw damagedLog('it is truncated');
+    if (!hasEnded || decoder.isMidItem) throw damagedLog('it is truncated');
   } catch (error) {
-    throw inFile(segment, error);
+    throw withFileName(segment, error);
   }
 }
 
 /** Adds the name of the file to an error about its content. */
-function inFile({ name }: SegmentName, error: unknown): unknown {
+function withFileName({ name }: SegmentName, error: unknown): unknown {
   if (!(error instanceof ArchiveError)) return error;
   return new ArchiveError(error.kind === 'no-archive' ? 'damaged' : error.kind, `${name}: ${error.message}`);
 }

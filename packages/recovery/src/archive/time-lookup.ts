@@ -24,46 +24,46 @@ interface SlotsAt {
 
 /** @throws ArchiveError out-of-range, damaged */
 export async function slotsAt(
-  folder: ArchiveDirectory,
-  stretches: readonly RecoveryWindow[],
+  directory: ArchiveDirectory,
+  windows: readonly RecoveryWindow[],
   atMs: number,
 ): Promise<SlotsAt> {
-  const parts = stretches.flatMap((stretch) => stretch.parts);
+  const segments = windows.flatMap((window) => window.segments);
   /** The batches of a segment, excluding those that the previous segment also contains. */
   async function* batches(at: number): AsyncGenerator<SlotStamp> {
-    const { last = 0 } = parts[at - 1] ?? {};
-    for await (const item of readSegment(folder, parts[at] as ArchiveSegment)) {
+    const { last = 0 } = segments[at - 1] ?? {};
+    for await (const item of readSegment(directory, segments[at] as ArchiveSegment)) {
       const stamp = item.type === 'entry' && item.slot > last && stampOf(item.value);
       if (stamp) yield { slot: item.slot, clusterMs: stamp.clusterMs, wallMs: stamp.wallMs };
     }
   }
   /** Unreadable slots. They matter only if the recovery target may be among them. */
-  const damages: { readonly after: Slot; readonly end: Slot; readonly error: ArchiveError }[] = [];
+  const damagedRanges: { readonly after: Slot; readonly end: Slot; readonly error: ArchiveError }[] = [];
   const { stamps, timesMs, found } = await searchByTime<SlotStamp>(
     {
-      count: parts.length,
-      first: async (part) => {
+      count: segments.length,
+      first: async (segmentIndex) => {
         try {
-          for await (const stamp of batches(part)) return stamp;
+          for await (const stamp of batches(segmentIndex)) return stamp;
         } catch (error) {
-          ifDamaged(error);
+          asArchiveError(error);
         }
         return undefined;
       },
-      all: async (part) => {
+      all: async (segmentIndex) => {
         const all: SlotStamp[] = [];
-        const { completeMs, last: end } = parts[part] as ArchiveSegment;
+        const { completeMs, last: end } = segments[segmentIndex] as ArchiveSegment;
         try {
-          for await (const stamp of batches(part)) {
+          for await (const stamp of batches(segmentIndex)) {
             // Timestamps advance once per tick, so many batches share one.
             if (all.at(-1)?.wallMs === stamp.wallMs) all.pop();
             all.push(stamp);
           }
         } catch (error) {
-          damages.push({
-            after: all.at(-1)?.slot ?? parts[part - 1]?.last ?? 0,
+          damagedRanges.push({
+            after: all.at(-1)?.slot ?? segments[segmentIndex - 1]?.last ?? 0,
             end,
-            error: ifDamaged(error),
+            error: asArchiveError(error),
           });
         }
         const last = all.at(-1);
@@ -77,24 +77,24 @@ export async function slotsAt(
     const index = stamps.findIndex((stamp) => stamp.clusterMs === clusterMs && stamp.wallMs === wallMs);
     return timesMs[index] ?? wallMs;
   };
-  const first = stretches[0]?.bases[0];
+  const first = windows[0]?.bases[0];
   const slots = found.flatMap((index) => {
     const nextSlot = stamps[index + 1]?.slot ?? Number.POSITIVE_INFINITY;
     // The last change before the target time may be older than the archive.
     const isCoveredByBase = first !== undefined && first.wallMs <= atMs && first.slot < nextSlot;
     const slot = Math.max(stamps[index]?.slot ?? 0, isCoveredByBase ? first.slot : 0);
-    const stretch = stretches.findLast(({ bases }) => (bases[0]?.slot ?? 0) <= slot);
-    const { lastSlot = 0, completeMs = 0 } = stretch ?? {};
+    const window = windows.findLast(({ bases }) => (bases[0]?.slot ?? 0) <= slot);
+    const { lastSlot = 0, completeMs = 0 } = window ?? {};
     if (slot > lastSlot || (nextSlot > lastSlot && atMs > completeMs)) return [];
-    const damage = damages.find(({ after, end }) => slot < end && after + 1 < nextSlot);
+    const damage = damagedRanges.find(({ after, end }) => slot < end && after + 1 < nextSlot);
     if (damage !== undefined) throw damage.error;
     return [slot];
   });
-  if (slots.length === 0) throw notInArchive(stretches, timeText(atMs));
+  if (slots.length === 0) throw notInArchive(windows, timeText(atMs));
   return { slots, mayBeOlder: slots.length < found.length, timeOf };
 }
 
-function ifDamaged(error: unknown): ArchiveError {
+function asArchiveError(error: unknown): ArchiveError {
   if (error instanceof ArchiveError) return error;
   throw error;
 }

@@ -7,7 +7,7 @@
  */
 import { createHash } from 'node:crypto';
 import { type Block, BlockReader, readU53, SHA256_BYTES, U53_BYTES } from '@kvd/storage';
-import { decodeChunk, isPresent, StateRecords } from '@kvd/state';
+import { decodeChunk, isCurrentRecord, StateRecords } from '@kvd/state';
 import {
   asDamage,
   BACKUP_FILE,
@@ -15,7 +15,7 @@ import {
   type BackupHeader,
   damagedBackup,
   decodeBackupHeader,
-  KINDS,
+  BLOCK_KINDS,
   TRAILER_BYTES,
 } from './backup-format.js';
 
@@ -35,7 +35,7 @@ export class BackupDecoder {
   private readonly hash = createHash('sha256').update(BACKUP_MAGIC);
   private readonly state = new StateRecords();
   private readonly blocks = new BlockReader(BACKUP_FILE);
-  private through = false;
+  private hasTrailer = false;
   private records = 0;
   private bytes = 0;
 
@@ -51,9 +51,9 @@ export class BackupDecoder {
   push(bytes: Buffer): Buffer[] {
     this.bytes += bytes.length;
     const chunks: Buffer[] = [];
-    if (this.through && bytes.length > 0) throw damagedBackup('it has trailing data');
+    if (this.hasTrailer && bytes.length > 0) throw damagedBackup('it has trailing data');
     try {
-      for (const block of this.blocks.push(bytes)) this.take(block, chunks);
+      for (const block of this.blocks.push(bytes)) this.consumeBlock(block, chunks);
     } catch (error) {
       throw asDamage(error);
     }
@@ -66,8 +66,8 @@ export class BackupDecoder {
    */
   finish(): CheckedBackup {
     const { header } = this;
-    if (!this.blocks.hasMagic) throw BACKUP_FILE.foreign();
-    if (header === null || !this.through) throw damagedBackup('it is truncated');
+    if (!this.blocks.hasMagic) throw BACKUP_FILE.wrongFormatError();
+    if (header === null || !this.hasTrailer) throw damagedBackup('it is truncated');
     const { sessions, idempotency, leases } = this.state;
     return {
       header,
@@ -79,8 +79,8 @@ export class BackupDecoder {
     };
   }
 
-  private take({ kind: number, body, bytes }: Block, chunks: Buffer[]): void {
-    const kind = KINDS[number - 1];
+  private consumeBlock({ kind: number, body, bytes }: Block, chunks: Buffer[]): void {
+    const kind = BLOCK_KINDS[number - 1];
     if (kind === undefined) throw damagedBackup('a block has an unknown kind');
     if ((this.header === null) !== (kind === 'header'))
       throw damagedBackup('its header is missing or repeated');
@@ -89,25 +89,25 @@ export class BackupDecoder {
         this.header = decodeBackupHeader(body);
         break;
       case 'records':
-        this.takeRecords(body);
+        this.consumeRecords(body);
         chunks.push(body);
         break;
       case 'trailer':
-        return this.takeTrailer(body);
+        return this.consumeTrailer(body);
     }
     this.hash.update(bytes);
   }
 
-  private takeRecords(body: Buffer): void {
+  private consumeRecords(body: Buffer): void {
     for (const item of decodeChunk(body)) {
-      if (item.type !== 'record' || !isPresent(item.key))
+      if (item.type !== 'record' || !isCurrentRecord(item.key))
         throw damagedBackup('it contains an item that is not a state record');
       this.state.add(item.key, item.record);
       this.records += 1;
     }
   }
 
-  private takeTrailer(body: Buffer): void {
+  private consumeTrailer(body: Buffer): void {
     if (body.length !== TRAILER_BYTES) throw damagedBackup('the trailer has the wrong length');
     const records = readU53(body, 0);
     if (records !== this.records || readU53(body, U53_BYTES) !== this.state.keys)
@@ -117,6 +117,6 @@ export class BackupDecoder {
     if (this.header !== null) this.state.check(this.header.head);
     this.state.finish();
     if (this.blocks.pendingBytes > 0) throw damagedBackup('it has trailing data');
-    this.through = true;
+    this.hasTrailer = true;
   }
 }

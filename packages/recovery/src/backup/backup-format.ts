@@ -5,7 +5,7 @@
  *     block, block, … (blocks.ts)
  *
  *     kind 1, first        header, MessagePack: [1, cluster id, replica id, wall ms, compact revision, state head]
- *                          format 2, from LEVEL_OF_FORMAT_2 on and for archives: [2, cluster version, version of kvd,
+ *                          format 2, from FORMAT_2_VERSION on and for archives: [2, cluster version, version of kvd,
  *                          cluster id, …, compact revision, leader, state head]
  *     kind 2, any number   records: a chunk of a snapshot stream (snapshot.ts), split between two of its items
  *     kind 3, last         trailer: records (8) | keys (8) | SHA-256 of everything before this block (32)
@@ -16,10 +16,10 @@
  * The hash in the trailer detects a block that is missing, duplicated or from another file. The content hash in the
  * head is compared with that of the records.
  */
-import { type ClusterId, levelOf, type ReplicaId } from '@kvd/paxos';
+import { type ClusterId, clusterVersionOf, type ReplicaId } from '@kvd/paxos';
 import {
   ID,
-  LEVEL,
+  CLUSTER_VERSION,
   MsgpackReader,
   MsgpackWriter,
   packed,
@@ -27,14 +27,15 @@ import {
   type Revision,
 } from '@kvd/protocol';
 import { type LeaderBallot, NO_LEADER } from '@kvd/replica';
-import { BackupError, type BlockFile, blockOf, SHA256_BYTES, U53_BYTES } from '@kvd/storage';
+import { BackupError, type BlockFile, encodeBlockFrame, SHA256_BYTES, U53_BYTES } from '@kvd/storage';
 import { leaderFields, type StateHead, stateHeadCodec } from '@kvd/state';
 
 export const BACKUP_MAGIC = Buffer.from('kvd backup\n');
 export const BACKUP_FILE: BlockFile = {
   magic: BACKUP_MAGIC,
-  foreign: () => new BackupError('no-backup', 'this is not a kvd backup, or its first bytes are truncated'),
-  damaged: damagedBackup,
+  wrongFormatError: () =>
+    new BackupError('no-backup', 'this is not a kvd backup, or its first bytes are truncated'),
+  damagedError: damagedBackup,
 };
 /** The highest format that this program reads. */
 const BACKUP_FORMAT = 2;
@@ -42,7 +43,7 @@ const BACKUP_FORMAT = 2;
  * Releases that read only format 1 support cluster versions up to 4. They would mistake a higher one for corruption, so
  * the format number signals it instead. From format 2 on, the header states the cluster version.
  */
-const LEVEL_OF_FORMAT_2 = 5;
+const FORMAT_2_VERSION = 5;
 
 export const TRAILER_BYTES = 2 * U53_BYTES + SHA256_BYTES;
 const HEADER_FIELDS = { 1: 6, 2: 10 } as const;
@@ -50,7 +51,7 @@ const HEADER_FIELDS_MAX = 24;
 const VERSION_BYTES_MAX = 64;
 
 type BlockKind = 'header' | 'records' | 'trailer';
-export const KINDS: readonly BlockKind[] = ['header', 'records', 'trailer'];
+export const BLOCK_KINDS: readonly BlockKind[] = ['header', 'records', 'trailer'];
 
 /** Where and when the backup was taken. */
 export interface BackupHeader {
@@ -80,18 +81,18 @@ const origin = packed<Omit<BackupHeader, 'head' | 'version' | 'leader'>>('backup
 });
 
 export function encodeBlock(kind: BlockKind, body: Uint8Array): Buffer {
-  return blockOf(KINDS.indexOf(kind) + 1, body);
+  return encodeBlockFrame(BLOCK_KINDS.indexOf(kind) + 1, body);
 }
 
 /** @param forArchive the log will be replayed on this state, so its head must be stored in full */
 export function encodeBackupHeader(header: BackupHeader, forArchive = false): Uint8Array {
   writer.begin();
-  const level = levelOf(header.head.configurations.at(-1)?.configuration);
-  const format = level >= LEVEL_OF_FORMAT_2 || forArchive ? 2 : 1;
+  const clusterVersion = clusterVersionOf(header.head.configurations.at(-1)?.configuration);
+  const format = clusterVersion >= FORMAT_2_VERSION || forArchive ? 2 : 1;
   writer.array(HEADER_FIELDS[format]);
   writer.uint(format);
   if (format === 2) {
-    writer.uint(level);
+    writer.uint(clusterVersion);
     writer.cutStr(header.version, VERSION_BYTES_MAX);
   }
   origin.write(writer, header);
@@ -108,9 +109,12 @@ export function decodeBackupHeader(body: Buffer): BackupHeader {
     const format = reader.readUint('format');
     // The block's checksum was valid, so this is not corruption.
     if ((format !== 1 && format !== 2) || fields !== HEADER_FIELDS[format])
-      throw newer(`format ${format}, but this release reads formats up to ${BACKUP_FORMAT}`);
-    const level = format === 1 ? 0 : reader.readUint('level');
-    if (level > LEVEL) throw newer(`cluster version ${level}, but this release supports only up to ${LEVEL}`);
+      throw newerFormatError(`format ${format}, but this release reads formats up to ${BACKUP_FORMAT}`);
+    const clusterVersion = format === 1 ? 0 : reader.readUint('level');
+    if (clusterVersion > CLUSTER_VERSION)
+      throw newerFormatError(
+        `cluster version ${clusterVersion}, but this release supports only up to ${CLUSTER_VERSION}`,
+      );
     const version = format === 1 ? '' : reader.readStr('version', VERSION_BYTES_MAX);
     const from = origin.read(reader);
     const leader = format === 1 ? NO_LEADER : leaderFields.read(reader);
@@ -122,7 +126,7 @@ export function decodeBackupHeader(body: Buffer): BackupHeader {
   }
 }
 
-function newer(what: string): BackupError {
+function newerFormatError(what: string): BackupError {
   return new BackupError('newer-format', `a newer version of kvd wrote the backup: it has ${what}`);
 }
 

@@ -1,16 +1,16 @@
 /**
  * Verifies a backup, reads its keys, or restores it to a new cluster. The caller supplies the backup as a byte stream.
  */
-import { type ClusterId, type ConfigurationAt, levelOf } from '@kvd/paxos';
+import { type ClusterId, type ConfigurationAt, clusterVersionOf } from '@kvd/paxos';
 import type { Entry } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/replica';
 import { asBuffer, BackupError } from '@kvd/storage';
 import { decodeChunk, encodeItem, entryOf, KIND_KEY, type StateHead } from '@kvd/state';
 import {
-  seedDirectories,
-  type SeededCluster,
-  type SeedMember,
-  type SeedRequest,
+  bootstrapCluster,
+  type BootstrappedCluster,
+  type BootstrapMember,
+  type BootstrapRequest,
 } from '../bootstrap/bootstrap-cluster.js';
 import { SLOT_STEP } from '../bootstrap/convert-snapshot.js';
 import { BackupDecoder, type CheckedBackup } from './backup-decoder.js';
@@ -19,7 +19,7 @@ import type { BackupHeader } from './backup-format.js';
 export type BackupBytes = AsyncIterable<Uint8Array>;
 
 /** Called with the number of keys read so far, and the total that the header declares. */
-export type BackupProgress = (keys: number, of: number) => void;
+export type BackupProgress = (keys: number, total: number) => void;
 
 /**
  * Verifies the backup by reading it to its end.
@@ -44,31 +44,31 @@ async function* chunksOf(
   }
 }
 
-interface RestoreRequest {
+interface RestoreBackupOptions {
   /** Must be a new cluster id. */
   readonly clusterId: ClusterId;
-  readonly members: readonly SeedMember[];
+  readonly members: readonly BootstrapMember[];
   readonly revisionStep: number;
   readonly onProgress?: BackupProgress;
 }
 
-interface Restored {
+interface RestoreBackupResult {
   readonly backup: CheckedBackup;
-  readonly cluster: SeededCluster;
+  readonly cluster: BootstrappedCluster;
 }
 
 /**
  * Creates a new cluster from a backup, in a single pass. The directories become usable only after the last byte has
  * been verified. The new slots start SLOT_STEP above those of the backup, and the revisions `revisionStep` above.
- * @throws BackupError, StoreError as for seedDirectories; nothing is left behind in that case
+ * @throws BackupError, StoreError as for bootstrapCluster; nothing is left behind in that case
  */
 export async function restoreBackup(
   directory: string,
   source: BackupBytes,
-  { clusterId, members, revisionStep, onProgress }: RestoreRequest,
-): Promise<Restored> {
+  { clusterId, members, revisionStep, onProgress }: RestoreBackupOptions,
+): Promise<RestoreBackupResult> {
   const decoder = new BackupDecoder();
-  const chunks = snapshotIn(source, decoder, ({ head }) => head, onProgress);
+  const chunks = backupToSnapshot(source, decoder, ({ head }) => head, onProgress);
   try {
     // The header determines the new cluster's settings. Its chunk is kept for the first call of `next`.
     let first: Promise<IteratorResult<Uint8Array, null>> | null = chunks.next();
@@ -88,7 +88,7 @@ export async function restoreBackup(
       slot: appliedThrough + SLOT_STEP,
       ...inheritedSettingsOf(configurations, 'backup'),
     };
-    const cluster = await seedDirectories(directory, {
+    const cluster = await bootstrapCluster(directory, {
       ...request,
       snapshot: { next, close: () => undefined },
     });
@@ -105,18 +105,18 @@ export async function restoreBackup(
 export function inheritedSettingsOf(
   configurations: readonly ConfigurationAt[],
   what: string,
-): Pick<SeedRequest, 'alpha' | 'acceptQuorum' | 'level'> {
+): Pick<BootstrapRequest, 'alpha' | 'acceptQuorum' | 'clusterVersion'> {
   const latest = configurations.at(-1)?.configuration;
   if (latest === undefined)
     throw new BackupError('bad-request', `the ${what} comes from a cluster without members`);
-  return { alpha: latest.alpha, acceptQuorum: 0, level: levelOf(latest) };
+  return { alpha: latest.alpha, acceptQuorum: 0, clusterVersion: clusterVersionOf(latest) };
 }
 
 /**
  * Converts the backup to snapshot chunks. The end item is yielded only after the whole backup has been verified.
  * @throws BackupError
  */
-export async function* snapshotIn(
+export async function* backupToSnapshot(
   source: BackupBytes,
   decoder: BackupDecoder,
   headOf: (header: BackupHeader) => StateHead,

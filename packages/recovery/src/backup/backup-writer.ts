@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto';
 import type { Done } from '@kvd/replica';
-import { endBodyOf, run, type Steps, wait } from '@kvd/storage';
+import { encodeEndBody, run, type Coroutine, wait } from '@kvd/storage';
 import { decodeChunk, encodeItem, type StateSnapshot } from '@kvd/state';
 import { withoutHistory } from '../bootstrap/convert-snapshot.js';
 import { BACKUP_MAGIC, type BackupHeader, encodeBackupHeader, encodeBlock } from './backup-format.js';
@@ -13,7 +13,7 @@ type BackupOrigin = Pick<BackupHeader, 'version' | 'clusterId' | 'replicaId' | '
 
 export class BackupWriter {
   private readonly hash = createHash('sha256');
-  private begun = false;
+  private hasStarted = false;
   private ended = false;
   private records = 0;
 
@@ -38,43 +38,44 @@ export class BackupWriter {
 
   /** The next chunk, built from about `bytesMax` of the state; null after the last one. Errors: StoreError. */
   next(bytesMax: number, done: Done<Buffer | null>): void {
-    run(this.snapshot.store, this.part(bytesMax), done);
+    run(this.snapshot.store, this.nextChunk(bytesMax), done);
   }
 
   close(): void {
     this.snapshot.close();
   }
 
-  private *part(bytesMax: number): Steps<Buffer | null> {
-    if (!this.begun) {
-      this.begun = true;
-      return this.hashed(this.opening());
+  private *nextChunk(bytesMax: number): Coroutine<Buffer | null> {
+    if (!this.hasStarted) {
+      this.hasStarted = true;
+      return this.addToHash(this.encodeHeader());
     }
     while (!this.ended) {
       const chunk = yield* wait<Uint8Array | null>((done) => this.snapshot.next(bytesMax, done));
-      if (chunk === null) return this.ending();
+      if (chunk === null) return this.encodeTrailer();
       // The header and the trailer replace the head and the end of the stream.
-      const kept = decodeChunk(chunk).filter(({ type }) => type === 'record');
-      this.records += kept.length;
-      if (kept.length > 0) return this.hashed(encodeBlock('records', Buffer.concat(kept.map(encodeItem))));
+      const records = decodeChunk(chunk).filter(({ type }) => type === 'record');
+      this.records += records.length;
+      if (records.length > 0)
+        return this.addToHash(encodeBlock('records', Buffer.concat(records.map(encodeItem))));
     }
     return null;
   }
 
-  private opening(): Buffer {
+  private encodeHeader(): Buffer {
     const { head } = this.snapshot;
     const { compactRevision, leader } = head;
     const header = { ...this.origin, compactRevision, leader, head: withoutHistory(head) };
     return Buffer.concat([BACKUP_MAGIC, encodeBlock('header', encodeBackupHeader(header, this.forArchive))]);
   }
 
-  private ending(): Buffer {
+  private encodeTrailer(): Buffer {
     this.ended = true;
-    return encodeBlock('trailer', endBodyOf([this.records, this.snapshot.head.keys], this.hash.digest()));
+    return encodeBlock('trailer', encodeEndBody([this.records, this.snapshot.head.keys], this.hash.digest()));
   }
 
-  private hashed(part: Buffer): Buffer {
-    this.hash.update(part);
-    return part;
+  private addToHash(chunk: Buffer): Buffer {
+    this.hash.update(chunk);
+    return chunk;
   }
 }

@@ -20,7 +20,7 @@ import {
   type MemberRole,
   type ReplicaId,
   type Slot,
-  whyImpossible,
+  whyInvalid,
 } from '@kvd/paxos';
 import { PAGE_BYTES_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
 import type { Done, SnapshotReader } from '@kvd/replica';
@@ -29,25 +29,31 @@ import {
   BackupError,
   damaged,
   formatLogOps,
-  formatSide,
-  freshLog,
+  formatAckFile,
+  emptyLog,
   OrderedLogStore,
 } from '@kvd/storage';
-import { encodeIdentity, FileDisk, FORMAT_OF_LEVEL_0, FORMAT_VERSION, makeDirectory } from '@kvd/directory';
+import {
+  encodeIdentity,
+  FileDisk,
+  FORMAT_OF_CLUSTER_VERSION_0,
+  FORMAT_VERSION,
+  makeDirectory,
+} from '@kvd/directory';
 import { formatStateOps, freshState, KvState } from '@kvd/state';
-import { seededChunk, type StateSeed } from './convert-snapshot.js';
+import { convertChunk, type SnapshotConversion } from './convert-snapshot.js';
 
-export interface SeedMember {
+export interface BootstrapMember {
   readonly replicaId: ReplicaId;
   /** HOST:PORT. */
   readonly address: string;
   readonly role: MemberRole;
 }
 
-export interface SeedRequest {
+export interface BootstrapRequest {
   /** Must be a new cluster id, or members of the old cluster could take part. */
   readonly clusterId: ClusterId;
-  readonly members: readonly SeedMember[];
+  readonly members: readonly BootstrapMember[];
   /** Where the new log begins: above every slot that the old cluster may still choose. */
   readonly slot: Slot;
   /** The state. It is closed when the seeding ends. */
@@ -58,11 +64,11 @@ export interface SeedRequest {
   /** Size of a phase-2 quorum; 0 means a majority. */
   readonly acceptQuorum: number;
   /** The cluster version of the snapshot's cluster, which the members must support. */
-  readonly level: number;
+  readonly clusterVersion: number;
 }
 
 /** The new cluster, as `kvctl status` shows it before its first write. */
-export interface SeededCluster {
+export interface BootstrappedCluster {
   readonly clusterId: ClusterId;
   readonly slot: Slot;
   readonly revision: number;
@@ -85,7 +91,10 @@ export interface SeededCluster {
  * @throws BackupError not-empty: DIR is not empty; bad-request: the requested cluster configuration is invalid
  * @throws StoreError the snapshot is damaged, or the disk failed
  */
-export async function seedDirectories(directory: string, request: SeedRequest): Promise<SeededCluster> {
+export async function bootstrapCluster(
+  directory: string,
+  request: BootstrapRequest,
+): Promise<BootstrappedCluster> {
   const root = resolve(directory);
   checkRequest(request);
   if (existsSync(root) && readdirSync(root).length > 0)
@@ -93,7 +102,7 @@ export async function seedDirectories(directory: string, request: SeedRequest): 
   const members = [...request.members].sort((a, b) => a.replicaId - b.replicaId);
   const memberPaths = members.map(({ replicaId }) => join(root, `replica-${replicaId}`));
   try {
-    return await seedAll(memberPaths, { ...request, members });
+    return await createDirectories(memberPaths, { ...request, members });
   } catch (error) {
     for (const memberPath of memberPaths) rmSync(memberPath, { recursive: true, force: true });
     throw error;
@@ -102,9 +111,12 @@ export async function seedDirectories(directory: string, request: SeedRequest): 
   }
 }
 
-async function seedAll(memberPaths: readonly string[], request: SeedRequest): Promise<SeededCluster> {
-  const { clusterId, slot, revisionStep, level } = request;
-  const seeds = request.members.map(({ replicaId, role }, i) => {
+async function createDirectories(
+  memberPaths: readonly string[],
+  request: BootstrapRequest,
+): Promise<BootstrappedCluster> {
+  const { clusterId, slot, revisionStep, clusterVersion } = request;
+  const replicas = request.members.map(({ replicaId, role }, i) => {
     const path = memberPaths[i] ?? '';
     makeDirectory(path);
     const disk = new FileDisk(path);
@@ -115,11 +127,11 @@ async function seedAll(memberPaths: readonly string[], request: SeedRequest): Pr
       identity: { replicaId, incarnation: disk.newIncarnation() },
     };
   });
-  const incarnations = seeds.map(({ identity }) => identity.incarnation);
+  const incarnations = replicas.map(({ identity }) => identity.incarnation);
   const configurations = [{ slot, configuration: configurationOf(request, incarnations) }];
   const states: KvState[] = [];
   try {
-    for (const { disk, identity, witness } of seeds) {
+    for (const { disk, identity, witness } of replicas) {
       await formatLog(disk, identity, { entries: [], chosenThrough: slot, cutThrough: slot, configurations });
       if (witness) continue;
       const store = await disk.openState(true);
@@ -133,25 +145,33 @@ async function seedAll(memberPaths: readonly string[], request: SeedRequest): Pr
   // Write the identities only now that all directories are complete: without one, a directory cannot be started. The
   // members have a configuration, so they never found a cluster.
   const founding = request.members.map(foundingEntry).join(',');
-  const format = level > 0 ? FORMAT_VERSION : FORMAT_OF_LEVEL_0;
-  for (const { disk, identity, witness } of seeds)
+  const format = clusterVersion > 0 ? FORMAT_VERSION : FORMAT_OF_CLUSTER_VERSION_0;
+  for (const { disk, identity, witness } of replicas)
     disk.writeText(
       'identity.json',
-      encodeIdentity({ format, level, ...identity, clusterId, founding, mayFound: false, witness }),
+      encodeIdentity({
+        format,
+        level: clusterVersion,
+        ...identity,
+        clusterId,
+        founding,
+        mayFound: false,
+        witness,
+      }),
     );
   // A cluster has at least one member that is not a witness.
   const { revision, compactRevision, keys, contentHash, stateHash } = states[0] as KvState;
-  const directories = seeds.map(({ identity, path }) => ({ ...identity, path }));
+  const directories = replicas.map(({ identity, path }) => ({ ...identity, path }));
   return { clusterId, slot, revision, compactRevision, keys, contentHash, stateHash, directories };
 }
 
 async function formatLog(
   disk: FileDisk,
   identity: Identity,
-  cut: Parameters<OrderedLogStore['write']>[0],
+  firstWrite: Parameters<OrderedLogStore['write']>[0],
 ): Promise<void> {
-  const loaded = freshLog(identity);
-  disk.createSide(formatSide(loaded.recovered.marker));
+  const loaded = emptyLog(identity);
+  disk.createAckFile(formatAckFile(loaded.recovered.marker));
   // Create the reserve file now, not with the identity: a crash between two identities would leave only some of the
   // members.
   disk.setReserve(true);
@@ -160,9 +180,9 @@ async function formatLog(
   // Only called when a failed log is reopened, which does not happen here.
   const verify = (done: Done<void>): void =>
     done(damaged('cannot verify a log that is still being created'), undefined);
-  const log = new OrderedLogStore({ store, side: disk.openSide(), verify }, loaded);
+  const log = new OrderedLogStore({ store, ackFile: disk.openAckFile(), verify }, loaded);
   try {
-    await asPromise<number>((done) => log.write(cut, done));
+    await asPromise<number>((done) => log.write(firstWrite, done));
   } finally {
     await asPromise<void>((done) => log.close(done));
   }
@@ -173,35 +193,42 @@ async function formatLog(
  * snapshot.
  */
 async function install(
-  { snapshot }: SeedRequest,
-  seed: StateSeed,
+  { snapshot }: BootstrapRequest,
+  conversion: SnapshotConversion,
   states: readonly KvState[],
 ): Promise<void> {
   const installers = states.map((state) => state.createInstaller());
   for (;;) {
     const chunk = await asPromise<Uint8Array | null>((done) => snapshot.next(PAGE_BYTES_MAX, done));
     if (chunk === null) break;
-    const converted = seededChunk(chunk, seed);
+    const converted = convertChunk(chunk, conversion);
     await Promise.all(installers.map((each) => asPromise<void>((done) => each.write(converted, done))));
   }
-  for (const each of installers) await asPromise<void>((done) => each.finish(seed.slot, done));
+  for (const each of installers) await asPromise<void>((done) => each.finish(conversion.slot, done));
 }
 
-function configurationOf(request: SeedRequest, incarnations: readonly string[]): Configuration {
-  const { clusterId, alpha, acceptQuorum, level } = request;
+function configurationOf(request: BootstrapRequest, incarnations: readonly string[]): Configuration {
+  const { clusterId, alpha, acceptQuorum, clusterVersion } = request;
   const members = request.members.map(
     (member, i): Member => ({ ...member, incarnation: incarnations[i] ?? '' }),
   );
   // `replaces` 0: the first configuration of a cluster replaces none.
-  return { clusterId, alpha, replaces: 0, members, acceptQuorum, ...(level > 0 && { level }) };
+  return {
+    clusterId,
+    alpha,
+    replaces: 0,
+    members,
+    acceptQuorum,
+    ...(clusterVersion > 0 && { level: clusterVersion }),
+  };
 }
 
 /** An entry of the founding list, as in `--peers`. */
-function foundingEntry({ replicaId, address, role }: SeedMember): string {
+function foundingEntry({ replicaId, address, role }: BootstrapMember): string {
   return `${replicaId}=${address}${role === 'witness' ? WITNESS_SUFFIX : ''}`;
 }
 
-function checkRequest(request: SeedRequest): void {
-  const reason = whyImpossible(configurationOf(request, []));
+function checkRequest(request: BootstrapRequest): void {
+  const reason = whyInvalid(configurationOf(request, []));
   if (reason !== '') throw new BackupError('bad-request', reason);
 }

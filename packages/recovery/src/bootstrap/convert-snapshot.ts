@@ -18,7 +18,7 @@ import { BackupError, damaged, Hash64 } from '@kvd/storage';
 import {
   decodeChunk,
   encodeItem,
-  isPresent,
+  isCurrentRecord,
   NOT_MEASURED,
   type SnapshotItem,
   type StateHead,
@@ -34,7 +34,7 @@ export const SLOT_STEP = 1_000_000_000;
  */
 const SLOT_MAX = 2 ** 36;
 
-export interface StateSeed {
+export interface SnapshotConversion {
   /** The slot with which the new cluster's log begins. */
   readonly slot: Slot;
   readonly configurations: readonly ConfigurationAt[];
@@ -42,11 +42,11 @@ export interface StateSeed {
 }
 
 /** @throws StoreError damaged; BackupError bad-request if the slot or revision cannot be raised above the snapshot's */
-export function seededChunk(chunk: Uint8Array, seed: StateSeed): Buffer {
+export function convertChunk(chunk: Uint8Array, conversion: SnapshotConversion): Buffer {
   const convert = (item: SnapshotItem): SnapshotItem => {
-    if (item.type === 'record' && !isPresent(item.key))
+    if (item.type === 'record' && !isCurrentRecord(item.key))
       throw damaged('the snapshot contains history records');
-    return item.type === 'head' ? { type: 'head', head: seededHead(item.head, seed) } : item;
+    return item.type === 'head' ? { type: 'head', head: convertHead(item.head, conversion) } : item;
   };
   return Buffer.concat(decodeChunk(chunk).map(convert).map(encodeItem));
 }
@@ -54,12 +54,21 @@ export function seededChunk(chunk: Uint8Array, seed: StateSeed): Buffer {
 /** The head of a state without history and leader. Nothing below its revision can be read. */
 export function withoutHistory(head: StateHead): StateHead {
   const { revision } = head;
-  const kept = { compactedThrough: revision, records: 0, hash: new Hash64() };
-  return { ...head, compactRevision: revision, kept, leader: NO_LEADER, marks: NOT_MEASURED.marks };
+  const retainedHistory = { compactedThrough: revision, records: 0, hash: new Hash64() };
+  return {
+    ...head,
+    compactRevision: revision,
+    retainedHistory,
+    leader: NO_LEADER,
+    marks: NOT_MEASURED.marks,
+  };
 }
 
-function seededHead(source: StateHead, { slot, configurations, revisionStep }: StateSeed): StateHead {
-  const refuse = (why: string): BackupError => new BackupError('bad-request', why);
+function convertHead(
+  source: StateHead,
+  { slot, configurations, revisionStep }: SnapshotConversion,
+): StateHead {
+  const refuse = (reason: string): BackupError => new BackupError('bad-request', reason);
   if (slot < source.appliedThrough || slot > SLOT_MAX)
     throw refuse(
       `the new log cannot begin at slot ${slot}, because the state is at slot ${source.appliedThrough}`,

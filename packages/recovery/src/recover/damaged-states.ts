@@ -5,13 +5,13 @@
  */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { type DiskWaitOptions, levelOptions } from '@kvd/directory';
-import { closed, LevelStore } from '@kvd/storage';
+import { type DiskWaitOptions, levelDbOptions } from '@kvd/directory';
+import { closeStore, LevelStore } from '@kvd/storage';
 import { openState } from './open-copy.js';
 import { extractFromCopy } from './inspect-child.js';
 import type { Survivor } from './inspect.js';
 import type { RecoveryReplayResult } from './replay.js';
-import { copyPresent, type SalvagedState, salvageState } from './salvage-state.js';
+import { copyWithoutHistory, type SalvagedState, salvageState } from './salvage-state.js';
 
 /** Replaces states that lack only their history with intact copies. Other survivors are unchanged. */
 export async function withoutDamagedHistory(
@@ -28,23 +28,23 @@ export async function withoutDamagedHistory(
     await extractFromCopy(copy, extractedPathOf(copy), waitOptions);
     const stateCopy = `${copy}-present`;
     // A state that was marked as corrupt (condemned) may be complete, but its content is wrong.
-    const isCondemned = existsSync(join(copy, 'state-condemned'));
-    const state = isCondemned
+    const isMarkedCorrupt = existsSync(join(copy, 'state-condemned'));
+    const state = isMarkedCorrupt
       ? null
-      : await withExtracted(copy, (extracted) => copyPresent(extracted, stateCopy));
+      : await withExtracted(copy, (extracted) => copyWithoutHistory(extracted, stateCopy));
     if (state === null) found.push(survivor);
-    else found.push({ ...survivor, state, stateCopy, stateDamage: null, stateMended: stateDamage });
+    else found.push({ ...survivor, state, stateCopy, stateDamage: null, repairedStateDamage: stateDamage });
   }
   return found;
 }
 
 /** Salvages the state with the least data loss; null if no state has an intact key. */
-export async function salvageOne(survivors: readonly Survivor[]): Promise<RecoveryReplayResult | null> {
+export async function salvageBestState(survivors: readonly Survivor[]): Promise<RecoveryReplayResult | null> {
   const found: { readonly base: Survivor; readonly salvaged: SalvagedState }[] = [];
   for (const base of survivors) {
     if (base.stateDamage === null) continue;
     const salvaged = await withExtracted(base.copy, (extracted) =>
-      salvageState(extracted, salvagedOf(base.copy)),
+      salvageState(extracted, salvagedPathOf(base.copy)),
     );
     if (salvaged !== null) found.push({ base, salvaged });
   }
@@ -57,7 +57,7 @@ export async function salvageOne(survivors: readonly Survivor[]): Promise<Recove
   if (best === undefined) return null;
   const { base, salvaged } = best;
   return {
-    state: await openState(salvagedOf(base.copy)),
+    state: await openState(salvagedPathOf(base.copy)),
     base,
     baseSlot: salvaged.head.appliedThrough,
     revisions: new Map(),
@@ -67,16 +67,16 @@ export async function salvageOne(survivors: readonly Survivor[]): Promise<Recove
 }
 
 const extractedPathOf = (copy: string): string => `${copy}-sifted`;
-const salvagedOf = (copy: string): string => `${copy}-salvaged`;
+const salvagedPathOf = (copy: string): string => `${copy}-salvaged`;
 
 async function withExtracted<T>(copy: string, work: (extracted: LevelStore) => Promise<T>): Promise<T> {
   const extracted = await LevelStore.open(extractedPathOf(copy), {
-    ...levelOptions('state'),
+    ...levelDbOptions('state'),
     createIfMissing: true,
   });
   try {
     return await work(extracted);
   } finally {
-    await closed(extracted);
+    await closeStore(extracted);
   }
 }

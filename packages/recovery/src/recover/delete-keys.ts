@@ -1,5 +1,5 @@
 /** Deletes keys from a recovered state that would make the new cluster fail again (APPLY-FAILURES, "Skipping a command"). */
-import { encodeCommand, NO_ORIGIN, OWN_TOKEN } from '@kvd/protocol';
+import { encodeCommand, NO_ORIGIN, INTERNAL_TOKEN } from '@kvd/protocol';
 import { ApplyError, encodeBatch, NO_LEADER } from '@kvd/replica';
 import { applyOffline, type KvState } from '@kvd/state';
 import { RecoverError } from './recover-error.js';
@@ -14,8 +14,8 @@ export async function deleteKeys(state: KvState, keys: readonly Uint8Array[]): P
     throw new RecoverError('bad-key', `the recovered state has no key ${quoted(missing)}`);
   for (const key of keys) {
     const plain = encodeCommand({ type: 'delete', origin: NO_ORIGIN, key });
-    const command = state.rights.enabled
-      ? encodeCommand({ type: 'asked', token: OWN_TOKEN, command: plain })
+    const command = state.authState.enabled
+      ? encodeCommand({ type: 'asked', token: INTERNAL_TOKEN, command: plain })
       : plain;
     const bytes = encodeBatch({ ballot: NO_LEADER, clusterMs: 0, wallMs: Date.now(), commands: [command] });
     try {

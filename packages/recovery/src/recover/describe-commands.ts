@@ -1,7 +1,7 @@
 /** Describes the commands in a slot, so that an operator can assess what is kept and what may be lost. */
 import type { Value } from '@kvd/paxos';
-import { type Command, needsOfOperation, type TxnCommand } from '@kvd/protocol';
-import { type Decoded, decodeSlot, type PlainCommand } from '@kvd/state';
+import { type Command, requiredPermissionsOfOperation, type TxnCommand } from '@kvd/protocol';
+import { type DecodedCommand, decodeSlot, type PlainCommand } from '@kvd/state';
 
 export interface DescribedCommand {
   readonly type: Command['type'] | 'unreadable';
@@ -38,7 +38,7 @@ export function describeValue(value: Value): DescribedValue {
   }
 }
 
-function describe(decoded: Decoded, idempotencyKey: Uint8Array): DescribedCommand {
+function describe(decoded: DecodedCommand, idempotencyKey: Uint8Array): DescribedCommand {
   switch (decoded.type) {
     case 'keyed':
       return describe(decoded.inner, decoded.idempotencyKey);
@@ -88,10 +88,10 @@ function txnKeys({ compares, ranges = [], success, failure }: TxnCommand): reado
   const keys: Uint8Array[] = compares.map(({ key }) => key);
   for (const { from, to } of ranges) keys.push(from, to);
   for (const operation of [...success, ...failure]) {
-    for (const need of needsOfOperation(operation)) {
-      if (need.type === 'key') keys.push(need.key);
-      if (need.type === 'range') keys.push(need.from, need.to);
-      if (need.type === 'new-key') keys.push(need.prefix);
+    for (const permission of requiredPermissionsOfOperation(operation)) {
+      if (permission.type === 'key') keys.push(permission.key);
+      if (permission.type === 'range') keys.push(permission.from, permission.to);
+      if (permission.type === 'new-key') keys.push(permission.prefix);
     }
   }
   const distinct = new Map(keys.map((key) => [Buffer.from(key).toString('latin1'), key]));

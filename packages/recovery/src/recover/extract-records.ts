@@ -20,12 +20,12 @@ import {
 } from '@kvd/storage';
 import {
   checkRecord,
-  completed,
+  withLoadedValue,
   FLUSHES_END,
   flushKey,
   generationOf,
   inlineRecord,
-  isPresent,
+  isCurrentRecord,
   isRecordKey,
   KIND_KEY,
   KIND_REVISION,
@@ -66,7 +66,7 @@ export async function extractIntactRecords(
     ops = [];
     bytes = 0;
   };
-  for await (const pair of pairsOf(source.records, backwards)) {
+  for await (const pair of readablePairs(source.records, backwards)) {
     const extracted = extractRecord(pair, source);
     if (extracted === null || !isNewer(extracted, target.get(extracted.key))) continue;
     ops.push(extracted);
@@ -86,7 +86,7 @@ export function unreadableRange(generation: number): KeyRange {
 export const unreadableKey = (key: Buffer): Buffer => key.subarray(UNREADABLE.length);
 
 /** Throws disk errors. */
-export async function* pairsIn(
+export async function* scanRange(
   store: OrderedStore,
   range: KeyRange,
   pairsMax = PAGE_PAIRS,
@@ -104,13 +104,13 @@ export async function* pairsIn(
 }
 
 /** All readable pairs. A disk error ends the iteration early and is not reported. */
-async function* pairsOf(store: OrderedStore, backwards: boolean): AsyncGenerator<Pair> {
+async function* readablePairs(store: OrderedStore, backwards: boolean): AsyncGenerator<Pair> {
   let last: Buffer | null = null;
   // LevelDB loses the page in which it reports an error, so its pairs are read again one by one.
   for (const pairsMax of [PAGE_PAIRS, 1]) {
     const range: KeyRange = { ...ALL_KEYS, reverse: backwards, ...(last && rangeAfter(last, backwards)) };
     try {
-      for await (const pair of pairsIn(store, range, pairsMax)) {
+      for await (const pair of scanRange(store, range, pairsMax)) {
         [last] = pair;
         yield pair;
       }
@@ -128,8 +128,8 @@ function rangeAfter(key: Buffer, backwards: boolean): Partial<KeyRange> {
 function extractRecord([key, record]: Pair, source: DamagedState): ExtractedRecord | null {
   if (!isWanted(key)) return null;
   try {
-    if (isUserKey(key)) return { key, value: wholeRecord(key, record, source) };
-    unseal(sealedName(key), record);
+    if (isUserKey(key)) return { key, value: recordWithValue(key, record, source) };
+    unseal(checksummedKey(key), record);
     return { key, value: record };
   } catch {
     return isUserKey(key) ? { key: Buffer.concat([UNREADABLE, key]), value: NOTHING } : null;
@@ -140,32 +140,32 @@ function isWanted(key: Buffer): boolean {
   if (!isRecordKey(key))
     return key.equals(STATE_HEAD_KEY) || (flushKey(0).compare(key) <= 0 && FLUSHES_END.compare(key) > 0);
   const logical = key.subarray(PREFIX_BYTES);
-  return isPresent(logical) || logical[0] === KIND_REVISION;
+  return isCurrentRecord(logical) || logical[0] === KIND_REVISION;
 }
 
 const isUserKey = (key: Buffer): boolean => isRecordKey(key) && key[PREFIX_BYTES] === KIND_KEY;
 
 /** The part of a disk key that the record's checksum covers. */
-const sealedName = (key: Buffer): Buffer => (isRecordKey(key) ? key.subarray(PREFIX_BYTES) : key);
+const checksummedKey = (key: Buffer): Buffer => (isRecordKey(key) ? key.subarray(PREFIX_BYTES) : key);
 
 /**
  * The record with its value inline.
  * @throws StoreError damaged
  */
-function wholeRecord(key: Buffer, record: Buffer, { records, values }: DamagedState): KvRecord {
+function recordWithValue(key: Buffer, record: Buffer, { records, values }: DamagedState): KvRecord {
   const user = userKey(key);
   const read = (logical: Buffer): Buffer | undefined => {
-    const place = stateKey(generationOf(key), logical);
+    const diskKey = stateKey(generationOf(key), logical);
     // In older directories, values are stored among the records (identity-file.ts).
-    return values?.get(place) ?? records.get(place);
+    return values?.get(diskKey) ?? records.get(diskKey);
   };
-  return inlineRecord(completed(user, checkRecord(user, record), read));
+  return inlineRecord(withLoadedValue(user, checkRecord(user, record), read));
 }
 
 function isNewer({ key, value }: ExtractedRecord, before: Buffer | undefined): boolean {
   if (before === undefined) return true;
   if (value.length === 0) return false;
-  const ageOf = (record: Buffer): number =>
-    isUserKey(key) ? modRevisionOf(record) : unseal(sealedName(key), record).marker;
-  return ageOf(value) > ageOf(before);
+  const versionOf = (record: Buffer): number =>
+    isUserKey(key) ? modRevisionOf(record) : unseal(checksummedKey(key), record).marker;
+  return versionOf(value) > versionOf(before);
 }

@@ -38,9 +38,9 @@ export async function copyInChild(
   waitOptions: DiskWaitOptions,
 ): Promise<void> {
   for (;;) {
-    const found = await runChild([target, 'copy', directory], waitOptions);
-    const refused = found.find((childMessage) => childMessage.refused !== undefined)?.refused;
-    if (found.some(({ copied }) => copied)) return;
+    const messages = await runChild([target, 'copy', directory], waitOptions);
+    const refused = messages.find((childMessage) => childMessage.refused !== undefined)?.refused;
+    if (messages.some(({ copied }) => copied)) return;
     if (refused === undefined)
       throw new RecoverError('io', `${directory} cannot be copied: the child process crashed`);
     if (refused.kind !== 'away') throw new RecoverError(refused.kind, refused.message);
@@ -55,11 +55,11 @@ export async function salvageCopy(
   fromSlot: Slot,
   waitOptions: DiskWaitOptions,
 ): Promise<SalvagedLog & { readonly accepted: readonly LogEntry[] }> {
-  const found = await runChild([copy, 'salvage', String(fromSlot)], waitOptions);
-  const accepted = found.flatMap(({ entry }) =>
+  const messages = await runChild([copy, 'salvage', String(fromSlot)], waitOptions);
+  const accepted = messages.flatMap(({ entry }) =>
     entry === undefined ? [] : [decodeLogEntry(Buffer.from(entry, 'base64'))],
   );
-  const log = found.find((childMessage) => childMessage.log !== undefined)?.log;
+  const log = messages.find((childMessage) => childMessage.log !== undefined)?.log;
   if (log === undefined)
     return { identity: null, promised: null, chosenThrough: 0, configurations: [], accepted };
   const configurations = decodeConfigurations(Buffer.from(log.configurations, 'base64'));
@@ -76,8 +76,8 @@ export async function extractFromCopy(
   waitOptions: DiskWaitOptions,
 ): Promise<void> {
   for (const end of ['first', 'last']) {
-    const found = await runChild([copy, 'sift', target, end], waitOptions);
-    const failed = found.find(({ failure }) => failure !== undefined);
+    const messages = await runChild([copy, 'sift', target, end], waitOptions);
+    const failed = messages.find(({ failure }) => failure !== undefined);
     if (failed !== undefined) throw asStoreError(new Error(failed.failure));
   }
 }
@@ -87,11 +87,14 @@ async function runChild(
   waitOptions: DiskWaitOptions,
 ): Promise<readonly InspectMessage[]> {
   for (;;) {
-    const found: InspectMessage[] = [];
-    const reading = { ...waitOptions, args: [MAIN, ...childArgs], silentMsMax: SILENT_MS_MAX };
-    const { type, how } = await runReaderProcess({ ...reading, onLine: (line) => found.push(line) });
-    if (type !== 'stopped') return found;
-    waitOptions.onWait?.(`a process that reads the copies ended early (${how})`);
+    const messages: InspectMessage[] = [];
+    const readerOptions = { ...waitOptions, args: [MAIN, ...childArgs], inactivityTimeoutMs: SILENT_MS_MAX };
+    const { type, reason } = await runReaderProcess({
+      ...readerOptions,
+      onLine: (line) => messages.push(line),
+    });
+    if (type !== 'stopped') return messages;
+    waitOptions.onWait?.(`a process that reads the copies ended early (${reason})`);
     await setTimeout(RETRY_DELAY_MS, undefined, { signal: waitOptions.signal });
   }
 }

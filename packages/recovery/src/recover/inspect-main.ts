@@ -12,7 +12,7 @@ import { Level } from 'level';
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { asStoreError, DiskWalFile, LevelStore } from '@kvd/storage';
-import { levelOptions } from '@kvd/directory';
+import { levelDbOptions } from '@kvd/directory';
 import { INSPECT_HEARTBEAT_MS, type InspectMessage } from './inspect-child.js';
 import { copyPrivately } from './private-copy.js';
 import { RecoverError } from './recover-error.js';
@@ -26,8 +26,8 @@ process.stdin.on('close', onOrphaned).resume();
 // Ctrl-C reaches the whole process group. The parent decides when the child exits.
 process.on('SIGINT', () => {});
 
-function report(finding: InspectMessage): void {
-  process.stdout.write(`${JSON.stringify(finding)}\n`);
+function report(message: InspectMessage): void {
+  process.stdout.write(`${JSON.stringify(message)}\n`);
 }
 
 /** First removes whatever an earlier attempt left behind. */
@@ -58,12 +58,12 @@ async function salvage(fromSlot: number): Promise<void> {
   });
 }
 
-async function sift(target: string, backwards: boolean): Promise<void> {
+async function extract(target: string, backwards: boolean): Promise<void> {
   try {
-    const sifted = await LevelStore.open(target, { ...levelOptions('state'), createIfMissing: true });
+    const extracted = await LevelStore.open(target, { ...levelDbOptions('state'), createIfMissing: true });
     const records = await openIfPossible('state');
     const values = existsSync(join(copy, 'values')) ? await openIfPossible('values') : null;
-    if (records !== null) await extractIntactRecords({ records, values }, sifted, backwards);
+    if (records !== null) await extractIntactRecords({ records, values }, extracted, backwards);
   } catch (error) {
     report({ failure: asStoreError(error).message });
   }
@@ -82,7 +82,7 @@ async function openIfPossible(part: 'state' | 'values'): Promise<LevelStore | nu
 /** Opens a database of a copy, repaired if necessary. Each record is checked later. */
 async function openOrRepair(part: 'log' | 'state' | 'values'): Promise<LevelStore> {
   const location = join(copy, part);
-  const options = { ...levelOptions(part), passesOver: true };
+  const options = { ...levelDbOptions(part), skipsCorruptData: true };
   try {
     return await LevelStore.open(location, options);
   } catch {
@@ -98,7 +98,7 @@ function base64(bytes: Uint8Array): string {
 
 const heartbeat = setInterval(() => report({}), INSPECT_HEARTBEAT_MS);
 if (task === 'copy') await copyFrom(argument);
-else if (task === 'sift') await sift(argument, end === 'last');
+else if (task === 'sift') await extract(argument, end === 'last');
 else await salvage(Number(argument));
 clearInterval(heartbeat);
 // An explicit exit, once the reports are written: in Deno, a pending read of stdin keeps the process alive.

@@ -22,7 +22,7 @@ import {
   verifyInChild,
 } from '@kvd/directory';
 import { loadState, type StateHead } from '@kvd/state';
-import { closed, DirectoryError, loadFrom, StoreError } from '@kvd/storage';
+import { closeStore, DirectoryError, loadFrom, StoreError } from '@kvd/storage';
 import { openLog } from './open-copy.js';
 import { salvageCopy } from './inspect-child.js';
 import type { SurvivorLog } from './log-analysis.js';
@@ -42,7 +42,7 @@ export interface Survivor {
   readonly promised: Ballot;
   readonly chosenThrough: Slot;
   /** The log is truncated through this slot. Known only for a verified log. */
-  readonly cutThrough: Slot;
+  readonly truncatedThrough: Slot;
   readonly configurations: readonly ConfigurationAt[];
   /** Entries above chosenThrough. For a damaged log, see withSalvage. */
   readonly accepted: readonly LogEntry[];
@@ -52,7 +52,7 @@ export interface Survivor {
    * The damage of a state that lacked only its history and was replaced by a copy (damaged-states.ts); null
    * if there was none.
    */
-  readonly stateMended: string | null;
+  readonly repairedStateDamage: string | null;
   readonly state: StateHead | null;
   /** The directory that holds the state with this head, laid out as a data directory. */
   readonly stateCopy: string;
@@ -75,7 +75,7 @@ export async function inspect(
       copy,
       ...log,
       ...state,
-      stateMended: null,
+      repairedStateDamage: null,
       stateCopy: copy,
       clusterId,
     };
@@ -112,7 +112,7 @@ export async function withSalvage(
 
 /** The survivor as evidence for `judge()`. */
 export function evidenceOf(survivor: Survivor): SurvivorLog {
-  const { logDamage, promised, chosenThrough, cutThrough, state } = survivor;
+  const { logDamage, promised, chosenThrough, truncatedThrough, state } = survivor;
   const intact = logDamage === null;
   const bySlot = new Map<Slot, ConfigurationAt>();
   for (const at of [...survivor.configurations, ...(state?.configurations ?? [])]) bySlot.set(at.slot, at);
@@ -122,7 +122,10 @@ export function evidenceOf(survivor: Survivor): SurvivorLog {
     promised,
     // Entries are removed only after they were applied, so they were chosen, even if the state was lost
     // later.
-    knownThrough: Math.max(intact ? Math.max(chosenThrough, cutThrough) : 0, state?.appliedThrough ?? 0),
+    knownThrough: Math.max(
+      intact ? Math.max(chosenThrough, truncatedThrough) : 0,
+      state?.appliedThrough ?? 0,
+    ),
     claimedThrough: chosenThrough,
     configurations: [...bySlot.values()],
     accepted: survivor.accepted,
@@ -131,7 +134,7 @@ export function evidenceOf(survivor: Survivor): SurvivorLog {
 
 type SurvivorLogFields = Pick<
   Survivor,
-  'identity' | 'logDamage' | 'promised' | 'chosenThrough' | 'cutThrough' | 'configurations' | 'accepted'
+  'identity' | 'logDamage' | 'promised' | 'chosenThrough' | 'truncatedThrough' | 'configurations' | 'accepted'
 >;
 
 /** Null if the file is missing or damaged. */
@@ -149,27 +152,34 @@ async function inspectLog(
   file: DirectoryIdentity | null,
   waitOptions: DiskWaitOptions,
 ): Promise<SurvivorLogFields> {
-  const named = file === null ? null : { replicaId: file.replicaId, incarnation: file.incarnation };
-  const nothing = {
-    identity: named,
+  const fileIdentity = file === null ? null : { replicaId: file.replicaId, incarnation: file.incarnation };
+  const emptyLog = {
+    identity: fileIdentity,
     promised: ZERO_BALLOT,
     chosenThrough: 0,
-    cutThrough: 0,
+    truncatedThrough: 0,
     configurations: [],
     accepted: [],
   };
   if (existsSync(join(copy, 'formatting')))
-    return { ...nothing, logDamage: 'the formatting of the directory was interrupted' };
-  if (!existsSync(join(copy, 'log'))) return { ...nothing, logDamage: 'log/ is missing' };
-  const condemned = readText(copy, 'log-condemned');
-  const damage = condemned ?? (await verifyInChild(copy, ['log'], waitOptions)).logDamage;
-  if (damage !== null) return { ...nothing, logDamage: damage };
+    return { ...emptyLog, logDamage: 'the formatting of the directory was interrupted' };
+  if (!existsSync(join(copy, 'log'))) return { ...emptyLog, logDamage: 'log/ is missing' };
+  const corruptionMark = readText(copy, 'log-condemned');
+  const damage = corruptionMark ?? (await verifyInChild(copy, ['log'], waitOptions)).logDamage;
+  if (damage !== null) return { ...emptyLog, logDamage: damage };
   const log = await openLog(copy);
-  await closed(log);
-  const { identity, promised, chosenThrough, cutThrough, configurations, accepted } = log.recovered;
-  const isForeign = named !== null && named.incarnation !== identity.incarnation;
+  await closeStore(log);
+  const {
+    identity,
+    promised,
+    chosenThrough,
+    cutThrough: truncatedThrough,
+    configurations,
+    accepted,
+  } = log.recovered;
+  const isForeign = fileIdentity !== null && fileIdentity.incarnation !== identity.incarnation;
   const logDamage = isForeign ? 'log/ and identity.json were not formatted together' : null;
-  return { identity, logDamage, promised, chosenThrough, cutThrough, configurations, accepted };
+  return { identity, logDamage, promised, chosenThrough, truncatedThrough, configurations, accepted };
 }
 
 async function inspectState(
@@ -183,7 +193,7 @@ async function inspectState(
   if (stateDamage !== null) return { state: null, stateDamage };
   const store = await new FileDisk(copy).openState(false);
   const { head } = await loadFrom(store, loadState);
-  await closed(store);
+  await closeStore(store);
   return { state: head, stateDamage: null };
 }
 

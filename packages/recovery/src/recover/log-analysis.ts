@@ -99,13 +99,13 @@ export interface LogAnalysis {
 }
 
 interface HeldEntry {
-  readonly by: SurvivorLog;
+  readonly holder: SurvivorLog;
   readonly entry: LogEntry;
 }
 
 /** `logs` must have one entry for each incarnation. */
-export function judge(logs: readonly SurvivorLog[]): LogAnalysis {
-  return new SurvivorLogAnalyzer(logs).judgement();
+export function analyzeLogs(logs: readonly SurvivorLog[]): LogAnalysis {
+  return new SurvivorLogAnalyzer(logs).analyze();
 }
 
 class SurvivorLogAnalyzer {
@@ -121,13 +121,13 @@ class SurvivorLogAnalyzer {
   constructor(private readonly logs: readonly SurvivorLog[]) {
     this.knownThrough = Math.max(0, ...logs.map((log) => log.knownThrough));
     this.claimedThrough = Math.max(this.knownThrough, ...logs.map((log) => log.claimedThrough));
-    for (const by of logs) for (const entry of by.accepted) this.hold(by, entry);
+    for (const holder of logs) for (const entry of holder.accepted) this.addEntry(holder, entry);
     this.lastHeld = [...this.held.keys()].reduce((a, b) => Math.max(a, b), this.knownThrough);
     this.configurations = this.knownConfigurations();
     this.history = new ConfigurationHistory(this.configurations);
   }
 
-  judgement(): LogAnalysis {
+  analyze(): LogAnalysis {
     const { knownThrough, configurations } = this;
     const slots = this.verdicts();
     const through = (isPart: (slot: SlotVerdict) => boolean): Slot => {
@@ -144,11 +144,11 @@ class SurvivorLogAnalyzer {
     };
   }
 
-  private hold(by: SurvivorLog, entry: LogEntry): void {
+  private addEntry(holder: SurvivorLog, entry: LogEntry): void {
     if (entry.slot <= this.knownThrough) return;
     const held = this.held.get(entry.slot);
-    if (held === undefined) this.held.set(entry.slot, [{ by, entry }]);
-    else held.push({ by, entry });
+    if (held === undefined) this.held.set(entry.slot, [{ holder, entry }]);
+    else held.push({ holder, entry });
     const { slot, value } = entry;
     if (value.type === 'configuration') this.proposed.push({ slot, configuration: value.configuration });
   }
@@ -189,7 +189,7 @@ class SurvivorLogAnalyzer {
       entry,
       holders: isGoverned && entry !== null ? this.votersAt(configuration, slot, entry.ballot) : [],
       quorum: isGoverned ? phase2Size(configuration) : 0,
-      lost: isGoverned ? this.lostOf(configuration) : 0,
+      lost: isGoverned ? this.lostVoterCount(configuration) : 0,
       unseen: unseen && verdict !== 'chosen',
     };
   }
@@ -214,8 +214,8 @@ class SurvivorLogAnalyzer {
       (other) => this.votersAt(configuration, slot, other.entry.ballot).length >= quorum,
     );
     if (isProven) return 'chosen';
-    const holders = votersAmong(configuration, held.map(({ by }) => by).filter(isIntact));
-    return this.lostOf(configuration) + holders.length >= quorum ? 'may-be-chosen' : 'not-chosen';
+    const holders = votersAmong(configuration, held.map(({ holder }) => holder).filter(isIntact));
+    return this.lostVoterCount(configuration) + holders.length >= quorum ? 'may-be-chosen' : 'not-chosen';
   }
 
   /** Applies rules 4 and 6: may a value that no survivor holds be chosen at a ballot above `floor`? */
@@ -223,7 +223,7 @@ class SurvivorLogAnalyzer {
     if (slot <= this.claimedThrough && this.heldIn(slot).length === 0) return true;
     if (!this.history.founded) return true;
     return this.possibleConfigurations(slot).some((configuration) => {
-      const lost = this.lostOf(configuration);
+      const lost = this.lostVoterCount(configuration);
       if (lost < phase2Size(configuration)) return false;
       const promised = this.logs.filter((log) => log.intact && compareBallots(log.promised, floor) > 0);
       return lost + votersAmong(configuration, promised).length >= phase1Size(configuration);
@@ -280,12 +280,12 @@ class SurvivorLogAnalyzer {
     );
     return votersAmong(
       configuration,
-      holders.map(({ by }) => by),
+      holders.map(({ holder }) => holder),
     );
   }
 
   /** Number of voters without a verified log. */
-  private lostOf(configuration: Configuration): number {
+  private lostVoterCount(configuration: Configuration): number {
     return votersOf(configuration).length - votersAmong(configuration, this.logs.filter(isIntact)).length;
   }
 }

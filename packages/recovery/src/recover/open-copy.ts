@@ -10,7 +10,7 @@ export async function openLog(copy: string): Promise<OrderedLogStore> {
   const loaded = await loadFrom(store, loadLog);
   // It is never written to, so it is never verified again.
   return new OrderedLogStore(
-    { store, side: disk.openSide(), verify: (done) => done(null, undefined) },
+    { store, ackFile: disk.openAckFile(), verify: (done) => done(null, undefined) },
     loaded,
   );
 }

@@ -193,8 +193,8 @@ function planDirectory(
   history: ConfigurationHistory,
   knownThrough: Slot,
 ): PlannedDirectory {
-  const { directory, identity, logDamage, stateDamage, stateMended } = survivor;
-  const { promised, chosenThrough, cutThrough, state } = survivor;
+  const { directory, identity, logDamage, stateDamage, repairedStateDamage } = survivor;
+  const { promised, chosenThrough, truncatedThrough, state } = survivor;
   const configuration = history.at(knownThrough + 1);
   const member = identity && configuration ? memberOf(configuration, identity) : undefined;
   return {
@@ -204,10 +204,10 @@ function planDirectory(
     role: member?.role ?? null,
     logDamage,
     stateDamage,
-    stateMended,
+    stateMended: repairedStateDamage,
     promised: formatBallot(promised),
     chosenThrough,
-    cutThrough,
+    cutThrough: truncatedThrough,
     accepted: survivor.accepted.length,
     state: state && {
       appliedThrough: state.appliedThrough,

@@ -26,7 +26,7 @@ import { RecoverError } from './recover-error.js';
 /** Options of a database that is only used as a lock. */
 const LOCK_OPTIONS = { createIfMissing: true, writeBufferBytes: 65_536, cacheBytes: 0, compression: false };
 const PARTS = ['log', 'state'] as const;
-const PIECE_BYTES = 1024 * 1024;
+const CHUNK_BYTES = 1024 * 1024;
 const PAGE_BYTES = 4096;
 /** One of these must exist in the data directory of a replica. */
 const DATA_DIRECTORY_MARKERS = ['identity.json', 'acknowledged', ...PARTS];
@@ -34,13 +34,13 @@ const DATA_DIRECTORY_MARKERS = ['identity.json', 'acknowledged', ...PARTS];
 const EXCLUDED = new Set(['reserve', 'set-aside', 'state-dropped', 'LOCK', 'LOG', 'LOG.old']);
 
 /**
- * Copies `directory` to `target`, which must not exist. `reads` is called with each path before it is read.
+ * Copies `directory` to `target`, which must not exist. `onRead` is called with each path before it is read.
  * @throws RecoverError no-directory, locked, io; StoreError away: the disk cannot read anything
  */
 export async function copyPrivately(
   directory: string,
   target: string,
-  reads: (path: string) => void = () => undefined,
+  onRead: (path: string) => void = () => undefined,
 ): Promise<void> {
   const original = resolve(directory);
   if (!DATA_DIRECTORY_MARKERS.some((name) => existsSync(join(original, name))))
@@ -54,9 +54,9 @@ export async function copyPrivately(
       if (existsSync(lock)) locks.push(await holdLock(directory, lock, `${target}-${part}-lock`));
     }
     // Unreadable regions become zeros in the copy, provided the disk can read elsewhere. The original is never written.
-    const onGap = (): void => probeDisk(original, false);
+    const onUnreadable = (): void => probeDisk(original, false);
     for (const name of readdirSync(original))
-      await copyReadable(join(original, name), join(target, name), { reads, onGap });
+      await copyReadable(join(original, name), join(target, name), { onRead, onUnreadable });
   } catch (error) {
     if (error instanceof RecoverError || asStoreError(error).kind === 'away') throw error;
     throw new RecoverError('io', `${directory} cannot be copied: ${messageOf(error)}`);
@@ -66,15 +66,15 @@ export async function copyPrivately(
 }
 
 interface CopyCallbacks {
-  readonly reads: (path: string) => void;
+  readonly onRead: (path: string) => void;
   /** Called for an unreadable region. */
-  readonly onGap: () => void;
+  readonly onUnreadable: () => void;
 }
 
 /** Copies files, directories, and the targets of links. */
 async function copyReadable(from: string, to: string, callbacks: CopyCallbacks): Promise<void> {
   if (EXCLUDED.has(basename(from))) return;
-  callbacks.reads(from);
+  callbacks.onRead(from);
   const info = statSync(from);
   if (info.isDirectory()) {
     mkdirSync(to);
@@ -85,11 +85,11 @@ async function copyReadable(from: string, to: string, callbacks: CopyCallbacks):
 async function copyFile(from: string, to: string, callbacks: CopyCallbacks): Promise<void> {
   const source = openSync(from, 'r');
   const target = openSync(to, 'wx');
-  const piece = Buffer.allocUnsafeSlow(PIECE_BYTES);
+  const chunk = Buffer.allocUnsafeSlow(CHUNK_BYTES);
   try {
-    for (let position = 0, length = piece.length; length === piece.length; position += length) {
-      length = readSalvaging(source, piece, position, callbacks);
-      writeSync(target, piece, 0, length);
+    for (let position = 0, length = chunk.length; length === chunk.length; position += length) {
+      length = readSalvaging(source, chunk, position, callbacks);
+      writeSync(target, chunk, 0, length);
       // Yield to the event loop, so that timers can fire.
       await setImmediate();
     }
@@ -100,16 +100,21 @@ async function copyFile(from: string, to: string, callbacks: CopyCallbacks): Pro
 }
 
 /** Like readFully(). If part of the range is unreadable, reads page by page and fills unreadable pages with zeros. */
-function readSalvaging(file: number, piece: Buffer, position: number, { onGap }: CopyCallbacks): number {
+function readSalvaging(
+  file: number,
+  chunk: Buffer,
+  position: number,
+  { onUnreadable }: CopyCallbacks,
+): number {
   try {
-    return readFully(file, piece, position);
+    return readFully(file, chunk, position);
   } catch (error) {
     if (!isUnreadable(error)) throw error;
   }
-  onGap();
-  const length = Math.min(piece.length, fstatSync(file).size - position);
+  onUnreadable();
+  const length = Math.min(chunk.length, fstatSync(file).size - position);
   for (let start = 0; start < length; start += PAGE_BYTES) {
-    const page = piece.subarray(start, Math.min(start + PAGE_BYTES, length));
+    const page = chunk.subarray(start, Math.min(start + PAGE_BYTES, length));
     try {
       readFully(file, page, position + start);
     } catch (error) {

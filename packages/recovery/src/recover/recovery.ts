@@ -3,20 +3,24 @@
  * request, a new cluster. The originals are read once, under their locks, and are never opened as databases or written
  * (private-copy.ts).
  */
-import { levelOf } from '@kvd/paxos';
+import { clusterVersionOf } from '@kvd/paxos';
 import { randomBytes } from 'node:crypto';
 import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { asPromise, closed } from '@kvd/storage';
-import { type SeededCluster, type SeedMember, seedDirectories } from '../bootstrap/bootstrap-cluster.js';
+import { asPromise, closeStore } from '@kvd/storage';
+import {
+  type BootstrappedCluster,
+  type BootstrapMember,
+  bootstrapCluster,
+} from '../bootstrap/bootstrap-cluster.js';
 import { SLOT_STEP } from '../bootstrap/convert-snapshot.js';
-import { salvageOne, withoutDamagedHistory } from './damaged-states.js';
+import { salvageBestState, withoutDamagedHistory } from './damaged-states.js';
 import { deleteKeys } from './delete-keys.js';
 import { evidenceOf, inspect, type Survivor, withSalvage } from './inspect.js';
 import type { DiskWaitOptions } from '@kvd/directory';
 import { copyInChild } from './inspect-child.js';
-import { type LogAnalysis, judge } from './log-analysis.js';
+import { type LogAnalysis, analyzeLogs } from './log-analysis.js';
 import { describePlan, type RecoveryPlan } from './plan.js';
 import { RecoverError } from './recover-error.js';
 import { baseOf, type RecoveryReplayResult, lastReachableSlot, replay } from './replay.js';
@@ -34,7 +38,7 @@ export interface RecoveryOptions extends DiskWaitOptions {
 export interface NewCluster {
   /** An empty or new directory, in which the members' data directories are created. */
   readonly directory: string;
-  readonly members: readonly SeedMember[];
+  readonly members: readonly BootstrapMember[];
   readonly revisionStep: number;
   /** Keys to delete from the recovered state before the new cluster is created. Default: none. */
   readonly deleteKeys?: readonly Uint8Array[];
@@ -44,9 +48,9 @@ export interface Recovery {
   readonly plan: RecoveryPlan;
   /**
    * Creates the new cluster.
-   * @throws RecoverError unrecoverable, apply-failed, bad-key; BackupError, StoreError as for seedDirectories
+   * @throws RecoverError unrecoverable, apply-failed, bad-key; BackupError, StoreError as for bootstrapCluster
    */
-  seed(cluster: NewCluster): Promise<SeededCluster>;
+  bootstrap(cluster: NewCluster): Promise<BootstrappedCluster>;
   /** Removes the private copies. */
   close(): Promise<void>;
 }
@@ -63,20 +67,21 @@ export async function openRecovery(
   const scratchPath = mkdtempSync(join(scratch, 'kvd-recover-'));
   let replayed: RecoveryReplayResult | null = null;
   const close = async (): Promise<void> => {
-    if (replayed !== null) await closed(replayed.state);
+    if (replayed !== null) await closeStore(replayed.state);
     rmSync(scratchPath, { recursive: true, force: true });
   };
   try {
-    const { survivors, judgement } = await analyzeAll(
+    const { survivors, analysis } = await analyzeAll(
       await inspectAll(directories, scratchPath, waitOptions),
       waitOptions,
     );
     const skipper = new CommandSkipper(skip);
     replayed =
-      (await replayIfPossible(survivors, judgement, scratchPath, skipper)) ?? (await salvageOne(survivors));
+      (await replayIfPossible(survivors, analysis, scratchPath, skipper)) ??
+      (await salvageBestState(survivors));
     skipper.checkAllReached(replayed?.baseSlot ?? 0, replayed?.state.appliedThrough ?? 0);
-    const plan = describePlan(survivors, judgement, replayed, skipper.skipped);
-    return { plan, seed: (cluster) => seed(plan, replayed, cluster), close };
+    const plan = describePlan(survivors, analysis, replayed, skipper.skipped);
+    return { plan, bootstrap: (cluster) => bootstrap(plan, replayed, cluster), close };
   } catch (error) {
     await close();
     throw error;
@@ -104,7 +109,7 @@ async function inspectAll(
 
 interface AnalyzedSurvivors {
   readonly survivors: readonly Survivor[];
-  readonly judgement: LogAnalysis;
+  readonly analysis: LogAnalysis;
 }
 
 /** Analyzes the logs. Examines damaged states if no intact one can be replayed up to the last known slot. */
@@ -112,11 +117,11 @@ async function analyzeAll(
   found: readonly Survivor[],
   waitOptions: DiskWaitOptions,
 ): Promise<AnalyzedSurvivors> {
-  const judgement = judge(found.map(evidenceOf));
-  const through = lastReachableSlot(baseOf(found, judgement)?.state?.appliedThrough ?? 0, found, judgement);
-  if (through > 0 && through >= judgement.knownThrough) return { survivors: found, judgement };
+  const analysis = analyzeLogs(found.map(evidenceOf));
+  const through = lastReachableSlot(baseOf(found, analysis)?.state?.appliedThrough ?? 0, found, analysis);
+  if (through > 0 && through >= analysis.knownThrough) return { survivors: found, analysis };
   const survivors = await withoutDamagedHistory(found, waitOptions);
-  return { survivors, judgement: judge(survivors.map(evidenceOf)) };
+  return { survivors, analysis: analyzeLogs(survivors.map(evidenceOf)) };
 }
 
 function rejectDuplicatePaths(directories: readonly string[]): void {
@@ -141,10 +146,10 @@ function realPath(directory: string): string {
  * lacks later promises.
  */
 function rejectMismatchedSurvivors(survivors: readonly Survivor[]): void {
-  const named = survivors.filter(({ clusterId }) => clusterId !== '');
-  const other = named.find(({ clusterId }) => clusterId !== named[0]?.clusterId);
+  const withClusterId = survivors.filter(({ clusterId }) => clusterId !== '');
+  const other = withClusterId.find(({ clusterId }) => clusterId !== withClusterId[0]?.clusterId);
   if (other !== undefined) {
-    const [first] = named;
+    const [first] = withClusterId;
     throw new RecoverError(
       'other-cluster',
       `${first?.directory} belongs to cluster ${first?.clusterId}, ${other.directory} to ${other.clusterId}`,
@@ -166,23 +171,23 @@ function rejectMismatchedSurvivors(survivors: readonly Survivor[]): void {
 
 async function replayIfPossible(
   survivors: readonly Survivor[],
-  judgement: LogAnalysis,
+  analysis: LogAnalysis,
   scratchPath: string,
   skipper: CommandSkipper,
 ): Promise<RecoveryReplayResult | null> {
   try {
-    return await replay(survivors, judgement, scratchPath, skipper);
+    return await replay(survivors, analysis, scratchPath, skipper);
   } catch (error) {
     if (error instanceof RecoverError && error.kind === 'unrecoverable') return null;
     throw error;
   }
 }
 
-async function seed(
+async function bootstrap(
   plan: RecoveryPlan,
   replayed: RecoveryReplayResult | null,
   { directory, members, revisionStep, deleteKeys: keys = [] }: NewCluster,
-): Promise<SeededCluster> {
+): Promise<BootstrappedCluster> {
   if (replayed === null)
     throw new RecoverError('unrecoverable', 'no state was recovered, so no new cluster can be created');
   const failing = plan.skipped.find(({ isRequested }) => !isRequested);
@@ -193,10 +198,10 @@ async function seed(
     );
   const { state } = replayed;
   await deleteKeys(state, keys);
-  const snapshot = await asPromise<Parameters<typeof seedDirectories>[1]['snapshot']>((done) =>
+  const snapshot = await asPromise<Parameters<typeof bootstrapCluster>[1]['snapshot']>((done) =>
     state.openFlushed('present', done),
   );
-  return seedDirectories(directory, {
+  return bootstrapCluster(directory, {
     clusterId: randomBytes(16).toString('hex'),
     members,
     // Sessions and leases are identified by log positions. The lost members may have used positions above the known
@@ -206,6 +211,6 @@ async function seed(
     revisionStep,
     alpha: plan.alpha,
     acceptQuorum: 0,
-    level: levelOf(state.configurations.at(-1)?.configuration),
+    clusterVersion: clusterVersionOf(state.configurations.at(-1)?.configuration),
   });
 }

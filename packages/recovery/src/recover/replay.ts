@@ -6,7 +6,7 @@ import type { LogEntry, Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { decodeBatch } from '@kvd/replica';
 import { DEFAULT_STATE_OPTIONS, flushOffline, type KvState } from '@kvd/state';
-import { asPromise, closed, damaged, type OrderedLogStore } from '@kvd/storage';
+import { asPromise, closeStore, damaged, type OrderedLogStore } from '@kvd/storage';
 import { createState, openLog, openState } from './open-copy.js';
 import type { Survivor } from './inspect.js';
 import type { LogAnalysis } from './log-analysis.js';
@@ -91,24 +91,24 @@ export async function replay(
   const logs = new SurvivorLogs();
   try {
     const revisions = new Map<Slot, number>();
-    const note = (): void => {
+    const recordRevision = (): void => {
       if (state.appliedThrough >= Math.min(analysis.knownThrough, through))
         revisions.set(state.appliedThrough, state.revision);
     };
-    note();
+    recordRevision();
     while (state.appliedThrough < through) {
       const page = await nextEntries(logs, survivors, analysis, state.appliedThrough + 1);
       for (const entry of page) {
         if (!(await skipper.apply(state, entry))) break;
         if (state.dirtyKeys >= FLUSH_KEYS) await flushOffline(state);
-        note();
+        recordRevision();
       }
     }
     await flushOffline(state);
     const wallMs = await lastWallMs(logs, survivors, analysis.knownThrough);
     return { state, base, baseSlot, revisions, wallMs, salvaged: null };
   } catch (error) {
-    await closed(state);
+    await closeStore(state);
     throw error;
   } finally {
     await logs.close();
@@ -118,8 +118,8 @@ export async function replay(
 /** A survivor whose verified log contains the slot and records it as chosen. */
 function logFor(survivors: readonly Survivor[], slot: Slot): Survivor | undefined {
   return survivors.find(
-    ({ logDamage, cutThrough, chosenThrough }) =>
-      logDamage === null && cutThrough < slot && slot <= chosenThrough,
+    ({ logDamage, truncatedThrough, chosenThrough }) =>
+      logDamage === null && truncatedThrough < slot && slot <= chosenThrough,
   );
 }
 
@@ -149,7 +149,7 @@ class SurvivorLogs {
   }
 
   async close(): Promise<void> {
-    for (const log of this.open.values()) await closed(log);
+    for (const log of this.open.values()) await closeStore(log);
   }
 }
 
@@ -160,7 +160,7 @@ async function lastWallMs(
 ): Promise<number | null> {
   const survivor = logFor(survivors, through);
   if (survivor === undefined) return null;
-  let from = Math.max(survivor.cutThrough + 1, through - TIME_SLOTS + 1);
+  let from = Math.max(survivor.truncatedThrough + 1, through - TIME_SLOTS + 1);
   let wallMs: number | null = null;
   while (from <= through) {
     const page = await logs.read(survivor, from, through);

@@ -20,7 +20,7 @@ import {
   unsealHead,
   unsealIdentity,
   type WalFile,
-  writesIn,
+  decodeWalWrites,
 } from '@kvd/storage';
 
 export interface SalvagedLog {
@@ -37,11 +37,12 @@ export interface SalvagedLog {
  */
 function newerWalRecords(store: OrderedStore, file: WalFile): Map<string, Buffer> {
   const markerOf = (key: Buffer): number => orNull(() => unseal(key, store.get(key) as Buffer).marker) ?? 0;
-  const later = new Map<string, Buffer>();
-  for (const [number, ops] of orNull(() => writesIn(file.read() ?? Buffer.of(), markerOf(HEAD_KEY))) ?? [])
+  const walRecords = new Map<string, Buffer>();
+  for (const [number, ops] of orNull(() => decodeWalWrites(file.read() ?? Buffer.of(), markerOf(HEAD_KEY))) ??
+    [])
     for (const { key, value } of ops ?? [])
-      if (value !== null && number > markerOf(key)) later.set(keyText(key), value);
-  return later;
+      if (value !== null && number > markerOf(key)) walRecords.set(keyText(key), value);
+  return walRecords;
 }
 
 /** `onEntry` receives the readable entries from `fromSlot` on, in order. A disk error may end the scan early. */
@@ -52,10 +53,10 @@ export function salvageLog(
   onEntry: (entry: LogEntry) => void,
   done: Done<SalvagedLog>,
 ): void {
-  const later = newerWalRecords(store, file);
+  const walRecords = newerWalRecords(store, file);
   const tryRead = <T>(key: Buffer, read: (record: Buffer) => T): T | null =>
     orNull(() => {
-      const record = later.get(keyText(key)) ?? store.get(key);
+      const record = walRecords.get(keyText(key)) ?? store.get(key);
       return record === undefined ? null : read(record);
     });
   const head = tryRead<StoredLogHead>(HEAD_KEY, (record) => unsealHead(record).head);
@@ -72,18 +73,18 @@ export function salvageLog(
     const entry = orNull(() => unsealEntry(key, record).entry);
     if (entry !== null) onEntry(entry);
   };
-  const waiting = [...later.keys()].filter((key) => key >= keyText(range.gte)).sort();
+  const pendingWalKeys = [...walRecords.keys()].filter((key) => key >= keyText(range.gte)).sort();
   const emitWalEntriesBefore = (end: Buffer): void => {
-    for (let key = waiting[0]; key !== undefined && key < keyText(end); key = waiting[0]) {
-      waiting.shift();
-      emitEntry(keyBytes(key), later.get(key) as Buffer);
+    for (let key = pendingWalKeys[0]; key !== undefined && key < keyText(end); key = pendingWalKeys[0]) {
+      pendingWalKeys.shift();
+      emitEntry(keyBytes(key), walRecords.get(key) as Buffer);
     }
   };
   forEachPair(
     store.range(range),
     ([key, record]) => {
       emitWalEntriesBefore(key);
-      if (!later.has(keyText(key))) emitEntry(key, record);
+      if (!walRecords.has(keyText(key))) emitEntry(key, record);
     },
     () => {
       emitWalEntriesBefore(range.lt);

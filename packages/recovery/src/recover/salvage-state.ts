@@ -15,8 +15,8 @@
  * - All **sessions** are ended. If one of their results were missing, a retry would be applied twice, and that cannot
  *   be ruled out. A client that uses such a session is notified that it has ended.
  */
-import { levelOf, type Slot } from '@kvd/paxos';
-import { type ClusterMs, JOURNALS_LEVEL, type Revision } from '@kvd/protocol';
+import { clusterVersionOf, type Slot } from '@kvd/paxos';
+import { type ClusterMs, JOURNALS_VERSION, type Revision } from '@kvd/protocol';
 import {
   decodeRevisions,
   emptyHead,
@@ -32,15 +32,15 @@ import {
   KIND_KEY,
   KIND_LEASE,
   KIND_REVISION,
-  KIND_RIGHTS,
+  KIND_AUTH,
   leaseOf,
   LeaseTable,
   modRevisionOf,
-  numberIn,
+  sequenceNumberIn,
   PREFIX_BYTES,
-  presentRange,
+  currentRecordsRange,
   readLease,
-  RightsTable,
+  AuthTable,
   STATE_HEAD_KEY,
   type StateHead,
   stateKey,
@@ -52,7 +52,7 @@ import {
 import { keyBytes, keyText, type OrderedStore, type Pair, StoreError, unseal } from '@kvd/storage';
 import { withoutHistory } from '../bootstrap/convert-snapshot.js';
 import { type StateBuilder, writeState } from './state-builder.js';
-import { pairsIn, unreadableKey, unreadableRange } from './extract-records.js';
+import { scanRange, unreadableKey, unreadableRange } from './extract-records.js';
 
 /** A number above this comes from a key that a client wrote directly. No journal has to continue above it. */
 const NUMBER_MAX = 10 ** 14;
@@ -70,23 +70,27 @@ export interface SalvagedState {
 }
 
 /** Writes a state into `directory` if only the history is damaged; returns null otherwise. */
-export async function copyPresent(sifted: OrderedStore, directory: string): Promise<StateHead | null> {
-  const head = headOf(sifted);
-  if (head === null || !(await hasAllOf(sifted, head))) return null;
+export async function copyWithoutHistory(
+  extracted: OrderedStore,
+  directory: string,
+): Promise<StateHead | null> {
+  const head = headOf(extracted);
+  if (head === null || !(await hasAllCurrentRecords(extracted, head))) return null;
   return writeState(directory, async (state) => {
-    for await (const pair of pairsIn(sifted, presentRange(head.generation)))
+    for await (const pair of scanRange(extracted, currentRecordsRange(head.generation)))
       await state.add(...logical(pair));
     // The leader is kept, because later slots in the logs may hold batches from a leader that it has superseded.
     return { ...withoutHistory(head), leader: head.leader };
   });
 }
 
-async function hasAllOf(sifted: OrderedStore, head: StateHead): Promise<boolean> {
+async function hasAllCurrentRecords(extracted: OrderedStore, head: StateHead): Promise<boolean> {
   const records = new StateRecords();
   try {
-    for await (const pair of pairsIn(sifted, presentRange(head.generation))) records.add(...logical(pair));
+    for await (const pair of scanRange(extracted, currentRecordsRange(head.generation)))
+      records.add(...logical(pair));
     records.finish();
-    records.checkPresent(head);
+    records.checkCurrent(head);
     return true;
   } catch (error) {
     if (error instanceof StoreError && error.kind === 'damaged') return false;
@@ -95,9 +99,16 @@ async function hasAllOf(sifted: OrderedStore, head: StateHead): Promise<boolean>
 }
 
 /** Writes a state into `directory` from the undamaged records; returns null if there is no key among them. */
-export async function salvageState(sifted: OrderedStore, directory: string): Promise<SalvagedState | null> {
-  const before = headOf(sifted);
-  const salvage = new Salvage(sifted, before, before?.generation ?? (await fullestGeneration(sifted)));
+export async function salvageState(
+  extracted: OrderedStore,
+  directory: string,
+): Promise<SalvagedState | null> {
+  const before = headOf(extracted);
+  const salvage = new StateSalvager(
+    extracted,
+    before,
+    before?.generation ?? (await fullestGeneration(extracted)),
+  );
   const head = await writeState(directory, (state) => salvage.fill(state));
   if (head.keys === 0) return null;
   const { lost } = salvage;
@@ -107,46 +118,46 @@ export async function salvageState(sifted: OrderedStore, directory: string): Pro
   return { head, keysBefore: isLast ? before.keys : null, lost: lost.size, lostKeys };
 }
 
-class Salvage {
+class StateSalvager {
   /** Key strings of the keys that are known to be lost. */
   readonly lost = new Set<string>();
   private changes: ReadonlyMap<string, Change> = new Map();
   private readonly leases = new LeaseTable();
-  private readonly rights = new RightsTable();
+  private readonly auth = new AuthTable();
   private readonly journals = new JournalTable();
   /** The highest sequence number among the remaining journal and queue entries. */
   private highestNumber = 0;
   private revision: Revision;
 
   constructor(
-    private readonly sifted: OrderedStore,
-    private readonly before: StateHead | null,
+    private readonly extracted: OrderedStore,
+    private readonly damagedHead: StateHead | null,
     private readonly generation: number,
   ) {
-    this.revision = before?.revision ?? 0;
+    this.revision = damagedHead?.revision ?? 0;
   }
 
   async fill(state: StateBuilder): Promise<StateHead> {
-    const { before, generation, leases } = this;
+    const { damagedHead, generation, leases } = this;
     const latestMs = await this.keepIdempotency(state);
     await this.keepPermissions(state);
-    const clusterMs = before?.clusterMs ?? latestMs;
-    for await (const pair of this.all(KIND_JOURNAL)) this.journals.load(...logical(pair));
-    for await (const pair of this.all(KIND_LEASE)) regrantLease(leases, pair, clusterMs);
-    this.changes = await lastChanges(this.all(KIND_REVISION));
+    const clusterMs = damagedHead?.clusterMs ?? latestMs;
+    for await (const pair of this.recordsOfKind(KIND_JOURNAL)) this.journals.load(...logical(pair));
+    for await (const pair of this.recordsOfKind(KIND_LEASE)) regrantLease(leases, pair, clusterMs);
+    this.changes = await lastChanges(this.recordsOfKind(KIND_REVISION));
     await this.markExpectedKeysLost();
     await this.keepKeys(state);
-    const level = levelOf(before?.configurations.at(-1)?.configuration);
+    const clusterVersion = clusterVersionOf(damagedHead?.configurations.at(-1)?.configuration);
     // Without the head the cluster version is unknown, and the entries may be the only evidence of journals.
-    const isOnlyInKeys = before === null && this.highestNumber > 0;
-    if (level >= JOURNALS_LEVEL || this.journals.size > 0 || isOnlyInKeys)
-      this.journals.distrust(this.highestNumber);
-    for (const table of [leases, this.journals, this.rights])
+    const isOnlyInKeys = damagedHead === null && this.highestNumber > 0;
+    if (clusterVersion >= JOURNALS_VERSION || this.journals.size > 0 || isOnlyInKeys)
+      this.journals.skipPastLostNumbers(this.highestNumber);
+    for (const table of [leases, this.journals, this.auth])
       for (const { key, value } of table.takeChanges(0)) if (value !== null) await state.add(key, value);
     const { revision } = this;
     return {
-      ...withoutHistory({ ...(before ?? emptyHead(generation)), revision }),
-      appliedThrough: Math.max(before?.appliedThrough ?? 0, await lastFlush(this.sifted)),
+      ...withoutHistory({ ...(damagedHead ?? emptyHead(generation)), revision }),
+      appliedThrough: Math.max(damagedHead?.appliedThrough ?? 0, await lastFlush(this.extracted)),
       clusterMs,
       // No other replica has this state, so the hash chain starts over.
       runningHash: state.contentHash(),
@@ -155,23 +166,23 @@ class Salvage {
 
   /** Keeps the permissions. Without them, any client could read protected keys. */
   private async keepPermissions(state: StateBuilder): Promise<void> {
-    const { rights } = this;
-    for await (const pair of this.all(KIND_RIGHTS)) {
-      rights.load(...logical(pair));
-      if (!RightsTable.isOfAccount(logical(pair)[0])) await state.add(...logical(pair));
+    const { auth } = this;
+    for await (const pair of this.recordsOfKind(KIND_AUTH)) {
+      auth.load(...logical(pair));
+      if (!AuthTable.isAccountKey(logical(pair)[0])) await state.add(...logical(pair));
     }
-    rights.turnOnIfUsed();
+    auth.enableIfTokensExist();
   }
 
   /** Keeps the idempotency keys. Returns the time at which the newest one was stored. */
   private async keepIdempotency(state: StateBuilder): Promise<ClusterMs> {
     const table = new IdempotencyTable();
-    for await (const pair of this.all(KIND_IDEMPOTENCY)) {
+    for await (const pair of this.recordsOfKind(KIND_IDEMPOTENCY)) {
       if (table.isFull) break;
       table.load(...logical(pair));
       await state.add(...logical(pair));
     }
-    table.loaded();
+    table.finishLoading();
     return table.latestMs;
   }
 
@@ -182,16 +193,16 @@ class Salvage {
       this.revision = Math.max(this.revision, revision);
       if (!isDelete) lost.add(key);
     }
-    for await (const [noted] of pairsIn(this.sifted, unreadableRange(this.generation))) {
-      const key = keyText(userKey(unreadableKey(noted)));
+    for await (const [markerKey] of scanRange(this.extracted, unreadableRange(this.generation))) {
+      const key = keyText(userKey(unreadableKey(markerKey)));
       if (changes.get(key)?.isDelete !== true) lost.add(key);
     }
   }
 
   private async keepKeys(state: StateBuilder): Promise<void> {
     const { changes, leases, lost } = this;
-    const count = this.rights.accounts.countAnew();
-    for await (const pair of this.all(KIND_KEY)) {
+    const count = this.auth.accounts.startRecount();
+    for await (const pair of this.recordsOfKind(KIND_KEY)) {
       const key = keyText(userKey(pair[0]));
       const [name, record] = logical(pair);
       const revision = modRevisionOf(record);
@@ -203,18 +214,18 @@ class Salvage {
         continue;
       }
       leases.attach(lease, key);
-      const { number } = numberIn(key) ?? { number: 0 };
+      const { number } = sequenceNumberIn(key) ?? { number: 0 };
       if (number <= NUMBER_MAX) this.highestNumber = Math.max(this.highestNumber, number);
       lost.delete(key);
       count(key, record);
       await state.add(name, record);
     }
-    this.rights.accounts.settle();
+    this.auth.accounts.writeChanged();
   }
 
-  private all(kind: number): AsyncGenerator<Pair> {
+  private recordsOfKind(kind: number): AsyncGenerator<Pair> {
     const from = (of: number): Buffer => stateKey(this.generation, Buffer.of(of));
-    return pairsIn(this.sifted, { gte: from(kind), lt: from(kind + 1) });
+    return scanRange(this.extracted, { gte: from(kind), lt: from(kind + 1) });
   }
 }
 
@@ -224,8 +235,8 @@ const logical = ([key, record]: Pair): [logical: Buffer, record: Buffer] => [
   record,
 ];
 
-function headOf(sifted: OrderedStore): StateHead | null {
-  const record = sifted.get(STATE_HEAD_KEY);
+function headOf(extracted: OrderedStore): StateHead | null {
+  const record = extracted.get(STATE_HEAD_KEY);
   return record === undefined ? null : unsealStateHead(record).head;
 }
 
@@ -259,18 +270,18 @@ function regrantLease(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
  * The generation with the most keys. Without the head it is unknown which generation is current, but those of a
  * snapshot install hold fewer keys.
  */
-async function fullestGeneration(sifted: OrderedStore): Promise<number> {
+async function fullestGeneration(extracted: OrderedStore): Promise<number> {
   const keys = new Map<number, number>();
   for (const range of generationRanges(0, GENERATION_MAX))
-    for await (const [key] of pairsIn(sifted, range))
+    for await (const [key] of scanRange(extracted, range))
       if (key[PREFIX_BYTES] === KIND_KEY) keys.set(generationOf(key), (keys.get(generationOf(key)) ?? 0) + 1);
   const [fullest] = [...keys].sort(([, a], [, b]) => b - a);
   return fullest?.[0] ?? 0;
 }
 
 /** The last slot of the latest flush whose marker can be read; 0 if there is none. */
-async function lastFlush(sifted: OrderedStore): Promise<Slot> {
+async function lastFlush(extracted: OrderedStore): Promise<Slot> {
   const flushes = { gte: flushKey(0), lt: FLUSHES_END, reverse: true };
-  for await (const [key, record] of pairsIn(sifted, flushes, 1)) return unsealFlush(key, record);
+  for await (const [key, record] of scanRange(extracted, flushes, 1)) return unsealFlush(key, record);
   return 0;
 }

@@ -42,9 +42,9 @@ const NO_COMMAND = new Uint8Array(0);
 export class CommandSkipper {
   /** The parts to skip in each slot, with their failures. */
   private readonly parts = new Map<Slot, Map<SlotPart, ApplyFailure | null>>();
-  private readonly done = new Map<Slot, readonly SkippedCommand[]>();
+  private readonly skippedBySlot = new Map<Slot, readonly SkippedCommand[]>();
   /** The slot that failed, and is examined when the replay reaches it again; 0 if none. */
-  private suspect: Slot = 0;
+  private failedSlot: Slot = 0;
 
   constructor(private readonly requests: readonly SkipRequest[]) {
     for (const request of requests)
@@ -53,7 +53,7 @@ export class CommandSkipper {
 
   /** What was skipped, in the order of the log. */
   get skipped(): readonly SkippedCommand[] {
-    return [...this.done.values()].flat();
+    return [...this.skippedBySlot.values()].flat();
   }
 
   /** For KvStateOptions.isSkipped. */
@@ -67,9 +67,9 @@ export class CommandSkipper {
   async apply(state: KvState, entry: LogEntry): Promise<boolean> {
     const afterRevision = state.revision;
     this.checkRequests(entry);
-    if (entry.slot === this.suspect) await this.skipUntilItApplies(state, entry);
+    if (entry.slot === this.failedSlot) await this.skipUntilItApplies(state, entry);
     else if ((await this.attempt(state, entry)) !== null) {
-      this.suspect = entry.slot;
+      this.failedSlot = entry.slot;
       return false;
     }
     this.record(state, entry, afterRevision);
@@ -78,13 +78,13 @@ export class CommandSkipper {
 
   /** @throws RecoverError bad-skip: a requested slot has not been replayed */
   checkAllReached(baseSlot: Slot, lastSlot: Slot): void {
-    const slot = [...this.parts.keys()].find((each) => !this.done.has(each));
+    const slot = [...this.parts.keys()].find((each) => !this.skippedBySlot.has(each));
     if (slot === undefined) return;
-    const why =
+    const reason =
       slot <= baseSlot
         ? `the recovery starts from a state at slot ${baseSlot}, which has applied it already; recover without this --skip`
         : `the logs can be replayed only through slot ${lastSlot}`;
-    throw new RecoverError('bad-skip', `cannot skip commands in slot ${slot}: ${why}`);
+    throw new RecoverError('bad-skip', `cannot skip commands in slot ${slot}: ${reason}`);
   }
 
   private async skipUntilItApplies(state: KvState, entry: LogEntry): Promise<void> {
@@ -126,11 +126,11 @@ export class CommandSkipper {
     length = Number.POSITIVE_INFINITY,
   ): Promise<ApplyError | null> {
     const parts = this.parts.get(slot);
-    const isLeftOut = (part: SlotPart): boolean =>
+    const isOmitted = (part: SlotPart): boolean =>
       (parts?.has(part) ?? false) || (part !== 'clock' && part >= length);
     const isUnchanged = parts === undefined && length === Number.POSITIVE_INFINITY;
     try {
-      await applyOffline(state, { slot, value: isUnchanged ? value : without(value, isLeftOut) });
+      await applyOffline(state, { slot, value: isUnchanged ? value : withoutSkipped(value, isOmitted) });
       return null;
     } catch (error) {
       if (!(error instanceof ApplyError)) throw error;
@@ -155,13 +155,13 @@ export class CommandSkipper {
     const skipped = [...parts].map(([part, failure]) => ({
       slot,
       part,
-      command: part === 'clock' ? null : describeLoggedCommand(commands[part] ?? NO_COMMAND, state.rights),
+      command: part === 'clock' ? null : describeLoggedCommand(commands[part] ?? NO_COMMAND, state.authState),
       failure,
       isRequested: failure === null || this.requests.includes('failing'),
       afterRevision,
     }));
     const rank = ({ part }: SkippedCommand): number => (part === 'clock' ? -1 : part);
-    this.done.set(
+    this.skippedBySlot.set(
       slot,
       skipped.sort((a, b) => rank(a) - rank(b)),
     );
@@ -183,12 +183,12 @@ function commandsOf(value: Value): readonly Uint8Array[] {
 }
 
 /** The batch with each skipped command replaced by a fence, so that all other commands keep their positions. */
-function without(value: Value, isLeftOut: (part: SlotPart) => boolean): Value {
+function withoutSkipped(value: Value, isOmitted: (part: SlotPart) => boolean): Value {
   if (value.type !== 'batch') return value;
   const batch = decodeBatch(value.bytes);
-  const commands = batch.commands.map((command, index) => (isLeftOut(index) ? fenceFor(command) : command));
+  const commands = batch.commands.map((command, index) => (isOmitted(index) ? fenceFor(command) : command));
   // The cluster clock never goes back, so 0 leaves it as it is.
-  const clusterMs = isLeftOut('clock') ? 0 : batch.clusterMs;
+  const clusterMs = isOmitted('clock') ? 0 : batch.clusterMs;
   return { type: 'batch', bytes: encodeBatch({ ...batch, clusterMs, commands }) };
 }
 

@@ -1,5 +1,5 @@
 /** Builds a state from the records of another one, and computes its hashes. */
-import { closed, type Hash64, type OrderedStore, type StoreOp, writeAll } from '@kvd/storage';
+import { closeStore, type Hash64, type OrderedStore, type StoreOp, writeAll } from '@kvd/storage';
 import { makeDirectory, openStateStore } from '@kvd/directory';
 import {
   flushKey,
@@ -32,7 +32,7 @@ export async function writeState(
     const state = new StateBuilder(store);
     return await state.finish(await fill(state));
   } finally {
-    await closed(store);
+    await closeStore(store);
   }
 }
 

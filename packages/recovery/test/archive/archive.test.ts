@@ -11,7 +11,7 @@ import { type Test, test } from 'tap';
 import { ArchiveDirectory, baseName, segmentName } from '../../src/archive/archive-directory.js';
 import { BackupWriter } from '../../src/backup/backup-writer.js';
 import { checkArchive, maintainArchive, readArchive } from '../../src/archive/archive.js';
-import { bringBack } from '../../src/archive/point-in-time.js';
+import { restoreFromArchive } from '../../src/archive/point-in-time.js';
 import { createMemoryState, type KvState, KvCommands, type StateSnapshot } from '@kvd/state';
 import { wrap } from '../../../sim/src/bugs/patch.js';
 import { encodeLogItem, type LogItem } from '../../src/archive/log-format.js';
@@ -90,7 +90,7 @@ class Followed {
 
 async function follow(t: Test): Promise<Followed> {
   const followed = new Followed(scratch(t));
-  await followed.folder.found(CLUSTER);
+  await followed.folder.initialize(CLUSTER);
   await followed.take(FOUNDED);
   return followed;
 }
@@ -109,13 +109,13 @@ test('every revision can be restored, even in the middle of a slot, without effe
   await followed.save(HOUR + 4);
   const { state, folder } = followed;
   for (let revision = 2; revision <= state.revision; revision += 1) {
-    const back = await bringBack(folder.path, { revision }, { scratch: scratch(t) });
+    const back = await restoreFromArchive(folder.path, { revision }, { scratch: scratch(t) });
     t.same(await contentOf(back.state), await contentOf(state, revision), `revision ${revision}`);
     t.equal(back.state.revision, revision);
     t.equal(back.comparedThrough, state.appliedThrough, 'it was compared beyond the revision');
     await back.close();
   }
-  const newest = await bringBack(folder.path, {});
+  const newest = await restoreFromArchive(folder.path, {});
   t.equal(newest.state.stateHash, state.stateHash);
   await newest.close();
 });
@@ -143,7 +143,7 @@ test('a revision can be restored when leases expired in its slot, each with its 
   t.equal(followed.state.revision, before + 4);
   followed.mark();
   await followed.save(HOUR + 9_001);
-  const back = await bringBack(followed.folder.path, { revision: before + 3 });
+  const back = await restoreFromArchive(followed.folder.path, { revision: before + 3 });
   t.equal(back.state.revision, before + 3);
   t.notOk((await contentOf(back.state)).includes('after=1'));
   await back.close();
@@ -156,7 +156,7 @@ test('a batch from a leader that was superseded before the base backup has no ef
   await followed.do(4, HOUR + 1, [put('a', 'old')]);
   followed.mark();
   await followed.save(HOUR + 2);
-  const back = await bringBack(followed.folder.path, {});
+  const back = await restoreFromArchive(followed.folder.path, {});
   t.same(await contentOf(back.state), ['a=new']);
   t.equal(back.state.stateHash, followed.state.stateHash);
   await back.close();
@@ -170,7 +170,7 @@ test('restoring to a point in time includes all changes up to that time', async 
   followed.mark();
   await followed.save(HOUR + 200_000);
   const at = async (atMs: number): Promise<string[]> => {
-    const back = await bringBack(followed.folder.path, { atMs });
+    const back = await restoreFromArchive(followed.folder.path, { atMs });
     const content = await contentOf(back.state);
     await back.close();
     return content;
@@ -201,7 +201,7 @@ test("a point in time is found even if the leader's clock was temporarily wrong"
   }
   const { folder } = followed;
   for (const i of [3, 14, 15, 16, 24, 25, 26, 41, 47, 48, 58]) {
-    const back = await bringBack(folder.path, { atMs: HOUR + (i + 0.5) * minute });
+    const back = await restoreFromArchive(folder.path, { atMs: HOUR + (i + 0.5) * minute });
     t.same(await contentOf(back.state), [`a=${i}`]);
     t.equal(back.changedMs, HOUR + i * minute, 'it tells when that was done');
     await back.close();
@@ -214,20 +214,20 @@ test("a point in time is found even if the leader's clock was temporarily wrong"
   await followed.do(5, 6 * HOUR + minute, [put('a', 'last')], 2 * HOUR + minute);
   followed.mark();
   await followed.save(6 * HOUR + minute);
-  const refused = bringBack(folder.path, { atMs: 4 * HOUR });
+  const refused = restoreFromArchive(folder.path, { atMs: 4 * HOUR });
   await t.rejects(refused, {
     kind: 'ambiguous',
     message: /revision 60 \(made 1970-01-01T01:59:00.000Z\)/,
   });
 
-  const [, damaged, beside] = (await folder.list()).parts;
+  const [, damaged, beside] = (await folder.list()).segments;
   const file = join(folder.path, damaged?.name ?? '');
   writeFileSync(file, readFileSync(file).fill(0, 300, 400));
   t.ok(beside);
-  const back = await bringBack(folder.path, { atMs: HOUR + 3.5 * minute });
+  const back = await restoreFromArchive(folder.path, { atMs: HOUR + 3.5 * minute });
   t.same(await contentOf(back.state), ['a=3'], 'damage elsewhere does not matter');
   await back.close();
-  await t.rejects(bringBack(folder.path, { atMs: HOUR + 12.5 * minute }), {
+  await t.rejects(restoreFromArchive(folder.path, { atMs: HOUR + 12.5 * minute }), {
     message: /checksum|length/,
   });
 });
@@ -239,7 +239,7 @@ test("a restored state that differs from the replicas' state is rejected and lea
   followed.mark('0'.repeat(16));
   await followed.save(HOUR + 1);
   const place = scratch(t);
-  const refused = bringBack(followed.folder.path, { revision: 1 }, { scratch: place });
+  const refused = restoreFromArchive(followed.folder.path, { revision: 1 }, { scratch: place });
   await t.rejects(refused, { kind: 'differs', message: /after slot 2 .* kvd 1/ });
   t.same(readdirSync(place), []);
 });
@@ -267,7 +267,7 @@ test('recoverable ranges are split at log gaps, and the right base backup is cho
       bases: [{ slot: 4 }, { slot: 8 }],
       lastSlot: 9,
       revision: 90,
-      parts: [{ first: 4 }, { first: 5, last: 9 }],
+      segments: [{ first: 4 }, { first: 5, last: 9 }],
     },
     { bases: [{ slot: 25 }], lastSlot: 30 },
   ]);
@@ -307,7 +307,7 @@ test('if a base backup is damaged, recovery uses the previous one and the log', 
   const bytes = readFileSync(file);
   bytes[bytes.length - 1] = (bytes.at(-1) ?? 0) ^ 1;
   writeFileSync(file, bytes);
-  const back = await bringBack(followed.folder.path, { revision: 3 });
+  const back = await restoreFromArchive(followed.folder.path, { revision: 3 });
   t.same(await contentOf(back.state), ['a=3']);
   await back.close();
 });
@@ -321,12 +321,12 @@ test('a dangling symbolic link is reported as a damaged file, and the rest of th
   const links = [baseName(100), segmentName(101, 102)];
   for (const name of links) symlinkSync(join(folder.path, 'missing'), join(folder.path, name));
 
-  for (const { damages } of [await readArchive(folder), await checkArchive(folder, () => {})])
+  for (const { damagedFiles } of [await readArchive(folder), await checkArchive(folder, () => {})])
     t.matchOnly(
-      damages,
+      damagedFiles,
       links.map((name) => ({ name, reason: /symbolic link to a missing file/ })),
     );
-  const restored = await bringBack(folder.path, {});
+  const restored = await restoreFromArchive(folder.path, {});
   t.same(await contentOf(restored.state), ['a=1']);
   await restored.close();
 });
@@ -342,19 +342,19 @@ test('consecutive small segments are merged, and data past its retention is dele
   }
   const { folder, state } = followed;
   const check = async (revision: number): Promise<void> => {
-    const back = await bringBack(folder.path, { revision });
+    const back = await restoreFromArchive(folder.path, { revision });
     t.same(await contentOf(back.state), [`a=${revision}`]);
     await back.close();
   };
   await maintainArchive(folder, Number.POSITIVE_INFINITY);
-  t.match(await folder.list(), { bases: { length: 2 }, parts: [{ first: 1, last: 71 }] });
-  t.match(await checkArchive(folder, () => undefined), { damages: [], stretches: { length: 1 } });
+  t.match(await folder.list(), { bases: { length: 2 }, segments: [{ first: 1, last: 71 }] });
+  t.match(await checkArchive(folder, () => undefined), { damagedFiles: [], windows: { length: 1 } });
   await check(9);
   await check(state.revision);
   await maintainArchive(folder, 1.5 * HOUR, 99 * HOUR);
   t.match(await folder.list(), { bases: { length: 2 } }, 'a clock that is days ahead deletes nothing');
   await maintainArchive(folder, 0, 2 * HOUR);
-  t.match(await folder.list(), { bases: [{ slot: 69 }], parts: [{ last: 71 }] });
+  t.match(await folder.list(), { bases: [{ slot: 69 }], segments: [{ last: 71 }] });
   await t.rejects(check(9), { message: /does not cover revision 9: .*revision 68 to 70/ });
   await check(69);
   await maintainArchive(folder, 0);
@@ -374,9 +374,9 @@ test('an entry that fails to apply is reported, and every revision before its sl
     }),
   );
   const message = /command 3:1 \(delete\) threw TypeError.*--revision 2/;
-  await t.rejects(bringBack(followed.folder.path, {}), { kind: 'apply-failed', message });
+  await t.rejects(restoreFromArchive(followed.folder.path, {}), { kind: 'apply-failed', message });
   for (const revision of [1, 2]) {
-    const back = await bringBack(followed.folder.path, { revision });
+    const back = await restoreFromArchive(followed.folder.path, { revision });
     t.same(await contentOf(back.state), ['a=1', 'b=1'].slice(0, revision));
     await back.close();
   }

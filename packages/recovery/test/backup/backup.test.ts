@@ -1,6 +1,6 @@
 /** Backups: what they contain, which are rejected, and what a cluster restored from one holds. */
-import { levelOf } from '@kvd/paxos';
-import { LEVEL } from '@kvd/protocol';
+import { clusterVersionOf } from '@kvd/paxos';
+import { CLUSTER_VERSION } from '@kvd/protocol';
 import fc from 'fast-check';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -34,7 +34,12 @@ const VOTER = { replicaId: 1, role: 'voter', incarnation: 'ab'.repeat(16), addre
 const FOUNDED = { clusterId: CLUSTER, alpha: 16, replaces: 0, members: [VOTER], acceptQuorum: 0 };
 
 /** Some values are stored out of line; in a backup they are inline in their records. */
-const OPTIONS = { cacheBytes: 1024 * 1024, apartBytes: 8, spanRevisions: 8, versions: 'spans' } as const;
+const OPTIONS = {
+  cacheBytes: 1024 * 1024,
+  outOfLineBytes: 8,
+  spanRevisions: 8,
+  versionLayout: 'spans',
+} as const;
 
 /** A configuration, keys with a history, a session, an idempotency key, a lease. */
 async function lived(puts = 30): Promise<KvState> {
@@ -99,7 +104,7 @@ test('a backup records its origin, and decodes completely with any chunk size', 
     t.equal(head.runningHash.toString(), state.stateHash);
     t.match(head, { appliedThrough: state.appliedThrough, revision: state.revision, keys: 10 });
     t.same(head.configurations, [{ slot: 1, configuration: FOUNDED }]);
-    t.same(head.kept.records, 0, 'without the history');
+    t.same(head.retainedHistory.records, 0, 'without the history');
   }
 });
 
@@ -184,7 +189,7 @@ test('a file that is not a backup is distinguished from a backup in a newer form
   const later = (...header: number[]): Buffer =>
     Buffer.concat([BACKUP_MAGIC, encodeBlock('header', Buffer.of(...header))]);
   t.match(refusalOf(later(0x92, 3, 0xc0)), { kind: 'newer-format', message: /format 3/ });
-  t.match(refusalOf(later(0x9a, 2, LEVEL + 1, ...Buffer.alloc(8, 0xc0))), {
+  t.match(refusalOf(later(0x9a, 2, CLUSTER_VERSION + 1, ...Buffer.alloc(8, 0xc0))), {
     kind: 'newer-format',
     message: /cluster version/,
   });
@@ -199,7 +204,7 @@ test('backup format 2, which records the release, is used only at cluster versio
     await flush(state);
     const parts = await partsOf(state);
     const { header } = await checkBackup(inPieces(Buffer.concat(parts), 1000));
-    t.equal(levelOf(header.head.configurations[0]?.configuration), level);
+    t.equal(clusterVersionOf(header.head.configurations[0]?.configuration), level);
     // The magic and the block header are followed by an array; this reads its first element.
     formats.push([parts[0]?.[BACKUP_MAGIC.length + BLOCK_HEADER_BYTES + 1], header.version]);
   }

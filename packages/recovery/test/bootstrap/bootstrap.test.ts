@@ -9,7 +9,7 @@ import { type Test, test } from 'tap';
 import type { BackupError } from '@kvd/storage';
 import { openDirectory, type OpenedDirectory } from '@kvd/directory';
 import { createMemoryState, type KvState } from '@kvd/state';
-import { type SeedRequest, seedDirectories } from '../../src/bootstrap/bootstrap-cluster.js';
+import { type BootstrapRequest, bootstrapCluster } from '../../src/bootstrap/bootstrap-cluster.js';
 import {
   call,
   flush,
@@ -32,7 +32,12 @@ const MEMBERS = [3, 1, 2].map((replicaId) => ({
 }));
 
 /** Some values are stored out of line. */
-const OPTIONS = { cacheBytes: 1024 * 1024, apartBytes: 8, spanRevisions: 8, versions: 'spans' } as const;
+const OPTIONS = {
+  cacheBytes: 1024 * 1024,
+  outOfLineBytes: 8,
+  spanRevisions: 8,
+  versionLayout: 'spans',
+} as const;
 
 /** Keys with a history, a session, an idempotency key, and a lease with a key. */
 async function lived(): Promise<KvState> {
@@ -49,7 +54,7 @@ async function lived(): Promise<KvState> {
   return state;
 }
 
-async function requestOf(state: KvState, more: Partial<SeedRequest> = {}): Promise<SeedRequest> {
+async function requestOf(state: KvState, more: Partial<BootstrapRequest> = {}): Promise<BootstrapRequest> {
   const snapshot = await call<SnapshotReader>((done) => state.openFlushed('present', done));
   return {
     clusterId: CLUSTER,
@@ -59,7 +64,7 @@ async function requestOf(state: KvState, more: Partial<SeedRequest> = {}): Promi
     revisionStep: STEP,
     alpha: 16,
     acceptQuorum: 0,
-    level: 0,
+    clusterVersion: 0,
     ...more,
   };
 }
@@ -73,7 +78,7 @@ async function opened(t: Test, root: string, replicaId: number): Promise<OpenedD
 test('every member gets a directory that lists all members and has the same state', async (t) => {
   const state = await lived();
   const root = join(scratch(t), 'a', 'b');
-  const seeded = await seedDirectories(root, await requestOf(state));
+  const seeded = await bootstrapCluster(root, await requestOf(state));
   t.same(readdirSync(root).sort(), ['replica-1', 'replica-2', 'replica-3']);
   t.equal(seeded.contentHash, state.contentHash, 'the contents are those of the snapshot');
   t.match(seeded, { revision: 61 + STEP, compactRevision: 61 + STEP, keys: 21, slot: 10_000 });
@@ -81,13 +86,13 @@ test('every member gets a directory that lists all members and has the same stat
     const {
       log,
       state: copy,
-      setAside,
+      repairNotices,
       identity,
       clusterId,
       foundingList,
       mayFound,
     } = await opened(t, root, replicaId);
-    t.same(setAside, []);
+    t.same(repairNotices, []);
     t.same(identity, { replicaId, incarnation });
     t.equal(clusterId, CLUSTER);
     t.equal(foundingList, '1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3');
@@ -114,7 +119,7 @@ test('every member gets a directory that lists all members and has the same stat
 test('sessions, idempotency keys and leases carry over, but past revisions cannot be read', async (t) => {
   const state = await lived();
   const root = scratch(t);
-  const seeded = await seedDirectories(root, await requestOf(state));
+  const seeded = await bootstrapCluster(root, await requestOf(state));
   const copy = kept((await opened(t, root, 2)).state);
   t.equal(state.leader.counter, 1);
   t.equal(copy.leader.counter, 0, 'the ballots of the old cluster do not count');
@@ -143,10 +148,10 @@ test('an invalid cluster request is rejected and leaves no files behind', async 
   const state = await lived();
   const refused = async (
     root: string,
-    more: Partial<SeedRequest>,
+    more: Partial<BootstrapRequest>,
     kind: BackupError['kind'],
   ): Promise<void> => {
-    const seeding = seedDirectories(root, await requestOf(state, more));
+    const seeding = bootstrapCluster(root, await requestOf(state, more));
     await t.rejects(seeding, { name: 'BackupError', kind }, JSON.stringify(more));
   };
   const root = join(scratch(t), 'new');
@@ -176,7 +181,7 @@ test('a truncated or corrupted snapshot leaves no files behind', async (t) => {
   if (middle !== undefined) middle[middle.length - 1] = (middle.at(-1) ?? 0) ^ 4;
   for (const bad of [[], chunks.slice(0, -1), chunks.slice(1), flipped]) {
     const root = scratch(t);
-    await t.rejects(seedDirectories(root, await requestOf(state, { snapshot: readerOf(bad) })));
+    await t.rejects(bootstrapCluster(root, await requestOf(state, { snapshot: readerOf(bad) })));
     t.same(readdirSync(root), []);
   }
 });
@@ -193,20 +198,23 @@ test('an incompletely seeded directory is quarantined at the next start, and doe
     cpSync(root, `${killed}-${copies}`, { recursive: true });
     copies += 1;
   });
-  await seedDirectories(root, await requestOf(state, { snapshot: reader }));
+  await bootstrapCluster(root, await requestOf(state, { snapshot: reader }));
   t.ok(copies > 2, `${copies} copies`);
   for (let i = 0; i < copies; i += 1) {
     const request = { replicaId: 1, founding: '1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3' };
     const again = await openDirectory(join(`${killed}-${i}`, 'replica-1'), request);
     t.match(again, { isNew: true, mayFound: false });
-    t.equal(again.setAside.length, 1);
+    t.equal(again.repairNotices.length, 1);
     t.equal(again.log.recovered.chosenThrough, 0);
     await again.close();
   }
   rmSync(root, { recursive: true });
 });
 
-function readerOf(chunks: readonly Uint8Array[], onNext: () => void = () => {}): SeedRequest['snapshot'] {
+function readerOf(
+  chunks: readonly Uint8Array[],
+  onNext: () => void = () => {},
+): BootstrapRequest['snapshot'] {
   const left = [...chunks];
   return {
     next(_bytesMax, done) {

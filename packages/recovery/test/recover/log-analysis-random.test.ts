@@ -15,7 +15,7 @@ import {
   ZERO_BALLOT,
 } from '@kvd/paxos';
 import t from 'tap';
-import { type LogAnalysis, judge, type SurvivorLog } from '../../src/recover/log-analysis.js';
+import { type LogAnalysis, analyzeLogs, type SurvivorLog } from '../../src/recover/log-analysis.js';
 import { randomFrom } from '../../../state/test/helpers.js';
 
 const RUNS = 4_000;
@@ -199,7 +199,7 @@ t.test(`${RUNS} random clusters: no verdict contradicts what was chosen`, async 
     const run = new Run(randomFrom(seed));
     const logs = run.survivors();
     if (logs.length === 0) continue;
-    const judgement = judge(logs);
+    const judgement = analyzeLogs(logs);
     const wrong = contradictions(run, logs, judgement);
     if (wrong.length > 0) {
       t.same(wrong, [], `KVD_TEST_SEED=${seed}`);

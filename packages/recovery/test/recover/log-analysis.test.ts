@@ -4,7 +4,7 @@
  */
 import type { Ballot, Configuration, ConfigurationAt, LogEntry, Member, Value } from '@kvd/paxos';
 import t from 'tap';
-import { type LogAnalysis, judge, type SurvivorLog } from '../../src/recover/log-analysis.js';
+import { type LogAnalysis, analyzeLogs, type SurvivorLog } from '../../src/recover/log-analysis.js';
 
 const ALPHA = 4;
 const CLUSTER = 'c'.repeat(32);
@@ -413,11 +413,15 @@ const CASES: readonly Case[] = [
 
 for (const { name, logs, slots, unseen, keepThrough, provenThrough } of CASES) {
   t.test(name, async (t) => {
-    const judgement = judge(logs);
+    const judgement = analyzeLogs(logs);
     t.same(told(judgement), slots);
     t.same(judgement.unseen, unseen);
     t.equal(judgement.keepThrough, keepThrough);
     t.equal(judgement.provenThrough, provenThrough ?? judgement.knownThrough);
-    t.same(judge([...logs].reverse()).slots, judgement.slots, 'the order of the survivors does not matter');
+    t.same(
+      analyzeLogs([...logs].reverse()).slots,
+      judgement.slots,
+      'the order of the survivors does not matter',
+    );
   });
 }

@@ -19,7 +19,7 @@ import {
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import t, { type Test } from 'tap';
-import { levelOptions, openDirectory, type OpenedDirectory } from '@kvd/directory';
+import { levelDbOptions, openDirectory, type OpenedDirectory } from '@kvd/directory';
 import { openRecovery, type Recovery } from '../../src/recover/recovery.js';
 import { RecoverError } from '../../src/recover/recover-error.js';
 import { LevelStore } from '@kvd/storage';
@@ -187,7 +187,7 @@ t.test('the original directories keep their contents, timestamps and file names'
   ]);
   const before = directories.map(picture);
   const opened = await recovery(t, directories);
-  await opened.seed({ directory: join(scratch(t), 'new'), members: seedMembers(3), revisionStep: 1000 });
+  await opened.bootstrap({ directory: join(scratch(t), 'new'), members: seedMembers(3), revisionStep: 1000 });
   await opened.close();
   t.same(directories.map(picture), before);
   truncateSync(join(directories[0] as string, 'log', 'CURRENT'), 3);
@@ -200,7 +200,7 @@ t.test('a new cluster has every kept write, a new id, and higher revisions', asy
   const directories = await survivors(t, [{ known: 20 }, { known: 17, accepted: [acceptedAt(21, 2)] }]);
   const opened = await recovery(t, directories);
   const root = join(scratch(t), 'new');
-  const seeded = await opened.seed({ directory: root, members: seedMembers(3), revisionStep: 1000 });
+  const seeded = await opened.bootstrap({ directory: root, members: seedMembers(3), revisionStep: 1000 });
   t.not(seeded.clusterId, CLUSTER);
   t.match(seeded, { revision: 1020, keys: 20, contentHash: opened.plan.recovered?.contentHash });
   for (const { replicaId, path } of seeded.directories) {
@@ -269,7 +269,7 @@ t.test('no cluster can be created from a truncated log without a state', async (
   const opened = await recovery(t, directories);
   t.match(opened.plan, { nothingLost: false, recovered: null, outOfReach: { first: 1, last: 20 } });
   const refused = await opened
-    .seed({ directory: join(scratch(t), 'n'), members: seedMembers(1), revisionStep: 1 })
+    .bootstrap({ directory: join(scratch(t), 'n'), members: seedMembers(1), revisionStep: 1 })
     .catch((error: unknown) => error);
   t.match(refused, { name: 'RecoverError', kind: 'unrecoverable' });
 });
@@ -410,7 +410,7 @@ function loseState(directory: string): void {
 
 /** Flips a bit in each of these records. The LevelDB database itself remains intact. */
 async function damageKeys(directory: string, keys: readonly string[]): Promise<void> {
-  const store = await LevelStore.open(join(directory, 'state'), levelOptions('state'));
+  const store = await LevelStore.open(join(directory, 'state'), levelDbOptions('state'));
   const ops = keys.map((name) => {
     const key = stateKey(1, Buffer.from(`k${name}`));
     const value = Buffer.from(store.get(key) ?? '');

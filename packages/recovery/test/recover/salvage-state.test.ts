@@ -3,13 +3,13 @@
  * original data.
  */
 import type { Configuration } from '@kvd/paxos';
-import { type Command, encodeCommand, type JournalPage, LEVEL, tokenIdOf } from '@kvd/protocol';
+import { type Command, encodeCommand, type JournalPage, CLUSTER_VERSION, tokenIdOf } from '@kvd/protocol';
 import { closeSync, cpSync, openSync, readdirSync, readFileSync, truncateSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
 import { KIND_VERSION, type KvState, RESTORE_STEP, STATE_HEAD_KEY, stateKey } from '@kvd/state';
 import { LevelStore, numberKey, type Pair } from '@kvd/storage';
-import { levelOptions, openDirectory } from '@kvd/directory';
+import { levelDbOptions, openDirectory } from '@kvd/directory';
 import { openRecovery, type Recovery } from '../../src/recover/recovery.js';
 import {
   apply,
@@ -69,7 +69,7 @@ async function written(
       replaces: 0,
       members: [member],
       acceptQuorum: 0,
-      level: LEVEL,
+      level: CLUSTER_VERSION,
     };
     if (round === 0) {
       opened.setClusterId(CLUSTER);
@@ -169,7 +169,7 @@ async function contentOf(
   look = async (_state: KvState): Promise<void> => {},
 ): Promise<Map<string, string>> {
   const directory = join(scratch(t), 'new');
-  const seeded = await opened.seed({ directory, members: [MEMBER], revisionStep: 1000 });
+  const seeded = await opened.bootstrap({ directory, members: [MEMBER], revisionStep: 1000 });
   const path = seeded.directories[0]?.path ?? '';
   const replica = await openDirectory(path, { replicaId: 1, founding: null });
   const state: KvState = kept(replica.state);
@@ -338,7 +338,7 @@ t.test('a lost key no longer counts toward the quota of its token', async (t) =>
   });
   await damageRecord(directory, stateKey(1, Buffer.from('klost')));
   await contentOf(t, await recovery(t, directory), async (state) => {
-    t.same(state.auth(token, 0, false).tokens[0]?.used, { keys: 1, bytes: 5 });
+    t.same(state.authReport(token, 0, false).tokens[0]?.used, { keys: 1, bytes: 5 });
   });
 });
 
@@ -437,7 +437,7 @@ function firstOf(directory: string, kind: number): Promise<Buffer> {
 }
 
 async function inState<T>(directory: string, work: (store: LevelStore) => Promise<T>): Promise<T> {
-  const store = await LevelStore.open(join(directory, 'state'), levelOptions('state'));
+  const store = await LevelStore.open(join(directory, 'state'), levelDbOptions('state'));
   try {
     return await work(store);
   } finally {

@@ -1,6 +1,6 @@
 /** Recovery from a log with commands that fail to apply: it finds every failing command and loses nothing else. */
 import type { LogEntry, Value } from '@kvd/paxos';
-import { type Command, encodeCommand, LEVEL, NO_ORIGIN } from '@kvd/protocol';
+import { type Command, encodeCommand, CLUSTER_VERSION, NO_ORIGIN } from '@kvd/protocol';
 import { ApplyError } from '@kvd/replica';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
@@ -79,7 +79,7 @@ async function directoryWith(t: Test, values: readonly Value[], applied = 0): Pr
     replaces: 0,
     members,
     acceptQuorum: 0,
-    level: LEVEL,
+    level: CLUSTER_VERSION,
   };
   const ballot = { counter: 1, replicaId: 1, incarnation };
   const entries: LogEntry[] = [{ type: 'configuration', configuration } as const, ...values].map(
@@ -105,7 +105,7 @@ async function recover(t: Test, directory: string, ...skip: SkipRequest[]): Prom
 async function newState(t: Test, recovery: Recovery, ...deleted: string[]): Promise<KvState> {
   const directory = join(scratch(t), 'new');
   const deleteKeys = deleted.map((key) => Buffer.from(key));
-  await recovery.seed({ directory, members: [MEMBER], revisionStep: 1000, deleteKeys });
+  await recovery.bootstrap({ directory, members: [MEMBER], revisionStep: 1000, deleteKeys });
   const opened = await openDirectory(join(directory, 'replica-1'), { replicaId: 1, founding: null });
   t.teardown(() => opened.close());
   return kept(opened.state);
@@ -175,7 +175,7 @@ test('with authentication enabled, the idempotency key is fenced for the token t
 
 test('a failure at the end of a batch is traced to the command that causes it', async (t) => {
   plant(t, SlotApplier, 'updateRunningHash', (model) => {
-    if (model.space.lookup('poison') !== null) throw new Error('planted');
+    if (model.keySpace.lookup('poison') !== null) throw new Error('planted');
   });
   const directory = await directoryWith(t, [
     batch(['a', 'b', 'c', 'poison', 'd'].map((key) => put(key, '1'))),
@@ -227,7 +227,7 @@ test('a slot that fails no matter what is skipped is reported as such', async (t
 test('a failing queue timer command reports its schedule key, and deleting that key removes the cause', async (t) => {
   const schedule = 'kvd/queue/team/schedule/nightly';
   plant(t, QueueTimerCommands, 'run', (model) => {
-    if (model.space.lookup(schedule) !== null) throw new RangeError('planted');
+    if (model.keySpace.lookup(schedule) !== null) throw new RangeError('planted');
   });
   const tend: Command = {
     type: 'tend-queues',
@@ -283,7 +283,14 @@ test('a failure report contains neither values nor token ids, and nothing is flu
     const members = [{ ...MEMBER, incarnation: token }];
     await apply(state, {
       type: 'configuration',
-      configuration: { clusterId: CLUSTER, alpha: 1, replaces: 0, members, acceptQuorum: 0, level: LEVEL },
+      configuration: {
+        clusterId: CLUSTER,
+        alpha: 1,
+        replaces: 0,
+        members,
+        acceptQuorum: 0,
+        level: CLUSTER_VERSION,
+      },
     });
     const error: unknown = await run(state, [command]).catch((thrown: unknown) => thrown);
     t.ok(error instanceof ApplyError);

@@ -5,7 +5,7 @@
  * Why it matters: a thousand concurrent scans would take memory and time from all other requests.
  */
 import { UsageByOwner, type TokenId } from '@kvd/protocol';
-import type { Pending } from '../requests/pending-request.js';
+import type { PendingRequest } from '../requests/pending-request.js';
 import { RoundRobinQueue } from './round-robin-queue.js';
 
 /** Must call `release` exactly once, when it has finished with the state. */
@@ -14,9 +14,9 @@ type Work = (release: () => void) => void;
 export class ConcurrencyLimiter {
   private running = 0;
   private isStarting = false;
-  private readonly waiting = new RoundRobinQueue<{ readonly pending: Pending; readonly work: Work }>();
+  private readonly waiting = new RoundRobinQueue<{ readonly pending: PendingRequest; readonly work: Work }>();
 
-  private readonly runningOf = new UsageByOwner();
+  private readonly runningByToken = new UsageByOwner();
 
   /** @param perTokenMax returns the current concurrency limit for a single token */
   constructor(
@@ -24,28 +24,29 @@ export class ConcurrencyLimiter {
     private readonly perTokenMax = (): number => max,
   ) {}
 
-  private readonly hasRoom = (token: TokenId): boolean => this.runningOf.of(token) < this.perTokenMax();
+  private readonly hasCapacity = (token: TokenId): boolean =>
+    this.runningByToken.get(token) < this.perTokenMax();
 
   /** Runs the work now or later, or not at all if the request has ended by then. */
-  run(pending: Pending, work: Work): void {
+  run(pending: PendingRequest, work: Work): void {
     this.waiting.add(pending.token, { pending, work });
-    this.next();
+    this.startWaiting();
   }
 
-  private next(): void {
+  private startWaiting(): void {
     // Work may complete synchronously. The loop below then continues.
     if (this.isStarting) return;
     this.isStarting = true;
-    while (this.running < this.max && this.waiting.passOver(this.hasRoom)) {
-      const turn = this.waiting.take();
-      if (turn === undefined || turn.pending.answered) continue;
-      const { token } = turn.pending;
+    while (this.running < this.max && this.waiting.skipBlocked(this.hasCapacity)) {
+      const task = this.waiting.take();
+      if (task === undefined || task.pending.answered) continue;
+      const { token } = task.pending;
       this.running += 1;
-      this.runningOf.add(token, 1);
-      turn.work(() => {
+      this.runningByToken.add(token, 1);
+      task.work(() => {
         this.running -= 1;
-        this.runningOf.add(token, -1);
-        this.next();
+        this.runningByToken.add(token, -1);
+        this.startWaiting();
       });
     }
     this.isStarting = false;

@@ -9,17 +9,17 @@
  * Why safe: only the choice of what is proposed next changes, and the commands of a token keep their order. A read that
  *   is served later sees a newer state.
  */
-import { UsageByOwner, NO_TOKEN, OWN_TOKEN, type TokenId } from '@kvd/protocol';
+import { UsageByOwner, NO_TOKEN, INTERNAL_TOKEN, type TokenId } from '@kvd/protocol';
 import type { TokenUse } from '../api.js';
-import type { Pending } from '../requests/pending-request.js';
+import type { PendingRequest } from '../requests/pending-request.js';
 import { operationsOf } from '../requests/client-commands.js';
 
 /** Work is measured in bytes. Each request, and each operation of a transaction, costs this much on top of its size. */
 const COMMAND_COST = 128;
 /** About 200 small puts, or one large command: a few milliseconds of work. */
-const SHARE = 32 * 1024;
+const SHARE_BYTES = 32 * 1024;
 /** A byte that is read costs less than one that all replicas write. */
-const READ_SHARE = 4 * SHARE;
+const READ_SHARE_BYTES = 4 * SHARE_BYTES;
 /** Shorter commands have few operations, and are not decoded to count them. */
 const FEW_OPERATIONS_BYTES = 512;
 /** A token counts as active for this long after a request. */
@@ -41,22 +41,22 @@ interface TokenUsage {
 export class FairScheduler {
   private nowMs = 0;
   /** The token that sent the latest request, and when. */
-  private last = { token: NO_TOKEN, atMs: Number.NEGATIVE_INFINITY };
+  private lastRequest = { token: NO_TOKEN, atMs: Number.NEGATIVE_INFINITY };
   /** The last time at which a token sent a request soon after another token. */
   private contendedAtMs = Number.NEGATIVE_INFINITY;
-  private readonly costs = new Map<Pending, number>();
+  private readonly costs = new Map<PendingRequest, number>();
   /** The cost of each token's commands that are in flight. */
-  private readonly underWay = new UsageByOwner();
+  private readonly inFlightCost = new UsageByOwner();
   private readonly pausedUntilMs = new Map<TokenId, number>();
   /** The cost of the reads served in this turn of the event loop, by token. */
-  private read = new UsageByOwner();
+  private readCost = new UsageByOwner();
   /**
    * The lowest latency of any slot. Between distant sites most in-flight work is on the network, and delays no other
    * request.
    */
-  private quickestMs = Number.POSITIVE_INFINITY;
+  private minLatencyMs = Number.POSITIVE_INFINITY;
   private currentWindow = new Map<TokenId, TokenUsage>();
-  private used = new Map<TokenId, TokenUsage>();
+  private previousWindow = new Map<TokenId, TokenUsage>();
   private windowEndMs = WINDOW_MS;
 
   /** @param exactMs a clock with a finer resolution than ticks */
@@ -66,7 +66,7 @@ export class FairScheduler {
   ) {}
 
   /** True while several tokens are active, so that fair scheduling applies. */
-  get areOn(): boolean {
+  get isActive(): boolean {
     return this.nowMs < this.contendedAtMs + CONTENTION_MS;
   }
 
@@ -76,54 +76,56 @@ export class FairScheduler {
       if (untilMs <= this.nowMs) this.pausedUntilMs.delete(token);
     if (this.nowMs < this.windowEndMs) return;
     this.windowEndMs = this.nowMs + WINDOW_MS;
-    this.used = this.currentWindow;
+    this.previousWindow = this.currentWindow;
     this.currentWindow = new Map();
   }
 
   /** Records a request from a client or another replica. */
-  onRequest({ token, request }: Pending): void {
-    if (token === NO_TOKEN || token === OWN_TOKEN) return;
-    if (token !== this.last.token && this.nowMs < this.last.atMs + CONTENTION_MS)
+  onRequest({ token, request }: PendingRequest): void {
+    if (token === NO_TOKEN || token === INTERNAL_TOKEN) return;
+    if (token !== this.lastRequest.token && this.nowMs < this.lastRequest.atMs + CONTENTION_MS)
       this.contendedAtMs = this.nowMs;
-    this.last = { token, atMs: this.nowMs };
-    const used = this.currentWindow.get(token) ?? { requests: 0, bytes: 0, heldBack: false };
-    if (used.requests === 0) this.currentWindow.set(token, used);
-    used.requests += 1;
-    if (request.type === 'mutate') used.bytes += request.command.length;
+    this.lastRequest = { token, atMs: this.nowMs };
+    const usage = this.currentWindow.get(token) ?? { requests: 0, bytes: 0, heldBack: false };
+    if (usage.requests === 0) this.currentWindow.set(token, usage);
+    usage.requests += 1;
+    if (request.type === 'mutate') usage.bytes += request.command.length;
   }
 
   /** May a queued command of this token be proposed now? */
-  readonly hasRoom = (token: TokenId): boolean => {
-    const shares = Number.isFinite(this.quickestMs) ? 1 + Math.floor(this.quickestMs / SLOW_MS) : 1;
-    const hasRoom = this.underWay.of(token) < SHARE * shares && !this.pausedUntilMs.has(token);
-    return !this.areOn || hasRoom || this.holdBack(token);
+  readonly mayPropose = (token: TokenId): boolean => {
+    const shares = Number.isFinite(this.minLatencyMs) ? 1 + Math.floor(this.minLatencyMs / SLOW_MS) : 1;
+    const isWithinShare =
+      this.inFlightCost.get(token) < SHARE_BYTES * shares && !this.pausedUntilMs.has(token);
+    return !this.isActive || isWithinShare || this.recordThrottled(token);
   };
 
   /** May a read of this token be served in this turn of the event loop? */
-  readonly mayRead = (token: TokenId): boolean => this.read.of(token) < READ_SHARE || this.holdBack(token);
+  readonly mayRead = (token: TokenId): boolean =>
+    this.readCost.get(token) < READ_SHARE_BYTES || this.recordThrottled(token);
 
   /** Records a read whose response had about this many bytes. */
   onRead(token: TokenId, bytes: number): void {
-    if (!this.areOn || token === NO_TOKEN || token === OWN_TOKEN) return;
-    this.read.add(token, COMMAND_COST + bytes);
+    if (!this.isActive || token === NO_TOKEN || token === INTERNAL_TOKEN) return;
+    this.readCost.add(token, COMMAND_COST + bytes);
   }
 
   onNextTurn(): void {
-    this.read = new UsageByOwner();
+    this.readCost = new UsageByOwner();
   }
 
-  private holdBack(token: TokenId): false {
-    const used = this.currentWindow.get(token);
-    if (used !== undefined) used.heldBack = true;
+  private recordThrottled(token: TokenId): false {
+    const usage = this.currentWindow.get(token);
+    if (usage !== undefined) usage.heldBack = true;
     return false;
   }
 
-  onProposed(pending: Pending, command: Uint8Array): void {
-    if (!this.areOn || pending.token === NO_TOKEN || pending.token === OWN_TOKEN) return;
+  onProposed(pending: PendingRequest, command: Uint8Array): void {
+    if (!this.isActive || pending.token === NO_TOKEN || pending.token === INTERNAL_TOKEN) return;
     const operations = command.length < FEW_OPERATIONS_BYTES ? 1 : operationsOf(command).length;
-    const cost = Math.min(SHARE, command.length + operations * COMMAND_COST);
+    const cost = Math.min(SHARE_BYTES, command.length + operations * COMMAND_COST);
     this.costs.set(pending, cost);
-    this.underWay.add(pending.token, cost);
+    this.inFlightCost.add(pending.token, cost);
   }
 
   /**
@@ -131,19 +133,23 @@ export class FairScheduler {
    * @param waiting the bytes that each token has queued in the batcher
    * @param proposedMs the time of the proposal by exactMs, if the slot was chosen and applied
    */
-  onEnded(requests: readonly (Pending | null)[], waiting: UsageByOwner, proposedMs?: number): void {
-    const tookMs = proposedMs === undefined ? 0 : this.exactMs() - proposedMs;
-    if (proposedMs !== undefined) this.quickestMs = Math.min(this.quickestMs, tookMs);
+  onSlotFinished(
+    requests: readonly (PendingRequest | null)[],
+    queuedBytes: UsageByOwner,
+    proposedMs?: number,
+  ): void {
+    const latencyMs = proposedMs === undefined ? 0 : this.exactMs() - proposedMs;
+    if (proposedMs !== undefined) this.minLatencyMs = Math.min(this.minLatencyMs, latencyMs);
     if (this.costs.size === 0) return;
-    const lateMs = this.nowMs < this.contendedAtMs + WINDOW_MS ? tookMs - this.quickestMs : 0;
-    const untilMs = this.nowMs + Math.min(PAUSE_MS_MAX, PAUSE_FACTOR * lateMs);
+    const delayMs = this.nowMs < this.contendedAtMs + WINDOW_MS ? latencyMs - this.minLatencyMs : 0;
+    const untilMs = this.nowMs + Math.min(PAUSE_MS_MAX, PAUSE_FACTOR * delayMs);
     for (const pending of requests) {
       if (pending === null) continue;
       const cost = this.costs.get(pending) ?? 0;
       // Smaller commands are bounded well enough by the share, and a single large one is not a flood.
-      if (cost === SHARE && lateMs > SLOW_MS && waiting.of(pending.token) >= FEW_OPERATIONS_BYTES)
+      if (cost === SHARE_BYTES && delayMs > SLOW_MS && queuedBytes.get(pending.token) >= FEW_OPERATIONS_BYTES)
         this.pausedUntilMs.set(pending.token, untilMs);
-      this.underWay.add(pending.token, -cost);
+      this.inFlightCost.add(pending.token, -cost);
       this.costs.delete(pending);
     }
   }
@@ -152,7 +158,7 @@ export class FairScheduler {
   busiest(nameOf: (token: TokenId) => string): TokenUse[] {
     const costOf = ({ requests, bytes }: TokenUsage): number => requests * COMMAND_COST + bytes;
     const perSecond = (count: number): number => Math.ceil((count * 1_000) / WINDOW_MS);
-    return [...this.used]
+    return [...this.previousWindow]
       .filter(([id]) => nameOf(id) !== '')
       .sort(([, a], [, b]) => costOf(b) - costOf(a))
       .slice(0, BUSIEST_MAX)

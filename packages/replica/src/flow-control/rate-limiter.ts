@@ -6,24 +6,24 @@
  * Forwarded requests also count at the leader, so its limit applies to everything that only a leader serves.
  */
 import { hasCapacityFor, NO_TOKEN, type Request, type TokenId } from '@kvd/protocol';
-import type { Rights } from '../ports.js';
-import type { Outstanding } from '../requests/pending-request.js';
+import type { AuthState } from '../ports.js';
+import type { OutstandingCounter } from '../requests/pending-request.js';
 import { operationsOf } from '../requests/client-commands.js';
 import { TokenBucket } from './token-bucket.js';
 
 /** The rate limiter's decision on a request. */
 export type Admission =
   /** The request is to be counted in `outstanding` until it is answered. */
-  | { readonly type: 'admitted'; readonly outstanding: Outstanding }
+  | { readonly type: 'admitted'; readonly outstanding: OutstandingCounter }
   | { readonly type: 'rejected'; readonly message: string };
 
 const rejected = (message: string): Admission => ({ type: 'rejected', message });
 
 /** The operations that count against a token's byte rate. */
-const STORING: ReadonlySet<string> = new Set(['put', 'add', 'append', 'enqueue']);
+const STORING_OPERATIONS: ReadonlySet<string> = new Set(['put', 'add', 'append', 'enqueue']);
 
 /** The token buckets of one token. Also counts its unanswered requests, and adds them to the total. */
-class TokenAllowance implements Outstanding {
+class TokenAllowance implements OutstandingCounter {
   readonly requests: TokenBucket;
   readonly bytes = new TokenBucket(0);
   /** Reused, so that admitting a request allocates nothing. */
@@ -31,7 +31,7 @@ class TokenAllowance implements Outstanding {
   private unanswered = 0;
 
   constructor(
-    private readonly total: Outstanding,
+    private readonly total: OutstandingCounter,
     rate: number,
   ) {
     this.requests = new TokenBucket(rate);
@@ -58,7 +58,8 @@ class TokenAllowance implements Outstanding {
   admitBytes(command: Uint8Array, rateBytes: number): Admission {
     const { bytes } = this;
     if (rateBytes !== bytes.rate) bytes.reset(rateBytes);
-    if (rateBytes === 0 || !operationsOf(command).some(({ type }) => STORING.has(type))) return this.admitted;
+    if (rateBytes === 0 || !operationsOf(command).some(({ type }) => STORING_OPERATIONS.has(type)))
+      return this.admitted;
     if (bytes.available <= 0)
       return rejected(`this token may write ${rateBytes} bytes a second (--rate-bytes)`);
     bytes.take(command.length);
@@ -71,8 +72,8 @@ export class RateLimiter {
 
   /** @param total counts the unanswered requests of all tokens */
   constructor(
-    private readonly total: Outstanding,
-    private readonly rates: () => Pick<Rights, 'rateOf' | 'rateBytesOf'>,
+    private readonly total: OutstandingCounter,
+    private readonly rates: () => Pick<AuthState, 'rateOf' | 'rateBytesOf'>,
     private readonly tickMs: number,
   ) {}
 
@@ -84,14 +85,14 @@ export class RateLimiter {
       return rejected(`${this.total.count} requests wait already; try again`);
     if (rate > 0 && allowance.count >= rate)
       return rejected(`this token may have ${rate} requests under way`);
-    const refusal = rate === 0 ? null : this.takeTurn(token);
+    const refusal = rate === 0 ? null : this.charge(token);
     if (refusal !== null) return rejected(refusal);
     if (token === NO_TOKEN || request.type !== 'mutate') return allowance.admitted;
     return allowance.admitBytes(request.command, this.rates().rateBytesOf(token));
   }
 
   /** Charges one request against the token's rate. Returns why the token must wait, or null if it need not. */
-  takeTurn(token: TokenId): string | null {
+  charge(token: TokenId): string | null {
     const rate = token === NO_TOKEN ? 0 : this.rates().rateOf(token);
     if (rate === 0) return null;
     const { requests } = this.allowanceOf(token, rate);

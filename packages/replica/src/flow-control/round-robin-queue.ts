@@ -6,7 +6,7 @@ import { Fifo, type TokenId } from '@kvd/protocol';
 
 export class RoundRobinQueue<T> {
   /** One queue per token. The token to be served next comes first. */
-  private readonly lines = new Map<TokenId, Fifo<T>>();
+  private readonly queues = new Map<TokenId, Fifo<T>>();
   private count = 0;
 
   get size(): number {
@@ -15,36 +15,36 @@ export class RoundRobinQueue<T> {
 
   add(token: TokenId, item: T): void {
     this.count += 1;
-    const queue = this.lines.get(token) ?? new Fifo<T>();
-    if (queue.length === 0) this.lines.set(token, queue);
+    const queue = this.queues.get(token) ?? new Fifo<T>();
+    if (queue.length === 0) this.queues.set(token, queue);
     queue.push(item);
   }
 
   /** Rotates blocked tokens to the back until one that may proceed is first. Returns false if none may. */
-  passOver(mayProceed: (token: TokenId) => boolean): boolean {
-    let left = this.lines.size;
-    for (const [token, queue] of this.lines) {
-      if (left-- === 0) break;
+  skipBlocked(mayProceed: (token: TokenId) => boolean): boolean {
+    let remaining = this.queues.size;
+    for (const [token, queue] of this.queues) {
+      if (remaining-- === 0) break;
       if (mayProceed(token)) return true;
-      this.lines.delete(token);
-      this.lines.set(token, queue);
+      this.queues.delete(token);
+      this.queues.set(token, queue);
     }
     return false;
   }
 
   /** The item that take() returns next, or undefined if there is none. */
   peek(): T | undefined {
-    for (const queue of this.lines.values()) return queue.peek();
+    for (const queue of this.queues.values()) return queue.peek();
     return undefined;
   }
 
   take(): T | undefined {
-    for (const [token, queue] of this.lines) {
+    for (const [token, queue] of this.queues) {
       const item = queue.shift();
       this.count -= 1;
-      if (queue.length === 0 || this.lines.size > 1) {
-        this.lines.delete(token);
-        if (queue.length > 0) this.lines.set(token, queue);
+      if (queue.length === 0 || this.queues.size > 1) {
+        this.queues.delete(token);
+        if (queue.length > 0) this.queues.set(token, queue);
       }
       return item;
     }
@@ -52,8 +52,8 @@ export class RoundRobinQueue<T> {
   }
 
   takeAll(): T[] {
-    const all = [...this.lines.values()].flatMap((queue) => [...queue]);
-    this.lines.clear();
+    const all = [...this.queues.values()].flatMap((queue) => [...queue]);
+    this.queues.clear();
     this.count = 0;
     return all;
   }

@@ -24,7 +24,7 @@ export class ClusterClock {
    * Time that an earlier leadership counted but never put into a batch is discarded: no other replica saw it, and
    * leases that other leaders have granted since would expire early.
    */
-  lead(ballot: LeaderBallot, stateMs: ClusterMs): void {
+  startLeadership(ballot: LeaderBallot, stateMs: ClusterMs): void {
     if (compareLeaders(ballot, this.leader) === 0) return;
     this.leader = ballot;
     this.nowMs = stateMs;

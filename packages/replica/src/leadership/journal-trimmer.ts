@@ -15,7 +15,7 @@ import {
 } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
 
-const EVERY_MS = 1_000;
+const TRIM_EVERY_MS = 1_000;
 const REASON = 'the retention of the journal';
 
 /** A range of a journal's entry numbers to delete with one command. `to` is exclusive. */
@@ -30,12 +30,12 @@ export class JournalTrimmer {
   private isBusy = false;
   /** The time of the current round, and the prefixes of the journals that remain in it. The last one is next. */
   private nowMs: ClusterMs = 0;
-  private round: string[] = [];
+  private remainingPrefixes: string[] = [];
   /** By prefix, the number of the first entry that may still exist. A new leader has to rediscover it. */
-  private readonly firsts = new Map<string, number>();
+  private readonly firstEntryByPrefix = new Map<string, number>();
 
   constructor(
-    private readonly state: Pick<StateMachine, 'surplusOfJournals'>,
+    private readonly state: Pick<StateMachine, 'expiredJournalEntries'>,
     private readonly tickMs: number,
     private readonly propose: (command: Uint8Array, done: (response: Response) => void) => void,
   ) {}
@@ -43,12 +43,12 @@ export class JournalTrimmer {
   /** Called on every tick of a leader. `nowMs` is the time that its next batch would carry. */
   tick(nowMs: ClusterMs): void {
     this.sinceMs += this.tickMs;
-    if (this.sinceMs < EVERY_MS || this.isBusy) return;
+    if (this.sinceMs < TRIM_EVERY_MS || this.isBusy) return;
     this.sinceMs = 0;
     this.nowMs = nowMs;
-    this.round = [];
-    for (const { prefix, before } of this.state.surplusOfJournals(nowMs))
-      if (this.firstOf(prefix) < before) this.round.push(prefix);
+    this.remainingPrefixes = [];
+    for (const { prefix, before } of this.state.expiredJournalEntries(nowMs))
+      if (this.firstEntryOf(prefix) < before) this.remainingPrefixes.push(prefix);
     this.trim(Number.POSITIVE_INFINITY);
   }
 
@@ -57,15 +57,15 @@ export class JournalTrimmer {
    * are not delayed.
    */
   private trim(countMax: number): void {
-    const part = this.nextRange(countMax);
-    this.isBusy = part !== null;
-    if (part === null) return;
-    const { prefix, first, to } = part;
-    this.propose(deletionOf(part), (response) => {
+    const entries = this.nextRange(countMax);
+    this.isBusy = entries !== null;
+    if (entries === null) return;
+    const { prefix, first, to } = entries;
+    this.propose(deletionOf(entries), (response) => {
       const error = errorIn(response);
       const count = to - first;
       if (error === null) {
-        this.firsts.set(prefix, to);
+        this.firstEntryByPrefix.set(prefix, to);
         this.trim(2 * count);
       } else if (error.code === 'KVD_TOO_LARGE' && count > 1) this.trim(Math.floor(count / 2));
       // For instance, the cluster is overloaded or has a new leader. The next round retries.
@@ -75,17 +75,17 @@ export class JournalTrimmer {
 
   private nextRange(countMax: number): EntryRange | null {
     for (let count = countMax; ; count = Number.POSITIVE_INFINITY) {
-      const prefix = this.round.at(-1);
+      const prefix = this.remainingPrefixes.at(-1);
       if (prefix === undefined) return null;
-      const first = this.firstOf(prefix);
-      const [{ before } = { before: 0 }] = this.state.surplusOfJournals(this.nowMs, [prefix]);
+      const first = this.firstEntryOf(prefix);
+      const [{ before } = { before: 0 }] = this.state.expiredJournalEntries(this.nowMs, [prefix]);
       if (first < before) return { prefix, first, to: Math.min(before, first + count) };
-      this.round.pop();
+      this.remainingPrefixes.pop();
     }
   }
 
-  private firstOf(prefix: string): number {
-    return this.firsts.get(prefix) ?? 0;
+  private firstEntryOf(prefix: string): number {
+    return this.firstEntryByPrefix.get(prefix) ?? 0;
   }
 }
 

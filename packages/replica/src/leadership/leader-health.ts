@@ -34,20 +34,20 @@ const LAG_SLOTS_MAX = 1024;
  */
 const HOLD_FACTOR = 12;
 /** Leadership that stayed away for longer than this many hold times does not count as flapping. */
-const BOUNCE_HOLDS = 4;
+const FLAPPING_HOLDS = 4;
 const HOLD_FACTOR_MAX = 64 * HOLD_FACTOR;
 
 export class LeaderHealth {
   private holdMs: number;
   private slowForMs = 0;
   /** Time since this replica last acquired or transferred leadership. */
-  private sinceMs = 0;
-  private leads = false;
-  private handedOver = false;
+  private sinceChangeMs = 0;
+  private isLeading = false;
+  private hasTransferred = false;
 
   /** @param thresholdMs how long a leader must be slow; 0 disables transfers for slowness */
-  constructor(private readonly patienceMs: number = SLOW_LEADER_MS) {
-    this.holdMs = HOLD_FACTOR * patienceMs;
+  constructor(private readonly thresholdMs: number = SLOW_LEADER_MS) {
+    this.holdMs = HOLD_FACTOR * thresholdMs;
   }
 
   /**
@@ -59,32 +59,32 @@ export class LeaderHealth {
    * @returns the replica to transfer leadership to now, or null
    */
   tick(dtMs: number, ownSlowMs: number | null, peers: readonly PeerHealth[]): ReplicaId | null {
-    this.sinceMs += dtMs;
+    this.sinceChangeMs += dtMs;
     if (ownSlowMs === null) {
-      this.leads = false;
+      this.isLeading = false;
       this.slowForMs = 0;
       return null;
     }
-    if (!this.leads) this.onLeading();
+    if (!this.isLeading) this.onLeading();
     this.slowForMs = this.isSlow(ownSlowMs, peers) ? this.slowForMs + dtMs : 0;
-    const hangs = ownSlowMs >= this.patienceMs;
-    if (this.patienceMs === 0 || this.slowForMs < this.patienceMs) return null;
-    if (this.sinceMs < this.holdMs && !hangs) return null;
+    const isHung = ownSlowMs >= this.thresholdMs;
+    if (this.thresholdMs === 0 || this.slowForMs < this.thresholdMs) return null;
+    if (this.sinceChangeMs < this.holdMs && !isHung) return null;
     const target = fastest(peers);
     if (target === null || !isMuchSlower(ownSlowMs, target.slowMs)) return null;
-    this.handedOver = true;
-    this.sinceMs = 0;
+    this.hasTransferred = true;
+    this.sinceChangeMs = 0;
     this.slowForMs = 0;
     return target.id;
   }
 
   private onLeading(): void {
-    const soon = this.sinceMs < BOUNCE_HOLDS * this.holdMs;
-    if (!soon) this.holdMs = HOLD_FACTOR * this.patienceMs;
-    else if (this.handedOver) this.holdMs = Math.min(2 * this.holdMs, HOLD_FACTOR_MAX * this.patienceMs);
-    this.leads = true;
-    this.handedOver = false;
-    this.sinceMs = 0;
+    const isFlapping = this.sinceChangeMs < FLAPPING_HOLDS * this.holdMs;
+    if (!isFlapping) this.holdMs = HOLD_FACTOR * this.thresholdMs;
+    else if (this.hasTransferred) this.holdMs = Math.min(2 * this.holdMs, HOLD_FACTOR_MAX * this.thresholdMs);
+    this.isLeading = true;
+    this.hasTransferred = false;
+    this.sinceChangeMs = 0;
   }
 
   /**
@@ -92,8 +92,8 @@ export class LeaderHealth {
    * peers are as slow as the leader, another leader would have to wait for one of them.
    */
   private isSlow(ownSlowMs: number, peers: readonly PeerHealth[]): boolean {
-    const known = peers.flatMap(({ slowMs }) => (slowMs === null ? [] : [slowMs])).sort((a, b) => a - b);
-    const median = known[Math.floor(known.length / 2)];
+    const latencies = peers.flatMap(({ slowMs }) => (slowMs === null ? [] : [slowMs])).sort((a, b) => a - b);
+    const median = latencies[Math.floor(latencies.length / 2)];
     return median !== undefined && isMuchSlower(ownSlowMs, median);
   }
 }
@@ -119,19 +119,19 @@ export type SlowLeaderDependencies = Pick<
 >;
 
 /** Feeds the voters' reports to LeaderHealth, and transfers leadership when it decides so. */
-export class SlowLeader {
+export class SlowLeaderMonitor {
   private readonly health: LeaderHealth;
   private ticks = 0;
 
   constructor(
     private readonly deps: SlowLeaderDependencies,
-    private readonly standing: ProgressTracker,
+    private readonly progress: ProgressTracker,
   ) {
     this.health = new LeaderHealth(deps.options.slowLeaderMs);
   }
 
   tick(): void {
-    const { reportTicks } = this.standing;
+    const { reportTicks } = this.progress;
     this.ticks += 1;
     if (this.ticks % reportTicks !== 0) return;
     const { node, options, tracer } = this.deps;
@@ -143,15 +143,17 @@ export class SlowLeader {
   }
 
   private peers(): PeerHealth[] {
-    const { deps, standing } = this;
+    const { deps, progress } = this;
     const { configuration } = deps.node.history.latest ?? {};
     if (!configuration || memberOf(configuration, deps.identity) === undefined) return [];
     return configuration.members
-      .filter(({ role, replicaId }) => role === 'voter' && replicaId !== standing.self)
+      .filter(({ role, replicaId }) => role === 'voter' && replicaId !== progress.selfId)
       .map((member) => ({
         id: member.replicaId,
-        slowMs: standing.isReachable(member) ? (standing.reports.of(member)?.slowMs ?? null) : null,
-        lag: Math.max(0, deps.node.chosenThrough - (standing.durableThrough(member) ?? 0)),
+        slowMs: progress.isReachable(member)
+          ? (progress.reports.freshReportOf(member)?.slowMs ?? null)
+          : null,
+        lag: Math.max(0, deps.node.chosenThrough - (progress.durableThrough(member) ?? 0)),
       }));
   }
 }

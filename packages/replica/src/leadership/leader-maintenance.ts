@@ -7,7 +7,12 @@
  */
 import { type ClusterMs, encodeCommand, EXPIRE_LEASES_MAX, type Revision } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
-import { HISTORY_BOUNDS, type HistoryBounds, SYSTEM_KEYSPACE_RANGE, targetsAt } from './retention.js';
+import {
+  DEFAULT_HISTORY_BOUNDS,
+  type HistoryBounds,
+  SYSTEM_KEYSPACE_RANGE,
+  compactionTargets,
+} from './retention.js';
 
 const LEASES_EVERY_MS = 100;
 const COMPACT_EVERY_MS = 1_000;
@@ -19,7 +24,7 @@ const ADVANCE_TIME_EVERY_MS = 1_000;
 /** The interval at which cluster time is advanced for expiring tokens, which last for days. */
 const ADVANCE_TOKEN_TIME_EVERY_MS = 60_000;
 
-export class Housekeeper {
+export class LeaderMaintenance {
   private sinceLeasesMs = 0;
   private sinceCompactMs = 0;
   private expiring = false;
@@ -31,8 +36,8 @@ export class Housekeeper {
     private readonly tickMs: number,
     private readonly propose: (command: Uint8Array, done: () => void) => void,
     /** The cluster version. */
-    private readonly level: () => number,
-    private readonly bounds: HistoryBounds = HISTORY_BOUNDS,
+    private readonly clusterVersion: () => number,
+    private readonly bounds: HistoryBounds = DEFAULT_HISTORY_BOUNDS,
   ) {}
 
   /** Called on every tick of a leader. `nowMs` is the time that its next batch would carry. */
@@ -64,28 +69,28 @@ export class Housekeeper {
 
   /** Proposes an otherwise empty batch, only for its timestamp. */
   private advanceTime(nowMs: ClusterMs): void {
-    if (this.advancingTime || !this.isTimeWanted(nowMs)) return;
+    if (this.advancingTime || !this.shouldAdvanceTime(nowMs)) return;
     this.advancingTime = true;
     this.propose(encodeCommand({ type: 'expire-leases', leases: [] }), () => {
       this.advancingTime = false;
     });
   }
 
-  private isTimeWanted(nowMs: ClusterMs): boolean {
-    const { clusterMs, hasLeases, rights } = this.state;
+  private shouldAdvanceTime(nowMs: ClusterMs): boolean {
+    const { clusterMs, hasLeases, authState } = this.state;
     const sinceMs = nowMs - clusterMs;
     if (hasLeases && sinceMs >= ADVANCE_TIME_EVERY_MS) return true;
-    const { nextEndMs } = rights;
-    return nextEndMs !== null && (nowMs >= nextEndMs || sinceMs >= ADVANCE_TOKEN_TIME_EVERY_MS);
+    const { nextExpiryMs } = authState;
+    return nextExpiryMs !== null && (nowMs >= nextExpiryMs || sinceMs >= ADVANCE_TOKEN_TIME_EVERY_MS);
   }
 
   private compact(nowMs: ClusterMs): void {
     if (this.compacting) return;
     const { state } = this;
-    const { all, programs } = targetsAt(state, nowMs, this.level(), this.bounds);
+    const { all, system } = compactionTargets(state, nowMs, this.clusterVersion(), this.bounds);
     if (all > state.compactRevision) this.proposeCompaction('compact', all);
-    else if (programs > state.compactRevisionOf(SYSTEM_KEYSPACE_RANGE))
-      this.proposeCompaction('compact-programs', programs);
+    else if (system > state.compactRevisionOf(SYSTEM_KEYSPACE_RANGE))
+      this.proposeCompaction('compact-programs', system);
   }
 
   private proposeCompaction(type: 'compact' | 'compact-programs', revision: Revision): void {

@@ -9,7 +9,7 @@
 import {
   encodeCommand,
   errorIn,
-  JOBS_LEVEL,
+  JOBS_VERSION,
   type NextTime,
   type Response,
   type ScheduleTime,
@@ -35,11 +35,11 @@ export class LeaderQueueTimers {
   /** The cluster time before which the state is not read again, after a read has failed. */
   private retryAtMs = 0;
   /** By queue, the cluster time until which its schedules are held back. */
-  private readonly heldBackUntilMs = new Map<string, number>();
+  private readonly backoffUntilMs = new Map<string, number>();
   private readonly unknownZones = new Set<string>();
 
   constructor(
-    private readonly state: Pick<StateMachine, 'queuesToTend'>,
+    private readonly state: Pick<StateMachine, 'dueQueueWork'>,
     /** Evaluates cron expressions and time zones. */
     private readonly nextTime: NextTime,
     private readonly propose: (command: Uint8Array, done: (response: Response) => void) => void,
@@ -48,72 +48,72 @@ export class LeaderQueueTimers {
   ) {}
 
   /** Called on every tick of a leader. */
-  tick(moment: ClockReading, level: number): void {
-    if (this.commandsInFlight > 0 || level < JOBS_LEVEL) return;
-    for (const [queue, untilMs] of this.heldBackUntilMs)
-      if (untilMs <= moment.clusterMs) this.heldBackUntilMs.delete(queue);
-    const { queues, schedules } = this.dueWork(moment);
+  tick(now: ClockReading, clusterVersion: number): void {
+    if (this.commandsInFlight > 0 || clusterVersion < JOBS_VERSION) return;
+    for (const [queue, untilMs] of this.backoffUntilMs)
+      if (untilMs <= now.clusterMs) this.backoffUntilMs.delete(queue);
+    const { queues, schedules } = this.dueWork(now);
     const work = new Map<string, QueueWork>(queues.map((queue) => [queue, { queues: [queue], times: [] }]));
     for (const schedule of schedules) {
       const { queue, id, atMs } = schedule;
-      const nextMs = this.nextMsOf(schedule, moment);
+      const nextMs = this.nextMsOf(schedule, now);
       if (nextMs === null) continue;
       if (!work.has(queue)) work.set(queue, { queues: [], times: [] });
       work.get(queue)?.times.push({ queue, id, atMs, nextMs });
     }
     this.commandsInFlight = work.size;
-    for (const [queue, each] of work)
-      this.propose(encodeCommand({ type: 'tend-queues', ...each }), (response) => {
+    for (const [queue, queueWork] of work)
+      this.propose(encodeCommand({ type: 'tend-queues', ...queueWork }), (response) => {
         this.commandsInFlight -= 1;
-        if (response.type === 'result' && errorIn(response) !== null) this.holdBack(queue, moment);
+        if (response.type === 'result' && errorIn(response) !== null) this.backOff(queue, now);
       });
   }
 
   /** Finding the work reads schedules and jobs from disk, which can fail like any other read of the state. */
-  private dueWork(moment: ClockReading): DueQueueWork {
-    if (moment.clusterMs < this.retryAtMs) return NO_WORK;
+  private dueWork(now: ClockReading): DueQueueWork {
+    if (now.clusterMs < this.retryAtMs) return NO_WORK;
     try {
-      return this.state.queuesToTend(moment, this.isWanted);
+      return this.state.dueQueueWork(now, this.mayProposeSchedule);
     } catch (error) {
-      this.retryAtMs = moment.clusterMs + READ_RETRY_MS;
+      this.retryAtMs = now.clusterMs + READ_RETRY_MS;
       this.onReadFailure(error as Error);
       return NO_WORK;
     }
   }
 
-  private readonly isWanted = ({ queue, timetable }: DueSchedule): boolean =>
-    !this.heldBackUntilMs.has(queue) &&
+  private readonly mayProposeSchedule = ({ queue, timetable }: DueSchedule): boolean =>
+    !this.backoffUntilMs.has(queue) &&
     !('cron' in timetable && this.unknownZones.has(timetable.timeZone ?? ''));
 
-  private holdBack(queue: string, { clusterMs }: ClockReading): void {
-    this.heldBackUntilMs.set(queue, clusterMs + REFUSED_BACKOFF_MS);
+  private backOff(queue: string, { clusterMs }: ClockReading): void {
+    this.backoffUntilMs.set(queue, clusterMs + REFUSED_BACKOFF_MS);
   }
 
   /**
    * Returns 0 if there is no further occurrence. Returns null if this replica cannot compute it, so that the schedule
    * stays due for a leader that can.
    */
-  private nextMsOf(schedule: DueSchedule, moment: ClockReading): number | null {
+  private nextMsOf(schedule: DueSchedule, now: ClockReading): number | null {
     const { timetable, atMs } = schedule;
-    if ('everyMs' in timetable) return nextOccurrence(timetable.everyMs, atMs, moment.wallMs);
-    const next = this.nextTime(timetable, moment.wallMs);
+    if ('everyMs' in timetable) return nextOccurrence(timetable.everyMs, atMs, now.wallMs);
+    const next = this.nextTime(timetable, now.wallMs);
     switch (next.kind) {
       case 'at':
         return next.atMs;
       case 'never':
         return 0;
       case 'unknown-time-zone':
-        return this.onUnknownZone(schedule, timetable.timeZone ?? '', moment);
+        return this.onUnknownZone(schedule, timetable.timeZone ?? '', now);
     }
   }
 
-  private onUnknownZone({ queue, id }: DueSchedule, timeZone: string, moment: ClockReading): 0 | null {
+  private onUnknownZone({ queue, id }: DueSchedule, timeZone: string, now: ClockReading): 0 | null {
     // No release of the time zone database will have such a name.
     if (timeZone === '' || timeZone.length > ZONE_LENGTH_MAX) return 0;
     if (this.unknownZones.has(timeZone)) return null;
     if (this.unknownZones.size < UNKNOWN_ZONES_MAX) this.unknownZones.add(timeZone);
-    else if (this.heldBackUntilMs.has(queue)) return null;
-    else this.holdBack(queue, moment);
+    else if (this.backoffUntilMs.has(queue)) return null;
+    else this.backOff(queue, now);
     this.tracer.event('warn', 'schedule-time-zone-unknown', { queue, schedule: id, timeZone });
     return null;
   }

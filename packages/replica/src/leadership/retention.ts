@@ -8,7 +8,7 @@ import {
   DEFAULT_HISTORY_MS,
   DEFAULT_KEEP_MS,
   DEFAULT_KEEP_REVISIONS,
-  HISTORY_LEVEL,
+  SYSTEM_HISTORY_VERSION,
   rangeOfKey,
   type Revision,
 } from '@kvd/protocol';
@@ -21,10 +21,10 @@ export interface HistoryBounds {
   readonly bytes: number;
 }
 
-export const HISTORY_BOUNDS: HistoryBounds = { ms: DEFAULT_HISTORY_MS, bytes: DEFAULT_HISTORY_BYTES };
+export const DEFAULT_HISTORY_BOUNDS: HistoryBounds = { ms: DEFAULT_HISTORY_MS, bytes: DEFAULT_HISTORY_BYTES };
 
 /** How much history is retained, and its limits. */
-export interface HistoryKept {
+export interface RetainedHistory {
   /** The history reaches back at least this far, in cluster time. */
   readonly ms: number;
   readonly bytes: number;
@@ -42,36 +42,36 @@ export const SYSTEM_KEYSPACE_RANGE = rangeOfKey(Buffer.from('kvd/'));
 export interface CompactionTargets {
   readonly all: Revision;
   /** For system keys. */
-  readonly programs: Revision;
+  readonly system: Revision;
 }
 
 /**
  * The history may exceed a bound by this fraction of it, and by at most SLACK_MAX revisions, before it is compacted.
  */
-const SLACK_SHARE = 0.1;
+const SLACK_FRACTION = 0.1;
 const SLACK_MAX = 1_000;
 /** The same slack, for bounds that are measured in history marks. */
 const SLACK_MARKS = 4;
 
 /** @param level the cluster version */
-export function targetsAt(
+export function compactionTargets(
   state: StateMachine,
   nowMs: ClusterMs,
-  level: number,
+  clusterVersion: number,
   bounds: HistoryBounds,
 ): CompactionTargets {
-  if (hasCustomRetention(state) || level < HISTORY_LEVEL)
-    return { all: targetByRetention(state, nowMs), programs: 0 };
-  const { others, programs } = state.marks;
+  if (hasCustomRetention(state) || clusterVersion < SYSTEM_HISTORY_VERSION)
+    return { all: targetByRetention(state, nowMs), system: 0 };
+  const { user, system } = state.marks;
   return {
-    all: targetWithin(others, nowMs, bounds),
-    programs: targetWithin(programs, nowMs, { ...bounds, ms: DEFAULT_KEEP_MS }),
+    all: targetWithin(user, nowMs, bounds),
+    system: targetWithin(system, nowMs, { ...bounds, ms: DEFAULT_KEEP_MS }),
   };
 }
 
 /** For GET /v1/status. */
-export function describeHistory(state: StateMachine, bounds = HISTORY_BOUNDS): HistoryKept {
-  const [first, last] = [state.marks.others[0], state.marks.others.at(-1)];
+export function describeHistory(state: StateMachine, bounds = DEFAULT_HISTORY_BOUNDS): RetainedHistory {
+  const [first, last] = [state.marks.user[0], state.marks.user.at(-1)];
   return {
     ms: state.clusterMs - (first?.clusterMs ?? state.clusterMs),
     bytes: (last?.bytes ?? 0) - (first?.bytes ?? 0),
@@ -92,14 +92,14 @@ function targetByRetention(state: StateMachine, nowMs: ClusterMs): Revision {
   const { keepRevisions, keepMs } = retention;
   const targets: Revision[] = [];
   if (keepRevisions > 0) {
-    const slack = Math.min(SLACK_MAX, Math.ceil(keepRevisions * SLACK_SHARE));
+    const slack = Math.min(SLACK_MAX, Math.ceil(keepRevisions * SLACK_FRACTION));
     const target = revision - keepRevisions;
     targets.push(target - compactRevision >= slack ? target : 0);
   }
   if (keepMs > 0) {
-    const madeBefore = (each: readonly HistoryMark[]): Revision =>
-      each.findLast(({ clusterMs }) => clusterMs <= nowMs - keepMs)?.revision ?? 0;
-    targets.push(Math.max(madeBefore(marks.others), madeBefore(marks.programs)));
+    const lastExpiredRevision = (keyspaceMarks: readonly HistoryMark[]): Revision =>
+      keyspaceMarks.findLast(({ clusterMs }) => clusterMs <= nowMs - keepMs)?.revision ?? 0;
+    targets.push(Math.max(lastExpiredRevision(marks.user), lastExpiredRevision(marks.system)));
   }
   return targets.length === 0 ? 0 : Math.min(...targets);
 }
@@ -115,10 +115,10 @@ function targetWithin(
 ): Revision {
   const last = marks.at(-1);
   if (last === undefined) return 0;
-  const old = marks.findLastIndex(
+  const lastExpired = marks.findLastIndex(
     (mark) => mark.clusterMs <= nowMs - ms && last.revisions - mark.revisions >= DEFAULT_KEEP_REVISIONS,
   );
-  const fits = marks.findIndex((mark) => last.bytes - mark.bytes <= bytes);
-  const through = Math.min(Math.max(old, fits), marks.length - 2);
+  const firstWithinSize = marks.findIndex((mark) => last.bytes - mark.bytes <= bytes);
+  const through = Math.min(Math.max(lastExpired, firstWithinSize), marks.length - 2);
   return through < SLACK_MARKS ? 0 : (marks[through]?.revision ?? 0);
 }

@@ -18,12 +18,12 @@ export class ClockShifts {
   /** For each pair of replicas, the shortest observed delay from the first to the second, by their clocks. */
   readonly #shortest = new Map<number, Map<number, number>>();
 
-  of(replica: number): number {
+  shiftOf(replica: number): number {
     return this.#shifts.get(replica) ?? 0;
   }
 
   /** Records that the effect came after the cause. */
-  compare(cause: StepTimestamp, effect: StepTimestamp): void {
+  observe(cause: StepTimestamp, effect: StepTimestamp): void {
     const { replica: from } = cause;
     const { replica: to } = effect;
     const ms = effect.atMs - cause.atMs;
@@ -48,11 +48,11 @@ export class ClockShifts {
    */
   #move(): boolean {
     const shifts = new Map(this.#shifts);
-    const replicas = new Set([...this.#shortest].flatMap(([from, ways]) => [from, ...ways.keys()]));
+    const replicas = new Set([...this.#shortest].flatMap(([from, delays]) => [from, ...delays.keys()]));
     for (let round = 0; round <= replicas.size; round += 1) {
       let isDone = true;
-      for (const [from, ways] of this.#shortest)
-        for (const [to, ms] of ways) {
+      for (const [from, delays] of this.#shortest)
+        for (const [to, ms] of delays) {
           const leastMs = (shifts.get(from) ?? 0) - ms;
           if (leastMs <= (shifts.get(to) ?? 0) + TOLERANCE_MS) continue;
           shifts.set(to, leastMs);

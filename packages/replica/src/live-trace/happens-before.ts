@@ -25,7 +25,11 @@ export interface ReportedStep {
 export type StepName = string;
 
 /** Errors with which a replica may give up on a forwarded request without a response from the leader. */
-const GAVE_UP: ReadonlySet<unknown> = new Set(['KVD_TIMEOUT', 'KVD_OUTCOME_UNKNOWN', 'KVD_UNAVAILABLE']);
+const ABANDONED_CODES: ReadonlySet<unknown> = new Set([
+  'KVD_TIMEOUT',
+  'KVD_OUTCOME_UNKNOWN',
+  'KVD_UNAVAILABLE',
+]);
 
 /**
  * The names of a step.
@@ -65,9 +69,9 @@ export function causesOf(step: ReportedStep, decided: boolean, forwardedAs: stri
     case 'received':
       return typeof from === 'number' ? [`passed on ${request}`] : [];
     case 'answered':
-      return forwardedAs === undefined || GAVE_UP.has(error) ? [] : [`answered ${forwardedAs}`];
+      return forwardedAs === undefined || ABANDONED_CODES.has(error) ? [] : [`answered ${forwardedAs}`];
     case 'accepted':
-      return isOf(ballot, replica) ? [] : [`proposed ${slot} ${ballot}`];
+      return isBallotOf(ballot, replica) ? [] : [`proposed ${slot} ${ballot}`];
     case 'chosen':
       return decided ? votes.map((id) => `durable ${slot} ${ballot} ${id}`) : [`chosen ${slot}`];
     case 'applied':
@@ -87,6 +91,6 @@ export function proposalOf({ slot, replica }: ReportedStep): StepName {
 }
 
 /** A ballot is `counter.replica`. */
-function isOf(ballot: string, replica: number | undefined): boolean {
+function isBallotOf(ballot: string, replica: number | undefined): boolean {
   return ballot.endsWith(`.${replica}`);
 }

@@ -12,7 +12,7 @@ import { ClockShifts } from './clock-shifts.js';
 export type { ReportedStep };
 
 /** `at` is on a clock common to all replicas, and later than every step that led to this one. */
-export type Ordered<S extends ReportedStep> = S & {
+export type OrderedStep<S extends ReportedStep> = S & {
   /** True if the cause of this step was not reported: its report is late, or was lost. */
   readonly untold?: true;
 };
@@ -21,15 +21,15 @@ interface StepTiming {
   readonly replica: number;
   readonly atMs: number;
   /** When the step was emitted, on the common clock; null while it is waiting. */
-  shownMs: number | null;
+  emittedMs: number | null;
 }
 
 interface QueuedStep<S> {
   readonly step: S;
-  readonly moment: StepTiming;
+  readonly timing: StepTiming;
   readonly causes: readonly StepName[];
   readonly names: readonly StepName[];
-  readonly heardMs: number;
+  readonly receivedMs: number;
 }
 
 /**
@@ -41,7 +41,7 @@ const SETTLED_MS = 200;
 export const CAUSE_TIMEOUT_MS = 1_000;
 /** The minimum time between two steps on one replica, or between a cause and its effect. */
 const TICK_MS = 0.001;
-const NAMES_KEPT = 50_000;
+const NAMES_MAX = 50_000;
 
 export class StepOrder<S extends ReportedStep> {
   readonly #queues = new Map<number, QueuedStep<S>[]>();
@@ -67,8 +67,8 @@ export class StepOrder<S extends ReportedStep> {
    * Returns at most `max` steps that can be emitted now.
    * @param nowMs Infinity if no more steps will arrive
    */
-  take(nowMs: number, max = Number.POSITIVE_INFINITY): Ordered<S>[] {
-    const taken: Ordered<S>[] = [];
+  take(nowMs: number, max = Number.POSITIVE_INFINITY): OrderedStep<S>[] {
+    const taken: OrderedStep<S>[] = [];
     while (taken.length < max) {
       const next = this.#next(nowMs);
       if (next === null) break;
@@ -77,22 +77,22 @@ export class StepOrder<S extends ReportedStep> {
     return taken;
   }
 
-  #add(step: S, heardMs: number): void {
+  #add(step: S, receivedMs: number): void {
     const { type, replica = 0, request = '', as = '' } = step;
     if (type === 'forwarded') this.#forwardedAs.set(request, as);
     // The replica now leads and handles the request itself, or it was restarted and reuses the name for another
     // request.
-    const own = type === 'read' || type === 'received' ? [request] : (step.requests ?? []);
-    for (const name of own) this.#forwardedAs.delete(name);
+    const handledHere = type === 'read' || type === 'received' ? [request] : (step.requests ?? []);
+    for (const name of handledHere) this.#forwardedAs.delete(name);
     // Since release 0.2.0, leaders report the votes that they counted. For older ones it is enough that their proposal
     // was reported.
     const decided = type === 'chosen' && (step.votes !== undefined || this.#reported.has(proposalOf(step)));
     const causes = causesOf(step, decided, this.#forwardedAs.get(request));
     const names = namesOf(step, decided);
-    const timing: StepTiming = { replica, atMs: step.at, shownMs: null };
+    const timing: StepTiming = { replica, atMs: step.at, emittedMs: null };
     for (const name of causes) {
       const cause = this.#reported.get(name);
-      if (cause !== undefined) this.#clocks.compare(cause, timing);
+      if (cause !== undefined) this.#clocks.observe(cause, timing);
       else this.#early.set(name, [...(this.#early.get(name) ?? []), timing]);
     }
     for (const name of names) {
@@ -100,33 +100,33 @@ export class StepOrder<S extends ReportedStep> {
       if (this.#reported.has(name) && step.slot !== undefined) continue;
       this.#reported.set(name, timing);
       // Steps that were emitted without their cause long ago belong to an earlier request with this name.
-      const isLate = ({ shownMs }: StepTiming): boolean =>
-        shownMs !== null && Math.abs(step.at - shownMs) > 2 * CAUSE_TIMEOUT_MS;
+      const isLate = ({ emittedMs }: StepTiming): boolean =>
+        emittedMs !== null && Math.abs(step.at - emittedMs) > 2 * CAUSE_TIMEOUT_MS;
       if (step.request !== undefined)
         this.#early.set(name, this.#early.get(name)?.filter((each) => !isLate(each)) ?? []);
-      for (const effect of this.#early.get(name) ?? []) this.#clocks.compare(timing, effect);
+      for (const effect of this.#early.get(name) ?? []) this.#clocks.observe(timing, effect);
     }
     const queue = this.#queues.get(replica) ?? [];
-    queue.push({ step, moment: timing, causes, names, heardMs });
+    queue.push({ step, timing, causes, names, receivedMs });
     this.#queues.set(replica, queue);
   }
 
   /** The earliest step that is not waiting for a cause or, if there is none, a step that has waited too long. */
   #next(nowMs: number): QueuedStep<S> | null {
-    const free = this.#earliest(nowMs - SETTLED_MS, (head) => this.#isFree(head));
-    if (free !== null) return free;
-    const late = this.#earliest(nowMs - CAUSE_TIMEOUT_MS, () => true);
-    return late === null ? null : this.#blockerOf(late);
+    const ready = this.#earliest(nowMs - SETTLED_MS, (head) => this.#isFree(head));
+    if (ready !== null) return ready;
+    const overdue = this.#earliest(nowMs - CAUSE_TIMEOUT_MS, () => true);
+    return overdue === null ? null : this.#blockerOf(overdue);
   }
 
   /** Compares the first steps of all replicas, and returns the earliest that was received by that time. */
-  #earliest(heardByMs: number, isEligible: (head: QueuedStep<S>) => boolean): QueuedStep<S> | null {
+  #earliest(receivedByMs: number, isEligible: (head: QueuedStep<S>) => boolean): QueuedStep<S> | null {
     let earliest: QueuedStep<S> | null = null;
     let earliestMs = Number.POSITIVE_INFINITY;
     for (const [replica, queue] of this.#queues) {
       const head = queue[0];
-      if (head === undefined || head.heardMs > heardByMs) continue;
-      const atMs = head.moment.atMs + this.#clocks.of(replica);
+      if (head === undefined || head.receivedMs > receivedByMs) continue;
+      const atMs = head.timing.atMs + this.#clocks.shiftOf(replica);
       if (atMs >= earliestMs || !isEligible(head)) continue;
       earliest = head;
       earliestMs = atMs;
@@ -135,12 +135,12 @@ export class StepOrder<S extends ReportedStep> {
   }
 
   /** Steps may wait for each other in a chain. Returns the one at its end, which blocks all the others. */
-  #blockerOf(late: QueuedStep<S>): QueuedStep<S> {
-    const seen = new Set([late]);
-    for (let blocker = late; ; ) {
+  #blockerOf(overdue: QueuedStep<S>): QueuedStep<S> {
+    const seen = new Set([overdue]);
+    for (let blocker = overdue; ; ) {
       const cause = blocker.causes
         .map((name) => this.#reported.get(name))
-        .find((told) => told?.shownMs === null);
+        .find((timing) => timing?.emittedMs === null);
       const next = cause === undefined ? undefined : this.#queues.get(cause.replica)?.[0];
       if (next === undefined || seen.has(next)) return blocker;
       seen.add(next);
@@ -148,25 +148,25 @@ export class StepOrder<S extends ReportedStep> {
     }
   }
 
-  #show(waiting: QueuedStep<S>): Ordered<S> {
-    const { step, moment: timing, causes, names } = waiting;
+  #show(waiting: QueuedStep<S>): OrderedStep<S> {
+    const { step, timing, causes, names } = waiting;
     const { replica } = timing;
-    const isUntold = !this.#isFree(waiting);
+    const isCauseMissing = !this.#isFree(waiting);
     this.#queues.get(replica)?.shift();
-    const before = causes.map((name) => this.#reported.get(name)?.shownMs ?? Number.NEGATIVE_INFINITY);
+    const before = causes.map((name) => this.#reported.get(name)?.emittedMs ?? Number.NEGATIVE_INFINITY);
     const after = names.flatMap((name) => this.#early.get(name) ?? []);
     const earliest = Math.max(this.#lastMs.get(replica) ?? 0, ...before) + TICK_MS;
     // When a step is reported very late, steps that it caused may already have been emitted.
-    const latest = Math.min(...after.map(({ shownMs }) => shownMs ?? Number.POSITIVE_INFINITY)) - TICK_MS;
-    const at = rounded(Math.max(earliest, Math.min(latest, timing.atMs + this.#clocks.of(replica))));
-    timing.shownMs = at;
+    const latest = Math.min(...after.map(({ emittedMs }) => emittedMs ?? Number.POSITIVE_INFINITY)) - TICK_MS;
+    const at = rounded(Math.max(earliest, Math.min(latest, timing.atMs + this.#clocks.shiftOf(replica))));
+    timing.emittedMs = at;
     this.#lastMs.set(replica, at);
-    return isUntold ? { ...step, at, untold: true } : { ...step, at };
+    return isCauseMissing ? { ...step, at, untold: true } : { ...step, at };
   }
 
   /** True if all causes of the step have been emitted. */
   #isFree({ causes }: QueuedStep<S>): boolean {
-    return causes.every((name) => typeof this.#reported.get(name)?.shownMs === 'number');
+    return causes.every((name) => typeof this.#reported.get(name)?.emittedMs === 'number');
   }
 }
 
@@ -176,7 +176,7 @@ function rounded(ms: number): number {
 
 function forgetOldest(map: Map<string, unknown>): void {
   for (const name of map.keys()) {
-    if (map.size <= NAMES_KEPT) return;
+    if (map.size <= NAMES_MAX) return;
     map.delete(name);
   }
 }

@@ -16,7 +16,7 @@ import {
 } from '@kvd/paxos';
 import { errorIn, requestSummary, type Response, type Revision } from '@kvd/protocol';
 import type { Recorder } from '../ports.js';
-import type { Pending } from '../requests/pending-request.js';
+import type { PendingRequest } from '../requests/pending-request.js';
 import { decodeBatch } from '../wire/batch.js';
 import type { RequestName, Step } from './step.js';
 import { VoteTracker } from './vote-tracker.js';
@@ -31,14 +31,14 @@ export class StepTracer {
   /** The slot and the ballot of this replica's last proposal. A retransmitted `accept` is not a new step. */
   private ballot: Ballot | null = null;
   private proposedThrough: Slot = 0;
-  private requests = 0;
+  private requestCount = 0;
   /** The requests of batches that have a slot and were not sent yet. */
-  private readonly batches = new Map<Slot, readonly Pending[]>();
+  private readonly batches = new Map<Slot, readonly PendingRequest[]>();
   private readonly votes = new VoteTracker();
   private promised = '';
   private probed = '';
   /** The reason for the next campaign, if there is a more specific one than the leader's silence. */
-  private cause = '';
+  private specificReason = '';
   private hadLeader = false;
 
   /** @param recorder if omitted, nothing is ever recorded */
@@ -47,34 +47,35 @@ export class StepTracer {
     private readonly recorder: Recorder | null = null,
   ) {}
 
-  get isOn(): boolean {
-    return this.recorder !== null && this.recorder.isOn;
+  get isRecording(): boolean {
+    return this.recorder !== null && this.recorder.isRecording;
   }
 
-  tell(step: Step): void {
-    if (this.isOn) this.recorder?.step(step);
+  record(step: Step): void {
+    if (this.isRecording) this.recorder?.step(step);
   }
 
   // Requests
 
-  /** Called while isOn, for a request that has just arrived. */
-  onRequest(pending: Pending): void {
-    if (this.recorder?.wantsRequest() !== true) return;
+  /** Called while isRecording, for a request that has just arrived. */
+  onRequest(pending: PendingRequest): void {
+    if (this.recorder?.shouldSampleRequest() !== true) return;
     const { sink, forwarded, requestId, request } = pending;
-    this.requests += 1;
+    this.requestCount += 1;
     const from = sink.from ?? (forwarded ? 'self' : 'client');
     const name =
-      sink.from === undefined ? `${this.self}:${this.requests}` : attemptName(sink.from, requestId);
-    pending.watched = {
+      sink.from === undefined ? `${this.self}:${this.requestCount}` : attemptName(sink.from, requestId);
+    pending.traced = {
       name,
-      tell: (step) => this.tell(step),
-      onAnswered: (response) => this.tell({ type: 'answered', request: name, ...endOf(response) }),
+      record: (step) => this.record(step),
+      onAnswered: (response) =>
+        this.record({ type: 'answered', request: name, ...summarizeResponse(response) }),
     };
-    this.tell({ type: 'received', request: name, from, about: requestSummary(request) });
+    this.record({ type: 'received', request: name, from, about: requestSummary(request) });
   }
 
   onForwarded(request: RequestName, to: ReplicaId, forwardId: number): void {
-    this.tell({ type: 'forwarded', request, to, as: attemptName(this.self, forwardId) });
+    this.record({ type: 'forwarded', request, to, as: attemptName(this.self, forwardId) });
   }
 
   nowMs(): number {
@@ -82,9 +83,9 @@ export class StepTracer {
   }
 
   /** Called when a batch with these requests was proposed in the slot. */
-  onBatch(slot: Slot, requests: readonly Pending[]): void {
+  onBatch(slot: Slot, requests: readonly PendingRequest[]): void {
     this.recorder?.mark('arrived', slot, undefined, requests[0]?.arrivedMs);
-    if (this.isOn) this.batches.set(slot, requests);
+    if (this.isRecording) this.batches.set(slot, requests);
   }
 
   // Slots
@@ -108,34 +109,38 @@ export class StepTracer {
       // A leader without peers sends nothing.
       if (entry.ballot.replicaId === this.self) this.onProposal(recorder, entry);
       recorder.mark('accepted', entry.slot);
-      if (recorder.isOn)
+      if (recorder.isRecording)
         recorder.step({ type: 'accepted', slot: entry.slot, ballot: formatBallot(entry.ballot) });
     }
     for (const { slot } of chosen) {
       const votes = this.votes.take(slot);
       recorder.mark('chosen', slot);
       if (!isLeading || votes === null) {
-        if (recorder.isOn) recorder.step({ type: 'chosen', slot });
+        if (recorder.isRecording) recorder.step({ type: 'chosen', slot });
         continue;
       }
-      recorder.decided(slot, votes);
+      recorder.recordVotes(slot, votes);
       const ballot = formatBallot(this.votes.ballot);
-      if (recorder.isOn) recorder.step({ type: 'chosen', slot, ballot, votes });
+      if (recorder.isRecording) recorder.step({ type: 'chosen', slot, ballot, votes });
     }
   }
 
   /** A log write is on disk, and the messages that waited for it are sent. */
-  onWritten({ entries }: Persist, after: readonly Envelope[]): void {
+  onWritten({ entries }: Persist, deferredMessages: readonly Envelope[]): void {
     const { recorder } = this;
     if (recorder === null) return;
     for (const { slot, ballot } of entries) {
       recorder.mark('durable', slot);
-      if (recorder.isOn) recorder.step({ type: 'durable', slot, ballot: formatBallot(ballot) });
+      if (recorder.isRecording) recorder.step({ type: 'durable', slot, ballot: formatBallot(ballot) });
     }
-    for (const { to, message } of after) {
+    for (const { to, message } of deferredMessages) {
       if (message.type === 'promise') this.onPromise(formatBallot(message.ballot), to[0] ?? 0);
       else if (message.type === 'prepare')
-        recorder.step({ type: 'preparing', ballot: formatBallot(message.ballot), why: this.why });
+        recorder.step({
+          type: 'preparing',
+          ballot: formatBallot(message.ballot),
+          campaignReason: this.campaignReason,
+        });
     }
   }
 
@@ -143,7 +148,7 @@ export class StepTracer {
     const { recorder } = this;
     if (recorder === null) return;
     recorder.mark('applied', slot, revision);
-    if (recorder.isOn) recorder.step({ type: 'applied', slot, revision });
+    if (recorder.isRecording) recorder.step({ type: 'applied', slot, revision });
   }
 
   private onProposal(recorder: Recorder, { ballot, slot, value }: Proposal): void {
@@ -152,7 +157,7 @@ export class StepTracer {
     this.proposedThrough = slot;
     this.votes.propose(slot, ballot);
     recorder.mark('proposed', slot);
-    if (recorder.isOn) {
+    if (recorder.isRecording) {
       const requests = this.batches.get(slot);
       recorder.step({
         type: 'proposed',
@@ -161,7 +166,7 @@ export class StepTracer {
         value: value.type,
         bytes: value.type === 'batch' ? value.bytes.length : 0,
         commands: requests?.length ?? (value.type === 'batch' ? decodeBatch(value.bytes).commands.length : 0),
-        requests: (requests ?? []).flatMap(({ watched }) => (watched === null ? [] : [watched.name])),
+        requests: (requests ?? []).flatMap(({ traced }) => (traced === null ? [] : [traced.name])),
       });
     }
     if (this.batches.size > 0) this.batches.clear();
@@ -170,29 +175,34 @@ export class StepTracer {
   // Elections. These are recorded even without an observer, so that a later one can see why this leader leads.
 
   /** Sets the reason for the next campaign. */
-  because(cause: string): void {
-    this.cause = cause;
+  setCampaignReason(cause: string): void {
+    this.specificReason = cause;
   }
 
   /** @param leader 0: none is known */
   onLeader(leader: ReplicaId, isLeading: boolean, ballot: string): void {
     if (isLeading)
-      this.recorder?.step({ type: 'leading', ballot, why: this.why, votes: this.votes.promisesFor(ballot) });
+      this.recorder?.step({
+        type: 'leading',
+        ballot,
+        campaignReason: this.campaignReason,
+        votes: this.votes.promisesFor(ballot),
+      });
     else this.recorder?.step({ type: 'following', leader });
     if (leader === 0) return;
     this.hadLeader = true;
-    this.cause = '';
+    this.specificReason = '';
   }
 
-  private get why(): string {
-    if (this.cause !== '') return this.cause;
+  private get campaignReason(): string {
+    if (this.specificReason !== '') return this.specificReason;
     return this.hadLeader ? 'the leader was silent for too long' : 'it knew of no leader';
   }
 
   private onProbe(ballot: string): void {
     if (ballot === this.probed) return;
     this.probed = ballot;
-    this.recorder?.step({ type: 'probing', ballot, why: this.why });
+    this.recorder?.step({ type: 'probing', ballot, campaignReason: this.campaignReason });
   }
 
   private onPromise(ballot: string, to: ReplicaId): void {
@@ -207,7 +217,9 @@ function attemptName(from: ReplicaId, forwardId: number): RequestName {
   return `${from}:f${forwardId}`;
 }
 
-function endOf(response: Response): Pick<Extract<Step, { type: 'answered' }>, 'revision' | 'error'> {
+function summarizeResponse(
+  response: Response,
+): Pick<Extract<Step, { type: 'answered' }>, 'revision' | 'error'> {
   const answer = response.type === 'result' ? response.result : response;
   return { revision: 'revision' in answer ? answer.revision : null, error: errorIn(response)?.code ?? null };
 }

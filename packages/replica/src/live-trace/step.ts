@@ -61,12 +61,12 @@ export type Step =
       readonly votes?: readonly ReplicaId[];
     }
   | { readonly type: 'applied'; readonly slot: Slot; readonly revision: Revision }
-  | { readonly type: 'probing' | 'preparing'; readonly ballot: string; readonly why: string }
+  | { readonly type: 'probing' | 'preparing'; readonly ballot: string; readonly campaignReason: string }
   /** `votes`: the others that have promised. */
   | {
       readonly type: 'leading';
       readonly ballot: string;
-      readonly why: string;
+      readonly campaignReason: string;
       readonly votes: readonly ReplicaId[];
     }
   /** The promise is on disk, and is sent. */
@@ -77,9 +77,9 @@ export type Step =
   | { readonly type: 'started' | 'stopped' };
 
 /** A request whose further steps are recorded. */
-export interface WatchedRequest {
+export interface TracedRequest {
   readonly name: RequestName;
-  tell(step: Step): void;
+  record(step: Step): void;
   onAnswered(response: Response): void;
 }
 

@@ -10,7 +10,7 @@ import type { LogStore } from '../ports.js';
 
 export interface CatchUpHandler {
   send(to: ReplicaId, message: Message): void;
-  wantChosenThrough(): void;
+  persistChosenThrough(): void;
   onReadFailure(error: Error): void;
 }
 
@@ -19,7 +19,7 @@ interface FetchRange {
   readonly throughSlot: Slot;
 }
 
-export class CatchUp {
+export class CatchUpServer {
   /** The latest request of each peer. Earlier ones are superseded. */
   private readonly waiting = new Map<ReplicaId, FetchRange>();
   private reading = false;
@@ -33,15 +33,15 @@ export class CatchUp {
 
   serve(to: ReplicaId, fromSlot: Slot, throughSlot: Slot): void {
     const { driver } = this;
-    if (fromSlot <= driver.cutThrough) {
-      this.handler.send(to, { type: 'cut', cutThrough: driver.cutThrough });
+    if (fromSlot <= driver.truncatedThrough) {
+      this.handler.send(to, { type: 'cut', cutThrough: driver.truncatedThrough });
       return;
     }
     if (fromSlot > driver.chosenThrough || driver.hasFailed) {
       // The slot is known to be chosen, but may not be in the log yet. Once chosenThrough is written, the next request
       // can be served.
-      if (fromSlot <= this.chosenThrough()) this.handler.wantChosenThrough();
-      this.answer(to, []);
+      if (fromSlot <= this.chosenThrough()) this.handler.persistChosenThrough();
+      this.respond(to, []);
       return;
     }
     this.waiting.set(to, { fromSlot, throughSlot });
@@ -63,12 +63,12 @@ export class CatchUp {
       this.reading = false;
       if (error && this.driver.hasFailed) {
         // The log is closed, so nothing can be read from it now.
-        this.answer(to, []);
+        this.respond(to, []);
       } else if (error) {
         this.handler.onReadFailure(error);
         this.onUnreadable(to, range.fromSlot);
       } else {
-        this.answer(
+        this.respond(
           to,
           entries.map(({ slot, value }) => ({ slot, value })),
         );
@@ -85,7 +85,7 @@ export class CatchUp {
     this.handler.send(to, { type: 'cut', cutThrough: slot });
   }
 
-  private answer(to: ReplicaId, entries: Extract<Message, { type: 'chosen' }>['entries']): void {
+  private respond(to: ReplicaId, entries: Extract<Message, { type: 'chosen' }>['entries']): void {
     this.handler.send(to, { type: 'chosen', entries, chosenThrough: this.chosenThrough() });
   }
 }

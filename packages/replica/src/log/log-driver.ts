@@ -8,8 +8,8 @@ import type { PaxosRole } from '../api.js';
 import type { LogStore } from '../ports.js';
 
 export interface LogDriverHandler {
-  /** A write is done. `after` are the messages that waited for it. */
-  onPersisted(marker: MarkerNumber, after: readonly Envelope[], persist: Persist): void;
+  /** A write is done. `deferredMessages` are the messages that waited for it. */
+  onPersisted(marker: MarkerNumber, deferredMessages: readonly Envelope[], persist: Persist): void;
   onLogFailure(error: Error): void;
 }
 
@@ -19,22 +19,22 @@ export class LogDriver {
   marker: MarkerNumber = 0;
   /** The log holds every chosen value through this slot, except those that were truncated. */
   chosenThrough: Slot = 0;
-  cutThrough: Slot = 0;
+  truncatedThrough: Slot = 0;
   /** The slot of the last truncation caused by installing a snapshot. */
   installedThrough: Slot = 0;
   /**
    * True if the last write succeeded. A log that was reloaded after a failure must first prove this, because reading
    * also works on a full disk.
    */
-  takesWrites = true;
+  isWritable = true;
   /** The messages that wait for the current write. */
-  private after: readonly Envelope[] = [];
+  private deferredMessages: readonly Envelope[] = [];
   private writing = false;
   private reloading = false;
   /** A write that waits for the reload to complete. */
-  private held: Persist | null = null;
+  private heldWrite: Persist | null = null;
   private failed = false;
-  private reloads: ((error: Error | null, recovered: RecoveredLog) => void)[] = [];
+  private reloadCallbacks: ((error: Error | null, recovered: RecoveredLog) => void)[] = [];
 
   constructor(
     private readonly log: LogStore,
@@ -49,10 +49,10 @@ export class LogDriver {
   }
 
   /** Called for each Ready with something to persist. The core issues no further write until this one completes. */
-  write(persist: Persist, after: readonly Envelope[]): void {
-    this.after = after;
+  write(persist: Persist, deferredMessages: readonly Envelope[]): void {
+    this.deferredMessages = deferredMessages;
     if (this.reloading) {
-      this.held = persist;
+      this.heldWrite = persist;
       return;
     }
     this.writing = true;
@@ -62,44 +62,44 @@ export class LogDriver {
         this.fail(error);
         return;
       }
-      this.takesWrites = true;
+      this.isWritable = true;
       this.marker = marker;
       this.chosenThrough = Math.max(this.chosenThrough, persist.chosenThrough ?? 0);
-      this.cutThrough = Math.max(this.cutThrough, persist.cutThrough ?? 0);
+      this.truncatedThrough = Math.max(this.truncatedThrough, persist.cutThrough ?? 0);
       this.installedThrough = Math.max(this.installedThrough, persist.installedThrough ?? 0);
-      const waited = this.after;
-      this.after = [];
+      const released = this.deferredMessages;
+      this.deferredMessages = [];
       this.startReload();
-      this.handler.onPersisted(marker, waited, persist);
+      this.handler.onPersisted(marker, released, persist);
     });
   }
 
   /** Drops the messages of a killed role that wait for the write. */
   dropRole(role: PaxosRole): void {
-    this.after = withoutRole(this.after, role);
-    if (role === 'acceptor') this.after = withoutRole(this.after, 'proposer');
+    this.deferredMessages = withoutRole(this.deferredMessages, role);
+    if (role === 'acceptor') this.deferredMessages = withoutRole(this.deferredMessages, 'proposer');
   }
 
   /** Reads the log from disk again, as at the start of a process. Writes wait meanwhile. */
   reload(done: (error: Error | null, recovered: RecoveredLog) => void): void {
-    this.reloads.push(done);
+    this.reloadCallbacks.push(done);
     if (!this.writing) this.startReload();
   }
 
   private startReload(): void {
-    if (this.reloads.length === 0 || this.reloading) return;
+    if (this.reloadCallbacks.length === 0 || this.reloading) return;
     this.reloading = true;
-    const waiting = this.reloads;
-    this.reloads = [];
+    const waiting = this.reloadCallbacks;
+    this.reloadCallbacks = [];
     this.log.reload((error, recovered) => {
       this.reloading = false;
       if (error) this.setFailed();
       else this.adopt(recovered);
       for (const done of waiting) done(error, recovered);
-      const { held } = this;
-      this.held = null;
-      if (held && !this.failed) this.write(held, this.after);
-      else if (this.reloads.length > 0) this.startReload();
+      const { heldWrite } = this;
+      this.heldWrite = null;
+      if (heldWrite && !this.failed) this.write(heldWrite, this.deferredMessages);
+      else if (this.reloadCallbacks.length > 0) this.startReload();
     });
   }
 
@@ -107,19 +107,19 @@ export class LogDriver {
     this.failed = false;
     this.marker = recovered.marker;
     this.chosenThrough = recovered.chosenThrough;
-    this.cutThrough = recovered.cutThrough;
+    this.truncatedThrough = recovered.cutThrough;
     this.installedThrough = recovered.installedThrough ?? 0;
   }
 
   private setFailed(): void {
     this.failed = true;
-    this.takesWrites = false;
+    this.isWritable = false;
   }
 
   private fail(error: Error): void {
     this.setFailed();
-    this.after = [];
-    this.held = null;
+    this.deferredMessages = [];
+    this.heldWrite = null;
     this.handler.onLogFailure(error);
   }
 }

@@ -17,16 +17,16 @@ export interface LogHead {
  *   only that we hold it. In that case, the slot must be one that all of them hold.
  */
 export function logHeadOf(
-  log: { readonly cutThrough: Slot; readonly installedThrough: Slot },
+  log: { readonly truncatedThrough: Slot; readonly installedThrough: Slot },
   history: Pick<ConfigurationHistory, 'all' | 'alpha'>,
   heldThrough: Slot,
 ): LogHead | null {
-  const { cutThrough: slot, installedThrough } = log;
+  const { truncatedThrough: slot, installedThrough } = log;
   if (slot === 0 || (slot <= installedThrough && slot > heldThrough)) return null;
   const configurations = history.all.filter((entry) => entry.slot <= slot);
   const [first] = configurations;
   // The configuration that governs the next slot must be among them.
-  const isWhole =
+  const isComplete =
     first !== undefined && (first.slot <= slot + 1 - history.alpha || first.configuration.replaces === 0);
-  return isWhole ? { slot, configurations } : null;
+  return isComplete ? { slot, configurations } : null;
 }

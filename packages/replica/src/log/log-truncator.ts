@@ -6,12 +6,12 @@ import type { LogDriver } from './log-driver.js';
 import { LogWindow } from './log-window.js';
 
 /** The log is truncated in steps of at most this many slots, so that no write takes long. */
-const CUT_STEP_SLOTS = 256;
+const TRUNCATE_STEP_SLOTS = 256;
 /**
  * The log keeps at most this many bytes of applied batches, however few slots that is. With a quarter of this, a
  * replica that missed two seconds of large writes would need a snapshot.
  */
-const LOG_BYTES_KEPT = 256 * 1024 * 1024;
+const LOG_RETENTION_BYTES = 256 * 1024 * 1024;
 /**
  * While an archive reads the log, this many times as many slots are kept, within the same byte limit. The archive may
  * be offline for a few minutes.
@@ -20,16 +20,16 @@ const ARCHIVE_WINDOW_FACTOR = 10;
 
 export interface LogTruncatorHandler {
   /** The slot of the oldest snapshot that is being sent. Its receiver needs the log from there on. */
-  keepFrom(): Slot;
+  snapshotNeedsFrom(): Slot;
   /** The position up to which external readers have copied the log, or Infinity if there are none. */
-  readFrom(): Slot;
+  archiveNeedsFrom(): Slot;
   /** Every data voter holds everything durably through this slot. (W1) */
   heldThrough(): Slot;
 }
 
 export class LogTruncator {
   private readonly window: LogWindow;
-  private readonly readWindow: LogWindow;
+  private readonly archiveWindow: LogWindow;
   private requestedThrough: Slot = 0;
 
   constructor(
@@ -39,19 +39,19 @@ export class LogTruncator {
     private readonly driver: LogDriver,
     private readonly handler: LogTruncatorHandler,
   ) {
-    this.window = new LogWindow(snapshotSlots, LOG_BYTES_KEPT);
-    this.readWindow = new LogWindow(ARCHIVE_WINDOW_FACTOR * snapshotSlots, LOG_BYTES_KEPT);
+    this.window = new LogWindow(snapshotSlots, LOG_RETENTION_BYTES);
+    this.archiveWindow = new LogWindow(ARCHIVE_WINDOW_FACTOR * snapshotSlots, LOG_RETENTION_BYTES);
   }
 
   /** The log is truncated through this slot, at the latest when the current write completes. */
-  get cutThrough(): Slot {
-    return Math.max(this.requestedThrough, this.driver.cutThrough);
+  get truncatedThrough(): Slot {
+    return Math.max(this.requestedThrough, this.driver.truncatedThrough);
   }
 
   onApplied({ slot, value }: ChosenEntry): void {
     const bytes = value.type === 'batch' ? value.bytes.length : 0;
     this.window.onApplied(slot, bytes);
-    this.readWindow.onApplied(slot, bytes);
+    this.archiveWindow.onApplied(slot, bytes);
   }
 
   /**
@@ -61,18 +61,18 @@ export class LogTruncator {
    * Why safe: a replica that accepted a slot had everything alpha slots below it on disk (S11). So a majority has what
    *   is truncated here, and one of them can supply a newer state if ours is lost later.
    */
-  cut(): void {
+  truncate(): void {
     const { durableThrough } = this.state;
-    const { cutThrough } = this.driver;
+    const { truncatedThrough } = this.driver;
     const through = Math.min(
-      this.window.cuttableThrough(durableThrough),
+      this.window.truncatableThrough(durableThrough),
       durableThrough - this.node.history.alpha,
-      this.handler.keepFrom() - 1,
-      Math.max(this.handler.readFrom() - 1, this.readWindow.cuttableThrough(durableThrough)),
+      this.handler.snapshotNeedsFrom() - 1,
+      Math.max(this.handler.archiveNeedsFrom() - 1, this.archiveWindow.truncatableThrough(durableThrough)),
       this.witnessBound(),
     );
-    if (through - cutThrough < Math.min(CUT_STEP_SLOTS, this.snapshotSlots)) return;
-    this.requestedThrough = Math.min(through, cutThrough + CUT_STEP_SLOTS);
+    if (through - truncatedThrough < Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots)) return;
+    this.requestedThrough = Math.min(through, truncatedThrough + TRUNCATE_STEP_SLOTS);
     this.node.step({ type: 'cut', through: this.requestedThrough });
   }
 

@@ -9,12 +9,12 @@ import type { Slot } from '@kvd/paxos';
 const SHRINK_SLOTS = 256;
 
 export class LogWindow {
-  /** The sizes of the slots from `first` on, in bytes. */
+  /** The sizes of the slots from `firstSlot` on, in bytes. */
   private readonly sizes: number[] = [];
-  private first: Slot = 0;
+  private firstSlot: Slot = 0;
   private bytes = 0;
   /** Slots through this one are beyond the bounds. */
-  private dropped: Slot = 0;
+  private droppedThrough: Slot = 0;
 
   constructor(
     private readonly slotsMax: number,
@@ -23,10 +23,10 @@ export class LogWindow {
 
   /** Slots come in order. After a gap (a snapshot), counting starts again. */
   onApplied(slot: Slot, bytes: number): void {
-    if (slot !== this.first + this.sizes.length) {
+    if (slot !== this.firstSlot + this.sizes.length) {
       this.sizes.length = 0;
       this.bytes = 0;
-      this.first = slot;
+      this.firstSlot = slot;
     }
     this.sizes.push(bytes);
     this.bytes += bytes;
@@ -34,8 +34,8 @@ export class LogWindow {
   }
 
   /** The last slot that need not be kept for others, if the state on disk goes through `durableThrough`. */
-  cuttableThrough(durableThrough: Slot): Slot {
-    return Math.min(durableThrough, Math.max(durableThrough - this.slotsMax, this.dropped));
+  truncatableThrough(durableThrough: Slot): Slot {
+    return Math.min(durableThrough, Math.max(durableThrough - this.slotsMax, this.droppedThrough));
   }
 
   private shrink(): void {
@@ -48,7 +48,7 @@ export class LogWindow {
       count += 1;
     }
     this.sizes.splice(0, count);
-    this.first += count;
-    this.dropped = this.first - 1;
+    this.firstSlot += count;
+    this.droppedThrough = this.firstSlot - 1;
   }
 }

@@ -4,14 +4,14 @@
  */
 import {
   type Configuration,
-  following,
+  nextConfiguration,
   type Identity,
   type Member,
-  promoted,
+  withPromotion,
   type ReplicaId,
-  survives,
+  faultToleranceOf,
   votersOf,
-  whyImpossible,
+  whyInvalid,
   withMember,
   withoutRemovedMember,
 } from '@kvd/paxos';
@@ -22,7 +22,7 @@ export interface MembershipStep extends PlanStep {
   readonly configuration: Configuration;
 }
 
-export type Resolution =
+export type ChangePlan =
   /** There is nothing to change. */
   | { readonly type: 'nothing'; readonly message: string }
   | { readonly type: 'refused'; readonly message: string }
@@ -33,42 +33,45 @@ export type Resolution =
   /** A leadership transfer to `successor`. `to` is the requested target, or 0 to let the leader choose. */
   | { readonly type: 'hand-over'; readonly to: ReplicaId; readonly successor: ReplicaId };
 
-const nothing = (message: string): Resolution => ({ type: 'nothing', message });
-const refused = (message: string): Resolution => ({ type: 'refused', message });
+const noChange = (message: string): ChangePlan => ({ type: 'nothing', message });
+const refused = (message: string): ChangePlan => ({ type: 'refused', message });
 
 /** Plans a requested change, starting from the latest configuration. */
-export function resolve(change: MemberChange, standing: ProgressTracker): Resolution {
-  const { configuration } = standing.latest;
+export function planChange(change: MemberChange, progress: ProgressTracker): ChangePlan {
+  const { configuration } = progress.latest;
   const { members } = configuration;
-  if (change.type === 'accept-quorum') return changeQuorum(change.size, standing);
+  if (change.type === 'accept-quorum') return changeQuorum(change.size, progress);
   const member = members.find(({ replicaId }) => replicaId === change.replicaId);
-  if (change.type === 'add') return add(change, member, standing);
-  if (change.type === 'move-leader') return moveLeader(change.replicaId, member, standing);
+  if (change.type === 'add') return add(change, member, progress);
+  if (change.type === 'move-leader') return moveLeader(change.replicaId, member, progress);
   if (member === undefined) {
     const message = `replica ${change.replicaId} is no member`;
-    return change.type === 'remove' ? nothing(message) : refused(message);
+    return change.type === 'remove' ? noChange(message) : refused(message);
   }
   const name = `replica ${member.replicaId}`;
   switch (change.type) {
     case 'remove':
-      return steps(standing, [[`remove ${name}`, withoutRemovedMember(members, member.replicaId)]]);
+      return planSteps(progress, [[`remove ${name}`, withoutRemovedMember(members, member.replicaId)]]);
     case 'promote':
-      if (member.role !== 'learner') return nothing(`${name} is a ${member.role} already`);
-      return promote(member, members, standing);
+      if (member.role !== 'learner') return noChange(`${name} is a ${member.role} already`);
+      return promote(member, members, progress);
     case 'demote':
       if (member.role === 'witness' || member.promoteTo === 'witness')
         return refused(`${name} is a witness, which has no state to serve; it can only be removed`);
       if (member.role === 'learner' && member.promoteTo === undefined)
-        return nothing(`${name} is a learner already`);
-      return steps(standing, [[`make ${name} a learner`, withMember(members, asLearner(member))]]);
+        return noChange(`${name} is a learner already`);
+      return planSteps(progress, [[`make ${name} a learner`, withMember(members, asLearner(member))]]);
     case 'readmit':
-      return readmit(member, members, standing);
+      return readmit(member, members, progress);
   }
 }
 
-export function toleranceOf(configuration: Configuration, whyMute: ProgressTracker['whyMute']): Tolerance {
-  const base = survives(configuration);
-  const reachable = votersOf(configuration).filter((member) => whyMute(member) === '').length;
+export function toleranceOf(
+  configuration: Configuration,
+  whyCannotVote: ProgressTracker['whyCannotVote'],
+): Tolerance {
+  const base = faultToleranceOf(configuration);
+  const reachable = votersOf(configuration).filter((member) => whyCannotVote(member) === '').length;
   return { ...base, reachable, crashesNow: reachable - Math.max(base.acceptQuorum, base.prepareQuorum) };
 }
 
@@ -77,34 +80,36 @@ function asLearner({ replicaId, incarnation, address }: Member): Member {
 }
 
 function add(
-  { replicaId, promote: promotes, replaces }: Extract<MemberChange, { type: 'add' }>,
+  { replicaId, promote: shouldPromote, replaces }: Extract<MemberChange, { type: 'add' }>,
   member: Member | undefined,
-  standing: ProgressTracker,
-): Resolution {
-  const { members } = standing.latest.configuration;
+  progress: ProgressTracker,
+): ChangePlan {
+  const { members } = progress.latest.configuration;
   const name = `replica ${replicaId}`;
   if (replaces === replicaId) return refused(`${name} cannot replace itself; readmit does that`);
-  const leaving = members.some((other) => other.replicaId === replaces);
+  const replaced = members.some((other) => other.replicaId === replaces);
   if (member !== undefined) {
-    if (member.role === 'learner' && promotes) return promote(member, members, standing, replaces);
-    if (leaving)
-      return steps(standing, [[`remove replica ${replaces}`, withoutRemovedMember(members, replaces)]]);
-    return nothing(`${name} is a ${member.role} already`);
+    if (member.role === 'learner' && shouldPromote) return promote(member, members, progress, replaces);
+    if (replaced)
+      return planSteps(progress, [[`remove replica ${replaces}`, withoutRemovedMember(members, replaces)]]);
+    return noChange(`${name} is a ${member.role} already`);
   }
-  if (replaces > 0 && !leaving) return refused(`replica ${replaces}, which it is to replace, is no member`);
-  const [nonMember, another] = standing.strangersOf(replicaId);
+  if (replaces > 0 && !replaced) return refused(`replica ${replaces}, which it is to replace, is no member`);
+  const [nonMember, another] = progress.nonMembersWithId(replicaId);
   if (nonMember === undefined)
     return refused(`${name} is not connected: start it with kvd --id ${replicaId} --join, and ask again`);
   if (another !== undefined) return refused(`two processes claim to be ${name}; stop one of them`);
   const { identity, address, witness } = nonMember;
   if (witness === null) return { type: 'later', message: `${name} has not reported yet` };
-  if (witness && !promotes) return refused(`${name} was formatted as a witness, and cannot be a learner`);
+  if (witness && !shouldPromote)
+    return refused(`${name} was formatted as a witness, and cannot be a learner`);
   const learner: Member = { ...identity, address, role: 'learner' };
-  if (!promotes) return steps(standing, [[`add ${name} as a learner`, withMember(members, learner)]]);
+  if (!shouldPromote)
+    return planSteps(progress, [[`add ${name} as a learner`, withMember(members, learner)]]);
   const candidate = withPromotionTarget(learner, witness ? 'witness' : 'voter', replaces);
-  return steps(standing, [
+  return planSteps(progress, [
     [`add ${name} as a learner`, withMember(members, candidate)],
-    [promotionOf(candidate), promoted(members, candidate)],
+    [promotionOf(candidate), withPromotion(members, candidate)],
   ]);
 }
 
@@ -113,30 +118,30 @@ function withPromotionTarget(learner: Member, promoteTo: 'voter' | 'witness', re
 }
 
 function promotionOf({ replicaId, promoteTo, replaces }: Member): string {
-  const leaving = replaces === undefined ? '' : ` and remove replica ${replaces}`;
-  return `make replica ${replicaId} a ${promoteTo}${leaving}, once it has caught up`;
+  const replaced = replaces === undefined ? '' : ` and remove replica ${replaces}`;
+  return `make replica ${replicaId} a ${promoteTo}${replaced}, once it has caught up`;
 }
 
 /** The intended promotion is first recorded in the configuration, so that a later leader can also complete it. */
 function promote(
   member: Member,
   members: readonly Member[],
-  standing: ProgressTracker,
+  progress: ProgressTracker,
   replaces: ReplicaId = member.replaces ?? 0,
-): Resolution {
-  const isWitness = standing.isWitness(member);
+): ChangePlan {
+  const isWitness = progress.isWitness(member);
   if (isWitness === null)
     return { type: 'later', message: `replica ${member.replicaId} has not reported yet` };
   const candidate = withPromotionTarget(member, isWitness ? 'witness' : 'voter', replaces);
-  const promotion = [promotionOf(candidate), promoted(members, candidate)] as const;
+  const promotion = [promotionOf(candidate), withPromotion(members, candidate)] as const;
   const isPromotionRecorded = member.promoteTo !== undefined && (member.replaces ?? 0) === replaces;
-  if (isPromotionRecorded && standing.whyBehind(member) !== '') {
-    return nothing(
-      `replica ${member.replicaId} will be a ${member.promoteTo}: ${standing.whyBehind(member)}`,
+  if (isPromotionRecorded && progress.whyBehind(member) !== '') {
+    return noChange(
+      `replica ${member.replicaId} will be a ${member.promoteTo}: ${progress.whyBehind(member)}`,
     );
   }
-  if (isPromotionRecorded) return steps(standing, [promotion]);
-  return steps(standing, [
+  if (isPromotionRecorded) return planSteps(progress, [promotion]);
+  return planSteps(progress, [
     [
       `note that replica ${member.replicaId} is to become a ${candidate.promoteTo}`,
       withMember(members, candidate),
@@ -145,58 +150,58 @@ function promote(
   ]);
 }
 
-function readmit(member: Member, members: readonly Member[], standing: ProgressTracker): Resolution {
+function readmit(member: Member, members: readonly Member[], progress: ProgressTracker): ChangePlan {
   const name = `replica ${member.replicaId}`;
-  const [nonMember, another] = standing.strangersOf(member.replicaId);
+  const [nonMember, another] = progress.nonMembersWithId(member.replicaId);
   if (nonMember === undefined)
-    return standing.isReachable(member)
-      ? nothing(`${name} is connected, and has not lost its disk`)
+    return progress.isReachable(member)
+      ? noChange(`${name} is connected, and has not lost its disk`)
       : refused(`${name} is not connected`);
   if (another !== undefined) return refused(`two processes claim to be ${name}; stop one of them`);
-  const reason = standing.whyNotReadmitted(member, nonMember);
+  const reason = progress.whyNotReadmitted(member, nonMember);
   if (reason !== '') return refused(`${name} is not admitted again: ${reason}`);
-  const notYet = standing.whyNotYet(nonMember) || standing.whyBehind(nonMember.identity);
-  if (notYet !== '') return { type: 'later', message: `${name} is not admitted again: ${notYet}` };
-  return steps(standing, [[`admit ${name} again`, withMember(members, readmitted(member, nonMember))]]);
+  const waitReason = progress.whyReadmissionMustWait(nonMember) || progress.whyBehind(nonMember.identity);
+  if (waitReason !== '') return { type: 'later', message: `${name} is not admitted again: ${waitReason}` };
+  return planSteps(progress, [[`admit ${name} again`, withMember(members, readmitted(member, nonMember))]]);
 }
 
 export function readmitted(member: Member, { identity, address }: NonMember): Member {
   return { ...member, incarnation: identity.incarnation, address };
 }
 
-function changeQuorum(size: number, standing: ProgressTracker): Resolution {
-  const { configuration } = standing.latest;
+function changeQuorum(size: number, progress: ProgressTracker): ChangePlan {
+  const { configuration } = progress.latest;
   const what = size === 0 ? 'a majority' : `${size}`;
-  if (configuration.acceptQuorum === size) return nothing(`the accept quorum is ${what} already`);
-  return steps(standing, [[`make the accept quorum ${what}`, configuration.members, size]]);
+  if (configuration.acceptQuorum === size) return noChange(`the accept quorum is ${what} already`);
+  return planSteps(progress, [[`make the accept quorum ${what}`, configuration.members, size]]);
 }
 
-function moveLeader(to: ReplicaId, member: Member | undefined, standing: ProgressTracker): Resolution {
+function moveLeader(to: ReplicaId, member: Member | undefined, progress: ProgressTracker): ChangePlan {
   if (to === 0) {
-    const { successor } = standing;
+    const { successor } = progress;
     return successor === null
       ? refused('no other voter could lead now')
       : { type: 'hand-over', to, successor };
   }
   if (member === undefined) return refused(`replica ${to} is not a member`);
   if (member.role !== 'voter') return refused(`replica ${to} is a ${member.role}, and only a voter can lead`);
-  if (to === standing.self) return nothing(`replica ${to} leads already`);
-  const mute = standing.whyMute(member);
-  if (mute !== '') return refused(`replica ${to} ${mute}`);
-  const behind = standing.whyBehind(member);
-  if (behind !== '') return { type: 'later', message: `replica ${to} has not caught up: ${behind}` };
+  if (to === progress.selfId) return noChange(`replica ${to} leads already`);
+  const cannotVote = progress.whyCannotVote(member);
+  if (cannotVote !== '') return refused(`replica ${to} ${cannotVote}`);
+  const lagReason = progress.whyBehind(member);
+  if (lagReason !== '') return { type: 'later', message: `replica ${to} has not caught up: ${lagReason}` };
   return { type: 'hand-over', to, successor: to };
 }
 
 type StepDraft = readonly [what: string, members: readonly Member[], acceptQuorum?: number];
 
 /** Each step builds on the previous one. The slots for their `replaces` fields are not known yet. */
-function steps(standing: ProgressTracker, drafts: readonly StepDraft[]): Resolution {
+function planSteps(progress: ProgressTracker, drafts: readonly StepDraft[]): ChangePlan {
   const result: MembershipStep[] = [];
-  let before = standing.latest;
+  let before = progress.latest;
   for (const [what, members, acceptQuorum] of drafts) {
-    const configuration = following(before, members, acceptQuorum);
-    result.push(assessStep(what, before.configuration, configuration, standing));
+    const configuration = nextConfiguration(before, members, acceptQuorum);
+    result.push(assessStep(what, before.configuration, configuration, progress));
     before = { slot: before.slot, configuration };
   }
   return { type: 'steps', steps: result };
@@ -206,37 +211,37 @@ function assessStep(
   what: string,
   before: Configuration,
   after: Configuration,
-  standing: ProgressTracker,
+  progress: ProgressTracker,
 ): MembershipStep {
-  const whyMute = (identity: Identity): string => standing.whyMute(identity);
-  const now = toleranceOf(before, whyMute);
-  const then = toleranceOf(after, whyMute);
-  const impossible = whyImpossible(after);
-  const lost =
-    then.crashesNow < 0
-      ? `it would leave no quorum: ${then.reachable} of ${then.voters} voters can vote now, ${then.voters - then.crashes} are needed`
+  const whyCannotVote = (identity: Identity): string => progress.whyCannotVote(identity);
+  const toleranceBefore = toleranceOf(before, whyCannotVote);
+  const toleranceAfter = toleranceOf(after, whyCannotVote);
+  const impossible = whyInvalid(after);
+  const quorumLoss =
+    toleranceAfter.crashesNow < 0
+      ? `it would leave no quorum: ${toleranceAfter.reachable} of ${toleranceAfter.voters} voters can vote now, ${toleranceAfter.voters - toleranceAfter.crashes} are needed`
       : '';
   const during: Tolerance = {
-    ...now,
-    crashes: Math.min(now.crashes, then.crashes),
-    lostDisks: Math.min(now.lostDisks, then.lostDisks),
-    crashesNow: Math.min(now.crashesNow, then.crashesNow),
+    ...toleranceBefore,
+    crashes: Math.min(toleranceBefore.crashes, toleranceAfter.crashes),
+    lostDisks: Math.min(toleranceBefore.lostDisks, toleranceAfter.lostDisks),
+    crashesNow: Math.min(toleranceBefore.crashesNow, toleranceAfter.crashesNow),
   };
   const warnings = after.members
     .filter((member) => member.role !== 'learner')
     .flatMap((member) => {
-      const mute = standing.whyMute(member);
-      if (mute !== '') return [`replica ${member.replicaId} ${mute}`];
-      const behind = standing.whyBehind(member);
-      return behind === '' ? [] : [`replica ${member.replicaId} lags: ${behind}`];
+      const cannotVote = progress.whyCannotVote(member);
+      if (cannotVote !== '') return [`replica ${member.replicaId} ${cannotVote}`];
+      const lagReason = progress.whyBehind(member);
+      return lagReason === '' ? [] : [`replica ${member.replicaId} lags: ${lagReason}`];
     });
   return {
     what,
     configuration: after,
     during,
-    after: then,
-    refused: impossible || lost,
-    forceable: impossible === '' && lost !== '',
+    after: toleranceAfter,
+    refused: impossible || quorumLoss,
+    forceable: impossible === '' && quorumLoss !== '',
     warnings,
   };
 }

@@ -2,7 +2,7 @@
 import type { Slot } from '@kvd/paxos';
 import type { ReplicaContext } from '../replica-context.js';
 import type { ReplicaFailure } from '../api.js';
-import type { Pending } from '../requests/pending-request.js';
+import type { PendingRequest } from '../requests/pending-request.js';
 
 export interface MembershipDependencies
   extends Pick<
@@ -12,17 +12,17 @@ export interface MembershipDependencies
     | 'ports'
     | 'tracer'
     | 'node'
-    | 'driver'
-    | 'neighbours'
-    | 'levels'
+    | 'logDriver'
+    | 'neighbors'
+    | 'versions'
     | 'traffic'
     | 'slowMs'
     | 'isDiskFull'
-    | 'ticks'
+    | 'toTicks'
   > {
   /** The slot through which this replica has every chosen value on its disk. */
   readonly durableThrough: () => Slot;
   /** Retries a request, here or at the next leader. */
-  readonly retry: (pending: Pending, why: string) => void;
+  readonly retryRequest: (pending: PendingRequest, reason: string) => void;
   readonly onFailure: (failure: ReplicaFailure) => void;
 }

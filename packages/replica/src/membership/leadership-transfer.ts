@@ -9,7 +9,7 @@
  */
 import type { ReplicaId } from '@kvd/paxos';
 import type { MembersReport } from '@kvd/protocol';
-import type { Pending } from '../requests/pending-request.js';
+import type { PendingRequest } from '../requests/pending-request.js';
 import type { MembershipDependencies } from './dependencies.js';
 
 const FAILURES_MAX = 2;
@@ -17,12 +17,12 @@ const FAILURES_MAX = 2;
 const FORGET_AFTER_ELECTIONS = 25;
 
 export interface LeadershipTransferRequest {
-  readonly pending: Pending;
+  readonly pending: PendingRequest;
   readonly successor: ReplicaId;
   /** False if the request names no replica, so that any other leader satisfies it. */
-  readonly isNamed: boolean;
+  readonly hasExplicitTarget: boolean;
   /** The members as the leader knew them. Once it has stepped down, they no longer report to it. */
-  readonly report: MembersReport;
+  readonly sendReport: MembersReport;
 }
 
 interface Failures {
@@ -47,7 +47,7 @@ export class LeadershipTransfer {
   begin(request: LeadershipTransferRequest): void {
     this.inProgress = request;
     // The outcome is unknown until there is a next leader.
-    request.pending.entered = true;
+    request.pending.mayHaveEffect = true;
     this.deps.node.step({ type: 'transfer', to: request.successor });
   }
 
@@ -60,25 +60,25 @@ export class LeadershipTransfer {
     const isSelf = node.leader === identity.replicaId;
     if (request === null || node.leader === 0 || (isSelf && !node.isEstablished)) return;
     this.inProgress = null;
-    const isFulfilled = request.isNamed ? node.leader === request.successor : !isSelf;
+    const isFulfilled = request.hasExplicitTarget ? node.leader === request.successor : !isSelf;
     if (isFulfilled) this.succeed(request, node.leader);
     else this.retry(request, node.leader);
   }
 
-  private succeed({ pending, report }: LeadershipTransferRequest, leader: ReplicaId): void {
-    const members = report.members.map((member) => ({ ...member, leader: member.id === leader }));
+  private succeed({ pending, sendReport }: LeadershipTransferRequest, leader: ReplicaId): void {
+    const members = sendReport.members.map((member) => ({ ...member, leader: member.id === leader }));
     const message = `leadership is handed to replica ${leader}`;
-    pending.reply({ type: 'members', report: { ...report, leader, members, message } });
+    pending.reply({ type: 'members', report: { ...sendReport, leader, members, message } });
   }
 
   private retry({ pending, successor }: LeadershipTransferRequest, leader: ReplicaId): void {
     const { deps } = this;
     const count = (this.failures.get(successor)?.count ?? 0) + 1;
-    const forgetAtTick = this.ticks + FORGET_AFTER_ELECTIONS * deps.ticks(deps.options.electionTimeoutMs);
+    const forgetAtTick = this.ticks + FORGET_AFTER_ELECTIONS * deps.toTicks(deps.options.electionTimeoutMs);
     this.failures.set(successor, { count, forgetAtTick });
     deps.tracer.event('warn', 'leader-hand-over-failed', { to: successor, leader });
-    pending.entered = false;
-    pending.waitsFor = `replica ${successor} did not take over leadership`;
-    deps.retry(pending, pending.waitsFor);
+    pending.mayHaveEffect = false;
+    pending.waitReason = `replica ${successor} did not take over leadership`;
+    deps.retryRequest(pending, pending.waitReason);
   }
 }

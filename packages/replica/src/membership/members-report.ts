@@ -9,7 +9,7 @@ import type { MembershipDependencies } from './dependencies.js';
 export interface MembershipView {
   readonly isInForce: boolean;
   readonly isDone: boolean;
-  readonly standing: ProgressTracker;
+  readonly progress: ProgressTracker;
   noteOn(id: ReplicaId): string;
   isLeaving(incarnation: string): boolean;
 }
@@ -20,7 +20,7 @@ export function buildMembersReport(
   steps: readonly MembershipStep[],
   message: string,
 ): MembersReport {
-  const { slot, configuration } = membership.standing.latest;
+  const { slot, configuration } = membership.progress.latest;
   const { leader, chosenThrough } = deps.node;
   return {
     slot,
@@ -30,17 +30,17 @@ export function buildMembersReport(
     chosenThrough,
     acceptQuorum: configuration.acceptQuorum,
     readmit: deps.options.readmit ?? 'auto',
-    tolerance: toleranceOf(configuration, (identity) => membership.standing.whyMute(identity)),
+    tolerance: toleranceOf(configuration, (identity) => membership.progress.whyCannotVote(identity)),
     members: configuration.members.map((member) => memberReport(member, membership, deps)),
-    waiting: waitingOf(membership.standing, deps).filter(
+    waiting: waitingReplicas(membership.progress, deps).filter(
       ({ incarnation }) => !membership.isLeaving(incarnation),
     ),
-    steps: steps.map(planned),
+    steps: steps.map(toPlanStep),
     message,
   };
 }
 
-function planned({ what, during, after, refused, forceable, warnings }: MembershipStep): PlanStep {
+function toPlanStep({ what, during, after, refused, forceable, warnings }: MembershipStep): PlanStep {
   return { what, during, after, refused, forceable, warnings };
 }
 
@@ -51,8 +51,8 @@ function memberReport(
 ): MemberReport {
   const { replicaId: id, address, role, incarnation, promoteTo = null, replaces = 0 } = member;
   const isSelf = incarnation === deps.identity.incarnation;
-  const reachable = membership.standing.isReachable(member);
-  const durableThrough = membership.standing.durableThrough(member);
+  const reachable = membership.progress.isReachable(member);
+  const durableThrough = membership.progress.durableThrough(member);
   return {
     id,
     address,
@@ -64,23 +64,25 @@ function memberReport(
     reachable,
     durableThrough,
     lag: durableThrough === null ? null : Math.max(0, deps.node.chosenThrough - durableThrough),
-    slowMs: isSelf ? Math.round(deps.slowMs()) : (membership.standing.reports.of(member)?.slowMs ?? null),
-    stranger: membership.standing.strangersOf(id)[0]?.identity.incarnation ?? '',
-    note: membership.noteOn(id) || membership.standing.whyMute(member),
+    slowMs: isSelf
+      ? Math.round(deps.slowMs())
+      : (membership.progress.reports.freshReportOf(member)?.slowMs ?? null),
+    stranger: membership.progress.nonMembersWithId(id)[0]?.identity.incarnation ?? '',
+    note: membership.noteOn(id) || membership.progress.whyCannotVote(member),
   };
 }
 
-function waitingOf(
-  standing: ProgressTracker,
-  { node, neighbours }: MembershipDependencies,
+function waitingReplicas(
+  progress: ProgressTracker,
+  { node, neighbors }: MembershipDependencies,
 ): WaitingReplica[] {
-  const { configuration } = standing.latest;
+  const { configuration } = progress.latest;
   const { members } = configuration;
-  return neighbours
-    .strangers(configuration)
+  return neighbors
+    .nonMembers(configuration)
     .filter(({ identity }) => !members.some(({ replicaId }) => replicaId === identity.replicaId))
     .map(({ identity, address }) => {
-      const report = standing.reports.of(identity);
+      const report = progress.reports.freshReportOf(identity);
       return {
         id: identity.replicaId,
         incarnation: identity.incarnation,

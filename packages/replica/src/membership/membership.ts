@@ -10,27 +10,27 @@ import {
   compareBallots,
   type Configuration,
   type ConfigurationAt,
-  following,
+  nextConfiguration,
   type Identity,
   type Incarnation,
   isPhase1Quorum,
-  levelOf,
+  clusterVersionOf,
   type Member,
   memberOf,
   type PaxosNode,
-  promoted,
+  withPromotion,
   type ReplicaId,
   sameConfiguration,
   type Slot,
   votersOf,
-  whyImpossible,
+  whyInvalid,
   withMember,
   ZERO_BALLOT,
 } from '@kvd/paxos';
 import type { MembersQuery } from '@kvd/protocol';
-import type { MessageOf, Report } from '../wire/peer-codec.js';
-import type { Pending } from '../requests/pending-request.js';
-import { readmitted, type Resolution, resolve } from './change-planner.js';
+import type { MessageOf, ProgressReport } from '../wire/peer-codec.js';
+import type { PendingRequest } from '../requests/pending-request.js';
+import { readmitted, type ChangePlan, planChange } from './change-planner.js';
 import { LeadershipTransfer } from './leadership-transfer.js';
 import { WitnessGuard } from './witness-guard.js';
 import { referralFor, referralIn } from './referrals.js';
@@ -40,39 +40,43 @@ import type { Tracer } from '../tracer.js';
 import type { MembershipDependencies } from './dependencies.js';
 
 /** The target of a leadership transfer may take this fraction of the request's timeout to catch up. */
-const CATCH_UP_SHARE = 0.6;
+const CATCH_UP_FRACTION = 0.6;
 /** A removed replica stops within this many reports. */
 const LEAVING_REPORTS = 20;
 /** A step that has to wait is traced once per this many reports. */
 const TRACE_EVERY = 50;
 /** One report in this many is broadcast to all replicas, if anything was written since the last broadcast. */
-const TO_ALL_EVERY = 10;
+const BROADCAST_EVERY = 10;
 
-export class Membership {
-  readonly standing: ProgressTracker;
-  private readonly guard: WitnessGuard;
+export class MembershipManager {
+  readonly progress: ProgressTracker;
+  private readonly witnessGuard: WitnessGuard;
   private readonly transfer: LeadershipTransfer;
   private ticks = 0;
   /** The configuration that this leader has proposed, until its slot is applied. */
   private proposed: {
     readonly slot: Slot;
     readonly configuration: Configuration;
-    readonly asked: Pending | null;
+    readonly requestedChanges: PendingRequest | null;
   } | null = null;
   /** The slot of the latest configuration whose change is known to be complete. */
   private doneSlot: Slot = 0;
   /** The incarnations that any configuration has listed since this process started. */
   private readonly everListed = new Set<string>();
   /** The last tick at which a change was still in progress. */
-  private changingAt = 0;
+  private lastChangingTick = 0;
   /** The requested changes that wait to be executed, oldest first. */
-  private asked: { readonly pending: Pending; readonly query: MembersQuery; readonly atTick: number }[] = [];
+  private requestedChanges: {
+    readonly pending: PendingRequest;
+    readonly query: MembersQuery;
+    readonly atTick: number;
+  }[] = [];
   /** The confirmed round as of the last check. A leader dismisses replicas only after a newer round is confirmed. */
   private dismissalRound = 0;
   private notes = new Map<ReplicaId, string>();
   private ticksSinceReport = 0;
   /** Until this tick, reports are broadcast instead of going only to the leader. */
-  private introducedTick = 0;
+  private broadcastUntilTick = 0;
   private reportsToLeader = 0;
   /** The marker of the last report that was broadcast. */
   private lastBroadcastMarker = 0;
@@ -85,37 +89,37 @@ export class Membership {
   constructor(private readonly deps: MembershipDependencies) {
     this.node = deps.node;
     this.tracer = deps.tracer;
-    this.standing = new ProgressTracker(deps);
-    this.guard = new WitnessGuard(this.node, this.standing);
+    this.progress = new ProgressTracker(deps);
+    this.witnessGuard = new WitnessGuard(this.node, this.progress);
     this.transfer = new LeadershipTransfer(deps);
     // A replica that was never listed was never asked for a promise.
     const { promised } = deps.ports.log.recovered;
-    this.wasListed = this.node.history.names(deps.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
+    this.wasListed = this.node.history.lists(deps.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
   }
 
   /** With a witness, no log is truncated above this slot. (W1) */
   get heldThrough(): Slot {
-    return this.guard.heldThrough;
+    return this.witnessGuard.heldThrough;
   }
 
   /** True if other proposals should pause briefly. (W3) */
-  get wantsQuiet(): boolean {
-    return this.guard.wantsQuiet;
+  get wantsProposalPause(): boolean {
+    return this.witnessGuard.wantsProposalPause;
   }
 
   tick(): void {
     const { node, identity } = this.deps;
     this.ticks += 1;
-    this.guard.tick();
+    this.witnessGuard.tick();
     this.wasListed ||= node.history.all.some(({ configuration }) => memberOf(configuration, identity));
-    this.standing.tick();
+    this.progress.tick();
     for (const { incarnation } of node.history.latest?.configuration.members ?? [])
       this.everListed.add(incarnation);
-    if (!this.isDone) this.changingAt = this.ticks;
+    if (!this.isDone) this.lastChangingTick = this.ticks;
     this.transfer.tick();
-    this.lead();
+    this.tickAsLeader();
     this.ticksSinceReport += 1;
-    if (this.ticksSinceReport > this.standing.reportTicks) this.report();
+    if (this.ticksSinceReport > this.progress.reportTicks) this.sendReport();
   }
 
   /**
@@ -123,14 +127,14 @@ export class Membership {
    * cause a separate process wakeup.
    */
   onHeartbeat(): void {
-    if (this.ticksSinceReport >= this.standing.reportTicks - 1) this.report();
+    if (this.ticksSinceReport >= this.progress.reportTicks - 1) this.sendReport();
   }
 
-  onReport(from: Identity, report: Report): void {
-    const { reports } = this.standing;
-    reports.on(from, report);
+  onReport(from: Identity, report: ProgressReport): void {
+    const { reports } = this.progress;
+    reports.record(from, report);
     // The sender was an established leader. What it saw on all disks is still there, whichever replica leads now.
-    this.guard.hear({ through: report.heldThrough, slot: report.heldSlot });
+    this.witnessGuard.mergeBound({ through: report.heldThrough, slot: report.heldSlot });
     if (this.node.isEstablished) reports.setTargets(this.node.chosenThrough);
     const referral = this.deps.options.witness ? referralFor(report, this.deps) : null;
     if (referral !== null) this.deps.traffic.send(from.replicaId, referral);
@@ -142,7 +146,7 @@ export class Membership {
    */
   onChosen(entries: readonly ChosenEntry[]): boolean {
     const referral = referralIn(entries, this.node.chosenThrough);
-    return referral !== null && this.deps.neighbours.onReferral(referral);
+    return referral !== null && this.deps.neighbors.onReferral(referral);
   }
 
   /**
@@ -151,32 +155,32 @@ export class Membership {
    * longer be detected. (S5)
    */
   onConnected(from: Identity): void {
-    this.standing.reports.onConnected(from);
-    this.introducedTick = this.ticks + this.standing.electionTicks;
-    this.ticksSinceReport = this.standing.reportTicks;
+    this.progress.reports.onConnected(from);
+    this.broadcastUntilTick = this.ticks + this.progress.electionTicks;
+    this.ticksSinceReport = this.progress.reportTicks;
   }
 
   /** Called when the state or the log was lost or restored. The leader must not rely on our last report. */
   onStateChanged(): void {
-    this.report();
+    this.sendReport();
   }
 
   onDismissed({ slot, incarnation }: MessageOf<'dismissed'>): void {
     const { identity } = this.deps;
     const { chosenThrough, history } = this.node;
     const { latest } = history;
-    const isNamed = latest !== undefined && memberOf(latest.configuration, identity) !== undefined;
+    const isListed = latest !== undefined && memberOf(latest.configuration, identity) !== undefined;
     // We may still have to learn something that the sender does not know: that the configuration lists us again.
-    const knowsAll = latest !== undefined && chosenThrough >= slot + latest.configuration.alpha - 1;
-    if (incarnation !== identity.incarnation || !this.wasListed || isNamed || !knowsAll) return;
+    const isUpToDate = latest !== undefined && chosenThrough >= slot + latest.configuration.alpha - 1;
+    if (incarnation !== identity.incarnation || !this.wasListed || isListed || !isUpToDate) return;
     this.tracer.event('warn', 'removed', { slot });
     this.deps.onFailure({ kind: 'removed', slot });
   }
 
   /** Handles a membership request on the leader. */
-  ask(pending: Pending, query: MembersQuery): void {
-    if (query.change === null || query.plan) this.answer(pending, query);
-    else this.asked.push({ pending, query, atTick: this.ticks });
+  handleRequest(pending: PendingRequest, query: MembersQuery): void {
+    if (query.change === null || query.plan) this.handleQuery(pending, query);
+    else this.requestedChanges.push({ pending, query, atTick: this.ticks });
   }
 
   /**
@@ -188,14 +192,14 @@ export class Membership {
     if (proposed === null || slot < proposed.slot) return;
     this.proposed = null;
     const { latest } = this.node.history;
-    const taken =
+    const wasChosen =
       latest?.slot === proposed.slot && sameConfiguration(latest.configuration, proposed.configuration);
-    this.tracer.event('info', taken ? 'members-changed' : 'members-change-overtaken', {
+    this.tracer.event('info', wasChosen ? 'members-changed' : 'members-change-overtaken', {
       slot: proposed.slot,
     });
-    if (proposed.asked === null) return;
-    if (taken) this.reply(proposed.asked, null, 'chosen');
-    else this.deps.retry(proposed.asked, 'another configuration was chosen first');
+    if (proposed.requestedChanges === null) return;
+    if (wasChosen) this.reply(proposed.requestedChanges, null, 'chosen');
+    else this.deps.retryRequest(proposed.requestedChanges, 'another configuration was chosen first');
   }
 
   /** The note that `kvctl member list` shows for a member that has a problem. */
@@ -218,18 +222,18 @@ export class Membership {
 
   // The leader
 
-  private lead(): void {
+  private tickAsLeader(): void {
     const { node } = this;
     if (!node.isEstablished) {
-      if (this.standing.ledTicks > 0) this.retire();
+      if (this.progress.leadingTicks > 0) this.onLeadershipEnded();
       return;
     }
-    const isDue = this.ticks % this.standing.reportTicks === 0;
-    this.standing.lead(isDue);
-    this.guard.update(this.proposed?.configuration ?? null);
+    const isDue = this.ticks % this.progress.reportTicks === 0;
+    this.progress.tickAsLeader(isDue);
+    this.witnessGuard.update(this.proposed?.configuration ?? null);
     this.updateDone();
     if (!isDue) return;
-    if (node.confirmedRound > this.dismissalRound) this.dismiss();
+    if (node.confirmedRound > this.dismissalRound) this.dismissNonMembers();
     this.dismissalRound = node.confirmedRound;
     if (this.proposed !== null || !this.isDone || !node.canPropose) return;
     // Leadership may have been transferred.
@@ -237,17 +241,17 @@ export class Membership {
   }
 
   /** Called when the leadership ends. */
-  retire(): void {
-    this.standing.retire();
-    this.guard.endQuiet();
+  onLeadershipEnded(): void {
+    this.progress.onLeadershipEnded();
+    this.witnessGuard.endPause();
     this.notes.clear();
-    const asked = [
-      ...(this.proposed?.asked ? [this.proposed.asked] : []),
-      ...this.asked.map(({ pending }) => pending),
+    const request = [
+      ...(this.proposed?.requestedChanges ? [this.proposed.requestedChanges] : []),
+      ...this.requestedChanges.map(({ pending }) => pending),
     ];
     this.proposed = null;
-    this.asked = [];
-    for (const pending of asked) this.deps.retry(pending, 'no longer the leader');
+    this.requestedChanges = [];
+    for (const pending of request) this.deps.retryRequest(pending, 'no longer the leader');
   }
 
   private updateDone(): void {
@@ -256,7 +260,7 @@ export class Membership {
     const through = latest.slot + latest.configuration.alpha - 1;
     const votes = new Map<ReplicaId, Incarnation>();
     for (const member of votersOf(latest.configuration)) {
-      if ((this.standing.durableThrough(member) ?? 0) >= through)
+      if ((this.progress.durableThrough(member) ?? 0) >= through)
         votes.set(member.replicaId, member.incarnation);
     }
     if (!isPhase1Quorum(latest.configuration, votes)) return;
@@ -271,21 +275,21 @@ export class Membership {
   isLeaving(incarnation: string): boolean {
     return (
       this.everListed.has(incarnation) &&
-      this.ticks - this.changingAt < LEAVING_REPORTS * this.standing.reportTicks
+      this.ticks - this.lastChangingTick < LEAVING_REPORTS * this.progress.reportTicks
     );
   }
 
   /** Tells connected replicas that are no longer members to stop. */
-  private dismiss(): void {
+  private dismissNonMembers(): void {
     const { latest } = this.node.history;
     if (!latest || !this.isDone) return;
-    for (const { identity } of this.deps.neighbours.strangers(latest.configuration)) {
+    for (const { identity } of this.deps.neighbors.nonMembers(latest.configuration)) {
       const successor = latest.configuration.members.find(
         ({ replicaId }) => replicaId === identity.replicaId,
       );
       // This may be the member itself, after losing its disk. While the incarnation that the configuration lists is
       // unreachable, this one may be readmitted, so it is not dismissed.
-      if (successor && !this.standing.isReachable(successor)) continue;
+      if (successor && !this.progress.isReachable(successor)) continue;
       this.deps.traffic.send(identity.replicaId, {
         type: 'dismissed',
         slot: latest.slot,
@@ -296,39 +300,42 @@ export class Membership {
 
   /** Returns true if a change was proposed. */
   private serveRequestedChange(): boolean {
-    this.asked = this.asked.filter(({ pending }) => !pending.answered);
-    const first = this.asked.shift();
+    this.requestedChanges = this.requestedChanges.filter(({ pending }) => !pending.answered);
+    const first = this.requestedChanges.shift();
     if (!first || first.query.change === null) return false;
     const { pending, query } = first;
-    const resolution = resolve(first.query.change, this.standing);
-    const refusal = refusalOf(resolution, query.force);
+    const plan = planChange(first.query.change, this.progress);
+    const refusal = refusalOf(plan, query.force);
     // A newly elected leader may not have heard from all replicas yet.
-    const isLater = resolution.type === 'later' || (refusal !== '' && this.standing.hasJustBegun);
-    if (isLater) {
-      pending.waitsFor = resolution.type === 'later' ? resolution.message : refusal;
+    const mustWait = plan.type === 'later' || (refusal !== '' && this.progress.isNewLeader);
+    if (mustWait) {
+      pending.waitReason = plan.type === 'later' ? plan.message : refusal;
       // Reject before the timeout: a follower that forwarded the request could only report an unknown outcome.
-      const isOver =
+      const isTimedOut =
         query.change?.type === 'move-leader' &&
-        this.ticks - first.atTick > this.deps.ticks(pending.request.timeoutMs * CATCH_UP_SHARE);
-      if (isOver) pending.fail('KVD_MEMBERS_REFUSED', pending.waitsFor);
-      else this.asked.unshift(first);
+        this.ticks - first.atTick > this.deps.toTicks(pending.request.timeoutMs * CATCH_UP_FRACTION);
+      if (isTimedOut) pending.fail('KVD_MEMBERS_REFUSED', pending.waitReason);
+      else this.requestedChanges.unshift(first);
     } else if (refusal !== '') pending.fail('KVD_MEMBERS_REFUSED', refusal);
-    else if (resolution.type === 'nothing') this.reply(pending, resolution, resolution.message);
-    else if (resolution.type === 'hand-over') this.handOver(pending, resolution);
-    else if (resolution.type === 'steps') {
-      const [step] = resolution.steps;
+    else if (plan.type === 'nothing') this.reply(pending, plan, plan.message);
+    else if (plan.type === 'hand-over') this.transferLeadership(pending, plan);
+    else if (plan.type === 'steps') {
+      const [step] = plan.steps;
       if (step && this.propose(step.configuration, step.what, pending)) return true;
-      if (!pending.answered) this.asked.unshift(first);
+      if (!pending.answered) this.requestedChanges.unshift(first);
     }
     return false;
   }
 
-  private handOver(pending: Pending, { to, successor }: Extract<Resolution, { type: 'hand-over' }>): void {
+  private transferLeadership(
+    pending: PendingRequest,
+    { to, successor }: Extract<ChangePlan, { type: 'hand-over' }>,
+  ): void {
     const refusal = this.transfer.whyRefused(successor);
     if (refusal !== '') return pending.fail('KVD_MEMBERS_REFUSED', refusal);
     this.tracer.event('info', 'leader-hand-over', { to, ...this.requestedBy(pending) });
-    const report = buildMembersReport(this, this.deps, [], '');
-    this.transfer.begin({ pending, successor, isNamed: to !== 0, report });
+    const sendReport = buildMembersReport(this, this.deps, [], '');
+    this.transfer.begin({ pending, successor, hasExplicitTarget: to !== 0, sendReport });
   }
 
   /** Makes at most one change that needs no request. */
@@ -338,10 +345,14 @@ export class Membership {
     const { members } = latest.configuration;
     this.notes.clear();
     for (const member of members) {
-      if (this.readmit(member, members) || this.promote(member, members) || this.move(member, members))
+      if (
+        this.readmit(member, members) ||
+        this.promote(member, members) ||
+        this.updateAddress(member, members)
+      )
         return;
     }
-    this.raiseLevel(latest);
+    this.raiseClusterVersion(latest);
   }
 
   /**
@@ -353,31 +364,35 @@ export class Membership {
    *   it. Commands that need the version are proposed only where the configuration is in force, which is after it.
    *   (PROTOCOL, "Levels")
    */
-  private raiseLevel(latest: ConfigurationAt): void {
+  private raiseClusterVersion(latest: ConfigurationAt): void {
     const { members } = latest.configuration;
-    const levels = members.map((member) => this.deps.levels.ofMember(member));
-    const present = levelOf(latest.configuration);
+    const versions = members.map((member) => this.deps.versions.ofMember(member));
+    const current = clusterVersionOf(latest.configuration);
     for (const [i, { replicaId }] of members.entries())
-      if ((levels[i] ?? this.deps.levels.own) < this.deps.levels.own)
-        this.refuse(replicaId, `runs an older version: the cluster stays at level ${present}`);
-    const level = Math.min(...levels.map((each) => each ?? 0));
-    if (level <= present) return;
-    this.propose(following(latest, members, undefined, level), `raise the level to ${level}`, null);
+      if ((versions[i] ?? this.deps.versions.supported) < this.deps.versions.supported)
+        this.postpone(replicaId, `runs an older version: the cluster stays at level ${current}`);
+    const clusterVersion = Math.min(...versions.map((each) => each ?? 0));
+    if (clusterVersion <= current) return;
+    this.propose(
+      nextConfiguration(latest, members, undefined, clusterVersion),
+      `raise the level to ${clusterVersion}`,
+      null,
+    );
   }
 
   private readmit(member: Member, members: readonly Member[]): boolean {
-    const strangers = this.standing.strangersOf(member.replicaId);
-    const [nonMember] = strangers;
+    const nonMembers = this.progress.nonMembersWithId(member.replicaId);
+    const [nonMember] = nonMembers;
     if (nonMember === undefined || member.replicaId === this.deps.identity.replicaId) return false;
     const reason =
-      (strangers.length > 1 ? 'two processes claim to be this member' : '') ||
-      this.standing.whyNotReadmitted(member, nonMember) ||
-      this.standing.whyNotYet(nonMember) ||
-      this.standing.whyBehind(nonMember.identity) ||
+      (nonMembers.length > 1 ? 'two processes claim to be this member' : '') ||
+      this.progress.whyNotReadmitted(member, nonMember) ||
+      this.progress.whyReadmissionMustWait(nonMember) ||
+      this.progress.whyBehind(nonMember.identity) ||
       (this.deps.options.readmit === 'manual' ? 'it waits for kvctl member readmit' : '');
     if (reason !== '')
-      return this.refuse(member.replicaId, `lost its disk and is not admitted again yet: ${reason}`);
-    return this.proposeAlone(
+      return this.postpone(member.replicaId, `lost its disk and is not admitted again yet: ${reason}`);
+    return this.proposeAutomatic(
       withMember(members, readmitted(member, nonMember)),
       `admit replica ${member.replicaId} again`,
     );
@@ -385,58 +400,58 @@ export class Membership {
 
   private promote(member: Member, members: readonly Member[]): boolean {
     if (member.promoteTo === undefined) return false;
-    const { standing } = this;
-    const isWitness = standing.isWitness(member);
-    const mute = standing.whyMute(member);
+    const { progress } = this;
+    const isWitness = progress.isWitness(member);
+    const cannotVote = progress.whyCannotVote(member);
     const reason =
-      (mute === '' ? standing.whyBehind(member) : `it ${mute}`) ||
+      (cannotVote === '' ? progress.whyBehind(member) : `it ${cannotVote}`) ||
       (isWitness === (member.promoteTo === 'witness') ? '' : 'its directory was formatted for another role');
-    if (reason !== '') return this.refuse(member.replicaId, `will be a ${member.promoteTo}: ${reason}`);
-    const next = promoted(members, member);
-    return this.proposeAlone(next, `make replica ${member.replicaId} a ${member.promoteTo}`);
+    if (reason !== '') return this.postpone(member.replicaId, `will be a ${member.promoteTo}: ${reason}`);
+    const next = withPromotion(members, member);
+    return this.proposeAutomatic(next, `make replica ${member.replicaId} a ${member.promoteTo}`);
   }
 
   /** Records a member's new address. The member may be the leader itself. */
-  private move(member: Member, members: readonly Member[]): boolean {
-    const { neighbours } = this.deps;
+  private updateAddress(member: Member, members: readonly Member[]): boolean {
+    const { neighbors } = this.deps;
     const isSelf = member.incarnation === this.deps.identity.incarnation;
-    const address = isSelf ? neighbours.addressOf(member) : neighbours.with(member)?.address;
-    if (address === undefined || address === member.address || this.standing.hasJustBegun) return false;
+    const address = isSelf ? neighbors.addressOf(member) : neighbors.find(member)?.address;
+    if (address === undefined || address === member.address || this.progress.isNewLeader) return false;
     const moved = withMember(members, { ...member, address });
-    return this.proposeAlone(moved, `note that replica ${member.replicaId} is at ${address}`);
+    return this.proposeAutomatic(moved, `note that replica ${member.replicaId} is at ${address}`);
   }
 
-  private proposeAlone(members: readonly Member[], what: string): boolean {
+  private proposeAutomatic(members: readonly Member[], what: string): boolean {
     const { latest } = this.node.history;
     if (!latest) return false;
-    const next = following(latest, members);
-    const reason = whyImpossible(next);
-    if (reason !== '') return this.refuse(0, `${what}: ${reason}`);
+    const next = nextConfiguration(latest, members);
+    const reason = whyInvalid(next);
+    if (reason !== '') return this.postpone(0, `${what}: ${reason}`);
     return this.propose(next, what, null);
   }
 
   /** Records why an automatic change for this member has to wait, and logs it occasionally. */
-  private refuse(id: ReplicaId, reason: string): false {
+  private postpone(id: ReplicaId, reason: string): false {
     this.notes.set(id, reason);
-    if ((this.ticks / this.standing.reportTicks) % TRACE_EVERY === 0)
+    if ((this.ticks / this.progress.reportTicks) % TRACE_EVERY === 0)
       this.tracer.event('warn', 'member-waits', { member: id, reason });
     return false;
   }
 
   /** Returns false if this is not possible now. */
-  private propose(configuration: Configuration, what: string, asked: Pending | null): boolean {
-    const blocker = this.guard.hindranceOf(configuration);
+  private propose(configuration: Configuration, what: string, request: PendingRequest | null): boolean {
+    const blocker = this.witnessGuard.blockerOf(configuration);
     if (blocker !== null) {
       this.tracer.event('debug', 'members-change-waits', { what, ...blocker });
-      if (!blocker.passes) asked?.fail('KVD_MEMBERS_REFUSED', `${what}: ${blocker.reason}`);
+      if (!blocker.passes) request?.fail('KVD_MEMBERS_REFUSED', `${what}: ${blocker.reason}`);
       return false;
     }
-    this.guard.endQuiet();
+    this.witnessGuard.endPause();
     const slot = this.node.propose({ type: 'configuration', configuration });
-    this.proposed = { slot, configuration, asked };
-    if (asked) asked.entered = true;
+    this.proposed = { slot, configuration, requestedChanges: request };
+    if (request) request.mayHaveEffect = true;
     const { members } = configuration;
-    this.tracer.event('info', 'members-change', { slot, what, ...this.requestedBy(asked), members });
+    this.tracer.event('info', 'members-change', { slot, what, ...this.requestedBy(request), members });
     return true;
   }
 
@@ -444,8 +459,8 @@ export class Membership {
    * The name of the token that requested a change, for logging. Empty if the change was automatic or no token was
    * presented.
    */
-  private requestedBy(asked: Pending | null): { readonly by?: string } {
-    const by = asked === null ? '' : this.deps.ports.state.rights.nameOf(asked.token);
+  private requestedBy(request: PendingRequest | null): { readonly by?: string } {
+    const by = request === null ? '' : this.deps.ports.state.authState.nameOf(request.token);
     return by === '' ? {} : { by };
   }
 
@@ -457,45 +472,44 @@ export class Membership {
    * Rule: every replica learns how much the others have written, soon after they did.
    * Why it matters: when the leader is gone, only they can detect that a directory was rolled back. (S5)
    */
-  private report(): void {
+  private sendReport(): void {
     const { deps, node } = this;
-    const { driver, neighbours, options } = deps;
+    const { logDriver, neighbors, options } = deps;
     this.ticksSinceReport = 0;
-    if (!driver.takesWrites) node.step({ type: 'try-log' });
+    if (!logDriver.isWritable) node.step({ type: 'try-log' });
     else if (deps.durableThrough() < node.chosenThrough) node.step({ type: 'persist-chosen-through' });
-    const leads = node.leader === deps.identity.replicaId;
-    const report: Report = {
+    const isLeader = node.leader === deps.identity.replicaId;
+    const report: ProgressReport = {
       type: 'report',
       durableThrough: deps.durableThrough(),
       heldThrough: node.isEstablished ? this.heldThrough : 0,
       heldSlot: node.history.latest?.slot ?? 0,
-      slowMs: driver.takesWrites && !deps.isDiskFull() ? Math.round(deps.slowMs()) : null,
+      slowMs: logDriver.isWritable && !deps.isDiskFull() ? Math.round(deps.slowMs()) : null,
       witness: options.witness ?? false,
-      hears: neighbours.all.map(({ identity }) => identity),
+      hears: neighbors.all.map(({ identity }) => identity),
     };
     this.reportsToLeader += 1;
-    const isDue = this.reportsToLeader >= TO_ALL_EVERY && driver.marker !== this.lastBroadcastMarker;
-    const toAll = leads || node.leader === 0 || this.ticks <= this.introducedTick || isDue;
-    for (const id of toAll ? neighbours.ids : [node.leader]) deps.traffic.send(id, report);
-    if (!toAll) return;
+    const isDue = this.reportsToLeader >= BROADCAST_EVERY && logDriver.marker !== this.lastBroadcastMarker;
+    const isBroadcast = isLeader || node.leader === 0 || this.ticks <= this.broadcastUntilTick || isDue;
+    for (const id of isBroadcast ? neighbors.ids : [node.leader]) deps.traffic.send(id, report);
+    if (!isBroadcast) return;
     this.reportsToLeader = 0;
-    this.lastBroadcastMarker = driver.marker;
+    this.lastBroadcastMarker = logDriver.marker;
   }
 
-  private answer(pending: Pending, query: MembersQuery): void {
+  private handleQuery(pending: PendingRequest, query: MembersQuery): void {
     if (!this.node.history.latest || !this.node.isEstablished) {
       pending.fail('KVD_UNAVAILABLE', 'the leader was only just elected; try again');
       return;
     }
     if (query.change === null) return this.reply(pending, null, '');
-    const resolution = resolve(query.change, this.standing);
-    if (resolution.type === 'refused' || resolution.type === 'later')
-      pending.fail('KVD_MEMBERS_REFUSED', resolution.message);
-    else this.reply(pending, resolution, resolution.type === 'nothing' ? resolution.message : '');
+    const plan = planChange(query.change, this.progress);
+    if (plan.type === 'refused' || plan.type === 'later') pending.fail('KVD_MEMBERS_REFUSED', plan.message);
+    else this.reply(pending, plan, plan.type === 'nothing' ? plan.message : '');
   }
 
-  private reply(pending: Pending, resolution: Resolution | null, message: string): void {
-    const steps = resolution?.type === 'steps' ? resolution.steps : [];
+  private reply(pending: PendingRequest, plan: ChangePlan | null, message: string): void {
+    const steps = plan?.type === 'steps' ? plan.steps : [];
     pending.reply({
       type: 'members',
       report: buildMembersReport(this, this.deps, steps, message),
@@ -504,10 +518,10 @@ export class Membership {
 }
 
 /** Why the request is refused, or '' if it can be executed. */
-function refusalOf(resolution: Resolution, force: boolean): string {
-  if (resolution.type === 'refused') return resolution.message;
-  if (resolution.type !== 'steps') return '';
-  const step = resolution.steps.find(({ refused, forceable }) => refused !== '' && !(force && forceable));
+function refusalOf(plan: ChangePlan, force: boolean): string {
+  if (plan.type === 'refused') return plan.message;
+  if (plan.type !== 'steps') return '';
+  const step = plan.steps.find(({ refused, forceable }) => refused !== '' && !(force && forceable));
   if (step === undefined) return '';
   return `${step.what}: ${step.refused}${step.forceable ? ' (it can be forced)' : ''}`;
 }

@@ -11,11 +11,11 @@ import type {
   ReplicaId,
   Slot,
 } from '@kvd/paxos';
-import { Reports } from './reports.js';
+import { ReportTable } from './reports.js';
 import type { MembershipDependencies } from './dependencies.js';
 
 /** A replica is keeping up if it holds what was chosen this many reports ago. */
-const REPORTS_BACK = 5;
+const KEEP_UP_REPORTS = 5;
 
 /** A connected replica that the configuration does not list, or lists with another incarnation. */
 export interface NonMember {
@@ -30,39 +30,39 @@ export class ProgressTracker {
   readonly reportTicks: number;
   readonly electionTicks: number;
   private readonly node: PaxosNode;
-  readonly reports: Reports;
+  readonly reports: ReportTable;
   /** Ticks for which this replica has been an established leader. */
-  ledTicks = 0;
+  leadingTicks = 0;
   /** chosenThrough at the last few reports. */
   private recentlyChosen: Slot[] = [];
 
   constructor(private readonly deps: MembershipDependencies) {
     this.node = deps.node;
-    this.reportTicks = deps.ticks(deps.options.heartbeatMs);
-    this.electionTicks = deps.ticks(deps.options.electionTimeoutMs);
-    this.reports = new Reports(this.reportTicks * 4);
+    this.reportTicks = deps.toTicks(deps.options.heartbeatMs);
+    this.electionTicks = deps.toTicks(deps.options.electionTimeoutMs);
+    this.reports = new ReportTable(this.reportTicks * 4);
   }
 
   tick(): void {
     this.reports.tick();
-    for (const { identity } of this.deps.neighbours.all) this.reports.sees(identity);
+    for (const { identity } of this.deps.neighbors.all) this.reports.markSeen(identity);
   }
 
   /** Called on every tick of an established leader. */
-  lead(reportIsDue: boolean): void {
-    this.ledTicks += 1;
+  tickAsLeader(reportIsDue: boolean): void {
+    this.leadingTicks += 1;
     this.reports.setTargets(this.node.chosenThrough);
     if (reportIsDue)
-      this.recentlyChosen = [...this.recentlyChosen.slice(1 - REPORTS_BACK), this.node.chosenThrough];
+      this.recentlyChosen = [...this.recentlyChosen.slice(1 - KEEP_UP_REPORTS), this.node.chosenThrough];
   }
 
   /** Is the leadership so new that some replicas may not have connected and reported yet? */
-  get hasJustBegun(): boolean {
-    return this.ledTicks < 2 * this.electionTicks;
+  get isNewLeader(): boolean {
+    return this.leadingTicks < 2 * this.electionTicks;
   }
 
-  retire(): void {
-    this.ledTicks = 0;
+  onLeadershipEnded(): void {
+    this.leadingTicks = 0;
     this.recentlyChosen = [];
     this.reports.dropTargets();
   }
@@ -74,7 +74,7 @@ export class ProgressTracker {
     return latest;
   }
 
-  get self(): ReplicaId {
+  get selfId(): ReplicaId {
     return this.deps.identity.replicaId;
   }
 
@@ -89,24 +89,26 @@ export class ProgressTracker {
 
   /** Is the replica connected, and does it report? */
   isReachable(identity: Identity): boolean {
-    return this.isSelf(identity) || (this.isConnected(identity) && this.reports.of(identity) !== null);
+    return (
+      this.isSelf(identity) || (this.isConnected(identity) && this.reports.freshReportOf(identity) !== null)
+    );
   }
 
   /** Why the replica cannot vote now, or '' if it can. */
-  whyMute(identity: Identity): string {
+  whyCannotVote(identity: Identity): string {
     if (!this.isReachable(identity)) {
       const isReplaced = this.deps.ports.transport.isReplaced?.(identity.replicaId);
       return `cannot be reached${isReplaced ? ': another cluster answered at its address, and its log says why' : ''}`;
     }
-    const takesWrites = this.isSelf(identity)
-      ? this.deps.driver.takesWrites && !this.deps.isDiskFull()
-      : this.reports.of(identity)?.slowMs !== null;
-    return takesWrites ? '' : 'cannot vote: its log takes no writes';
+    const isWritable = this.isSelf(identity)
+      ? this.deps.logDriver.isWritable && !this.deps.isDiskFull()
+      : this.reports.freshReportOf(identity)?.slowMs !== null;
+    return isWritable ? '' : 'cannot vote: its log takes no writes';
   }
 
   /** Is the replica connected? It may not have reported yet. */
   isConnected(identity: Identity): boolean {
-    return this.isSelf(identity) || this.deps.neighbours.with(identity) !== undefined;
+    return this.isSelf(identity) || this.deps.neighbors.find(identity) !== undefined;
   }
 
   durableThrough(identity: Identity): Slot | null {
@@ -119,8 +121,8 @@ export class ProgressTracker {
    */
   whyBehind(identity: Identity): string {
     if (this.isSelf(identity)) return '';
-    const durable = this.reports.of(identity)?.durableThrough;
-    const target = this.reports.target(identity);
+    const durable = this.reports.freshReportOf(identity)?.durableThrough;
+    const target = this.reports.targetOf(identity);
     if (durable === undefined || target === null) return 'it has not reported yet';
     if (durable >= Math.max(target, this.recentlyChosen[0] ?? this.node.chosenThrough)) return '';
     // The slots of a recovered cluster start at a high number, so a slot count would be misleading.
@@ -137,7 +139,7 @@ export class ProgressTracker {
     let best: ReplicaId | null = null;
     let furthest: Slot = -1;
     for (const member of this.node.history.latest?.configuration.members ?? []) {
-      if (member.role !== 'voter' || this.isSelf(member) || this.whyMute(member) !== '') continue;
+      if (member.role !== 'voter' || this.isSelf(member) || this.whyCannotVote(member) !== '') continue;
       const durable = this.durableThrough(member) ?? 0;
       if (durable <= furthest) continue;
       [best, furthest] = [member.replicaId, durable];
@@ -147,12 +149,12 @@ export class ProgressTracker {
 
   /** Returns null if the replica has not reported yet. */
   isWitness(identity: Identity): boolean | null {
-    return this.isSelf(identity) ? false : (this.reports.of(identity)?.witness ?? null);
+    return this.isSelf(identity) ? false : (this.reports.freshReportOf(identity)?.witness ?? null);
   }
 
-  strangersOf(id: ReplicaId): NonMember[] {
-    return this.deps.neighbours
-      .strangers(this.node.history.latest?.configuration)
+  nonMembersWithId(id: ReplicaId): NonMember[] {
+    return this.deps.neighbors
+      .nonMembers(this.node.history.latest?.configuration)
       .filter(({ identity }) => identity.replicaId === id)
       .map(({ identity, address }) => ({
         identity,
@@ -175,10 +177,10 @@ export class ProgressTracker {
   }
 
   /** Why it is too early to decide whether the non-member is readmitted, or '' if it can be decided. */
-  whyNotYet({ witness }: NonMember): string {
+  whyReadmissionMustWait({ witness }: NonMember): string {
     if (witness === null) return 'it has not reported yet';
     // A new leader may not have heard from the listed incarnation yet.
-    if (this.hasJustBegun) return 'the leader was only just elected';
+    if (this.isNewLeader) return 'the leader was only just elected';
     return '';
   }
 }

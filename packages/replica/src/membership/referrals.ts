@@ -3,7 +3,7 @@
  * many changes may know no member other than a witness, which cannot bring it up to date.
  */
 import type { Chosen, ChosenEntry, Configuration } from '@kvd/paxos';
-import type { Report } from '../wire/peer-codec.js';
+import type { ProgressReport } from '../wire/peer-codec.js';
 import type { MembershipDependencies } from './dependencies.js';
 
 /**
@@ -15,17 +15,17 @@ import type { MembershipDependencies } from './dependencies.js';
  *   was removed.
  */
 export function referralFor(
-  { hears, durableThrough }: Report,
-  deps: Pick<MembershipDependencies, 'node' | 'driver' | 'durableThrough'>,
+  { hears, durableThrough }: ProgressReport,
+  deps: Pick<MembershipDependencies, 'node' | 'logDriver' | 'durableThrough'>,
 ): Chosen | null {
-  const { node, driver } = deps;
+  const { node, logDriver } = deps;
   const { latest } = node.history;
   if (!latest || latest.slot > deps.durableThrough()) return null;
   const { slot, configuration } = latest;
-  if (durableThrough >= Math.min(slot, driver.cutThrough)) return null;
-  const heard = new Set(hears.map(({ incarnation }) => incarnation));
+  if (durableThrough >= Math.min(slot, logDriver.truncatedThrough)) return null;
+  const connected = new Set(hears.map(({ incarnation }) => incarnation));
   const { members } = configuration;
-  if (members.some(({ role, incarnation }) => role !== 'witness' && heard.has(incarnation))) return null;
+  if (members.some(({ role, incarnation }) => role !== 'witness' && connected.has(incarnation))) return null;
   const entries = [{ slot, value: { type: 'configuration', configuration } }] as const;
   return { type: 'chosen', entries, chosenThrough: node.chosenThrough };
 }

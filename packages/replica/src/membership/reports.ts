@@ -4,25 +4,25 @@
  * disk once held implies nothing about the new one.
  */
 import type { Identity, Incarnation, Slot } from '@kvd/paxos';
-import type { Report } from '../wire/peer-codec.js';
+import type { ProgressReport } from '../wire/peer-codec.js';
 
 interface ReportRecord {
   readonly identity: Identity;
-  report: Report;
+  report: ProgressReport;
   atTick: number;
   /**
    * The catch-up target: the last slot that the leader knew to be chosen when it first heard of the reporting replica.
    * Null if we do not lead, or are not established.
    */
-  target: Slot | null;
+  targetOf: Slot | null;
   /** True if the report may predate the replica's last restart. */
-  isOld: boolean;
+  isStale: boolean;
 }
 
-export class Reports {
-  private readonly heard = new Map<Incarnation, ReportRecord>();
+export class ReportTable {
+  private readonly records = new Map<Incarnation, ReportRecord>();
   /** The tick at which an incarnation was last seen by any replica. */
-  private readonly seen = new Map<Incarnation, number>();
+  private readonly lastSeenTick = new Map<Incarnation, number>();
   private nowTick = 0;
 
   /** @param freshTicks how long a report stays valid */
@@ -30,17 +30,23 @@ export class Reports {
 
   tick(): void {
     this.nowTick += 1;
-    for (const [incarnation, { atTick }] of this.heard)
-      if (this.nowTick - atTick > 100 * this.freshTicks) this.heard.delete(incarnation);
-    for (const [incarnation, atTick] of this.seen)
-      if (this.nowTick - atTick > 100 * this.freshTicks) this.seen.delete(incarnation);
+    for (const [incarnation, { atTick }] of this.records)
+      if (this.nowTick - atTick > 100 * this.freshTicks) this.records.delete(incarnation);
+    for (const [incarnation, atTick] of this.lastSeenTick)
+      if (this.nowTick - atTick > 100 * this.freshTicks) this.lastSeenTick.delete(incarnation);
   }
 
-  on(identity: Identity, report: Report): void {
-    const target = this.heard.get(identity.incarnation)?.target ?? null;
-    this.heard.set(identity.incarnation, { identity, report, atTick: this.nowTick, target, isOld: false });
-    this.sees(identity);
-    for (const other of report.hears) this.sees(other);
+  record(identity: Identity, report: ProgressReport): void {
+    const targetOf = this.records.get(identity.incarnation)?.targetOf ?? null;
+    this.records.set(identity.incarnation, {
+      identity,
+      report,
+      atTick: this.nowTick,
+      targetOf,
+      isStale: false,
+    });
+    this.markSeen(identity);
+    for (const other of report.hears) this.markSeen(other);
   }
 
   /**
@@ -48,24 +54,24 @@ export class Reports {
    * how far its durable data goes.
    */
   onConnected({ incarnation }: Identity): void {
-    const heard = this.heard.get(incarnation);
-    if (heard !== undefined) heard.isOld = true;
+    const record = this.records.get(incarnation);
+    if (record !== undefined) record.isStale = true;
   }
 
   /** Records that this incarnation is alive. */
-  sees({ incarnation }: Identity): void {
-    this.seen.set(incarnation, this.nowTick);
+  markSeen({ incarnation }: Identity): void {
+    this.lastSeenTick.set(incarnation, this.nowTick);
   }
 
   ticksSinceSeen({ incarnation }: Identity): number {
-    return this.nowTick - (this.seen.get(incarnation) ?? Number.NEGATIVE_INFINITY);
+    return this.nowTick - (this.lastSeenTick.get(incarnation) ?? Number.NEGATIVE_INFINITY);
   }
 
   /** The replica's last report, if it is fresh and not from before a restart; else null. */
-  of(identity: Identity): Report | null {
-    const heard = this.heard.get(identity.incarnation);
-    if (!heard || heard.isOld || heard.identity.replicaId !== identity.replicaId) return null;
-    return this.nowTick - heard.atTick <= this.freshTicks ? heard.report : null;
+  freshReportOf(identity: Identity): ProgressReport | null {
+    const record = this.records.get(identity.incarnation);
+    if (!record || record.isStale || record.identity.replicaId !== identity.replicaId) return null;
+    return this.nowTick - record.atTick <= this.freshTicks ? record.report : null;
   }
 
   /**
@@ -73,8 +79,8 @@ export class Reports {
    * replica has not reported since then.
    */
   durableThrough({ incarnation }: Identity): Slot | null {
-    const heard = this.heard.get(incarnation);
-    return heard === undefined || heard.isOld ? null : heard.report.durableThrough;
+    const record = this.records.get(incarnation);
+    return record === undefined || record.isStale ? null : record.report.durableThrough;
   }
 
   /**
@@ -82,15 +88,15 @@ export class Reports {
    * knows.
    */
   setTargets(chosenThrough: Slot): void {
-    for (const heard of this.heard.values()) heard.target ??= chosenThrough;
+    for (const record of this.records.values()) record.targetOf ??= chosenThrough;
   }
 
   /** Called when the leadership ends. */
   dropTargets(): void {
-    for (const heard of this.heard.values()) heard.target = null;
+    for (const record of this.records.values()) record.targetOf = null;
   }
 
-  target({ incarnation }: Identity): Slot | null {
-    return this.heard.get(incarnation)?.target ?? null;
+  targetOf({ incarnation }: Identity): Slot | null {
+    return this.records.get(incarnation)?.targetOf ?? null;
   }
 }

@@ -7,7 +7,7 @@ import { type Configuration, hasWitness, type Member, memberOf, type PaxosNode, 
 import type { ProgressTracker } from './progress-tracker.js';
 
 /** The number of election timeouts between two pauses of other proposals. */
-const QUIET_EVERY = 20;
+const PAUSE_EVERY_ELECTIONS = 20;
 
 /** Why a configuration cannot be proposed now. `passes` is true if the condition is transient. */
 export interface ProposalBlocker {
@@ -27,12 +27,12 @@ export class WitnessGuard {
    */
   private held: HeldBound = { through: 0, slot: 0 };
   private ticks = 0;
-  private quietTicks = 0;
-  private quietAgainTick = 0;
+  private pauseTicks = 0;
+  private nextPauseTick = 0;
 
   constructor(
     private readonly node: PaxosNode,
-    private readonly standing: ProgressTracker,
+    private readonly progress: ProgressTracker,
   ) {}
 
   /**
@@ -49,35 +49,35 @@ export class WitnessGuard {
   }
 
   /** True if other proposals should pause briefly, so that all replicas learn what is chosen. (W3) */
-  get wantsQuiet(): boolean {
-    return this.quietTicks > 0;
+  get wantsProposalPause(): boolean {
+    return this.pauseTicks > 0;
   }
 
   tick(): void {
     this.ticks += 1;
-    this.quietTicks = Math.max(0, this.quietTicks - 1);
+    this.pauseTicks = Math.max(0, this.pauseTicks - 1);
   }
 
-  endQuiet(): void {
-    this.quietTicks = 0;
+  endPause(): void {
+    this.pauseTicks = 0;
   }
 
   /** Recomputes the bound. A data voter that has never reported prevents it from advancing. (W1) */
   update(proposed: Configuration | null): void {
-    const configurations = [...this.standing.configurations, ...(proposed ? [proposed] : [])];
+    const configurations = [...this.progress.configurations, ...(proposed ? [proposed] : [])];
     let held = Number.POSITIVE_INFINITY;
     for (const configuration of configurations)
       for (const member of configuration.members)
-        if (member.role === 'voter') held = Math.min(held, this.standing.durableThrough(member) ?? 0);
+        if (member.role === 'voter') held = Math.min(held, this.progress.durableThrough(member) ?? 0);
     if (held !== Number.POSITIVE_INFINITY)
-      this.hear({ through: held, slot: this.node.history.latest?.slot ?? 0 });
+      this.mergeBound({ through: held, slot: this.node.history.latest?.slot ?? 0 });
   }
 
   /**
    * Merges in a bound. Of two bounds, the one that reaches further on this replica wins, because what was once durable
    * stays durable.
    */
-  hear(bound: HeldBound): void {
+  mergeBound(bound: HeldBound): void {
     const before = this.held;
     const known = this.heldThrough;
     this.held = bound;
@@ -96,22 +96,22 @@ export class WitnessGuard {
    *   data voters hold everything through there. With little in flight, a brief pause of other proposals is enough for
    *   that.
    */
-  hindranceOf(next: Configuration): ProposalBlocker | null {
-    const { node, standing } = this;
-    if (![next, ...standing.configurations].some(hasWitness)) return null;
+  blockerOf(next: Configuration): ProposalBlocker | null {
+    const { node, progress } = this;
+    if (![next, ...progress.configurations].some(hasWitness)) return null;
     const margin = Math.floor(next.alpha / 2);
     const through = Math.max(node.chosenThrough - margin, this.heldThrough);
-    const newcomers = next.members.filter(
+    const newVoters = next.members.filter(
       (member) => member.role === 'voter' && !this.boundsTruncation(member),
     );
-    if (newcomers.length === 0) return null;
-    const behind = newcomers.find((member) => (this.standing.durableThrough(member) ?? -1) < through);
-    const crowded = node.proposedThrough + 1 > node.chosenThrough + next.alpha - margin;
-    if (!behind && !crowded) return null;
-    const passes = behind === undefined || this.standing.isConnected(behind);
-    if (passes && this.ticks >= this.quietAgainTick) {
-      this.quietTicks = standing.electionTicks;
-      this.quietAgainTick = this.ticks + QUIET_EVERY * standing.electionTicks;
+    if (newVoters.length === 0) return null;
+    const behind = newVoters.find((member) => (this.progress.durableThrough(member) ?? -1) < through);
+    const hasTooManyInFlight = node.proposedThrough + 1 > node.chosenThrough + next.alpha - margin;
+    if (!behind && !hasTooManyInFlight) return null;
+    const passes = behind === undefined || this.progress.isConnected(behind);
+    if (passes && this.ticks >= this.nextPauseTick) {
+      this.pauseTicks = progress.electionTicks;
+      this.nextPauseTick = this.ticks + PAUSE_EVERY_ELECTIONS * progress.electionTicks;
     }
     const reason = behind
       ? `replica ${behind.replicaId} may lack values that a witness can forget, and ${passes ? 'is catching up' : 'cannot be reached'}`
@@ -121,7 +121,7 @@ export class WitnessGuard {
 
   /** Is the member a data voter alongside a witness, in every configuration that is or will be in force? */
   private boundsTruncation(member: Member): boolean {
-    return this.standing.configurations.every(
+    return this.progress.configurations.every(
       (configuration) => hasWitness(configuration) && memberOf(configuration, member)?.role === 'voter',
     );
   }

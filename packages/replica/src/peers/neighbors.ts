@@ -12,37 +12,40 @@ export interface Neighbor {
   /** The HOST:PORT that the replica advertises. */
   readonly address: string;
   /** The highest cluster version that the replica supports. */
-  readonly level: number;
+  readonly supportedVersion: number;
   /** The number of open connections from this incarnation. */
-  links: number;
+  connections: number;
 }
 
 /** The address options given at this start. */
-type AddressOptions = Pick<ReplicaOptions, 'address' | 'founding' | 'contacts' | 'elsewhere' | 'dial'>;
+type AddressOptions = Pick<
+  ReplicaOptions,
+  'address' | 'founding' | 'contacts' | 'fallbackAddresses' | 'dialOverrides'
+>;
 
 export class Neighbors {
   private readonly connected = new Map<Incarnation, Neighbor>();
   /** The latest configuration that a witness has referred us to. Our own log may not contain it yet. */
   private referral: Configuration | null = null;
 
-  /** `before` is the latest configuration in the log at startup. */
+  /** `startupConfiguration` is the latest configuration in the log at startup. */
   constructor(
     private readonly self: Identity,
-    private readonly told: AddressOptions,
-    private readonly before: Configuration | undefined,
+    private readonly options: AddressOptions,
+    private readonly startupConfiguration: Configuration | undefined,
   ) {}
 
-  onConnected(identity: Identity, address: string, level: number): void {
-    const links = (this.connected.get(identity.incarnation)?.links ?? 0) + 1;
-    this.connected.set(identity.incarnation, { identity, address, level, links });
+  onConnected(identity: Identity, address: string, supportedVersion: number): void {
+    const connections = (this.connected.get(identity.incarnation)?.connections ?? 0) + 1;
+    this.connected.set(identity.incarnation, { identity, address, supportedVersion, connections });
   }
 
   /** Returns true if this was the last connection with the replica. */
   onDisconnected({ incarnation }: Identity): boolean {
     const neighbor = this.connected.get(incarnation);
     if (!neighbor) return false;
-    neighbor.links -= 1;
-    if (neighbor.links > 0) return false;
+    neighbor.connections -= 1;
+    if (neighbor.connections > 0) return false;
     this.connected.delete(incarnation);
     return true;
   }
@@ -57,21 +60,21 @@ export class Neighbors {
     );
   }
 
-  of(id: ReplicaId): Neighbor[] {
+  withId(id: ReplicaId): Neighbor[] {
     return this.all.filter(({ identity }) => identity.replicaId === id);
   }
 
   has(id: ReplicaId): boolean {
-    return this.of(id).length > 0;
+    return this.withId(id).length > 0;
   }
 
-  with({ replicaId, incarnation }: Identity): Neighbor | undefined {
+  find({ replicaId, incarnation }: Identity): Neighbor | undefined {
     const neighbor = this.connected.get(incarnation);
     return neighbor?.identity.replicaId === replicaId ? neighbor : undefined;
   }
 
   /** Connected replicas that the configuration does not list. */
-  strangers(configuration: Configuration | undefined): Neighbor[] {
+  nonMembers(configuration: Configuration | undefined): Neighbor[] {
     const members = configuration?.members ?? [];
     return this.all.filter(
       ({ identity }) =>
@@ -89,11 +92,14 @@ export class Neighbors {
    */
   addressOf(member: Member): string {
     const { replicaId, incarnation, address } = member;
-    if (incarnation === this.self.incarnation) return this.told.address;
-    const live = this.with(member) ?? this.of(replicaId).at(-1);
-    const written = this.before?.members.find((each) => each.replicaId === replicaId)?.address;
-    const told = written === address ? this.told.contacts?.find(({ id }) => id === replicaId) : undefined;
-    return (live ?? told ?? member).address;
+    if (incarnation === this.self.incarnation) return this.options.address;
+    const live = this.find(member) ?? this.withId(replicaId).at(-1);
+    const addressAtStartup = this.startupConfiguration?.members.find(
+      (each) => each.replicaId === replicaId,
+    )?.address;
+    const contact =
+      addressAtStartup === address ? this.options.contacts?.find(({ id }) => id === replicaId) : undefined;
+    return (live ?? contact ?? member).address;
   }
 
   /** Returns true if the configuration is later than the previous referral. */
@@ -107,8 +113,8 @@ export class Neighbors {
    * The replicas to dial, with their possible addresses: the members, or replicas that may know them, and every replica
    * that has connected to us, so that it can be sent responses.
    */
-  wanted(configuration: Configuration | undefined): PeerAddresses[] {
-    const { founding, contacts = [], elsewhere = [], dial = [] } = this.told;
+  peersToDial(configuration: Configuration | undefined): PeerAddresses[] {
+    const { founding, contacts = [], fallbackAddresses = [], dialOverrides = [] } = this.options;
     const addressesById = new Map<ReplicaId, string[]>();
     const add = (id: ReplicaId, ...addresses: string[]): void =>
       void addressesById.set(id, [...(addressesById.get(id) ?? []), ...addresses]);
@@ -121,15 +127,17 @@ export class Neighbors {
     // contacts, for instance if all members are new.
     const hasLearned =
       configuration !== undefined &&
-      isLater(configuration, this.before) &&
+      isLater(configuration, this.startupConfiguration) &&
       configuration.members.some(({ incarnation }) => incarnation === this.self.incarnation);
     for (const { id, address } of contacts) if (addressesById.has(id) || !hasLearned) add(id, address);
-    for (const { identity, address } of this.strangers(configuration)) add(identity.replicaId, address);
+    for (const { identity, address } of this.nonMembers(configuration)) add(identity.replicaId, address);
     addressesById.delete(this.self.replicaId);
     return [...addressesById].map(([id, known]) => {
-      const only = dial.find((each) => each.id === id);
-      const [address = '', ...others] = only ? [only.address] : new Set([...known, ...elsewhere]);
-      return { id, address, others };
+      const override = dialOverrides.find((each) => each.id === id);
+      const [address = '', ...fallbacks] = override
+        ? [override.address]
+        : new Set([...known, ...fallbackAddresses]);
+      return { id, address, fallbacks };
     });
   }
 }

@@ -9,41 +9,42 @@ import { ForwardDeduplicator } from '../requests/forward-deduplicator.js';
 export interface PeerInboxDependencies
   extends Pick<
     ReplicaComponents,
-    'ports' | 'steps' | 'node' | 'traffic' | 'membership' | 'keeper' | 'requests'
+    'ports' | 'steps' | 'node' | 'traffic' | 'membership' | 'stateManager' | 'requests'
   > {
-  readonly notices: Pick<ChangeNotifier, 'updatePeers'>;
+  readonly notifier: Pick<ChangeNotifier, 'updatePeers'>;
 }
 
 export class PeerInbox {
-  readonly forwardsTaken = new ForwardDeduplicator();
+  readonly forwardDeduplicator = new ForwardDeduplicator();
 
   constructor(private readonly deps: PeerInboxDependencies) {}
 
   /** @param marker the sender's last durable write, when it sent this */
-  take(from: Identity, marker: MarkerNumber, message: PeerMessage): void {
-    const { requests, keeper, node, membership } = this.deps;
+  dispatch(from: Identity, marker: MarkerNumber, message: PeerMessage): void {
+    const { requests, stateManager, node, membership } = this.deps;
     switch (message.type) {
       case 'forward':
       case 'forward-asked':
-        if (this.forwardsTaken.take(from.replicaId, message.forwardId)) this.takeForward(from, message);
+        if (this.forwardDeduplicator.recordIfNew(from.replicaId, message.forwardId))
+          this.onForward(from, message);
         return;
       case 'forward-reply':
         requests.onForwardReply(from.replicaId, message.forwardId, message.response, 0);
         return;
       case 'forward-answer':
-        this.takeAnswer(from, marker, message);
+        this.onForwardResponse(from, marker, message);
         return;
       case 'snapshot-fetch':
       case 'snapshot-chunk':
       case 'snapshot-gone':
-        keeper.onPeerMessage(from.replicaId, message);
+        stateManager.onPeerMessage(from.replicaId, message);
         return;
       case 'report':
         node.step({ type: 'marker-heard', from, marker });
         membership.onReport(from, message);
         return;
       case 'owner-message':
-        this.deps.ports.listeners?.onOwnerMessage?.(from.replicaId, message.topic, message.body);
+        this.deps.ports.listeners?.onHostMessage?.(from.replicaId, message.topic, message.body);
         return;
       case 'dismissed':
         membership.onDismissed(message);
@@ -55,37 +56,37 @@ export class PeerInbox {
 
   /** Handles a message of the Paxos protocol itself. */
   private stepCore(from: Identity, marker: MarkerNumber, message: Message): void {
-    const { steps, keeper, node, membership, notices } = this.deps;
+    const { steps, stateManager, node, membership, notifier } = this.deps;
     // The daemon recognizes a leadership transfer by the words "handed over", for its metrics.
-    if (message.type === 'take-over') steps.because(`replica ${from.replicaId} handed over to it`);
-    keeper.onPeerMessage(from.replicaId, message);
+    if (message.type === 'take-over') steps.setCampaignReason(`replica ${from.replicaId} handed over to it`);
+    stateManager.onPeerMessage(from.replicaId, message);
     steps.onMessage(from.replicaId, message);
     node.step({ type: 'message', from, marker, message });
     if (message.type === 'heartbeat') membership.onHeartbeat();
-    if (message.type === 'chosen' && membership.onChosen(message.entries)) notices.updatePeers();
+    if (message.type === 'chosen' && membership.onChosen(message.entries)) notifier.updatePeers();
   }
 
   /**
    * When authentication is enabled, only members may forward requests. They state which token the client presented, and
    * that is trusted, so a removed replica could otherwise request anything.
    */
-  private takeForward(from: Identity, message: MessageOf<'forward' | 'forward-asked'>): void {
+  private onForward(from: Identity, message: MessageOf<'forward' | 'forward-asked'>): void {
     const { traffic, node, ports, requests } = this.deps;
     const token = message.type === 'forward-asked' ? message.token : undefined;
     const sink = traffic.forwardSink(from.replicaId, token);
     const members = node.history.latest?.configuration.members ?? [];
     const member = members.find(({ replicaId }) => replicaId === from.replicaId);
-    if (!ports.state.rights.enabled || member?.incarnation === from.incarnation) {
+    if (!ports.state.authState.enabled || member?.incarnation === from.incarnation) {
       requests.request(sink, message.forwardId, message.request, true);
       return;
     }
     // The client is not at fault, so it gets an error that makes it try another replica.
-    const why = member ? 'is not a member again yet' : 'is not a member of this cluster';
-    sink.reply(message.forwardId, errorResponse('KVD_UNAVAILABLE', `replica ${from.replicaId} ${why}`));
+    const reason = member ? 'is not a member again yet' : 'is not a member of this cluster';
+    sink.reply(message.forwardId, errorResponse('KVD_UNAVAILABLE', `replica ${from.replicaId} ${reason}`));
   }
 
   /** The response is held until we have applied the slots that it reflects, so we must learn that they are chosen. */
-  private takeAnswer(from: Identity, marker: MarkerNumber, answer: MessageOf<'forward-answer'>): void {
+  private onForwardResponse(from: Identity, marker: MarkerNumber, answer: MessageOf<'forward-answer'>): void {
     const { forwardId, response, ballot, appliedThrough } = answer;
     const message: Message =
       ballot.counter > 0

@@ -50,8 +50,8 @@ export class PeerTraffic {
    *   older disk than ours, and would not count. (S5)
    */
   private sendPriorityHeartbeat(to: ReplicaId, message: PeerMessage): void {
-    if (message.type !== 'heartbeat' || !this.transport.isLate(to)) return;
-    this.transport.sendAhead(to, encodePeerMessage(NO_MARKER, { ...message, chosenThrough: 0 }));
+    if (message.type !== 'heartbeat' || !this.transport.isBacklogged(to)) return;
+    this.transport.sendPriority(to, encodePeerMessage(NO_MARKER, { ...message, chosenThrough: 0 }));
   }
 
   /** Returns false if the message was definitely not sent. */

@@ -7,15 +7,15 @@ import { type CommandResult, hasCapacityFor, UsageByOwner, type TokenId } from '
 import { compareLeaders, encodeBatch, type LeaderBallot, peekBatchBallot } from '../wire/batch.js';
 import type { ClusterClock } from '../leadership/cluster-clock.js';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
-import type { Pending } from './pending-request.js';
+import type { PendingRequest } from './pending-request.js';
 import { RoundRobinQueue } from '../flow-control/round-robin-queue.js';
 
 interface ProposedBatch {
   readonly ballot: LeaderBallot;
   /** The requests in the order of the commands; null for a request that was handed back to be retried. */
-  readonly requests: (Pending | null)[];
+  readonly requests: (PendingRequest | null)[];
   /** True if the value was proposed during the current leadership, so it will be chosen soon. */
-  isUnderWay: boolean;
+  isInFlight: boolean;
   readonly atMs: number;
 }
 
@@ -27,36 +27,38 @@ export interface BatcherLimits {
 }
 
 export class Batcher {
-  private readonly queue = new RoundRobinQueue<Pending>();
+  private readonly queue = new RoundRobinQueue<PendingRequest>();
   private queuedBytes = 0;
   /** The queued bytes by token. */
-  private readonly bytesOf = new UsageByOwner();
+  private readonly bytesByToken = new UsageByOwner();
   private readonly proposed = new Map<Slot, ProposedBatch>();
   /** Commands that were proposed in this leadership and are not applied yet. */
-  private underWay = 0;
+  private inFlightCommands = 0;
 
   constructor(
     private readonly limits: BatcherLimits,
     private readonly clock: ClusterClock,
-    private readonly shares: FairScheduler,
+    private readonly scheduler: FairScheduler,
   ) {}
 
-  get waiting(): number {
+  get queuedCommands(): number {
     return this.queue.size;
   }
 
   /** True if a command is queued whose token is within its fair share. */
   get hasNext(): boolean {
-    return this.queue.size > 0 && (!this.shares.areOn || this.queue.passOver(this.shares.hasRoom));
+    return (
+      this.queue.size > 0 && (!this.scheduler.isActive || this.queue.skipBlocked(this.scheduler.mayPropose))
+    );
   }
 
-  hasRoomFor(token: TokenId): boolean {
-    return hasCapacityFor(this.bytesOf.of(token), this.queuedBytes, this.limits.queueBytesMax);
+  canEnqueue(token: TokenId): boolean {
+    return hasCapacityFor(this.bytesByToken.get(token), this.queuedBytes, this.limits.queueBytesMax);
   }
 
   /** True if a full batch is queued. It gets a slot even while the disk is busy. */
   get isFull(): boolean {
-    return this.waiting >= this.limits.batchCommands || this.queuedBytes >= this.limits.batchBytes;
+    return this.queuedCommands >= this.limits.batchCommands || this.queuedBytes >= this.limits.batchBytes;
   }
 
   /**
@@ -65,26 +67,26 @@ export class Batcher {
    * complete.
    */
   get isWorthASlot(): boolean {
-    return this.waiting >= this.underWay;
+    return this.queuedCommands >= this.inFlightCommands;
   }
 
-  add(pending: Pending, command: Uint8Array): void {
+  add(pending: PendingRequest, command: Uint8Array): void {
     this.queue.add(pending.token, pending);
-    this.count(pending.token, command.length);
+    this.addQueuedBytes(pending.token, command.length);
   }
 
-  private count(token: TokenId, bytes: number): void {
+  private addQueuedBytes(token: TokenId, bytes: number): void {
     this.queuedBytes += bytes;
-    this.bytesOf.add(token, bytes);
+    this.bytesByToken.add(token, bytes);
   }
 
   /** The next batch, to be proposed at `ballot`, or null if all queued requests have been answered in the meantime. */
-  take(
+  takeBatch(
     ballot: LeaderBallot,
     stateMs: number,
     wallMs: number,
-  ): { readonly value: Value; readonly requests: Pending[] } | null {
-    const requests: Pending[] = [];
+  ): { readonly value: Value; readonly requests: PendingRequest[] } | null {
+    const requests: PendingRequest[] = [];
     const commands: Uint8Array[] = [];
     let bytes = 0;
     while (requests.length < this.limits.batchCommands) {
@@ -93,9 +95,9 @@ export class Batcher {
       const command = commandOf(pending);
       if (commands.length > 0 && bytes + command.length > this.limits.batchBytes) break;
       this.queue.take();
-      this.count(pending.token, -command.length);
+      this.addQueuedBytes(pending.token, -command.length);
       if (pending.answered) continue;
-      this.shares.onProposed(pending, command);
+      this.scheduler.onProposed(pending, command);
       requests.push(pending);
       commands.push(command);
       bytes += command.length;
@@ -108,12 +110,12 @@ export class Batcher {
   /**
    * Returns the requests that an earlier leadership of ours proposed in this slot. They can no longer be chosen there.
    */
-  onProposed(slot: Slot, ballot: LeaderBallot, requests: Pending[]): readonly Pending[] {
+  onProposed(slot: Slot, ballot: LeaderBallot, requests: PendingRequest[]): readonly PendingRequest[] {
     const earlier = this.proposed.get(slot);
-    if (earlier) this.end(earlier);
-    for (const pending of requests) pending.entered = true;
-    this.underWay += requests.length;
-    this.proposed.set(slot, { ballot, requests, isUnderWay: true, atMs: this.shares.exactMs() });
+    if (earlier) this.finish(earlier);
+    for (const pending of requests) pending.mayHaveEffect = true;
+    this.inFlightCommands += requests.length;
+    this.proposed.set(slot, { ballot, requests, isInFlight: true, atMs: this.scheduler.exactMs() });
     return earlier === undefined ? [] : stillWaiting(earlier);
   }
 
@@ -121,12 +123,12 @@ export class Batcher {
    * Responds to the requests that were proposed in the slot. Returns them instead if another value was chosen, or if
    * our batch had no effect because our leadership was superseded.
    */
-  onApplied(entry: ChosenEntry, results: readonly CommandResult[]): readonly Pending[] {
+  onApplied(entry: ChosenEntry, results: readonly CommandResult[]): readonly PendingRequest[] {
     const proposed = this.proposed.get(entry.slot);
     if (!proposed) return [];
     this.proposed.delete(entry.slot);
     const isDone = results.length > 0 && isProposedAt(proposed.ballot, entry.value);
-    this.end(proposed, isDone);
+    this.finish(proposed, isDone);
     if (!isDone) return stillWaiting(proposed);
     for (const [i, pending] of proposed.requests.entries()) {
       pending?.reply({ type: 'result', result: results[i] as CommandResult });
@@ -135,12 +137,12 @@ export class Batcher {
   }
 
   /** Called when a snapshot has covered the slots through this one. The outcome of our batches in them is unknown. */
-  takeSkipped(slot: Slot): Pending[] {
-    const skipped: Pending[] = [];
+  takeSkipped(slot: Slot): PendingRequest[] {
+    const skipped: PendingRequest[] = [];
     for (const [at, proposed] of this.proposed) {
       if (at > slot) continue;
       this.proposed.delete(at);
-      this.end(proposed);
+      this.finish(proposed);
       skipped.push(...stillWaiting(proposed));
     }
     return skipped;
@@ -153,33 +155,33 @@ export class Batcher {
    * A batch that entered a slot may be lost, and the slot may stay empty for as long as nothing is proposed. Only
    * requests that must not be sent twice keep waiting for it.
    */
-  giveBack(): Pending[] {
-    const taken: Pending[] = [];
+  takeRetryable(): PendingRequest[] {
+    const retryable: PendingRequest[] = [];
     for (const proposed of this.proposed.values()) {
-      this.end(proposed);
+      this.finish(proposed);
       for (const [i, pending] of proposed.requests.entries()) {
         if (!pending?.retrySafe) continue;
         proposed.requests[i] = null;
-        taken.push(pending);
+        retryable.push(pending);
       }
     }
     for (const pending of this.queue.takeAll()) {
-      this.count(pending.token, -commandOf(pending).length);
-      taken.push(pending);
+      this.addQueuedBytes(pending.token, -commandOf(pending).length);
+      retryable.push(pending);
     }
-    return taken.filter((pending) => !pending.answered);
+    return retryable.filter((pending) => !pending.answered);
   }
 
-  private end(proposed: ProposedBatch, isDone = false): void {
-    if (!proposed.isUnderWay) return;
-    this.underWay -= proposed.requests.length;
-    this.shares.onEnded(proposed.requests, this.bytesOf, isDone ? proposed.atMs : undefined);
-    proposed.isUnderWay = false;
+  private finish(proposed: ProposedBatch, isDone = false): void {
+    if (!proposed.isInFlight) return;
+    this.inFlightCommands -= proposed.requests.length;
+    this.scheduler.onSlotFinished(proposed.requests, this.bytesByToken, isDone ? proposed.atMs : undefined);
+    proposed.isInFlight = false;
   }
 }
 
 /** The requests that still wait for the slot. */
-function stillWaiting({ requests }: ProposedBatch): Pending[] {
+function stillWaiting({ requests }: ProposedBatch): PendingRequest[] {
   return requests.filter((pending) => pending !== null);
 }
 
@@ -188,7 +190,7 @@ function isProposedAt(ballot: LeaderBallot, value: Value): boolean {
   return value.type === 'batch' && compareLeaders(peekBatchBallot(value.bytes), ballot) === 0;
 }
 
-function commandOf(pending: Pending): Uint8Array {
+function commandOf(pending: PendingRequest): Uint8Array {
   if (pending.request.type !== 'mutate') throw new Error('only mutations are batched');
-  return pending.logged ?? pending.request.command;
+  return pending.loggedCommand ?? pending.request.command;
 }

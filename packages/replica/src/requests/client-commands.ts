@@ -8,10 +8,10 @@ import {
   NO_TOKEN,
   peekCommand,
   type Request,
-  sentIdOf,
+  wireIdOf,
   splitToken,
   type TokenId,
-  TOKENS_LEVEL,
+  TOKENS_VERSION,
 } from '@kvd/protocol';
 
 interface BadRequest {
@@ -48,13 +48,13 @@ function expiresLeases(command: Uint8Array): boolean {
 }
 
 /**
- * The command as it is written to the log. Below `TOKENS_LEVEL` authentication cannot be enabled, and the token is
+ * The command as it is written to the log. Below `TOKENS_VERSION` authentication cannot be enabled, and the token is
  * omitted.
  * @throws KvdError KVD_TOO_LARGE: the command is too large to add the token
  */
-export function withToken(command: Uint8Array, token: TokenId, level: number): Uint8Array {
-  if (token === NO_TOKEN || level < TOKENS_LEVEL) return command;
-  return encodeCommand({ type: 'asked', token: sentIdOf(token, level), command });
+export function commandWithToken(command: Uint8Array, token: TokenId, clusterVersion: number): Uint8Array {
+  if (token === NO_TOKEN || clusterVersion < TOKENS_VERSION) return command;
+  return encodeCommand({ type: 'asked', token: wireIdOf(token, clusterVersion), command });
 }
 
 /** The operations in both branches of a transaction, or the command itself if it is not a transaction. */

@@ -10,10 +10,10 @@
  * joining or was offline, delays nothing: it responds immediately.
  */
 import type { Slot } from '@kvd/paxos';
-import type { Pending } from './pending-request.js';
+import type { PendingRequest } from './pending-request.js';
 
 interface DeferredResponse {
-  readonly pending: Pending;
+  readonly pending: PendingRequest;
   /** The leader had applied this slot when it responded. */
   readonly slot: Slot;
 }
@@ -26,9 +26,9 @@ export class DeferredResponses {
   constructor(readonly isApplied: (slot: Slot) => boolean) {}
 
   /** Sends the response stored in the request once the slot is applied. */
-  add(pending: Pending, slot: Slot): void {
+  add(pending: PendingRequest, slot: Slot): void {
     if (this.isApplied(slot)) {
-      pending.tellKnown();
+      pending.sendHeldResponse();
       return;
     }
     // Almost always appends: only a new leader may be behind its predecessor.
@@ -42,7 +42,7 @@ export class DeferredResponses {
     if (first === undefined || !this.isApplied(first.slot)) return;
     const next = this.waiting.findIndex(({ slot }) => !this.isApplied(slot));
     for (const { pending } of this.waiting.splice(0, next < 0 ? this.waiting.length : next))
-      pending.tellKnown();
+      pending.sendHeldResponse();
   }
 
   /** Drops the requests that have since been answered or abandoned. */

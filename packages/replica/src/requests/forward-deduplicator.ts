@@ -21,15 +21,15 @@ export class ForwardDeduplicator {
   private readonly byPeer = new Map<ReplicaId, Float64Array>();
 
   /** Returns false if this request was seen before. After a restart, a peer starts from another random number. */
-  take(from: ReplicaId, forwardId: number): boolean {
-    let taken = this.byPeer.get(from);
-    if (taken === undefined) {
-      taken = new Float64Array(DEDUPLICATION_WINDOW);
-      this.byPeer.set(from, taken);
+  recordIfNew(from: ReplicaId, forwardId: number): boolean {
+    let seen = this.byPeer.get(from);
+    if (seen === undefined) {
+      seen = new Float64Array(DEDUPLICATION_WINDOW);
+      this.byPeer.set(from, seen);
     }
     const index = forwardId % DEDUPLICATION_WINDOW;
-    if (taken[index] === forwardId) return false;
-    taken[index] = forwardId;
+    if (seen[index] === forwardId) return false;
+    seen[index] = forwardId;
     return true;
   }
 }

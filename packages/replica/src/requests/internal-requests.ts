@@ -1,18 +1,18 @@
 /** Internal requests, which a replica sends to the cluster on its own behalf. */
-import { NO_TOKEN, OWN_TOKEN, type Response } from '@kvd/protocol';
+import { NO_TOKEN, INTERNAL_TOKEN, type Response } from '@kvd/protocol';
 import type { CurrentRevisionResult } from '../watches/watch-starts.js';
-import type { Pending } from './pending-request.js';
+import type { PendingRequest } from './pending-request.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { RequestServer } from './request-server.js';
 
 /** The timeout of the commands that a leader proposes on its own behalf. */
-const COMMAND_MS = 2_000;
+const COMMAND_TIMEOUT_MS = 2_000;
 
-export interface InternalRequestDependencies extends Pick<ReplicaContext, 'ports' | 'node' | 'levels'> {
+export interface InternalRequestDependencies extends Pick<ReplicaContext, 'ports' | 'node' | 'versions'> {
   readonly requests: Pick<RequestServer, 'request'>;
 }
 
-export class OwnRequests {
+export class InternalRequests {
   constructor(private readonly deps: InternalRequestDependencies) {}
 
   /** Proposes an internal command on the leader. `done` is called when it has been executed or has timed out. */
@@ -26,8 +26,8 @@ export class OwnRequests {
   }
 
   private mutate(command: Uint8Array, done: (response: Response) => void, isLocal: boolean): void {
-    const request = { type: 'mutate', timeoutMs: COMMAND_MS, command } as const;
-    const token = this.deps.ports.state.rights.enabled ? OWN_TOKEN : NO_TOKEN;
+    const request = { type: 'mutate', timeoutMs: COMMAND_TIMEOUT_MS, command } as const;
+    const token = this.deps.ports.state.authState.enabled ? INTERNAL_TOKEN : NO_TOKEN;
     const reply = (_: number, response: Response): void => done(response);
     this.deps.requests.request({ reply, token }, 0, request, isLocal);
   }
@@ -36,22 +36,22 @@ export class OwnRequests {
    * Requests the cluster's current revision from the leader. A leader of an older release is not asked; "now" is then
    * the revision that this replica knows.
    */
-  askNow(timeoutMs: number, answer: (now: CurrentRevisionResult) => void): void {
-    const { node, levels, requests } = this.deps;
-    if (!node.isLeading && node.leader !== 0 && !levels.isPrompt(node.leader))
-      return answer({ type: 'not-asked' });
-    let pending: Pending | null = null;
+  requestCurrentRevision(timeoutMs: number, callback: (now: CurrentRevisionResult) => void): void {
+    const { node, versions, requests } = this.deps;
+    if (!node.isLeading && node.leader !== 0 && !versions.supportsNotices(node.leader))
+      return callback({ type: 'not-asked' });
+    let pending: PendingRequest | null = null;
     const reply = (_: number, response: Response): void => {
       if (response.type === 'entry')
-        answer({ type: 'revision', revision: response.revision, isRepeated: (pending?.attempts ?? 1) > 1 });
+        callback({ type: 'revision', revision: response.revision, isRepeated: (pending?.attempts ?? 1) > 1 });
       else if (response.type !== 'error')
         throw new Error(`unexpected response to a request for the current revision: ${response.type}`);
-      else if (response.code === 'KVD_LEVEL_TOO_LOW') answer({ type: 'not-asked' });
+      else if (response.code === 'KVD_LEVEL_TOO_LOW') callback({ type: 'not-asked' });
       else {
         const code = response.code === 'KVD_TIMEOUT' ? 'KVD_UNAVAILABLE' : response.code;
-        answer({ type: 'unknown', code, message: response.message });
+        callback({ type: 'unknown', code, message: response.message });
       }
     };
-    pending = requests.request({ reply, token: OWN_TOKEN }, 0, { type: 'now', timeoutMs }, false);
+    pending = requests.request({ reply, token: INTERNAL_TOKEN }, 0, { type: 'now', timeoutMs }, false);
   }
 }

@@ -4,36 +4,36 @@
  */
 import type { JobsPage, JobsRequest } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
-import type { Pending } from './pending-request.js';
+import type { PendingRequest } from './pending-request.js';
 
 /** The key that identifies what the request waits for. */
-export function waitsFor({ queue, of, name }: Pick<JobsRequest, 'queue' | 'of' | 'name'>): string {
+export function longPollKeyOf({ queue, of, name }: Pick<JobsRequest, 'queue' | 'of' | 'name'>): string {
   return `${queue}/${of}/${name}`;
 }
 
 export class JobLongPoll {
-  private readonly waiting = new Map<string, readonly Pending[]>();
+  private readonly waiting = new Map<string, readonly PendingRequest[]>();
 
   constructor(
-    private readonly state: Pick<StateMachine, 'jobs' | 'takeJobNews' | 'revision'>,
-    /** Authorizes the request again, and calls ask(). */
-    private readonly serve: (pending: Pending) => void,
+    private readonly state: Pick<StateMachine, 'jobs' | 'takeJobChanges' | 'revision'>,
+    /** Authorizes the request again, and calls poll(). */
+    private readonly serve: (pending: PendingRequest) => void,
   ) {}
 
   /** Responds to the request, now or later. If it times out, it gets an empty page. */
-  ask(pending: Pending, request: JobsRequest): void {
+  poll(pending: PendingRequest, request: JobsRequest): void {
     const page = this.state.jobs(request);
     if (page !== null) return pending.reply(page);
-    if (this.waiting.size === 0) this.state.takeJobNews(true);
-    const none: JobsPage = { type: 'jobs', jobs: [], next: '', revision: this.state.revision };
-    pending.know(none);
-    const name = waitsFor(request);
+    if (this.waiting.size === 0) this.state.takeJobChanges(true);
+    const emptyPage: JobsPage = { type: 'jobs', jobs: [], next: '', revision: this.state.revision };
+    pending.holdResponse(emptyPage);
+    const name = longPollKeyOf(request);
     this.waiting.set(name, [...(this.waiting.get(name) ?? []), pending]);
   }
 
   onApplied(): void {
     if (this.waiting.size === 0) return;
-    for (const name of this.state.takeJobNews(true) ?? [...this.waiting.keys()]) {
+    for (const name of this.state.takeJobChanges(true) ?? [...this.waiting.keys()]) {
       const waiting = this.waiting.get(name) ?? [];
       this.waiting.delete(name);
       for (const pending of waiting) this.serve(pending);
@@ -48,6 +48,6 @@ export class JobLongPoll {
       if (rest.length === 0) this.waiting.delete(name);
       else if (rest.length < waiting.length) this.waiting.set(name, rest);
     }
-    if (this.waiting.size === 0) this.state.takeJobNews(false);
+    if (this.waiting.size === 0) this.state.takeJobChanges(false);
   }
 }

@@ -12,7 +12,7 @@ import {
   errorResponse,
   ERRORS,
   IDEMPOTENCY_TTL_MS,
-  isChange,
+  isMutation,
   isRetrySafe,
   NO_TOKEN,
   outcomeOf,
@@ -23,10 +23,10 @@ import {
   type TokenId,
 } from '@kvd/protocol';
 import type { ReplySink } from '../api.js';
-import type { WatchedRequest } from '../live-trace/step.js';
+import type { TracedRequest } from '../live-trace/step.js';
 
 /** The number of unanswered requests, shared by all requests of a replica. */
-export interface Outstanding {
+export interface OutstandingCounter {
   count: number;
 }
 
@@ -41,33 +41,33 @@ export interface RequestTime {
  * A request that may have been executed is retried for at most this long. After that the cluster may have forgotten its
  * Idempotency-Key, and would execute it twice.
  */
-const REPEAT_MS_MAX = IDEMPOTENCY_TTL_MS / 2;
+const RETRY_MS_MAX = IDEMPOTENCY_TTL_MS / 2;
 
-export class Pending {
+export class PendingRequest {
   /** True if an attempt had an effect, may have had one, or may yet have one. */
-  entered = false;
+  mayHaveEffect = false;
   /** True if an earlier attempt had an effect, or may have had one. */
-  private earlierEntered = false;
+  private earlierMayHaveEffect = false;
   answered = false;
   /** The leader's response, held until this replica has applied the slots that it depends on. */
-  private known: Response | null = null;
+  private heldResponse: Response | null = null;
   /** What the request is waiting for, or '' if nothing is known. */
-  waitsFor = '';
+  waitReason = '';
   /** The id under which the request is in flight to the leader, or 0 if it is not. */
   forwardId = 0;
   sentTick = 0;
   /** The command as it is written to the log, including the token; null if it is the same as in the request. */
-  logged: Uint8Array | null = null;
+  loggedCommand: Uint8Array | null = null;
   /** How many times the leader did not respond in time. */
-  lateTimes = 0;
+  timeouts = 0;
   /** The arrival time of a mutation, by the recorder's clock; 0 if there is no recorder. */
   arrivedMs = 0;
   /** Called when the request ends, with null if it was abandoned. */
-  whenOver: ((response: Response | null) => void) | null = null;
+  onFinished: ((response: Response | null) => void) | null = null;
   /** How many times the request was forwarded to a leader, or handled by this replica as the leader. */
   attempts = 0;
   /** Set if the request's steps are being recorded. */
-  watched: WatchedRequest | null = null;
+  traced: TracedRequest | null = null;
 
   constructor(
     readonly sink: ReplySink,
@@ -76,9 +76,9 @@ export class Pending {
     readonly deadlineTick: number,
     /** True if the request came from another replica. It is then not forwarded again. */
     readonly forwarded: boolean,
-    private readonly outstanding: Outstanding,
+    private readonly outstanding: OutstandingCounter,
     /** The arrival time by the wall clock, which keeps running while a process is suspended. NaN if unknown. */
-    readonly bornMs: number,
+    readonly arrivedWallMs: number,
   ) {
     outstanding.count += 1;
   }
@@ -92,11 +92,11 @@ export class Pending {
     const { request } = this;
     if (request.type === 'mutate') return isRetrySafe(request.command);
     // The next leader would transfer leadership again.
-    return !(this.changes && request.type === 'members' && request.change?.type === 'move-leader');
+    return !(this.isChange && request.type === 'members' && request.change?.type === 'move-leader');
   }
 
   /** True if an Idempotency-Key protects the request. The cluster forgets keys after a while. */
-  get isKeyed(): boolean {
+  get hasIdempotencyKey(): boolean {
     const { request } = this;
     // Bytes that are not a valid command are not held back. The state machine responds to them with an error.
     return (
@@ -107,42 +107,45 @@ export class Pending {
   }
 
   /** May an earlier attempt have had an effect? */
-  get isRepeated(): boolean {
-    return this.earlierEntered;
+  get isRetry(): boolean {
+    return this.earlierMayHaveEffect;
   }
 
   /** Records that another attempt follows the current one. */
-  repeat(): void {
-    this.earlierEntered ||= this.entered && this.changes;
+  beginRetry(): void {
+    this.earlierMayHaveEffect ||= this.mayHaveEffect && this.isChange;
   }
 
   /**
    * True if the request has timed out by the wall clock. A request that was suspended with the process is not sent
    * after that.
    */
-  isTooLate(time: RequestTime): boolean {
-    if (this.isRepeated) return this.repeatMsLeft(time) <= 0;
-    return time.wallMs - this.bornMs > timeoutOf(this.request);
+  isTimedOut(time: RequestTime): boolean {
+    if (this.isRetry) return this.retryMsLeft(time) <= 0;
+    return time.wallMs - this.arrivedWallMs > timeoutOf(this.request);
   }
 
   /** The request to send to the leader. A retried request must not wait there for longer than it may be retried. */
-  attempt(time: RequestTime): Request {
+  requestToForward(time: RequestTime): Request {
     const { request } = this;
-    if (!this.isRepeated) return request;
-    return { ...request, timeoutMs: Math.max(1, Math.ceil(this.repeatMsLeft(time))) };
+    if (!this.isRetry) return request;
+    return { ...request, timeoutMs: Math.max(1, Math.ceil(this.retryMsLeft(time))) };
   }
 
   /** The time for which the request may still be retried, by both ticks and the wall clock. */
-  private repeatMsLeft({ nowTick, tickMs, wallMs }: RequestTime): number {
+  private retryMsLeft({ nowTick, tickMs, wallMs }: RequestTime): number {
     const leftMs = (this.deadlineTick - nowTick) * tickMs;
     const timeoutMs = timeoutOf(this.request);
-    const ageMs = Math.max(timeoutMs - leftMs, Number.isNaN(this.bornMs) ? 0 : wallMs - this.bornMs);
-    return Math.min(timeoutMs, REPEAT_MS_MAX) - ageMs;
+    const ageMs = Math.max(
+      timeoutMs - leftMs,
+      Number.isNaN(this.arrivedWallMs) ? 0 : wallMs - this.arrivedWallMs,
+    );
+    return Math.min(timeoutMs, RETRY_MS_MAX) - ageMs;
   }
 
   /** May the request change anything? */
-  get changes(): boolean {
-    return isChange(this.request);
+  get isChange(): boolean {
+    return isMutation(this.request);
   }
 
   /**
@@ -155,67 +158,67 @@ export class Pending {
 
   /** Responds with an error that does not come from the state machine. */
   fail(code: ErrorCode, message: string): void {
-    this.end(this.known ?? this.errorOf(code, message));
+    this.end(this.heldResponse ?? this.errorOf(code, message));
   }
 
   /**
-   * Holds the leader's response until tellKnown() sends it. If the request times out first, it also ends with this
+   * Holds the leader's response until sendHeldResponse() sends it. If the request times out first, it also ends with this
    * response.
    */
-  know(response: Response): void {
-    this.known =
+  holdResponse(response: Response): void {
+    this.heldResponse =
       response.type === 'error' ? this.errorOf(response.code, response.message) : this.responseOf(response);
   }
 
-  tellKnown(): void {
-    if (this.known !== null) this.end(this.known);
+  sendHeldResponse(): void {
+    if (this.heldResponse !== null) this.end(this.heldResponse);
   }
 
   private responseOf(response: Response): Response {
     const error = response.type === 'result' ? errorIn(response) : null;
-    if (error === null || !this.isUnknown(error.code, this.earlierEntered)) return response;
+    if (error === null || !this.isOutcomeUnknown(error.code, this.earlierMayHaveEffect)) return response;
     return unknownOutcome(`${error.code}: ${error.message}; an earlier attempt may have been done`);
   }
 
   private errorOf(code: ErrorCode, message: string): Response {
-    const mayBeDone = this.entered || this.forwardId > 0;
-    return this.isUnknown(code, mayBeDone)
+    const mayBeDone = this.mayHaveEffect || this.forwardId > 0;
+    return this.isOutcomeUnknown(code, mayBeDone)
       ? unknownOutcome(`${message}; it may have been done, or may yet be`)
       : errorResponse(code, message);
   }
 
   /** Ends the request because it has timed out. */
   expire(): void {
-    if (this.known !== null) this.end(this.known);
-    else if (!this.changes) this.fail('KVD_TIMEOUT', 'no quorum answered the read in time');
-    else if (this.entered || this.forwardId > 0) this.fail('KVD_UNAVAILABLE', 'not answered in time');
+    if (this.heldResponse !== null) this.end(this.heldResponse);
+    else if (!this.isChange) this.fail('KVD_TIMEOUT', 'no quorum answered the read in time');
+    else if (this.mayHaveEffect || this.forwardId > 0) this.fail('KVD_UNAVAILABLE', 'not answered in time');
     else
       this.fail(
         'KVD_UNAVAILABLE',
-        `${this.waitsFor || 'no leader took the request in time'}; nothing was done`,
+        `${this.waitReason || 'no leader took the request in time'}; nothing was done`,
       );
   }
 
   /** Called when the caller has abandoned the request. */
-  forget(): void {
-    if (!this.answered) this.over(null);
+  abandon(): void {
+    if (!this.answered) this.markFinished(null);
   }
 
-  private over(response: Response | null): void {
+  private markFinished(response: Response | null): void {
     this.answered = true;
-    this.known = null;
+    this.heldResponse = null;
     this.outstanding.count -= 1;
-    this.whenOver?.(response);
+    this.onFinished?.(response);
   }
 
-  private isUnknown(code: ErrorCode, mayBeDone: boolean): boolean {
-    return this.changes && ERRORS[code].outcome === 'not-done' && outcomeOf(code, mayBeDone) === 'unknown';
+  private isOutcomeUnknown(code: ErrorCode, mayBeDone: boolean): boolean {
+    return this.isChange && ERRORS[code].outcome === 'not-done' && outcomeOf(code, mayBeDone) === 'unknown';
   }
 
   private end(response: Response): void {
     if (this.answered) return;
-    this.over(response);
-    this.watched?.onAnswered(response);
+    this.markFinished(response);
+    this.traced?.onAnswered(response);
     this.sink.reply(this.requestId, response);
   }
 }

@@ -5,10 +5,10 @@
  */
 import type { ConfirmedRead, Slot } from '@kvd/paxos';
 import type { TokenId } from '@kvd/protocol';
-import type { Pending } from './pending-request.js';
+import type { PendingRequest } from './pending-request.js';
 
 interface ReadGroup {
-  readonly requests: readonly Pending[];
+  readonly requests: readonly PendingRequest[];
   /** Everything that was proposed before the requests arrived is in a slot up to this one. */
   readonly claimedThrough: Slot;
 }
@@ -17,13 +17,13 @@ interface ConfirmedGroup extends ReadGroup {
   readonly slot: Slot;
 }
 
-export class StateQueue {
-  private gathering: Pending[] = [];
-  private readonly byToken = new Map<number, ReadGroup>();
+export class ReadRoundQueue {
+  private gathering: PendingRequest[] = [];
+  private readonly byReadToken = new Map<number, ReadGroup>();
   private confirmed: ConfirmedGroup[] = [];
-  private nextToken = 1;
+  private nextReadToken = 1;
 
-  add(pending: Pending): void {
+  add(pending: PendingRequest): void {
     this.gathering.push(pending);
   }
 
@@ -32,19 +32,19 @@ export class StateQueue {
   }
 
   /** Assigns one read token to the waiting requests and returns it, or returns null if none are waiting. */
-  takeToken(claimedThrough: Slot): number | null {
+  takeReadToken(claimedThrough: Slot): number | null {
     if (this.gathering.length === 0) return null;
-    const token = this.nextToken++;
+    const token = this.nextReadToken++;
     recordReadPhase(this.gathering, 'asked');
-    this.byToken.set(token, { requests: this.gathering, claimedThrough });
+    this.byReadToken.set(token, { requests: this.gathering, claimedThrough });
     this.gathering = [];
     return token;
   }
 
   onConfirmed(reads: readonly ConfirmedRead[]): void {
     for (const { token, slot } of reads) {
-      const group = this.byToken.get(token);
-      this.byToken.delete(token);
+      const group = this.byReadToken.get(token);
+      this.byReadToken.delete(token);
       if (!group) continue;
       recordReadPhase(group.requests, 'confirmed');
       this.confirmed.push({ slot, ...group });
@@ -52,11 +52,11 @@ export class StateQueue {
   }
 
   /** Removes the requests with these read tokens, to be retried elsewhere. */
-  takeRefused(tokens: readonly number[]): Pending[] {
-    const refused: Pending[] = [];
+  takeRefused(tokens: readonly number[]): PendingRequest[] {
+    const refused: PendingRequest[] = [];
     for (const token of tokens) {
-      refused.push(...(this.byToken.get(token)?.requests ?? []));
-      this.byToken.delete(token);
+      refused.push(...(this.byReadToken.get(token)?.requests ?? []));
+      this.byReadToken.delete(token);
     }
     return refused;
   }
@@ -65,7 +65,7 @@ export class StateQueue {
    * Removes the confirmed requests that are waiting for the state. The state is no longer trusted, so they are retried
    * elsewhere.
    */
-  takeConfirmed(): Pending[] {
+  takeConfirmed(): PendingRequest[] {
     const { confirmed } = this;
     this.confirmed = [];
     return confirmed.flatMap(({ requests }) => requests);
@@ -78,7 +78,7 @@ export class StateQueue {
    */
   pump(
     appliedThrough: Slot,
-    serve: (pending: Pending, slot: Slot) => void,
+    serve: (pending: PendingRequest, slot: Slot) => void,
     mayProceed: (token: TokenId) => boolean = () => true,
   ): boolean {
     if (this.confirmed.length === 0) return true;
@@ -89,7 +89,7 @@ export class StateQueue {
         rest.push(group);
         continue;
       }
-      const requests: Pending[] = [];
+      const requests: PendingRequest[] = [];
       for (const pending of group.requests)
         if (mayProceed(pending.token)) serve(pending, Math.min(group.slot, group.claimedThrough));
         else requests.push(pending);
@@ -101,7 +101,7 @@ export class StateQueue {
   }
 }
 
-function recordReadPhase(requests: readonly Pending[], phase: 'asked' | 'confirmed'): void {
-  for (const { watched } of requests)
-    if (watched !== null) watched.tell({ type: 'read', request: watched.name, phase });
+function recordReadPhase(requests: readonly PendingRequest[], phase: 'asked' | 'confirmed'): void {
+  for (const { traced } of requests)
+    if (traced !== null) traced.record({ type: 'read', request: traced.name, phase });
 }

@@ -14,12 +14,12 @@ import {
   requestBytesHint,
   type Response,
   responseBytesHint,
-  sentIdOf,
+  wireIdOf,
   type TokenId,
-  TOKENS_LEVEL,
+  TOKENS_VERSION,
 } from '@kvd/protocol';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
-import type { Pending } from './pending-request.js';
+import type { PendingRequest } from './pending-request.js';
 import type { ReplicaContext } from '../replica-context.js';
 import { RoundRobinQueue } from '../flow-control/round-robin-queue.js';
 
@@ -32,7 +32,7 @@ const RESEND_ELECTIONS = 4;
 const LINK_SHARE_BYTES = 1.5 * 1024 * 1024;
 
 interface SentForward {
-  readonly pending: Pending;
+  readonly pending: PendingRequest;
   readonly to: ReplicaId;
   /** The bytes that it is charged on the connection. */
   bytes: number;
@@ -40,15 +40,15 @@ interface SentForward {
 
 export type ForwardingDependencies = Pick<
   ReplicaContext,
-  'identity' | 'options' | 'steps' | 'neighbours' | 'levels' | 'traffic' | 'ticks'
+  'identity' | 'options' | 'steps' | 'neighbors' | 'versions' | 'traffic' | 'toTicks'
 >;
 
-export class Forwards {
+export class RequestForwarder {
   private readonly sent = new Map<number, SentForward>();
   private readonly bytesOnLink = new UsageByOwner();
   private readonly responseBytes = new Map<TokenId, number>();
   /** Requests whose token had used up its share of the connection. */
-  private readonly waiting = new RoundRobinQueue<Pending>();
+  private readonly waiting = new RoundRobinQueue<PendingRequest>();
   private readonly resendTicks: number;
 
   constructor(
@@ -58,31 +58,31 @@ export class Forwards {
      * restart, and that must not be mistaken for the response to a new one.
      */
     public nextId: number,
-    private readonly shares: Pick<FairScheduler, 'areOn'>,
+    private readonly scheduler: Pick<FairScheduler, 'isActive'>,
   ) {
-    this.resendTicks = deps.ticks(deps.options.electionTimeoutMs) * RESEND_ELECTIONS;
+    this.resendTicks = deps.toTicks(deps.options.electionTimeoutMs) * RESEND_ELECTIONS;
   }
 
   /**
    * Queues the request for takeNext() if its token has used up its share of the connection. Returns false if it may be
    * sent now.
    */
-  holdsBack(pending: Pending): boolean {
-    if (mayLastLong(pending.request) || this.hasRoom(pending.token)) return false;
+  queueIfThrottled(pending: PendingRequest): boolean {
+    if (isLongPoll(pending.request) || this.isWithinShare(pending.token)) return false;
     this.waiting.add(pending.token, pending);
     return true;
   }
 
   /** A request that was held back and may be sent now. */
-  takeNext(): Pending | undefined {
-    return this.waiting.passOver(this.hasRoom) ? this.waiting.take() : undefined;
+  takeNext(): PendingRequest | undefined {
+    return this.waiting.skipBlocked(this.isWithinShare) ? this.waiting.take() : undefined;
   }
 
-  private readonly hasRoom = (token: TokenId): boolean =>
-    !this.shares.areOn || this.bytesOnLink.of(token) < LINK_SHARE_BYTES;
+  private readonly isWithinShare = (token: TokenId): boolean =>
+    !this.scheduler.isActive || this.bytesOnLink.get(token) < LINK_SHARE_BYTES;
 
-  private bytesOf({ token, request }: Pending): number {
-    if (!this.shares.areOn || token === NO_TOKEN || mayLastLong(request)) return 0;
+  private bytesOf({ token, request }: PendingRequest): number {
+    if (!this.scheduler.isActive || token === NO_TOKEN || isLongPoll(request)) return 0;
     const responseBytes = request.type === 'mutate' ? 0 : (this.responseBytes.get(token) ?? 0);
     return requestBytesHint(request) + responseBytes;
   }
@@ -91,11 +91,11 @@ export class Forwards {
    * Forwards the request, in the form given by `attempt`.
    * @returns false if the request was definitely not sent
    */
-  send(pending: Pending, to: ReplicaId, attempt: Request, nowTick: number): boolean {
+  send(pending: PendingRequest, to: ReplicaId, attempt: Request, nowTick: number): boolean {
     const forwardId = this.nextId++;
     const isKnown = to !== 0 && to !== this.deps.identity.replicaId;
     if (!isKnown || !this.transmit(to, forwardId, attempt, pending)) return false;
-    if (pending.watched !== null) this.deps.steps.onForwarded(pending.watched.name, to, forwardId);
+    if (pending.traced !== null) this.deps.steps.onForwarded(pending.traced.name, to, forwardId);
     pending.attempts += 1;
     pending.forwardId = forwardId;
     pending.sentTick = nowTick;
@@ -106,49 +106,52 @@ export class Forwards {
   }
 
   /** The token is not sent to a replica that does not support tokens. Authentication cannot be enabled in that case. */
-  private transmit(to: ReplicaId, forwardId: number, request: Request, { token }: Pending): boolean {
-    const { traffic, levels, neighbours } = this.deps;
-    if (token === NO_TOKEN || neighbours.of(to).some(({ level }) => level < TOKENS_LEVEL))
+  private transmit(to: ReplicaId, forwardId: number, request: Request, { token }: PendingRequest): boolean {
+    const { traffic, versions, neighbors } = this.deps;
+    if (
+      token === NO_TOKEN ||
+      neighbors.withId(to).some(({ supportedVersion }) => supportedVersion < TOKENS_VERSION)
+    )
       return traffic.send(to, { type: 'forward', forwardId, request });
-    const sentToken = sentIdOf(token, levels.present);
+    const sentToken = wireIdOf(token, versions.current);
     return traffic.send(to, { type: 'forward-asked', forwardId, token: sentToken, request });
   }
 
   /** The request that a response belongs to, or null if none is waiting for it. */
-  take(from: ReplicaId, forwardId: number, response: Response): Pending | null {
+  takeForResponse(from: ReplicaId, forwardId: number, response: Response): PendingRequest | null {
     const forward = this.sent.get(forwardId);
     if (forward?.to !== from) return null;
     const { pending, bytes } = forward;
     this.forget(pending);
-    if (!this.shares.areOn && this.responseBytes.size > 0) this.responseBytes.clear();
+    if (!this.scheduler.isActive && this.responseBytes.size > 0) this.responseBytes.clear();
     if (bytes > 0 && pending.request.type !== 'mutate')
       this.responseBytes.set(pending.token, responseBytesHint(response));
     return pending;
   }
 
   /** The requests that the given replica may never answer, to be retried. */
-  takeLost(to: ReplicaId): Pending[] {
-    const lost: Pending[] = [];
+  takeLost(to: ReplicaId): PendingRequest[] {
+    const lost: PendingRequest[] = [];
     for (const forward of this.sent.values()) {
       if (forward.to !== to) continue;
       this.releaseLinkBytes(forward);
-      if (forward.pending.retrySafe) lost.push(this.lose(forward.pending));
+      if (forward.pending.retrySafe) lost.push(this.markLost(forward.pending));
     }
     return lost;
   }
 
   /** True if the leader has not responded in time, so that the request is to be retried. */
-  takeLate(pending: Pending, nowTick: number): boolean {
+  takeIfTimedOut(pending: PendingRequest, nowTick: number): boolean {
     if (pending.forwardId === 0 || !pending.retrySafe) return false;
     // On a slow network link the request may still be in flight, so each attempt gets twice as long as the previous
     // one.
-    if (nowTick - pending.sentTick < this.resendTicks * 2 ** pending.lateTimes) return false;
-    pending.lateTimes += 1;
-    this.lose(pending);
+    if (nowTick - pending.sentTick < this.resendTicks * 2 ** pending.timeouts) return false;
+    pending.timeouts += 1;
+    this.markLost(pending);
     return true;
   }
 
-  forget(pending: Pending): void {
+  forget(pending: PendingRequest): void {
     this.releaseLinkBytes(this.sent.get(pending.forwardId));
     this.sent.delete(pending.forwardId);
     pending.forwardId = 0;
@@ -160,9 +163,9 @@ export class Forwards {
     forward.bytes = 0;
   }
 
-  private lose(pending: Pending): Pending {
+  private markLost(pending: PendingRequest): PendingRequest {
     this.forget(pending);
-    pending.entered = true;
+    pending.mayHaveEffect = true;
     return pending;
   }
 
@@ -173,4 +176,4 @@ export class Forwards {
 }
 
 /** The leader may hold these requests for a long time, during which they put no load on the connection. */
-const mayLastLong = ({ type }: Request): boolean => type === 'jobs' || type === 'members';
+const isLongPoll = ({ type }: Request): boolean => type === 'jobs' || type === 'members';

@@ -13,34 +13,34 @@ import {
   errorResponse,
   type JobsRequest,
   KvdError,
-  needsOfRequest,
-  newKey,
+  requiredPermissionsOfRequest,
+  newKeyPermission,
   NO_TOKEN,
   queuePrefix,
   type Refusal,
   type Request,
   type Response,
   type TokenId,
-  TOKENS_LEVEL,
+  TOKENS_VERSION,
 } from '@kvd/protocol';
 import type { ReplySink } from '../api.js';
 import type { ClockReading, StateMachine } from '../ports.js';
 import { RateLimiter } from '../flow-control/rate-limiter.js';
 import { Batcher } from './batcher.js';
 import { FairScheduler } from '../flow-control/fair-scheduler.js';
-import { Forwards, type ForwardingDependencies } from './request-forwarder.js';
+import { RequestForwarder, type ForwardingDependencies } from './request-forwarder.js';
 import { JobLongPoll } from './job-long-poll.js';
-import { deadlineOf, type Outstanding, Pending } from './pending-request.js';
-import { StateQueue } from './read-round-queue.js';
+import { deadlineOf, type OutstandingCounter, PendingRequest } from './pending-request.js';
+import { ReadRoundQueue } from './read-round-queue.js';
 import { StateReader } from './state-reader.js';
 import { ConcurrencyLimiter } from '../flow-control/concurrency-limiter.js';
 import { WorkerPresence } from './worker-presence.js';
 import type { ReplicaContext } from '../replica-context.js';
-import type { Membership } from '../membership/membership.js';
-import type { StateKeeper } from '../state/state-manager.js';
-import type { Serving } from '../serving-status.js';
+import type { MembershipManager } from '../membership/membership.js';
+import type { StateManager } from '../state/state-manager.js';
+import type { ServingStatus } from '../serving-status.js';
 import { DeferredResponses } from './deferred-responses.js';
-import { withToken } from './client-commands.js';
+import { commandWithToken } from './client-commands.js';
 
 const QUEUE_BYTES_MAX = 64 * 1024 * 1024;
 const SWEEP_TICKS = 5;
@@ -50,9 +50,9 @@ const OUTSTANDING_MAX = 100_000;
 export interface RequestServerDependencies
   extends ForwardingDependencies,
     Pick<ReplicaContext, 'ports' | 'node' | 'clock'> {
-  readonly membership: Pick<Membership, 'ask' | 'wantsQuiet'>;
-  readonly keeper: Pick<StateKeeper, 'onReadFailure'>;
-  readonly serving: Serving;
+  readonly membership: Pick<MembershipManager, 'handleRequest' | 'wantsProposalPause'>;
+  readonly stateManager: Pick<StateManager, 'onReadFailure'>;
+  readonly serving: ServingStatus;
   /** Sends a command to the leader on this replica's own behalf. */
   readonly sendInternal: (command: Uint8Array, done: (response: Response) => void) => void;
   /** Runs the main loop. */
@@ -61,23 +61,23 @@ export interface RequestServerDependencies
 
 export class RequestServer {
   /** The unanswered requests, and some that were answered since the last sweep. */
-  requests: Pending[] = [];
-  readonly forwards: Forwards;
-  readonly told: DeferredResponses;
+  requests: PendingRequest[] = [];
+  readonly forwarder: RequestForwarder;
+  readonly deferredResponses: DeferredResponses;
   /** Number of commands in the slot that was applied last. */
-  lastCommands = 0;
-  private readonly outstanding: Outstanding = { count: 0 };
-  readonly limits: RateLimiter;
-  readonly shares: FairScheduler;
+  lastSlotCommands = 0;
+  private readonly outstanding: OutstandingCounter = { count: 0 };
+  readonly rateLimiter: RateLimiter;
+  readonly scheduler: FairScheduler;
   private readonly batcher: Batcher;
-  private readonly stateQueue = new StateQueue();
+  private readonly readRoundQueue = new ReadRoundQueue();
   private readonly reader: StateReader;
   private readonly jobLongPoll: JobLongPoll;
   private readonly presence: WorkerPresence;
   /** Commands that need many keys of the state are prepared one by one. */
-  private readonly preparations = new ConcurrencyLimiter(1);
+  private readonly prefetches = new ConcurrencyLimiter(1);
   /** Requests that wait for a leader. */
-  private held: Pending[] = [];
+  private held: PendingRequest[] = [];
   private isPumpScheduled = false;
   private readonly node: PaxosNode;
   private readonly state: StateMachine;
@@ -96,24 +96,25 @@ export class RequestServer {
     this.node = deps.node;
     this.state = deps.ports.state;
     this.tickMs = tickMs;
-    this.limits = new RateLimiter(this.outstanding, () => this.state.rights, tickMs);
-    this.shares = new FairScheduler(tickMs, () => deps.steps.nowMs());
+    this.rateLimiter = new RateLimiter(this.outstanding, () => this.state.authState, tickMs);
+    this.scheduler = new FairScheduler(tickMs, () => deps.steps.nowMs());
     const limits = { batchBytes, batchCommands, queueBytesMax: QUEUE_BYTES_MAX };
-    this.batcher = new Batcher(limits, deps.clock, this.shares);
+    this.batcher = new Batcher(limits, deps.clock, this.scheduler);
     this.reader = new StateReader(
       this.state,
       {
         isReadable: (slot) =>
-          (deps.serving.refusal ?? deps.serving.staleRefusal) === null && this.state.appliedThrough >= slot,
-        retry: (pending, why) => this.retry(pending, why),
-        onFailure: (error) => deps.keeper.onReadFailure(error),
+          (deps.serving.refusal ?? deps.serving.localReadRefusal) === null &&
+          this.state.appliedThrough >= slot,
+        retry: (pending, reason) => this.retry(pending, reason),
+        onFailure: (error) => deps.stateManager.onReadFailure(error),
       },
-      this.shares,
+      this.scheduler,
     );
     this.jobLongPoll = new JobLongPoll(this.state, (pending) => this.readStale(pending));
     this.presence = new WorkerPresence(this.state, deps.sendInternal);
-    this.forwards = new Forwards(deps, firstForwardId, this.shares);
-    this.told = new DeferredResponses((slot) => deps.serving.isApplied(slot));
+    this.forwarder = new RequestForwarder(deps, firstForwardId, this.scheduler);
+    this.deferredResponses = new DeferredResponses((slot) => deps.serving.isApplied(slot));
   }
 
   get unanswered(): number {
@@ -123,14 +124,14 @@ export class RequestServer {
   // Incoming requests
 
   /** Returns the pending request, or null if it was rejected immediately. */
-  request(sink: ReplySink, requestId: number, request: Request, forwarded: boolean): Pending | null {
-    const admission = this.limits.admit(sink.token ?? NO_TOKEN, request, OUTSTANDING_MAX);
+  request(sink: ReplySink, requestId: number, request: Request, forwarded: boolean): PendingRequest | null {
+    const admission = this.rateLimiter.admit(sink.token ?? NO_TOKEN, request, OUTSTANDING_MAX);
     if (admission.type === 'rejected') {
       sink.reply(requestId, errorResponse('KVD_OVERLOADED', admission.message));
       return null;
     }
     const { steps } = this.deps;
-    const pending = new Pending(
+    const pending = new PendingRequest(
       sink,
       requestId,
       request,
@@ -141,48 +142,48 @@ export class RequestServer {
     );
     this.requests.push(pending);
     // Unknown tokens are excluded, so that an unauthenticated client cannot turn on fair scheduling for a lone token.
-    if (pending.token !== NO_TOKEN && this.state.rights.nameOf(pending.token) !== '')
-      this.shares.onRequest(pending);
+    if (pending.token !== NO_TOKEN && this.state.authState.nameOf(pending.token) !== '')
+      this.scheduler.onRequest(pending);
     if (request.type === 'mutate') pending.arrivedMs = steps.nowMs();
-    if (steps.isOn) steps.onRequest(pending);
+    if (steps.isRecording) steps.onRequest(pending);
     this.route(pending);
     return pending;
   }
 
-  private route(pending: Pending): void {
-    const { serving, levels, identity } = this.deps;
+  private route(pending: PendingRequest): void {
+    const { serving, versions, identity } = this.deps;
     if (pending.answered) return;
-    if (pending.isTooLate(this)) return pending.expire();
+    if (pending.isTimedOut(this)) return pending.expire();
     const { request } = pending;
     const refusal = serving.refusal;
     if (refusal !== null) return pending.fail(refusal.code, refusal.message);
-    const version = levels.whyTooNew(request, pending.token);
+    const version = versions.checkRequest(request, pending.token);
     if (version.type === 'undecided') this.held.push(pending);
     else if (version.type === 'too-low') pending.fail('KVD_LEVEL_TOO_LOW', version.message);
     else if ('consistency' in request && request.consistency === 'stale') this.readStale(pending);
-    else if (this.node.isLeading) this.lead(pending);
+    else if (this.node.isLeading) this.handleAsLeader(pending);
     else if (pending.forwarded)
       pending.fail('KVD_UNAVAILABLE', `replica ${identity.replicaId} does not lead`);
     else this.forward(pending);
   }
 
-  private forward(pending: Pending): void {
-    if (this.forwards.holdsBack(pending)) return;
-    if (!this.forwards.send(pending, this.node.leader, pending.attempt(this), this.nowTick))
+  private forward(pending: PendingRequest): void {
+    if (this.forwarder.queueIfThrottled(pending)) return;
+    if (!this.forwarder.send(pending, this.node.leader, pending.requestToForward(this), this.nowTick))
       this.held.push(pending);
   }
 
   /** Handles a mutation or a linearizable read as the leader. */
-  private lead(pending: Pending): void {
+  private handleAsLeader(pending: PendingRequest): void {
     pending.attempts += 1;
     const { request } = pending;
-    if (request.type === 'members' && pending.changes && !this.mayRequireAuth)
-      this.deps.membership.ask(pending, request);
+    if (request.type === 'members' && pending.isChange && !this.mayRequireAuth)
+      this.deps.membership.handleRequest(pending, request);
     else if (request.type !== 'mutate' || this.state.readsRanges(request.command))
-      this.stateQueue.add(pending);
+      this.readRoundQueue.add(pending);
     // A command that appears to be forbidden waits for a state that is recent enough to decide. It must not fill the
     // log.
-    else if (this.refusalOf(pending) !== null) this.stateQueue.add(pending);
+    else if (this.refusalOf(pending) !== null) this.readRoundQueue.add(pending);
     else this.enqueue(pending, request.command);
   }
 
@@ -192,17 +193,17 @@ export class RequestServer {
    * enabled.
    */
   private get mayRequireAuth(): boolean {
-    return this.state.rights.enabled || this.deps.levels.present >= TOKENS_LEVEL;
+    return this.state.authState.enabled || this.deps.versions.current >= TOKENS_VERSION;
   }
 
-  private enqueue(pending: Pending, command: Uint8Array): void {
-    if (!this.batcher.hasRoomFor(pending.token)) {
+  private enqueue(pending: PendingRequest, command: Uint8Array): void {
+    if (!this.batcher.canEnqueue(pending.token)) {
       pending.fail('KVD_OVERLOADED', 'too many writes are waiting; try again');
       return;
     }
-    const logged = this.toLog(pending, command);
+    const logged = this.commandToLog(pending, command);
     if (logged === null) return;
-    pending.logged = logged;
+    pending.loggedCommand = logged;
     this.batcher.add(pending, logged);
   }
 
@@ -210,9 +211,9 @@ export class RequestServer {
    * The command together with its token, or null if it is too large for that, in which case the request has been
    * failed.
    */
-  private toLog(pending: Pending, command: Uint8Array): Uint8Array | null {
+  private commandToLog(pending: PendingRequest, command: Uint8Array): Uint8Array | null {
     try {
-      return withToken(command, pending.token, this.deps.levels.present);
+      return commandWithToken(command, pending.token, this.deps.versions.current);
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;
       pending.fail(error.code, error.message);
@@ -220,40 +221,42 @@ export class RequestServer {
     }
   }
 
-  private readStale(pending: Pending): void {
-    const refusal = this.deps.serving.staleRefusal;
+  private readStale(pending: PendingRequest): void {
+    const refusal = this.deps.serving.localReadRefusal;
     if (refusal === null) this.serve(pending, this.state.appliedThrough);
     else pending.fail(refusal.code, refusal.message);
   }
 
   /** Serves a request once the state is recent enough for it. */
-  private readonly serve = (pending: Pending, slot: Slot): void => {
+  private readonly serve = (pending: PendingRequest, slot: Slot): void => {
     if (pending.answered) return;
     const { request } = pending;
     try {
       const refusal = this.refusalOf(pending);
       if (refusal !== null) pending.fail(refusal.code, refusal.message);
-      else if (request.type === 'mutate') this.foresee(pending, request.command);
-      else if (request.type === 'members') this.deps.membership.ask(pending, request);
+      else if (request.type === 'mutate') this.prefetch(pending, request.command);
+      else if (request.type === 'members') this.deps.membership.handleRequest(pending, request);
       else if (request.type === 'jobs') this.serveJobs(pending, request);
       else if (request.type === 'cluster-version')
-        pending.reply({ type: 'cluster-version', version: this.deps.levels.present });
+        pending.reply({ type: 'cluster-version', version: this.deps.versions.current });
       else this.reader.read(pending, request, slot, this.now);
     } catch (error) {
       this.reader.fail(pending, error as Error);
     }
   };
 
-  private serveJobs(pending: Pending, request: JobsRequest): void {
-    if (request.of === 'worker' && !pending.forwarded && this.mayWork(pending.token, request.queue))
+  private serveJobs(pending: PendingRequest, request: JobsRequest): void {
+    if (request.of === 'worker' && !pending.forwarded && this.mayTakeJobs(pending.token, request.queue))
       this.presence.onPoll(request, pending.sink);
-    this.jobLongPoll.ask(pending, request);
+    this.jobLongPoll.poll(pending, request);
   }
 
   /** A token that may only read a queue must not be able to mark its workers as offline. */
-  private mayWork(token: TokenId, queue: string): boolean {
-    const needs = () => [newKey(queuePrefix(queue))];
-    return !this.state.rights.enabled || this.state.refusalOf(needs, token, this.wallMs) === null;
+  private mayTakeJobs(token: TokenId, queue: string): boolean {
+    const requiredPermissions = () => [newKeyPermission(queuePrefix(queue))];
+    return (
+      !this.state.authState.enabled || this.state.refusalOf(requiredPermissions, token, this.wallMs) === null
+    );
   }
 
   private get now(): ClockReading {
@@ -261,23 +264,23 @@ export class RequestServer {
   }
 
   /** Permission check as of the last applied slot: why the request is forbidden, or null if it is allowed. */
-  private refusalOf({ request, token }: Pending): Refusal | null {
+  private refusalOf({ request, token }: PendingRequest): Refusal | null {
     // The state machine checks this too. Checking first makes every read cheaper.
-    if (!this.state.rights.enabled) return null;
-    return this.state.refusalOf(() => needsOfRequest(request), token, this.wallMs);
+    if (!this.state.authState.enabled) return null;
+    return this.state.refusalOf(() => requiredPermissionsOfRequest(request), token, this.wallMs);
   }
 
   /**
    * Prefetches the data for a deletion of very many keys. It is loaded before the command is proposed, because all
    * other requests wait while the command is applied. A deletion that is too large for one revision is rejected here.
    */
-  private foresee(pending: Pending, command: Uint8Array): void {
+  private prefetch(pending: PendingRequest, command: Uint8Array): void {
     if (!this.state.readsRanges(command)) return this.proposeOrRetry(pending, command);
-    const logged = this.toLog(pending, command);
+    const logged = this.commandToLog(pending, command);
     if (logged === null) return;
-    this.preparations.run(pending, (release) => {
+    this.prefetches.run(pending, (release) => {
       try {
-        this.state.foresee(logged, (refusal) => {
+        this.state.prefetch(logged, (refusal) => {
           release();
           if (pending.answered) return;
           if (refusal !== null) pending.reply({ type: 'result', result: refusal });
@@ -291,7 +294,7 @@ export class RequestServer {
     });
   }
 
-  private proposeOrRetry(pending: Pending, command: Uint8Array): void {
+  private proposeOrRetry(pending: PendingRequest, command: Uint8Array): void {
     if (this.node.isLeading) this.enqueue(pending, command);
     else this.retry(pending, 'no longer the leader');
   }
@@ -300,21 +303,21 @@ export class RequestServer {
 
   /** Submits to the core the queued commands and reads that may proceed. */
   submit(): void {
-    for (let next = this.forwards.takeNext(); next; next = this.forwards.takeNext()) this.route(next);
-    const token = this.stateQueue.takeToken(this.node.claimedThrough);
+    for (let next = this.forwarder.takeNext(); next; next = this.forwarder.takeNext()) this.route(next);
+    const token = this.readRoundQueue.takeReadToken(this.node.claimedThrough);
     if (token !== null) this.node.step({ type: 'read', token });
     this.proposeBatches();
   }
 
   /** Would submit() give the core anything? */
   get hasWork(): boolean {
-    return this.stateQueue.isGathering || this.wantsToPropose;
+    return this.readRoundQueue.isGathering || this.wantsToPropose;
   }
 
   private get wantsToPropose(): boolean {
     const { batcher, node } = this;
-    if (!batcher.hasNext || !node.canPropose || this.deps.membership.wantsQuiet) return false;
-    return (node.diskIsIdle && batcher.isWorthASlot) || batcher.isFull;
+    if (!batcher.hasNext || !node.canPropose || this.deps.membership.wantsProposalPause) return false;
+    return (node.isDiskIdle && batcher.isWorthASlot) || batcher.isFull;
   }
 
   /** Commands that accumulated while the disk was busy go into one slot. A full batch does not wait for the disk. */
@@ -323,8 +326,8 @@ export class RequestServer {
     while (this.wantsToPropose) {
       const ballot = this.node.leadingBallot as Ballot;
       const { clusterMs } = this.state;
-      clock.lead(ballot, clusterMs);
-      const batch = this.batcher.take(ballot, clusterMs, this.agreedMs);
+      clock.startLeadership(ballot, clusterMs);
+      const batch = this.batcher.takeBatch(ballot, clusterMs, this.agreedMs);
       if (!batch) return;
       const slot = this.node.propose(batch.value);
       steps.onBatch(slot, batch.requests);
@@ -335,12 +338,12 @@ export class RequestServer {
   }
 
   onReady({ confirmedReads, refusedReads }: Ready): void {
-    this.stateQueue.onConfirmed(confirmedReads);
-    this.retryAll(this.stateQueue.takeRefused(refusedReads), 'no longer the leader');
+    this.readRoundQueue.onConfirmed(confirmedReads);
+    this.retryAll(this.readRoundQueue.takeRefused(refusedReads), 'no longer the leader');
   }
 
   onApplied(entry: ChosenEntry, results: readonly CommandResult[]): void {
-    this.lastCommands = results.length;
+    this.lastSlotCommands = results.length;
     this.reader.onApplied(entry.slot);
     this.retryAll(this.batcher.onApplied(entry, results), 'another value was chosen in its slot');
   }
@@ -352,10 +355,10 @@ export class RequestServer {
 
   /** Serves the requests whose slot is applied. */
   pump(): void {
-    const isThrough = this.stateQueue.pump(this.state.appliedThrough, this.serve, this.shares.mayRead);
-    if (isThrough) this.shares.onNextTurn();
+    const isDrained = this.readRoundQueue.pump(this.state.appliedThrough, this.serve, this.scheduler.mayRead);
+    if (isDrained) this.scheduler.onNextTurn();
     else this.pumpInNextTurn();
-    this.told.pump();
+    this.deferredResponses.pump();
     this.jobLongPoll.onApplied();
   }
 
@@ -365,13 +368,13 @@ export class RequestServer {
     this.isPumpScheduled = true;
     this.deps.ports.endOfTurn(() => {
       this.isPumpScheduled = false;
-      this.shares.onNextTurn();
+      this.scheduler.onNextTurn();
       this.deps.drain();
     });
   }
 
   onStateDistrusted(): void {
-    this.retryAll(this.stateQueue.takeConfirmed(), 'the state of this replica is not trusted');
+    this.retryAll(this.readRoundQueue.takeConfirmed(), 'the state of this replica is not trusted');
   }
 
   // Leader changes
@@ -382,13 +385,14 @@ export class RequestServer {
    */
   onLeader(): void {
     const held = this.takeHeld();
-    const waits = ({ isRepeated, isKeyed }: Pending): boolean => isRepeated || isKeyed;
-    this.held = held.filter(waits);
-    for (const pending of held) if (!waits(pending)) this.route(pending);
+    const mustWait = ({ isRetry, hasIdempotencyKey }: PendingRequest): boolean =>
+      isRetry || hasIdempotencyKey;
+    this.held = held.filter(mustWait);
+    for (const pending of held) if (!mustWait(pending)) this.route(pending);
   }
 
   onLeadershipEnded(): void {
-    this.retryAll(this.batcher.giveBack(), 'no longer the leader');
+    this.retryAll(this.batcher.takeRetryable(), 'no longer the leader');
   }
 
   /**
@@ -396,42 +400,43 @@ export class RequestServer {
    *   report it
    */
   onForwardReply(from: ReplicaId, forwardId: number, response: Response, appliedThrough: Slot): void {
-    const pending = this.forwards.take(from, forwardId, response);
+    const pending = this.forwarder.takeForResponse(from, forwardId, response);
     if (pending === null) return;
     const code = response.type === 'error' ? response.code : null;
     const isLost = code === 'KVD_OUTCOME_UNKNOWN';
-    pending.entered ||= isLost;
+    pending.mayHaveEffect ||= isLost;
     if (code === 'KVD_UNAVAILABLE' || code === 'KVD_TIMEOUT') {
       // The leader is certain that this attempt had no effect, so it may be retried until the request times out.
       this.held.push(pending);
     } else if (response.type === 'error' && isLost && pending.retrySafe) {
       this.retry(pending, response.message);
     } else {
-      pending.know(response);
-      this.told.add(pending, appliedThrough);
+      pending.holdResponse(response);
+      this.deferredResponses.add(pending, appliedThrough);
     }
   }
 
   /** Called when the leader has changed, or the connection to it has closed. Requests in flight to it may be lost. */
-  onForwardsLost(to: ReplicaId, why: string): void {
-    this.retryAll(this.forwards.takeLost(to), why);
+  onForwardsLost(to: ReplicaId, reason: string): void {
+    this.retryAll(this.forwarder.takeLost(to), reason);
   }
 
   /** Handles an attempt that ended without a result. */
-  retry(pending: Pending, why: string): void {
+  retry(pending: PendingRequest, reason: string): void {
     if (pending.answered) return;
-    if (pending.forwarded || (pending.entered && !pending.retrySafe)) pending.fail('KVD_UNAVAILABLE', why);
+    if (pending.forwarded || (pending.mayHaveEffect && !pending.retrySafe))
+      pending.fail('KVD_UNAVAILABLE', reason);
     else {
-      pending.repeat();
+      pending.beginRetry();
       this.held.push(pending);
     }
   }
 
-  private retryAll(requests: readonly Pending[], why: string): void {
-    for (const pending of requests) this.retry(pending, why);
+  private retryAll(requests: readonly PendingRequest[], reason: string): void {
+    for (const pending of requests) this.retry(pending, reason);
   }
 
-  private takeHeld(): readonly Pending[] {
+  private takeHeld(): readonly PendingRequest[] {
     const { held } = this;
     if (held.length > 0) this.held = [];
     return held;
@@ -443,23 +448,24 @@ export class RequestServer {
     this.nowTick += 1;
     this.wallMs = wallMs;
     this.agreedMs = agreedMs;
-    this.limits.tick();
-    this.shares.tick();
+    this.rateLimiter.tick();
+    this.scheduler.tick();
     for (const pending of this.takeHeld()) this.route(pending);
     if (this.nowTick % SWEEP_TICKS === 0) this.sweep();
-    this.told.sweep();
+    this.deferredResponses.sweep();
   }
 
   private sweep(): void {
-    const live: Pending[] = [];
+    const live: PendingRequest[] = [];
     for (const pending of this.requests) {
       if (!pending.answered && pending.deadlineTick <= this.nowTick) pending.expire();
       if (pending.answered) {
-        this.forwards.forget(pending);
+        this.forwarder.forget(pending);
         continue;
       }
       live.push(pending);
-      if (this.forwards.takeLate(pending, this.nowTick)) this.retry(pending, 'the leader did not answer');
+      if (this.forwarder.takeIfTimedOut(pending, this.nowTick))
+        this.retry(pending, 'the leader did not answer');
     }
     this.requests = live;
     this.jobLongPoll.sweep();
@@ -469,9 +475,9 @@ export class RequestServer {
 
   // Shutdown
 
-  forgetSink(sink: ReplySink, requestId?: number): void {
+  dropRequests(sink: ReplySink, requestId?: number): void {
     for (const pending of this.requests)
-      if (pending.sink === sink && (requestId ?? pending.requestId) === pending.requestId) pending.forget();
+      if (pending.sink === sink && (requestId ?? pending.requestId) === pending.requestId) pending.abandon();
     if (requestId === undefined) this.presence.onClosed(sink);
   }
 
@@ -479,6 +485,6 @@ export class RequestServer {
     for (const pending of this.requests) pending.fail(code, message);
     this.requests = [];
     this.held = [];
-    this.forwards.clear();
+    this.forwarder.clear();
   }
 }

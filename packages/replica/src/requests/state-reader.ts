@@ -11,7 +11,7 @@ import {
 } from '@kvd/protocol';
 import type { ClockReading, StateMachine } from '../ports.js';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
-import type { Pending } from './pending-request.js';
+import type { PendingRequest } from './pending-request.js';
 import { ConcurrencyLimiter } from '../flow-control/concurrency-limiter.js';
 import { RevisionsBySlot } from './revisions-by-slot.js';
 
@@ -31,26 +31,26 @@ const NO_RESPONSE = errorResponse('KVD_STORAGE', '');
 /** The concurrency limit for reads of many keys and for historical reads. */
 const LONG_READS_MAX = 8;
 /** The same limit for one token, while other tokens are active. */
-const SHARED_READS_MAX = 2;
+const LONG_READS_PER_TOKEN_MAX = 2;
 
-export interface StateReaderHost {
+export interface StateReaderHandler {
   /** Can the state be read, and has it applied the slot? */
   isReadable(slot: Slot): boolean;
   /** The state was replaced while the request waited. */
-  retry(pending: Pending, why: string): void;
+  retry(pending: PendingRequest, reason: string): void;
   onFailure(error: Error): void;
 }
 
 export class StateReader {
   private readonly revisions = new RevisionsBySlot();
-  private readonly turns = new ConcurrencyLimiter(LONG_READS_MAX, () =>
-    this.shares.areOn ? SHARED_READS_MAX : LONG_READS_MAX,
+  private readonly longReads = new ConcurrencyLimiter(LONG_READS_MAX, () =>
+    this.scheduler.isActive ? LONG_READS_PER_TOKEN_MAX : LONG_READS_MAX,
   );
 
   constructor(
     private readonly state: StateMachine,
-    private readonly host: StateReaderHost,
-    private readonly shares: FairScheduler,
+    private readonly handler: StateReaderHandler,
+    private readonly scheduler: FairScheduler,
   ) {}
 
   onApplied(slot: Slot): void {
@@ -62,13 +62,13 @@ export class StateReader {
    *   arrived is at or below it, and everything that arrived later is above it
    * @throws Error the state could not be read; see fail()
    */
-  read(pending: Pending, request: StateRequest, slot: Slot, now: ClockReading): void {
+  read(pending: PendingRequest, request: StateRequest, slot: Slot, now: ClockReading): void {
     const { state } = this;
     switch (request.type) {
       case 'get': {
         if (request.revision !== 0) return this.readLong(pending, request, slot, now);
         const entry = state.get(request.key);
-        this.shares.onRead(pending.token, entry?.value.length ?? 0);
+        this.scheduler.onRead(pending.token, entry?.value.length ?? 0);
         return pending.reply({ type: 'entry', entry, revision: state.revision });
       }
       case 'leases':
@@ -76,7 +76,10 @@ export class StateReader {
       case 'journals':
         return pending.reply(state.journals(request));
       case 'auth':
-        return pending.reply({ type: 'auth', report: state.auth(pending.token, now.wallMs, request.list) });
+        return pending.reply({
+          type: 'auth',
+          report: state.authReport(pending.token, now.wallMs, request.list),
+        });
       case 'now': {
         const revision = this.revisions.after(slot) ?? state.revision;
         return pending.reply({ type: 'entry', entry: null, revision });
@@ -86,23 +89,23 @@ export class StateReader {
     }
   }
 
-  private readLong(pending: Pending, request: LongRequest, slot: Slot, now: ClockReading): void {
-    this.turns.run(pending, (release) => {
+  private readLong(pending: PendingRequest, request: LongRequest, slot: Slot, now: ClockReading): void {
+    this.longReads.run(pending, (release) => {
       const reply = (error: Error | null, response: Response): void => {
         release();
         if (error) this.fail(pending, error);
         else pending.reply(response);
       };
-      if (this.host.isReadable(slot)) {
-        this.ask(request, now, reply);
+      if (this.handler.isReadable(slot)) {
+        this.queryState(request, now, reply);
         return;
       }
       release();
-      this.host.retry(pending, 'the state of this replica was replaced');
+      this.handler.retry(pending, 'the state of this replica was replaced');
     });
   }
 
-  private ask(
+  private queryState(
     request: LongRequest,
     now: ClockReading,
     reply: (error: Error | null, response: Response) => void,
@@ -131,13 +134,13 @@ export class StateReader {
   }
 
   /** Ends a request for which the state could not be read. */
-  fail(pending: Pending, error: Error): void {
+  fail(pending: PendingRequest, error: Error): void {
     // The request itself is at fault. Any other error means that the state failed.
     if (error instanceof KvdError && error.code !== 'KVD_STORAGE') {
       pending.fail(error.code, error.message);
       return;
     }
     pending.fail('KVD_STORAGE', `this replica could not read its state: ${error.message}`);
-    this.host.onFailure(error);
+    this.handler.onFailure(error);
   }
 }

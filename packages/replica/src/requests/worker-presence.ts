@@ -68,11 +68,11 @@ export class WorkerPresence {
 
   private report(id: string, worker: TrackedWorker, isConnected: boolean): void {
     const keys = new QueueKeys(worker.queue);
-    const offline = keys.of('offline', worker.name);
+    const offline = keys.keyOf('offline', worker.name);
     const command = encodeCommand({
       type: 'txn',
       origin: NO_ORIGIN,
-      compares: [{ key: Buffer.from(keys.of('worker', worker.name)), target: 'exists', exists: true }],
+      compares: [{ key: Buffer.from(keys.keyOf('worker', worker.name)), target: 'exists', exists: true }],
       success: [isConnected ? op.delete(offline) : op.put(offline, '')],
       failure: [],
     });

@@ -17,13 +17,13 @@ export interface ApplierHandler {
    * Called after applying slots whose values or ranges had to be read asynchronously. Responses may be waiting for
    * them.
    */
-  onAppliedLate(): void;
+  onAppliedAsync(): void;
   /** The log is truncated beyond the state, so a snapshot is needed. */
   onStateBehindLog(): void;
   /** Reading or writing the state failed. Nothing is applied until resume(). */
   onStateFailure(error: Error): void;
   /** A flush waits for the log's chosenThrough, which has to be written. */
-  wantChosenThrough(): void;
+  persistChosenThrough(): void;
   /** Called when the write of a flush begins. Returns a function that is called when it ends. */
   onFlush?(): ((error: Error | null) => void) | undefined;
 }
@@ -50,7 +50,7 @@ export class Applier {
   private busy = false;
   private paused = false;
   /** Incremented on each pause. Completions from an older generation are ignored. */
-  private life = 0;
+  private generation = 0;
   private flushing: { readonly slot: Slot; writing: boolean } | null = null;
   /** A write of the state is in flight, possibly one from before the last pause. */
   private writing = false;
@@ -135,7 +135,7 @@ export class Applier {
    */
   pause(): void {
     this.paused = true;
-    this.life += 1;
+    this.generation += 1;
     this.busy = false;
     this.flushing = null;
   }
@@ -153,20 +153,20 @@ export class Applier {
     while (skip < this.queue.length && (this.queue[skip] as ChosenEntry).slot < slot) skip += 1;
     const entry = this.queue[skip];
     const found = entry?.slot === slot ? entry : null;
-    for (const gone of this.queue.splice(0, found ? skip + 1 : skip)) {
-      this.queuedBytes -= gone.value.type === 'batch' ? gone.value.bytes.length : 0;
+    for (const removed of this.queue.splice(0, found ? skip + 1 : skip)) {
+      this.queuedBytes -= removed.value.type === 'batch' ? removed.value.bytes.length : 0;
     }
     return found;
   }
 
   /** Returns false while the data that the entry reads is being loaded. apply() is called when that completes. */
   private prepare(entry: ChosenEntry, chosenThrough: Slot): boolean {
-    const { life } = this;
+    const { generation } = this;
     // Set before the call, because it may complete synchronously.
     this.busy = true;
-    const ready = this.guard(() =>
+    const ready = this.catchFailure(() =>
       this.state.prepare(entry.value, (error) => {
-        if (life !== this.life) return;
+        if (generation !== this.generation) return;
         this.busy = false;
         if (error) {
           this.fail(error);
@@ -174,7 +174,7 @@ export class Applier {
         }
         this.apply(entry);
         this.pump(chosenThrough);
-        this.handler.onAppliedLate();
+        this.handler.onAppliedAsync();
       }),
     );
     if (ready === true) this.busy = false;
@@ -182,10 +182,10 @@ export class Applier {
   }
 
   private apply(entry: ChosenEntry): void {
-    const results = this.guard(() => this.state.apply(entry.slot, entry.value));
+    const results = this.catchFailure(() => this.state.apply(entry.slot, entry.value));
     if (!results) return;
     this.handler.onApplied(entry, results);
-    if (this.isFull) this.flush();
+    if (this.needsFlush) this.flush();
   }
 
   /**
@@ -198,25 +198,25 @@ export class Applier {
   }
 
   /** Is there enough to flush? */
-  private get isFull(): boolean {
+  private get needsFlush(): boolean {
     return this.state.dirtyKeys >= FLUSH_KEYS || this.state.dirtyBytes >= FLUSH_BYTES;
   }
 
   private replay(fromSlot: Slot, chosenThrough: Slot): void {
-    if (fromSlot <= this.driver.cutThrough) {
+    if (fromSlot <= this.driver.truncatedThrough) {
       this.handler.onStateBehindLog();
       return;
     }
     // Above its chosenThrough, the log may hold values that were not chosen.
     const through = Math.min(chosenThrough, this.driver.chosenThrough);
     if (through < fromSlot) {
-      this.handler.wantChosenThrough();
+      this.handler.persistChosenThrough();
       return;
     }
-    const { life } = this;
+    const { generation } = this;
     this.busy = true;
     this.log.read(fromSlot, through, PAGE_BYTES_MAX, (error, entries) => {
-      if (life !== this.life) return;
+      if (generation !== this.generation) return;
       this.busy = false;
       // The log failed, not the state. Both will be reloaded.
       if (error && this.driver.hasFailed) return;
@@ -229,33 +229,33 @@ export class Applier {
       for (const { value } of this.queue) this.queuedBytes += value.type === 'batch' ? value.bytes.length : 0;
       if (entries.length === 0) return;
       this.pump(chosenThrough);
-      this.handler.onAppliedLate();
+      this.handler.onAppliedAsync();
     });
   }
 
   private writeFlush(): void {
-    const { flushing, life } = this;
+    const { flushing, generation } = this;
     if (!flushing || flushing.writing) return;
     if (this.driver.chosenThrough < flushing.slot) {
-      this.handler.wantChosenThrough();
+      this.handler.persistChosenThrough();
       return;
     }
     flushing.writing = true;
     this.writing = true;
-    const ended = this.handler.onFlush?.();
+    const onEnded = this.handler.onFlush?.();
     this.state.writeFrozen((error) => {
-      ended?.(error);
+      onEnded?.(error);
       this.writing = false;
-      if (life !== this.life) return;
+      if (generation !== this.generation) return;
       this.flushing = null;
       if (error) this.fail(error);
-      else if (this.isFull) this.flush();
+      else if (this.needsFlush) this.flush();
     });
   }
 
-  private guard<T>(act: () => T): T | null {
+  private catchFailure<T>(action: () => T): T | null {
     try {
-      return act();
+      return action();
     } catch (error) {
       this.fail(error as Error);
       return null;

@@ -10,8 +10,8 @@ import type { Slot } from '@kvd/paxos';
 export function durableThrough(
   isTrusted: boolean,
   state: { readonly durableThrough: Slot },
-  log: { readonly chosenThrough: Slot; readonly cutThrough: Slot },
+  log: { readonly chosenThrough: Slot; readonly truncatedThrough: Slot },
 ): Slot {
   const inState = isTrusted ? state.durableThrough : 0;
-  return inState >= log.cutThrough ? log.chosenThrough : Math.min(inState, log.chosenThrough);
+  return inState >= log.truncatedThrough ? log.chosenThrough : Math.min(inState, log.chosenThrough);
 }

@@ -24,7 +24,7 @@ interface IncomingSnapshot {
 }
 
 /** A peer that has been disconnected for this many retransmit intervals may never return. */
-const GONE_RESENDS = 4;
+const DISCONNECTED_RESENDS_MAX = 4;
 
 export interface SnapshotReceiverHandler {
   send(to: ReplicaId, message: PeerMessage): void;
@@ -44,7 +44,7 @@ export interface SnapshotReceiverHandler {
 export class SnapshotReceiver {
   private receiving: IncomingSnapshot | null = null;
   /** The retransmit timer for requests to the current sender. */
-  private patience: RetransmitTimer;
+  private retransmitTimer: RetransmitTimer;
 
   constructor(
     private readonly state: StateMachine,
@@ -54,7 +54,7 @@ export class SnapshotReceiver {
     /** True for a witness. It needs no state, only the head of the log. (W2) */
     private readonly headOnly: boolean,
   ) {
-    this.patience = new RetransmitTimer(resendTicks);
+    this.retransmitTimer = new RetransmitTimer(resendTicks);
   }
 
   get active(): boolean {
@@ -71,8 +71,8 @@ export class SnapshotReceiver {
     const installer = this.state.createInstaller();
     const counts = { snapshotId: 0, sequence: 0, slot: 0, silentTicks: 0, ticks: 0, bytes: 0 };
     this.receiving = { from, installer, ...counts, busy: false, installing: false };
-    this.patience = new RetransmitTimer(this.resendTicks);
-    this.ask(this.receiving);
+    this.retransmitTimer = new RetransmitTimer(this.resendTicks);
+    this.requestChunk(this.receiving);
   }
 
   onChunk(from: ReplicaId, chunk: MessageOf<'snapshot-chunk'>): void {
@@ -85,13 +85,13 @@ export class SnapshotReceiver {
     }
     if (chunk.snapshotId !== receiving.snapshotId || chunk.slot !== receiving.slot) return;
     receiving.silentTicks = 0;
-    this.patience.answered();
+    this.retransmitTimer.onResponse();
     receiving.busy = true;
     if (chunk.last) this.install(receiving, chunk.configurations);
     else this.write(receiving, chunk.records);
   }
 
-  onGone(from: ReplicaId, snapshotId: number): void {
+  onSenderAborted(from: ReplicaId, snapshotId: number): void {
     const { receiving } = this;
     if (receiving?.from !== from || receiving.snapshotId !== snapshotId || receiving.installing) return;
     if (snapshotId === 0) this.handler.onRefused(from);
@@ -103,16 +103,17 @@ export class SnapshotReceiver {
     if (receiving) receiving.ticks += 1;
     if (!receiving || receiving.busy) return;
     receiving.silentTicks += 1;
-    const isGone = receiving.silentTicks > GONE_RESENDS * this.resendTicks && !this.isConnected(receiving);
+    const isGone =
+      receiving.silentTicks > DISCONNECTED_RESENDS_MAX * this.resendTicks && !this.isConnected(receiving);
     if (isGone || receiving.silentTicks > this.timeoutTicks) this.abort('the sender is not responding');
-    else if (this.patience.tick()) this.ask(receiving);
+    else if (this.retransmitTimer.tick()) this.requestChunk(receiving);
   }
 
   /** A large message is being received. It may be the chunk, so the next tick does not count. */
   onArriving(peer: ReplicaId): void {
     if (this.receiving?.from !== peer || this.receiving.busy) return;
     this.receiving.silentTicks -= 1;
-    this.patience.holdOff();
+    this.retransmitTimer.holdOff();
   }
 
   abort(reason: string, whileInstalling = false): void {
@@ -143,14 +144,14 @@ export class SnapshotReceiver {
       receiving.busy = false;
       receiving.bytes += records.length;
       receiving.sequence += 1;
-      this.ask(receiving);
+      this.requestChunk(receiving);
     });
   }
 
   private install(receiving: IncomingSnapshot, configurations: readonly ConfigurationAt[]): void {
-    const objection = this.handler.beforeInstall(receiving.slot);
-    if (objection !== '') {
-      this.abort(objection);
+    const refusal = this.handler.beforeInstall(receiving.slot);
+    if (refusal !== '') {
+      this.abort(refusal);
       return;
     }
     receiving.installing = true;
@@ -163,12 +164,12 @@ export class SnapshotReceiver {
       this.receiving = null;
       // Acknowledges the last chunk, so that the sender may drop the snapshot and truncate its log again.
       receiving.sequence += 1;
-      this.ask(receiving);
+      this.requestChunk(receiving);
       this.handler.onInstalled(receiving.slot, configurations);
     });
   }
 
-  private ask(receiving: IncomingSnapshot): void {
+  private requestChunk(receiving: IncomingSnapshot): void {
     const { from, snapshotId, sequence } = receiving;
     this.handler.send(from, { type: 'snapshot-fetch', snapshotId, sequence, headOnly: this.headOnly });
   }

@@ -32,7 +32,7 @@ export class SnapshotSender {
   ) {}
 
   /** The first slot of the log that a receiver still needs, or Infinity if no snapshot is being sent. */
-  get keepFrom(): Slot {
+  get logNeededFrom(): Slot {
     let slot = Number.POSITIVE_INFINITY;
     for (const { reader } of this.sending.values()) slot = Math.min(slot, reader.slot);
     return slot;
@@ -59,7 +59,7 @@ export class SnapshotSender {
   }
 
   /** Called when the receiver cancels the transfer. With id 0, it has not seen the first chunk. */
-  onGivenUp(by: ReplicaId, snapshotId: number): void {
+  onReceiverAborted(by: ReplicaId, snapshotId: number): void {
     const sending = this.sending.get(by);
     if (sending && (sending.id === snapshotId || (snapshotId === 0 && sending.sequence === 0)))
       this.close(by);

@@ -15,17 +15,17 @@ export type DigestVerdict = 'agrees' | 'contradicted' | 'split';
 
 export class StateDigests {
   /** Our own latest digest, sent with heartbeat responses. */
-  own: Digest = NONE;
-  private kept: Digest[] = [];
+  latest: Digest = NONE;
+  private recent: Digest[] = [];
   private readonly peers = new Map<ReplicaId, Digest>();
 
   constructor(private readonly everySlots = DIGEST_SLOTS) {}
 
   onApplied(slot: Slot, stateHash: () => string): void {
     if (slot % this.everySlots !== 0) return;
-    this.own = { slot, hash: stateHash() };
-    this.kept.push(this.own);
-    if (this.kept.length > DIGESTS_RETAINED) this.kept.shift();
+    this.latest = { slot, hash: stateHash() };
+    this.recent.push(this.latest);
+    if (this.recent.length > DIGESTS_RETAINED) this.recent.shift();
   }
 
   onPeer(peer: ReplicaId, digest: Digest): void {
@@ -39,7 +39,7 @@ export class StateDigests {
    * responded without a majority.
    */
   tally(self: ReplicaId, voters: readonly ReplicaId[]): Digest {
-    for (const { slot } of this.kept.toReversed()) {
+    for (const { slot } of this.recent.toReversed()) {
       const verdict = this.tallyAt(slot, self, voters);
       if (verdict) return verdict;
     }
@@ -47,28 +47,28 @@ export class StateDigests {
   }
 
   /** Compares our own state with the majority's digest. */
-  judge(verdict: Digest): DigestVerdict {
+  compare(verdict: Digest): DigestVerdict {
     if (verdict.hash === SPLIT) return 'split';
-    const own = this.kept.find((digest) => digest.slot === verdict.slot);
+    const own = this.recent.find((digest) => digest.slot === verdict.slot);
     return own && own.hash !== verdict.hash ? 'contradicted' : 'agrees';
   }
 
   /** Called when the state was replaced, which makes our old digests meaningless. */
   reset(): void {
-    this.own = NONE;
-    this.kept = [];
+    this.latest = NONE;
+    this.recent = [];
   }
 
   private tallyAt(slot: Slot, self: ReplicaId, voters: readonly ReplicaId[]): Digest | null {
     const counts = new Map<string, number>();
-    let answered = 0;
+    let responses = 0;
     for (const voter of voters) {
-      const digest = voter === self ? this.kept.find((kept) => kept.slot === slot) : this.peers.get(voter);
+      const digest = voter === self ? this.recent.find((each) => each.slot === slot) : this.peers.get(voter);
       if (digest?.slot !== slot) continue;
-      answered += 1;
+      responses += 1;
       counts.set(digest.hash, (counts.get(digest.hash) ?? 0) + 1);
     }
     for (const [hash, count] of counts) if (count >= majorityOf(voters.length)) return { slot, hash };
-    return answered === voters.length ? { slot, hash: SPLIT } : null;
+    return responses === voters.length ? { slot, hash: SPLIT } : null;
   }
 }

@@ -26,7 +26,7 @@ import { StateTrust } from './state-trust.js';
 import { SnapshotReceiver } from './snapshot-receiver.js';
 import { SnapshotSender } from './snapshot-sender.js';
 import type { PeerMessage } from '../wire/peer-codec.js';
-import type { Membership } from '../membership/membership.js';
+import type { MembershipManager } from '../membership/membership.js';
 import type { Tracer } from '../tracer.js';
 import { durableThrough } from './durable-through.js';
 
@@ -46,25 +46,25 @@ export interface StateManagerDependencies
     | 'ports'
     | 'tracer'
     | 'node'
-    | 'driver'
-    | 'neighbours'
+    | 'logDriver'
+    | 'neighbors'
     | 'traffic'
-    | 'logReadFrom'
+    | 'logNeededFrom'
     | 'isStopped'
-    | 'ticks'
+    | 'toTicks'
   > {
-  readonly membership: Pick<Membership, 'heldThrough'>;
+  readonly membership: Pick<MembershipManager, 'heldThrough'>;
   /** Callbacks into the main loop, which documents them. */
   readonly onApplied: (entry: ChosenEntry, results: readonly CommandResult[]) => void;
   readonly onSkipped: (slot: Slot) => void;
-  readonly onTrust: (error: Error | null) => void;
+  readonly onTrustChanged: (error: Error | null) => void;
   readonly onProgress: () => void;
 }
 
-export class StateKeeper {
+export class StateManager {
   readonly trust: StateTrust;
   readonly applier: Applier;
-  readonly cutter: LogTruncator;
+  readonly truncator: LogTruncator;
   readonly digests: StateDigests;
   readonly sender: SnapshotSender;
   readonly receiver: SnapshotReceiver;
@@ -89,37 +89,37 @@ export class StateKeeper {
   private readonly tracer: Tracer;
 
   constructor(private readonly deps: StateManagerDependencies) {
-    const { options, ports, node, driver } = deps;
+    const { options, ports, node, logDriver } = deps;
     const { state, log } = ports;
     this.options = options;
     this.ports = ports;
     this.node = node;
-    this.driver = driver;
+    this.driver = logDriver;
     this.tracer = deps.tracer;
     const send = (to: ReplicaId, message: PeerMessage): void => void deps.traffic.send(to, message);
-    const timeoutTicks = deps.ticks(SNAPSHOT_TIMEOUT_MS);
-    this.trust = new StateTrust(deps.ticks(RELOAD_PROBATION_MS));
+    const timeoutTicks = deps.toTicks(SNAPSHOT_TIMEOUT_MS);
+    this.trust = new StateTrust(deps.toTicks(RELOAD_PROBATION_MS));
     this.applyFailures = new ApplyFailureTracker(state);
     this.digests = new StateDigests(options.digestSlots);
     const handler: ApplierHandler = {
       onApplied: (entry, results) => this.onApplied(entry, results),
-      onAppliedLate: () => deps.onProgress(),
+      onAppliedAsync: () => deps.onProgress(),
       onStateBehindLog: () => {
-        if (this.snapshotBackoffTicks === 0) this.startSnapshot(this.anyPeer());
+        if (this.snapshotBackoffTicks === 0) this.startSnapshot(this.randomPeerWithState());
       },
       onStateFailure: (error) => this.onFailure(error),
-      wantChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
+      persistChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
       onFlush: () => ports.listeners?.onStateWork?.('flush'),
     };
-    this.applier = new Applier(state, log, driver, options.tickMs, handler, options.flushMs);
+    this.applier = new Applier(state, log, logDriver, options.tickMs, handler, options.flushMs);
     this.sender = new SnapshotSender(state, timeoutTicks, send, (error) => this.onSnapshotUnreadable(error));
     this.receiver = new SnapshotReceiver(
       state,
-      deps.ticks(options.electionTimeoutMs),
+      deps.toTicks(options.electionTimeoutMs),
       timeoutTicks,
       {
         send,
-        isConnected: (peer) => deps.neighbours.has(peer),
+        isConnected: (peer) => deps.neighbors.has(peer),
         onRefused: (from) => {
           this.lastPeerWithoutSnapshot = from;
         },
@@ -129,15 +129,15 @@ export class StateKeeper {
       },
       options.witness ?? false,
     );
-    this.cutter = new LogTruncator(options.snapshotSlots, state, node, driver, {
-      keepFrom: () => this.sender.keepFrom,
-      readFrom: deps.logReadFrom,
+    this.truncator = new LogTruncator(options.snapshotSlots, state, node, logDriver, {
+      snapshotNeedsFrom: () => this.sender.logNeededFrom,
+      archiveNeedsFrom: deps.logNeededFrom,
       heldThrough: () => deps.membership.heldThrough,
     });
   }
 
   /** Why the state serves nothing, or '' if it is healthy. */
-  get trouble(): string {
+  get unusableReason(): string {
     const { stuckOn } = this.applyFailures;
     // Also applies while a stuck replica retries, so that it does not briefly appear ready.
     if (stuckOn !== null) return `it is stuck: ${stuckOn.message} repeatedly; see RECOVERY.md`;
@@ -179,7 +179,7 @@ export class StateKeeper {
     this.sender.tick();
     this.receiver.tick();
     this.repair();
-    if (this.trust.isTrusted && !this.driver.hasFailed) this.cutter.cut();
+    if (this.trust.isTrusted && !this.driver.hasFailed) this.truncator.truncate();
   }
 
   close(): void {
@@ -200,10 +200,10 @@ export class StateKeeper {
       case 'snapshot-gone':
         // Both the sender and the receiver of a snapshot send this message. The id identifies which snapshot must start
         // over.
-        this.receiver.onGone(from, message.snapshotId);
-        return this.sender.onGivenUp(from, message.snapshotId);
+        this.receiver.onSenderAborted(from, message.snapshotId);
+        return this.sender.onReceiverAborted(from, message.snapshotId);
       case 'heartbeat':
-        return this.judge(message.digest);
+        return this.checkDigest(message.digest);
       case 'heartbeat-answer':
       case 'eager-answer':
         return this.digests.onPeer(from, message.digest);
@@ -218,37 +218,45 @@ export class StateKeeper {
     const head = logHeadOf(this.driver, this.node.history, this.deps.membership.heldThrough);
     if (head === null) this.deps.traffic.send(to, { type: 'snapshot-gone', snapshotId: 0 });
     else {
-      const whole = { snapshotId: HEAD_ONLY, sequence: 0, last: true, records: new Uint8Array(0) } as const;
-      this.deps.traffic.send(to, { type: 'snapshot-chunk', ...whole, ...head });
+      const singleChunk = {
+        snapshotId: HEAD_ONLY,
+        sequence: 0,
+        last: true,
+        records: new Uint8Array(0),
+      } as const;
+      this.deps.traffic.send(to, { type: 'snapshot-chunk', ...singleChunk, ...head });
     }
   }
 
   /** Requests a snapshot from a peer, unless one is already being received or our own state is being reloaded. */
-  startSnapshot(wanted: ReplicaId | null): void {
+  startSnapshot(preferred: ReplicaId | null): void {
     const isReloading = this.trust.repair?.type === 'reloading';
-    if (this.isLearnerDown || isReloading || wanted === null || this.receiver.active) return;
+    if (this.isLearnerDown || isReloading || preferred === null || this.receiver.active) return;
     // A peer that has truncated its log may be a witness, or need repair itself.
-    const from = wanted === this.lastPeerWithoutSnapshot ? (this.anyPeer(wanted) ?? wanted) : wanted;
+    const from =
+      preferred === this.lastPeerWithoutSnapshot
+        ? (this.randomPeerWithState(preferred) ?? preferred)
+        : preferred;
     this.tracer.event('info', 'snapshot-wanted', { from, appliedThrough: this.ports.state.appliedThrough });
     this.receiver.start(from);
   }
 
   /**
-   * A random connected peer that may have a state to offer, other than `but` if possible, or null if none is connected.
+   * A random connected peer that may have a state to offer, other than `except` if possible, or null if none is connected.
    */
-  private anyPeer(but?: ReplicaId): ReplicaId | null {
+  private randomPeerWithState(except?: ReplicaId): ReplicaId | null {
     const members = this.node.history.latest?.configuration.members ?? [];
-    const ids = this.deps.neighbours.ids.filter(
+    const ids = this.deps.neighbors.ids.filter(
       (id) => members.find(({ replicaId }) => replicaId === id)?.role !== 'witness',
     );
-    const others = ids.length > 1 ? ids.filter((id) => id !== but) : ids;
+    const others = ids.length > 1 ? ids.filter((id) => id !== except) : ids;
     return others[Math.floor(this.ports.random() * others.length)] ?? null;
   }
 
   private beforeInstall(slot: Slot): string {
-    const objection = this.objectionTo(slot);
-    if (objection === '') this.applier.pause();
-    return objection;
+    const refusal = this.whyNotInstallable(slot);
+    if (refusal === '') this.applier.pause();
+    return refusal;
   }
 
   /**
@@ -259,16 +267,16 @@ export class StateKeeper {
    *   log is truncated, nothing would restore it: the slots in between may be in no other state, and all other replicas
    *   assume that we have them.
    */
-  objectionTo(slot: Slot): string {
+  whyNotInstallable(slot: Slot): string {
     if (this.trust.isTrusted && slot <= this.ports.state.appliedThrough)
       return 'the current state is not older than the snapshot';
-    return slot < this.cutter.cutThrough ? 'the log is already truncated beyond the snapshot' : '';
+    return slot < this.truncator.truncatedThrough ? 'the log is already truncated beyond the snapshot' : '';
   }
 
   private onInstalled(slot: Slot, configurations: readonly ConfigurationAt[]): void {
     this.tracer.event('info', 'snapshot-installed', { slot, stateHash: this.ports.state.stateHash });
     this.digests.reset();
-    this.node.digest = this.digests.own;
+    this.node.digest = this.digests.latest;
     this.node.step({ type: 'snapshot-installed', slot, configurations });
     this.deps.onSkipped(slot);
     this.resumeTrusted('snapshot');
@@ -278,7 +286,7 @@ export class StateKeeper {
   private onAborted(reason: string, whileInstalling: boolean): void {
     this.tracer.event('warn', 'snapshot-aborted', { reason });
     // Back off, because the next peer may have nothing to offer either.
-    this.snapshotBackoffTicks = this.deps.ticks(this.options.electionTimeoutMs);
+    this.snapshotBackoffTicks = this.deps.toTicks(this.options.electionTimeoutMs);
     if (!this.trust.isTrusted) this.trust.onNoSnapshot(whileInstalling);
     // The failed store must be reopened. It could take a long time until a flush fails and reveals that.
     else if (whileInstalling && !this.isLearnerDown) this.onInstallFailure(reason);
@@ -331,7 +339,7 @@ export class StateKeeper {
   onReadFailure(error: Error): void {
     // A reload interrupts all readers, and after shutdown the stores are closed. Errors are meaningless then.
     if (this.deps.isStopped() || this.isLearnerDown || this.trust.repair?.type === 'reloading') return;
-    if (this.anyPeer() !== null) this.onFailure(error);
+    if (this.randomPeerWithState() !== null) this.onFailure(error);
     // No other replica has a state, and reloading this one would not improve it. So keep serving what can be read.
     else this.tracer.event('error', 'state-read-failed', { error: error.message });
   }
@@ -344,19 +352,19 @@ export class StateKeeper {
       const help = 'RECOVERY.md, "A command cannot be applied"';
       this.tracer.event('error', 'apply-failed', { ...failure, ...details, help });
     }
-    this.trust.onFailure(`the state failed: ${error.message}`, this.anyPeer() !== null);
+    this.trust.onFailure(`the state failed: ${error.message}`, this.randomPeerWithState() !== null);
     this.onDistrusted(error);
   }
 
   /** Compares our own state with the majority's digest. */
-  private judge(verdict: Digest): void {
+  private checkDigest(verdict: Digest): void {
     // A witness has no state that could be wrong.
     if (!this.trust.isTrusted || verdict.slot === 0 || this.options.witness) return;
-    const judged = this.digests.judge(verdict);
-    if (judged === 'agrees') return;
-    const what = judged === 'split' ? 'no majority agrees' : 'the majority disagrees';
+    const comparison = this.digests.compare(verdict);
+    if (comparison === 'agrees') return;
+    const what = comparison === 'split' ? 'no majority agrees' : 'the majority disagrees';
     const { leader } = this.node;
-    const from = judged === 'split' || leader === this.driver.replicaId ? null : leader;
+    const from = comparison === 'split' || leader === this.driver.replicaId ? null : leader;
     this.tracer.event('error', 'state-diverged', { slot: verdict.slot, what });
     const reason = `${what} about the state after slot ${verdict.slot}`;
     this.trust.onContradicted(reason, from);
@@ -368,7 +376,7 @@ export class StateKeeper {
     this.isDistrustedForBug = cause instanceof ApplyError;
     this.applier.pause();
     this.tracer.event('error', 'state-distrusted', { reason: this.trust.reason });
-    this.deps.onTrust(cause);
+    this.deps.onTrustChanged(cause);
   }
 
   /** Trusts the state again, and resumes from its current position. */
@@ -376,9 +384,9 @@ export class StateKeeper {
     const wasTrusted = this.trust.isTrusted;
     if (!wasTrusted && how === 'snapshot' && !this.isDistrustedForBug)
       this.ports.listeners?.onStateRebuilt?.(this.trust.reason);
-    this.trust.onMended(how);
+    this.trust.onRepaired(how);
     this.applier.resume();
-    if (!wasTrusted) this.deps.onTrust(null);
+    if (!wasTrusted) this.deps.onTrustChanged(null);
   }
 
   private repair(): void {
@@ -386,18 +394,18 @@ export class StateKeeper {
     if (repair === null || repair.type === 'reloading' || this.receiver.active || this.isLearnerDown) return;
     this.repairTicks += 1;
     const everyMs = this.applyFailure === null ? REPAIR_EVERY_MS : STUCK_REPAIR_EVERY_MS;
-    if (this.repairTicks % this.deps.ticks(everyMs) !== 0) return;
+    if (this.repairTicks % this.deps.toTicks(everyMs) !== 0) return;
     if (repair.type === 'reload') return this.reload();
-    const peer = repair.from || this.anyPeer();
+    const peer = repair.from || this.randomPeerWithState();
     if (peer !== null) this.startSnapshot(peer);
     // The peers that had a state are gone.
     else this.trust.onNoSnapshot(false);
   }
 
   private reloadFromDisk(done: (error: Error | null) => void): void {
-    const ended = this.ports.listeners?.onStateWork?.('reload');
+    const onEnded = this.ports.listeners?.onStateWork?.('reload');
     this.ports.state.reload((error) => {
-      ended?.(error);
+      onEnded?.(error);
       done(error);
     });
   }
@@ -408,7 +416,7 @@ export class StateKeeper {
     this.reloadFromDisk((error) => {
       // The state is reloaded again when the learner is restored.
       if (this.isLearnerDown) return this.trust.onReloadInterrupted();
-      const isTrustworthy = this.trust.onReloaded(this.anyPeer() !== null);
+      const isTrustworthy = this.trust.onReloaded(this.randomPeerWithState() !== null);
       const { appliedThrough, configurations } = this.ports.state;
       if (error) this.tracer.event('error', 'state-reload-failed', { error: error.message });
       // The last write of an installation reported a failure, but is on disk. (S10)
@@ -424,7 +432,7 @@ export class StateKeeper {
   private onApplied(entry: ChosenEntry, results: readonly CommandResult[]): void {
     this.digests.onApplied(entry.slot, () => this.ports.state.stateHash);
     this.updateDigest();
-    this.cutter.onApplied(entry);
+    this.truncator.onApplied(entry);
     this.deps.onApplied(entry, results);
   }
 
@@ -432,15 +440,15 @@ export class StateKeeper {
   private updateDigest(): void {
     const configuration = this.node.isLeading ? this.node.history.at(this.node.chosenThrough + 1) : null;
     if (!configuration) {
-      this.node.digest = this.digests.own;
+      this.node.digest = this.digests.latest;
       return;
     }
-    const withState = votersOf(configuration).filter((member) => member.role === 'voter');
+    const dataVoters = votersOf(configuration).filter((member) => member.role === 'voter');
     const verdict = this.digests.tally(
       this.driver.replicaId,
-      withState.map((member) => member.replicaId),
+      dataVoters.map((member) => member.replicaId),
     );
     this.node.digest = verdict;
-    this.judge(verdict);
+    this.checkDigest(verdict);
   }
 }

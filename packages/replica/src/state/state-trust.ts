@@ -1,6 +1,6 @@
 /**
  * Tracks whether this replica trusts its own state, and how the state is to be repaired if not. All transitions are
- * here; `StateKeeper` executes the repairs that they call for.
+ * here; `StateManager` executes the repairs that they call for.
  *
  *               it fails                      it is read and trusted
  *     trusted ------------> reload --> reloading ---------------------> trusted
@@ -12,7 +12,7 @@
  */
 import type { ReplicaId } from '@kvd/paxos';
 
-export type Trust =
+export type TrustState =
   | {
       readonly type: 'trusted';
       /**
@@ -28,24 +28,24 @@ export type Trust =
        * True if a majority has a different state, or there is no majority. Reloading from disk does not change that.
        */
       readonly isContradicted: boolean;
-      readonly repair: Repair;
+      readonly repair: StateRepair;
     };
 
-export type Repair =
+export type StateRepair =
   /**
-   * Reload the state from disk. If `believes` is false, a snapshot is requested from a peer before this state is
+   * Reload the state from disk. If `trustsReload` is false, a snapshot is requested from a peer before this state is
    * trusted.
    */
-  | { readonly type: 'reload'; readonly believes: boolean }
+  | { readonly type: 'reload'; readonly trustsReload: boolean }
   /** The state is being read. */
-  | { readonly type: 'reloading'; readonly believes: boolean }
+  | { readonly type: 'reloading'; readonly trustsReload: boolean }
   /** Fetch a snapshot from this peer, or from any peer if null or 0. */
   | { readonly type: 'fetch'; readonly from: ReplicaId | null };
 
-const FETCH: Repair = { type: 'fetch', from: null };
+const FETCH: StateRepair = { type: 'fetch', from: null };
 
 export class StateTrust {
-  private now: Trust = { type: 'trusted', reloadedAtTick: Number.NEGATIVE_INFINITY };
+  private current: TrustState = { type: 'trusted', reloadedAtTick: Number.NEGATIVE_INFINITY };
   private ticks = 0;
 
   /** @param probationTicks how long a reloaded state must work before its next failure counts as a first failure */
@@ -56,17 +56,17 @@ export class StateTrust {
   }
 
   get isTrusted(): boolean {
-    return this.now.type === 'trusted';
+    return this.current.type === 'trusted';
   }
 
   /** Why the state is not trusted, or '' if it is. */
   get reason(): string {
-    return this.now.type === 'trusted' ? '' : this.now.reason;
+    return this.current.type === 'trusted' ? '' : this.current.reason;
   }
 
   /** What is to be done next; null while the state is trusted. */
-  get repair(): Repair | null {
-    return this.now.type === 'trusted' ? null : this.now.repair;
+  get repair(): StateRepair | null {
+    return this.current.type === 'trusted' ? null : this.current.repair;
   }
 
   /**
@@ -76,40 +76,43 @@ export class StateTrust {
    * A state that fails again soon has damage that a reload does not detect. A peer's snapshot is then requested first.
    */
   onFailure(reason: string, hasPeer: boolean): void {
-    if (this.now.type === 'distrusted') return;
-    const isRepeated = this.ticks - this.now.reloadedAtTick < this.probationTicks;
-    const repair: Repair = { type: 'reload', believes: !(isRepeated && hasPeer) };
-    this.now = { type: 'distrusted', reason, isContradicted: false, repair };
+    if (this.current.type === 'distrusted') return;
+    const isRepeated = this.ticks - this.current.reloadedAtTick < this.probationTicks;
+    const repair: StateRepair = { type: 'reload', trustsReload: !(isRepeated && hasPeer) };
+    this.current = { type: 'distrusted', reason, isContradicted: false, repair };
   }
 
   /** The voters' hashes show that this state is wrong. (S12) */
   onContradicted(reason: string, from: ReplicaId | null): void {
-    if (this.now.type === 'distrusted') return;
-    this.now = { type: 'distrusted', reason, isContradicted: true, repair: { type: 'fetch', from } };
+    if (this.current.type === 'distrusted') return;
+    this.current = { type: 'distrusted', reason, isContradicted: true, repair: { type: 'fetch', from } };
   }
 
   onReloadBegun(): void {
-    if (this.now.type === 'distrusted' && this.now.repair.type === 'reload')
-      this.now = { ...this.now, repair: { ...this.now.repair, type: 'reloading' } };
+    if (this.current.type === 'distrusted' && this.current.repair.type === 'reload')
+      this.current = { ...this.current, repair: { ...this.current.repair, type: 'reloading' } };
   }
 
   /** Called when the learner was killed during a reload. */
   onReloadInterrupted(): void {
-    if (this.now.type === 'distrusted' && this.now.repair.type === 'reloading')
-      this.now = { ...this.now, repair: { ...this.now.repair, type: 'reload' } };
+    if (this.current.type === 'distrusted' && this.current.repair.type === 'reloading')
+      this.current = { ...this.current, repair: { ...this.current.repair, type: 'reload' } };
   }
 
   /**
    * Called after a reload, whether or not it succeeded. Returns true if the state may be trusted provided that it was
-   * read, and onMended() then follows. Otherwise a peer is asked next, if there is one, because damage on the disk
+   * read, and onRepaired() then follows. Otherwise a peer is asked next, if there is one, because damage on the disk
    * persists.
    */
   onReloaded(hasPeer: boolean): boolean {
-    if (this.now.type === 'trusted' || this.now.repair.type !== 'reloading') return false;
-    const { believes } = this.now.repair;
-    const staysAlone = !this.now.isContradicted && !hasPeer;
-    this.now = { ...this.now, repair: staysAlone ? { type: 'reload', believes: true } : FETCH };
-    return believes;
+    if (this.current.type === 'trusted' || this.current.repair.type !== 'reloading') return false;
+    const { trustsReload } = this.current.repair;
+    const mustRetryLocally = !this.current.isContradicted && !hasPeer;
+    this.current = {
+      ...this.current,
+      repair: mustRetryLocally ? { type: 'reload', trustsReload: true } : FETCH,
+    };
+    return trustsReload;
   }
 
   /**
@@ -117,16 +120,20 @@ export class StateTrust {
    * because their disks were full. Then none has a snapshot until one of them reloads its own state.
    */
   onNoSnapshot(whileInstalling: boolean): void {
-    if (this.now.type === 'trusted') return;
-    const { isContradicted, repair } = this.now;
+    if (this.current.type === 'trusted') return;
+    const { isContradicted, repair } = this.current;
     if (isContradicted)
-      this.now = { ...this.now, repair: whileInstalling ? { type: 'reload', believes: false } : FETCH };
-    else if (repair.type === 'fetch') this.now = { ...this.now, repair: { type: 'reload', believes: true } };
+      this.current = {
+        ...this.current,
+        repair: whileInstalling ? { type: 'reload', trustsReload: false } : FETCH,
+      };
+    else if (repair.type === 'fetch')
+      this.current = { ...this.current, repair: { type: 'reload', trustsReload: true } };
   }
 
   /** Called when the state is trusted again, after a reload from disk or a peer's snapshot. */
-  onMended(how: 'reload' | 'snapshot'): void {
-    this.now = {
+  onRepaired(how: 'reload' | 'snapshot'): void {
+    this.current = {
       type: 'trusted',
       reloadedAtTick: how === 'reload' ? this.ticks : Number.NEGATIVE_INFINITY,
     };

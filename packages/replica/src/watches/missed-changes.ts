@@ -1,13 +1,13 @@
 /** Finds the changes that watchers missed, once for all that missed the same ones. */
 import type { Revision, RevisionEvents } from '@kvd/protocol';
 import type { WatchGroup } from './watcher.js';
-import { type Change, keyOf } from './watch-messages.js';
+import { type PositionedEvent, keyOf } from './watch-messages.js';
 import type { WatchRanges } from './watch-ranges.js';
 
-const NONE: readonly Change[] = [];
+const NONE: readonly PositionedEvent[] = [];
 
 export class MissedChanges {
-  private readonly byGroup = new Map<WatchGroup, Change[]>();
+  private readonly byGroup = new Map<WatchGroup, PositionedEvent[]>();
 
   /** @param revisions all revisions from `from` on */
   constructor(
@@ -20,11 +20,11 @@ export class MissedChanges {
         ranges.find(keyOf(event), (group) => this.add(group, { revision, index, event }));
   }
 
-  of(group: WatchGroup): readonly Change[] {
+  of(group: WatchGroup): readonly PositionedEvent[] {
     return this.byGroup.get(group) ?? NONE;
   }
 
-  private add(group: WatchGroup, change: Change): void {
+  private add(group: WatchGroup, change: PositionedEvent): void {
     const changes = this.byGroup.get(group);
     if (changes === undefined) this.byGroup.set(group, [change]);
     else changes.push(change);

@@ -5,30 +5,30 @@
 import type { Watcher } from './watcher.js';
 
 export class ProgressSchedule {
-  private readonly places: Set<Watcher>[];
-  private readonly placeOf = new Map<Watcher, Set<Watcher>>();
-  private now = 0;
+  private readonly buckets: Set<Watcher>[];
+  private readonly bucketOf = new Map<Watcher, Set<Watcher>>();
+  private currentBucket = 0;
   private nextBucket = 0;
 
   constructor(ticks: number) {
-    this.places = Array.from({ length: ticks }, () => new Set<Watcher>());
+    this.buckets = Array.from({ length: ticks }, () => new Set<Watcher>());
   }
 
   add(watcher: Watcher): void {
-    const bucket = this.places[this.nextBucket] as Set<Watcher>;
-    this.nextBucket = (this.nextBucket + 1) % this.places.length;
+    const bucket = this.buckets[this.nextBucket] as Set<Watcher>;
+    this.nextBucket = (this.nextBucket + 1) % this.buckets.length;
     bucket.add(watcher);
-    this.placeOf.set(watcher, bucket);
+    this.bucketOf.set(watcher, bucket);
   }
 
   remove(watcher: Watcher): void {
-    this.placeOf.get(watcher)?.delete(watcher);
-    this.placeOf.delete(watcher);
+    this.bucketOf.get(watcher)?.delete(watcher);
+    this.bucketOf.delete(watcher);
   }
 
   /** The watchers that are due now. */
   tick(): Iterable<Watcher> {
-    this.now = (this.now + 1) % this.places.length;
-    return this.places[this.now] as Set<Watcher>;
+    this.currentBucket = (this.currentBucket + 1) % this.buckets.length;
+    return this.buckets[this.currentBucket] as Set<Watcher>;
   }
 }

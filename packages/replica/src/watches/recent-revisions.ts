@@ -17,7 +17,7 @@ interface CachedRevision {
 
 export class RecentRevisions {
   /** Without gaps, from `first` on. */
-  private readonly kept = new Map<Revision, CachedRevision>();
+  private readonly cache = new Map<Revision, CachedRevision>();
   private first: Revision = 0;
   private bytes = 0;
 
@@ -25,32 +25,32 @@ export class RecentRevisions {
   push(revision: RevisionEvents): void {
     let bytes = OVERHEAD_BYTES;
     for (const event of revision.events) bytes += eventBytes(event);
-    if (this.kept.size === 0) this.first = revision.revision;
-    this.kept.set(revision.revision, { revision, bytes });
+    if (this.cache.size === 0) this.first = revision.revision;
+    this.cache.set(revision.revision, { revision, bytes });
     this.bytes += bytes;
-    while (this.kept.size > REVISIONS_MAX || this.bytes > BYTES_MAX) this.dropFirst();
+    while (this.cache.size > REVISIONS_MAX || this.bytes > BYTES_MAX) this.dropFirst();
   }
 
   has(revision: Revision): boolean {
-    return this.kept.has(revision);
+    return this.cache.has(revision);
   }
 
   /** All revisions from this one on, or none if some of them are not cached. */
   since(revision: Revision): readonly RevisionEvents[] {
     const revisions: RevisionEvents[] = [];
-    for (let at = revision, kept = this.kept.get(at); kept; at += 1, kept = this.kept.get(at))
-      revisions.push(kept.revision);
+    for (let at = revision, cached = this.cache.get(at); cached; at += 1, cached = this.cache.get(at))
+      revisions.push(cached.revision);
     return revisions;
   }
 
   clear(): void {
-    this.kept.clear();
+    this.cache.clear();
     this.bytes = 0;
   }
 
   private dropFirst(): void {
-    this.bytes -= this.kept.get(this.first)?.bytes ?? 0;
-    this.kept.delete(this.first);
+    this.bytes -= this.cache.get(this.first)?.bytes ?? 0;
+    this.cache.delete(this.first);
     this.first += 1;
   }
 }

@@ -42,7 +42,7 @@ export class SlowClients {
     const { client } = watcher;
     client.stalled.delete(watcher);
     if (client.stalled.size > 0) return;
-    client.cloggedTicks = 0;
+    client.congestedTicks = 0;
     this.clients.delete(client);
   }
 
@@ -57,21 +57,21 @@ export class SlowClients {
 
   /** Resumes watchers round-robin. Those that could not be resumed stay ahead of those that stall again. */
   private resumeAll(client: WatchClient): void {
-    client.cloggedTicks = 0;
+    client.congestedTicks = 0;
     for (const watcher of client.stalled) {
-      if (client.isClogged) return;
+      if (client.isCongested) return;
       this.handler.resume(watcher);
     }
   }
 
   private wait(client: WatchClient): void {
-    client.cloggedTicks += 1;
-    if (client.cloggedTicks > this.tooSlowTicks) {
+    client.congestedTicks += 1;
+    if (client.congestedTicks > this.tooSlowTicks) {
       const message = `${client.sink.bufferedBytes} bytes were not read for ${TOO_SLOW_MS / 1000} s`;
       this.handler.onTooSlow(client, message);
       return;
     }
-    const isBehind = client.cloggedTicks === this.behindTicks;
+    const isBehind = client.congestedTicks === this.behindTicks;
     for (const watcher of client.stalled) {
       if (isBehind) this.handler.onBehind(watcher);
       this.handler.onWait(watcher);

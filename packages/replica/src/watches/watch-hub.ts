@@ -41,11 +41,11 @@ import {
 } from '@kvd/protocol';
 import type { WatchSink } from '../api.js';
 import type { StateMachine } from '../ports.js';
-import type { Pending } from '../requests/pending-request.js';
+import type { PendingRequest } from '../requests/pending-request.js';
 import { WatchClient, Watcher, type WatchGroup } from './watcher.js';
 import { hasCode, WatchReads } from './watch-reads.js';
 import {
-  type Change,
+  type PositionedEvent,
   changesOfPage,
   changesSince,
   keyOf,
@@ -70,7 +70,7 @@ export interface WatchHubOptions {
   /** How long watches stay open without a leader. Defaults to forever. */
   readonly leaderlessMs?: number;
   /** Requests the cluster's current revision. If absent, this state's revision is used. */
-  readonly askNow?: (answer: (now: CurrentRevisionResult) => void) => void;
+  readonly requestCurrentRevision?: (callback: (now: CurrentRevisionResult) => void) => void;
   /** The history could not be read, so the state has failed. */
   readonly onStateFailure?: (error: Error) => void;
 }
@@ -87,7 +87,7 @@ interface WatchEndReason {
 
 export class WatchHub {
   private readonly clients = new Map<WatchSink, WatchClient>();
-  private readonly slow: SlowClients;
+  private readonly slowClients: SlowClients;
   private readonly retrying = new Set<Watcher>();
   private readonly ranges = new WatchRanges();
   private readonly recent = new RecentRevisions();
@@ -103,7 +103,7 @@ export class WatchHub {
   private live: Revision = 0;
   private count = 0;
   /** Counts the watches of each token. */
-  private readonly watchesOf = new UsageByOwner();
+  private readonly watchesByToken = new UsageByOwner();
   private leaderlessTicks = 0;
   private stopped = false;
 
@@ -114,7 +114,7 @@ export class WatchHub {
       tickMs = 20,
       watchesMax = WATCHES_MAX,
       leaderlessMs = Number.POSITIVE_INFINITY,
-      askNow = (answer) => answer({ type: 'not-asked' }),
+      requestCurrentRevision = (callback) => callback({ type: 'not-asked' }),
       onStateFailure = () => {},
     }: WatchHubOptions = {},
   ) {
@@ -123,11 +123,11 @@ export class WatchHub {
     this.onStateFailure = onStateFailure;
     this.starts = new WatchStarts(
       () => state.revision,
-      askNow,
-      (watchers, now) => this.onNow(watchers, now),
+      requestCurrentRevision,
+      (watchers, now) => this.onStartRevision(watchers, now),
     );
     this.progress = new ProgressSchedule(Math.ceil(PROGRESS_MS / tickMs));
-    this.slow = new SlowClients(tickMs, {
+    this.slowClients = new SlowClients(tickMs, {
       resume: (watcher) => this.advance(watcher),
       onWait: (watcher) => this.endIfCompacted(watcher),
       onBehind: notifyBehind,
@@ -162,17 +162,17 @@ export class WatchHub {
     const refusal = this.refusal(sink, request, fromRevision);
     if (refusal !== null) {
       const resumeRevision = Math.max(fromRevision, this.state.compactRevisionOf(request) + 1);
-      sink.tell(watchId, { type: 'ended', ...refusal, resumeRevision });
+      sink.notify(watchId, { type: 'ended', ...refusal, resumeRevision });
       return;
     }
-    if (this.count === 0) this.beginToFollow();
+    if (this.count === 0) this.followRevisions();
     const client = this.clients.get(sink) ?? new WatchClient(sink);
     const group = this.ranges.join(request.from, request.to);
     const watcher = new Watcher(client, watchId, group, request.previous, fromRevision);
     this.clients.set(sink, client);
     client.watches.set(watchId, watcher);
     this.count += 1;
-    this.watchesOf.add(tokenOf(sink), 1);
+    this.watchesByToken.add(tokenOf(sink), 1);
     client.addStarting(watcher);
     if (request.fromRevision === 0) this.starts.add(watcher);
     else {
@@ -182,8 +182,8 @@ export class WatchHub {
   }
 
   /** Records an incoming mutation: watches that are opened later have a later "now". */
-  onChange(pending: Pending): void {
-    this.starts.onChange(pending);
+  onMutation(pending: PendingRequest): void {
+    this.starts.onMutation(pending);
   }
 
   /** The request for the current revision may have been sent to the leader. Later watches need their own. */
@@ -191,7 +191,7 @@ export class WatchHub {
     this.starts.seal();
   }
 
-  private onNow(watchers: readonly Watcher[], now: Revision | CurrentRevisionError): void {
+  private onStartRevision(watchers: readonly Watcher[], now: Revision | CurrentRevisionError): void {
     for (const watcher of watchers) {
       if (watcher.mode !== 'starting') continue;
       if (typeof now === 'number') watcher.beginAfter(now);
@@ -206,7 +206,7 @@ export class WatchHub {
   private beginReady(client: WatchClient): void {
     for (const watcher of client.takeReady()) {
       watcher.mode = 'moving';
-      watcher.tell({ type: 'created', revision: watcher.position.revision - 1 });
+      watcher.notify({ type: 'created', revision: watcher.position.revision - 1 });
       this.progress.add(watcher);
       this.advance(watcher);
     }
@@ -220,7 +220,7 @@ export class WatchHub {
   }
 
   /** Called when the sink is gone. Its watches end. */
-  forget(sink: WatchSink): void {
+  dropWatches(sink: WatchSink): void {
     for (const watcher of this.clients.get(sink)?.watches.values() ?? []) this.remove(watcher);
   }
 
@@ -228,7 +228,7 @@ export class WatchHub {
    * The revision through which all events were delivered to all watches of the sink, or null if one of them is behind.
    * For a sink without watches, the current revision.
    */
-  toldThrough(sink: WatchSink): Revision | null {
+  deliveredThrough(sink: WatchSink): Revision | null {
     const watches = [...(this.clients.get(sink)?.watches.values() ?? [])];
     if (watches.length === 0) return this.state.revision;
     return watches.every(({ mode }) => mode === 'live') ? this.live : null;
@@ -237,24 +237,24 @@ export class WatchHub {
   /** Slots were applied. */
   onRevisions(): void {
     if (this.count === 0) return;
-    let touched = new Map<WatchGroup, Change[]>();
-    const tell = (): void => {
+    let touched = new Map<WatchGroup, PositionedEvent[]>();
+    const deliver = (): void => {
       for (const [group, changes] of touched) this.deliverLive(group, changes);
       touched = new Map();
     };
     for (const revision of this.state.takeRevisions()) {
       if (revision.revision <= this.live) continue;
       if (revision.revision > this.live + 1) break;
-      if (revision.untold === undefined) {
+      if (revision.overflowRange === undefined) {
         this.recent.push(revision);
         this.live = revision.revision;
         this.distribute(revision, touched);
       } else {
-        tell();
-        this.leaveToHistory(revision.revision, revision.untold);
+        deliver();
+        this.deliverFromHistory(revision.revision, revision.overflowRange);
       }
     }
-    tell();
+    deliver();
     if (this.state.revision <= this.live) return;
     this.tracer.event('warn', 'watch-gap', { live: this.live, revision: this.state.revision });
     this.onStateReplaced();
@@ -263,7 +263,7 @@ export class WatchHub {
   tick(hasLeader: boolean): void {
     this.leaderlessTicks = hasLeader ? 0 : this.leaderlessTicks + 1;
     if (this.leaderlessTicks >= this.leaderlessTicksMax) this.endLeaderlessWatches();
-    this.slow.tick();
+    this.slowClients.tick();
     for (const watcher of this.retrying) this.advance(watcher);
     for (const watcher of this.progress.tick()) this.sendProgress(watcher);
     this.reads.pump();
@@ -272,13 +272,13 @@ export class WatchHub {
   /** Called when the state was replaced by a snapshot, or reloaded from disk. */
   onStateReplaced(): void {
     if (this.count === 0) return;
-    const toldThrough = this.live;
+    const deliveredThrough = this.live;
     // Drops the pending events. They are in the history, or are repeated when their slots are applied again.
-    this.beginToFollow();
+    this.followRevisions();
     this.recent.clear();
     this.reads.abandon();
     for (const watcher of this.all()) {
-      if (watcher.mode === 'live') watcher.advanceTo(toldThrough + 1);
+      if (watcher.mode === 'live') watcher.advanceTo(deliveredThrough + 1);
       if (watcher.mode === 'stalled' || watcher.mode === 'starting') continue;
       this.advance(watcher);
     }
@@ -293,11 +293,11 @@ export class WatchHub {
   private endLeaderlessWatches(): void {
     this.leaderlessTicks = 0;
     const { count } = this;
-    const ending = {
+    const reason = {
       code: 'KVD_UNAVAILABLE',
       message: 'this replica has heard no leader for a while',
     } as const;
-    this.endWhere((sink) => (sink.staysWithoutLeader ? null : ending));
+    this.endWhere((sink) => (sink.staysWithoutLeader ? null : reason));
     if (this.count < count)
       this.tracer.event('warn', 'watches-sent-elsewhere', { watches: count - this.count });
   }
@@ -307,13 +307,13 @@ export class WatchHub {
     for (const watcher of this.all()) this.end(watcher, { code, message });
   }
 
-  /** Ends the watches for which `endingOf` returns a reason. */
+  /** Ends the watches for which `reasonFor` returns a reason. */
   endWhere(
-    endingOf: (sink: WatchSink, range: Pick<WatchGroup, 'from' | 'to'>) => WatchEndReason | null,
+    reasonFor: (sink: WatchSink, range: Pick<WatchGroup, 'from' | 'to'>) => WatchEndReason | null,
   ): void {
     for (const watcher of this.all()) {
-      const ending = endingOf(watcher.client.sink, watcher.group);
-      if (ending !== null) this.end(watcher, ending);
+      const reason = reasonFor(watcher.client.sink, watcher.group);
+      if (reason !== null) this.end(watcher, reason);
     }
   }
 
@@ -326,7 +326,7 @@ export class WatchHub {
   // Live watchers
 
   /** Makes the state report the changes of each revision from now on. */
-  private beginToFollow(): void {
+  private followRevisions(): void {
     this.state.watchRevisions(true);
     this.state.takeRevisions();
     this.live = this.state.revision;
@@ -336,7 +336,7 @@ export class WatchHub {
    * Called for a revision that has too many changes to be delivered at once. The watchers of these keys read it from
    * the history.
    */
-  private leaveToHistory(revision: Revision, { from, to }: Pick<WatchGroup, 'from' | 'to'>): void {
+  private deliverFromHistory(revision: Revision, { from, to }: Pick<WatchGroup, 'from' | 'to'>): void {
     this.live = revision;
     this.recent.clear();
     for (const group of this.ranges.overlapping(from, to)) {
@@ -349,7 +349,10 @@ export class WatchHub {
     this.reads.pump();
   }
 
-  private distribute({ revision, events }: RevisionEvents, touched: Map<WatchGroup, Change[]>): void {
+  private distribute(
+    { revision, events }: RevisionEvents,
+    touched: Map<WatchGroup, PositionedEvent[]>,
+  ): void {
     for (const [index, event] of events.entries()) {
       this.ranges.find(keyOf(event), (group) => {
         if (group.live.size === 0) return;
@@ -361,8 +364,8 @@ export class WatchHub {
     }
   }
 
-  private deliverLive(group: WatchGroup, changes: readonly Change[]): void {
-    const portions = new SharedEventChunks({ revision: this.live + 1, index: 0 });
+  private deliverLive(group: WatchGroup, changes: readonly PositionedEvent[]): void {
+    const chunks = new SharedEventChunks({ revision: this.live + 1, index: 0 });
     const [first] = changes;
     if (first === undefined) return;
     for (const watcher of group.live) {
@@ -370,24 +373,24 @@ export class WatchHub {
       const wanted = isBefore(first, position)
         ? changes.filter((change) => !isBefore(change, position))
         : changes;
-      this.deliverChunks(watcher, wanted, portions.of(wanted, watcher));
+      this.deliverChunks(watcher, wanted, chunks.of(wanted, watcher));
     }
   }
 
   /** Sends the messages until the client's buffer is full. Returns false if the watcher was stalled. */
   private deliverChunks(
     watcher: Watcher,
-    changes: readonly Change[],
-    portions: readonly EventChunk[],
+    changes: readonly PositionedEvent[],
+    chunks: readonly EventChunk[],
   ): boolean {
     const [first] = changes;
     if (first !== undefined) watcher.position = { revision: first.revision, index: first.index };
-    for (const portion of portions) {
-      if (watcher.client.isClogged) {
+    for (const chunk of chunks) {
+      if (watcher.client.isCongested) {
         this.stall(watcher);
         return false;
       }
-      watcher.tellPortion(portion);
+      watcher.sendChunk(chunk);
     }
     return true;
   }
@@ -399,7 +402,7 @@ export class WatchHub {
     this.detach(watcher);
     const { position, client } = watcher;
     if (position.revision > this.live) this.goLive(watcher);
-    else if (client.isClogged) this.stall(watcher);
+    else if (client.isCongested) this.stall(watcher);
     else if (this.recent.has(position.revision)) this.catchUp(watcher);
     else if (position.revision <= this.state.compactRevisionOf(watcher.group)) this.endCompacted(watcher);
     else this.reads.add(watcher);
@@ -408,9 +411,9 @@ export class WatchHub {
   private goLive(watcher: Watcher): void {
     watcher.mode = 'live';
     watcher.group.live.add(watcher);
-    if (!watcher.saidBehind) return;
-    watcher.saidBehind = false;
-    watcher.tell({ type: 'progress', revision: this.resumeOf(watcher) - 1, behind: false });
+    if (!watcher.reportedBehind) return;
+    watcher.reportedBehind = false;
+    watcher.notify({ type: 'progress', revision: this.resumeRevisionOf(watcher) - 1, behind: false });
   }
 
   private catchUp(watcher: Watcher): void {
@@ -419,8 +422,8 @@ export class WatchHub {
       this.missed?.from === position.revision
         ? this.missed.of(group)
         : changesSince(position, this.recent.since(position.revision), group);
-    const portions = new SharedEventChunks({ revision: this.live + 1, index: 0 }).of(changes, watcher);
-    if (!this.deliverChunks(watcher, changes, portions)) return;
+    const chunks = new SharedEventChunks({ revision: this.live + 1, index: 0 }).of(changes, watcher);
+    if (!this.deliverChunks(watcher, changes, chunks)) return;
     watcher.advanceTo(this.live + 1);
     this.goLive(watcher);
   }
@@ -429,7 +432,7 @@ export class WatchHub {
     const wasLive = watcher.mode === 'live';
     this.detach(watcher);
     watcher.mode = 'stalled';
-    this.slow.add(watcher);
+    this.slowClients.add(watcher);
     if (wasLive) notifyBehind(watcher);
   }
 
@@ -438,7 +441,7 @@ export class WatchHub {
     const { mode } = watcher;
     if (mode === 'live') watcher.group.live.delete(watcher);
     else if (mode === 'waiting') this.reads.remove(watcher);
-    else if (mode === 'stalled') this.slow.remove(watcher);
+    else if (mode === 'stalled') this.slowClients.remove(watcher);
     else if (mode === 'retrying') this.retrying.delete(watcher);
     watcher.mode = 'moving';
   }
@@ -446,17 +449,17 @@ export class WatchHub {
   // Watchers that are behind
 
   private mayRead(watcher: Watcher): boolean {
-    if (!watcher.client.isClogged) return true;
+    if (!watcher.client.isCongested) return true;
     this.stall(watcher);
     return false;
   }
 
   private onPage(watchers: Iterable<Watcher>, page: HistoryPage): void {
     const end = page.next ?? { revision: page.revision + 1, index: 0 };
-    const portions = new SharedEventChunks(end);
+    const chunks = new SharedEventChunks(end);
     const changes = changesOfPage(page.revisions);
     for (const watcher of watchers) {
-      for (const portion of portions.of(changes, watcher)) watcher.tellPortion(portion);
+      for (const chunk of chunks.of(changes, watcher)) watcher.sendChunk(chunk);
       watcher.position = end;
       this.advance(watcher);
     }
@@ -487,11 +490,11 @@ export class WatchHub {
   }
 
   private sendProgress(watcher: Watcher): void {
-    if (!watcher.isFresh && !watcher.client.isClogged) {
-      const revision = this.resumeOf(watcher) - 1;
-      watcher.tell({ type: 'progress', revision, behind: watcher.saidBehind });
+    if (!watcher.sentSinceProgress && !watcher.client.isCongested) {
+      const revision = this.resumeRevisionOf(watcher) - 1;
+      watcher.notify({ type: 'progress', revision, behind: watcher.reportedBehind });
     }
-    watcher.isFresh = false;
+    watcher.sentSinceProgress = false;
   }
 
   // Refusing and ending watches
@@ -501,7 +504,7 @@ export class WatchHub {
     if (this.stopped) return { code: 'KVD_UNAVAILABLE', message: 'this replica is stopping' };
     if (to.length > 0 && Buffer.compare(from, to) >= 0)
       return { code: 'KVD_BAD_REQUEST', message: 'the range to watch is empty' };
-    if (!hasCapacityFor(this.watchesOf.of(tokenOf(sink)), this.count, this.watchesMax))
+    if (!hasCapacityFor(this.watchesByToken.get(tokenOf(sink)), this.count, this.watchesMax))
       return { code: 'KVD_OVERLOADED', message: `this replica has ${this.count} watches already` };
     const compactRevision = this.state.compactRevisionOf(request);
     return fromRevision <= compactRevision ? compacted(fromRevision, compactRevision + 1) : null;
@@ -513,13 +516,13 @@ export class WatchHub {
   }
 
   private end(watcher: Watcher, { code, message }: WatchEndReason, atLeast: Revision = 0): void {
-    const resumeRevision = Math.max(atLeast, this.resumeOf(watcher));
+    const resumeRevision = Math.max(atLeast, this.resumeRevisionOf(watcher));
     this.remove(watcher);
-    watcher.tell({ type: 'ended', code, message, resumeRevision });
+    watcher.notify({ type: 'ended', code, message, resumeRevision });
   }
 
   /** The revision from which the watcher would resume elsewhere. Everything below it was delivered. */
-  private resumeOf({ mode, position }: Watcher): Revision {
+  private resumeRevisionOf({ mode, position }: Watcher): Revision {
     return mode === 'live' ? Math.max(position.revision, this.live + 1) : position.revision;
   }
 
@@ -532,7 +535,7 @@ export class WatchHub {
     this.ranges.leave(group);
     this.progress.remove(watcher);
     this.count -= 1;
-    this.watchesOf.add(tokenOf(client.sink), -1);
+    this.watchesByToken.add(tokenOf(client.sink), -1);
     if (this.count > 0) return;
     this.state.watchRevisions(false);
     this.recent.clear();
@@ -555,7 +558,7 @@ function isBefore(a: HistoryPosition, b: HistoryPosition): boolean {
 const tokenOf = ({ token = NO_TOKEN }: WatchSink): TokenId => token;
 
 function notifyBehind(watcher: Watcher): void {
-  if (watcher.saidBehind) return;
-  watcher.saidBehind = true;
-  watcher.tell({ type: 'progress', revision: watcher.position.revision - 1, behind: true });
+  if (watcher.reportedBehind) return;
+  watcher.reportedBehind = true;
+  watcher.notify({ type: 'progress', revision: watcher.position.revision - 1, behind: true });
 }

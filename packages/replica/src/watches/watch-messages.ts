@@ -11,7 +11,7 @@ import {
 } from '@kvd/protocol';
 
 /** An event and its position in the history. */
-export interface Change extends HistoryPosition {
+export interface PositionedEvent extends HistoryPosition {
   readonly event: KvEvent;
 }
 
@@ -36,7 +36,7 @@ interface DeliveryState {
  * @param end the position after all of them
  */
 export function chunksOf(
-  changes: readonly Change[],
+  changes: readonly PositionedEvent[],
   previous: Revision,
   withPrevious: boolean,
   end: HistoryPosition,
@@ -70,7 +70,7 @@ export function chunksOf(
  * The events of a page of the history. Their indices count from the start of the page, and serve only to order them,
  * because a page is delivered as a whole.
  */
-export function changesOfPage(revisions: readonly RevisionEvents[]): Change[] {
+export function changesOfPage(revisions: readonly RevisionEvents[]): PositionedEvent[] {
   return revisions.flatMap(({ revision, events }) =>
     events.map((event, index) => ({ revision, index, event })),
   );
@@ -80,13 +80,13 @@ export function changesOfPage(revisions: readonly RevisionEvents[]): Change[] {
 export function changesSince(
   start: HistoryPosition,
   revisions: readonly RevisionEvents[],
-  range: { holds(key: Uint8Array): boolean },
-): Change[] {
-  const changes: Change[] = [];
+  range: { contains(key: Uint8Array): boolean },
+): PositionedEvent[] {
+  const changes: PositionedEvent[] = [];
   for (const { revision, events } of revisions) {
     for (const [index, event] of events.entries()) {
       if (revision === start.revision && index < start.index) continue;
-      if (range.holds(keyOf(event))) changes.push({ revision, index, event });
+      if (range.contains(keyOf(event))) changes.push({ revision, index, event });
     }
   }
   return changes;
@@ -102,18 +102,18 @@ function withoutPrevious(event: KvEvent): KvEvent {
 
 /** Builds the messages for the same changes once, for all watchers in the same delivery state. */
 export class SharedEventChunks {
-  private readonly made = new Map<string, readonly EventChunk[]>();
+  private readonly cache = new Map<string, readonly EventChunk[]>();
 
   constructor(private readonly end: HistoryPosition) {}
 
   /** All lists of changes end with the same change, so their length identifies them. */
-  of(changes: readonly Change[], { previous, wantsPrevious }: DeliveryState): readonly EventChunk[] {
+  of(changes: readonly PositionedEvent[], { previous, wantsPrevious }: DeliveryState): readonly EventChunk[] {
     if (changes.length === 0) return [];
     const key = `${changes.length} ${previous} ${wantsPrevious}`;
-    let chunks = this.made.get(key);
+    let chunks = this.cache.get(key);
     if (chunks === undefined) {
       chunks = chunksOf(changes, previous, wantsPrevious, this.end);
-      this.made.set(key, chunks);
+      this.cache.set(key, chunks);
     }
     return chunks;
   }

@@ -44,9 +44,9 @@ export class WatchRanges {
   leave(group: WatchGroup): void {
     group.members -= 1;
     if (group.members > 0) return;
-    this.groups.delete(group.text);
+    this.groups.delete(group.rangeKey);
     const shape = shapeOf(keyStringOf(group.from), keyStringOf(group.to));
-    if (shape.kind === 'range') this.ranges.delete(group.text);
+    if (shape.kind === 'range') this.ranges.delete(group.rangeKey);
     else if (shape.kind === 'key') this.keys.delete(shape.text);
     else {
       this.prefixes.delete(shape.text);
@@ -76,7 +76,7 @@ export class WatchRanges {
   }
 
   private insert(group: WatchGroup, shape: RangeShape): void {
-    if (shape.kind === 'range') this.ranges.set(group.text, { from: shape.from, to: shape.to, group });
+    if (shape.kind === 'range') this.ranges.set(group.rangeKey, { from: shape.from, to: shape.to, group });
     else if (shape.kind === 'key') this.keys.set(shape.text, group);
     else {
       this.prefixes.set(shape.text, group);

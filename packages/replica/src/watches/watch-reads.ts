@@ -18,7 +18,7 @@ export interface WatchReadsHandler {
 export class WatchReads {
   /** The waiting watchers by range and position, in FIFO order. */
   private readonly queue = new Map<string, Set<Watcher>>();
-  private underWay = 0;
+  private inFlight = 0;
   private epoch = 0;
   private isPumping = false;
 
@@ -30,33 +30,33 @@ export class WatchReads {
   add(watcher: Watcher): void {
     watcher.mode = 'waiting';
     const readKey = readKeyOf(watcher);
-    const sharers = this.queue.get(readKey);
-    if (sharers === undefined) this.queue.set(readKey, new Set([watcher]));
-    else sharers.add(watcher);
+    const watchers = this.queue.get(readKey);
+    if (watchers === undefined) this.queue.set(readKey, new Set([watcher]));
+    else watchers.add(watcher);
   }
 
   /** Removes a waiting watcher. Its position must be the one with which it was added. */
   remove(watcher: Watcher): void {
     const readKey = readKeyOf(watcher);
-    const sharers = this.queue.get(readKey);
-    sharers?.delete(watcher);
-    if (sharers?.size === 0) this.queue.delete(readKey);
+    const watchers = this.queue.get(readKey);
+    watchers?.delete(watcher);
+    if (watchers?.size === 0) this.queue.delete(readKey);
   }
 
   /** Abandons the reads in flight, because their state was replaced. */
   abandon(): void {
     this.epoch += 1;
-    this.underWay = 0;
+    this.inFlight = 0;
   }
 
   /** Starts as many reads as the concurrency limit allows. */
   pump(): void {
     if (this.isPumping) return;
     this.isPumping = true;
-    for (const [readKey, sharers] of this.queue) {
-      if (this.underWay >= CONCURRENT_READS_MAX) break;
+    for (const [readKey, watchers] of this.queue) {
+      if (this.inFlight >= CONCURRENT_READS_MAX) break;
       this.queue.delete(readKey);
-      const readers = [...sharers].filter((watcher) => this.handler.mayRead(watcher));
+      const readers = [...watchers].filter((watcher) => this.handler.mayRead(watcher));
       if (readers.length > 0) this.read(readers);
     }
     this.isPumping = false;
@@ -67,15 +67,15 @@ export class WatchReads {
     if (first === undefined) return;
     for (const watcher of readers) watcher.mode = 'reading';
     const { epoch } = this;
-    this.underWay += 1;
+    this.inFlight += 1;
     const { group, position: start, wantsPrevious: previous } = first;
     const query = { from: group.from, to: group.to, start, limit: 0, previous };
     this.state.history(query, (error, page) => {
       if (epoch !== this.epoch) return;
-      this.underWay -= 1;
-      const stillThere = readers.filter(({ mode }) => mode === 'reading');
-      if (error) this.handler.onReadFailed(stillThere, error);
-      else this.handler.onPage(stillThere, page);
+      this.inFlight -= 1;
+      const stillReading = readers.filter(({ mode }) => mode === 'reading');
+      if (error) this.handler.onReadFailed(stillReading, error);
+      else this.handler.onPage(stillReading, page);
       this.pump();
     });
   }
@@ -86,5 +86,5 @@ export function hasCode(error: Error, code: KvdError['code']): boolean {
 }
 
 function readKeyOf({ group, position, wantsPrevious }: Watcher): string {
-  return `${position.revision} ${position.index} ${wantsPrevious} ${group.text}`;
+  return `${position.revision} ${position.index} ${wantsPrevious} ${group.rangeKey}`;
 }

@@ -12,8 +12,8 @@
  *
  * Watches share one request as long as no change arrives between them.
  */
-import { type ErrorCode, type Response, type Revision, revisionMade } from '@kvd/protocol';
-import type { Pending } from '../requests/pending-request.js';
+import { type ErrorCode, type Response, type Revision, createdRevisionOf } from '@kvd/protocol';
+import type { PendingRequest } from '../requests/pending-request.js';
 import type { Watcher } from './watcher.js';
 
 /** The result of requesting the cluster's current revision. */
@@ -33,11 +33,11 @@ interface StartGroup {
   /** This replica's revision when the first of the watchers arrived. */
   readonly openedAt: Revision;
   /** Changes that arrived later and are not answered yet. */
-  readonly later: Set<Pending>;
-  /** The first revision that a change from `later` made. */
-  firstLater: Revision;
+  readonly laterMutations: Set<PendingRequest>;
+  /** The first revision that a change from `laterMutations` made. */
+  firstLaterRevision: Revision;
   /** The response to a retried request, held while later changes are awaited. */
-  now: Revision | null;
+  currentRevision: Revision | null;
 }
 
 export class WatchStarts {
@@ -46,9 +46,12 @@ export class WatchStarts {
 
   constructor(
     private readonly revision: () => Revision,
-    private readonly askNow: (answer: (now: CurrentRevisionResult) => void) => void,
+    private readonly requestCurrentRevision: (callback: (now: CurrentRevisionResult) => void) => void,
     /** Starts the watches after the revision, or ends them with the error. */
-    private readonly onNow: (watchers: readonly Watcher[], now: Revision | CurrentRevisionError) => void,
+    private readonly onStartRevision: (
+      watchers: readonly Watcher[],
+      now: Revision | CurrentRevisionError,
+    ) => void,
   ) {}
 
   add(watcher: Watcher): void {
@@ -60,13 +63,13 @@ export class WatchStarts {
     const group: StartGroup = {
       watchers: [watcher],
       openedAt,
-      later: new Set(),
-      firstLater: Number.POSITIVE_INFINITY,
-      now: null,
+      laterMutations: new Set(),
+      firstLaterRevision: Number.POSITIVE_INFINITY,
+      currentRevision: null,
     };
     this.gathering = group;
     this.groups.add(group);
-    this.askNow((now) => this.onAnswer(group, now));
+    this.requestCurrentRevision((now) => this.onResponse(group, now));
   }
 
   /** The request may have been sent. The next watch makes a new one. */
@@ -75,44 +78,44 @@ export class WatchStarts {
   }
 
   /** Called when a change arrives. */
-  onChange(pending: Pending): void {
+  onMutation(pending: PendingRequest): void {
     this.seal();
     if (this.groups.size === 0 || pending.answered) return;
     // Only watches that are still waiting for "now" are affected. Changes that arrive after that are above it anyway.
-    for (const group of this.groups) if (group.now === null) group.later.add(pending);
-    pending.whenOver = (response) => this.onChanged(pending, revisionIn(response));
+    for (const group of this.groups) if (group.currentRevision === null) group.laterMutations.add(pending);
+    pending.onFinished = (response) => this.onMutationFinished(pending, revisionIn(response));
   }
 
-  private onChanged(pending: Pending, revision: Revision): void {
+  private onMutationFinished(pending: PendingRequest, revision: Revision): void {
     for (const group of this.groups) {
-      if (!group.later.delete(pending)) continue;
+      if (!group.laterMutations.delete(pending)) continue;
       // A retried change is answered with the revision that it made long ago.
-      if (revision > group.openedAt) group.firstLater = Math.min(group.firstLater, revision);
+      if (revision > group.openedAt) group.firstLaterRevision = Math.min(group.firstLaterRevision, revision);
       this.finish(group);
     }
   }
 
-  private onAnswer(group: StartGroup, now: CurrentRevisionResult): void {
+  private onResponse(group: StartGroup, now: CurrentRevisionResult): void {
     if (this.gathering === group) this.gathering = null;
     if (now.type === 'unknown') return this.end(group, now);
     if (now.type === 'not-asked') return this.end(group, group.openedAt);
     if (!now.isRepeated) return this.end(group, now.revision);
-    group.now = now.revision;
+    group.currentRevision = now.revision;
     this.finish(group);
   }
 
   private finish(group: StartGroup): void {
-    if (group.now !== null && group.later.size === 0)
-      this.end(group, Math.min(group.now, group.firstLater - 1));
+    if (group.currentRevision !== null && group.laterMutations.size === 0)
+      this.end(group, Math.min(group.currentRevision, group.firstLaterRevision - 1));
   }
 
   private end(group: StartGroup, now: Revision | CurrentRevisionError): void {
     this.groups.delete(group);
-    this.onNow(group.watchers, now);
+    this.onStartRevision(group.watchers, now);
   }
 }
 
 /** The revision that a change made, or 0 if it made none or did not report it. */
 function revisionIn(response: Response | null): Revision {
-  return response?.type === 'result' ? revisionMade(response.result) : 0;
+  return response?.type === 'result' ? createdRevisionOf(response.result) : 0;
 }

@@ -24,7 +24,7 @@ export class WatchClient {
    */
   private starting: Watcher[] = [];
   /** For how many ticks the client has not been drained while some of its watchers were stalled. */
-  cloggedTicks = 0;
+  congestedTicks = 0;
 
   constructor(readonly sink: WatchSink) {}
 
@@ -44,7 +44,7 @@ export class WatchClient {
     return ready.filter(({ mode }) => mode === 'starting');
   }
 
-  get isClogged(): boolean {
+  get isCongested(): boolean {
     return this.sink.bufferedBytes > BUFFERED_BYTES_MAX;
   }
 
@@ -64,10 +64,10 @@ export class WatchGroup {
     readonly from: Uint8Array,
     readonly to: Uint8Array,
     /** Identifies the range in maps. */
-    readonly text: string,
+    readonly rangeKey: string,
   ) {}
 
-  holds(key: Uint8Array): boolean {
+  contains(key: Uint8Array): boolean {
     if (Buffer.compare(this.from, key) > 0) return false;
     return this.to.length === 0 || Buffer.compare(key, this.to) < 0;
   }
@@ -104,9 +104,9 @@ export class Watcher {
   /** True once the watch's start revision is known. */
   isReady = false;
   /** True if the client was notified that this watch is behind. */
-  saidBehind = false;
+  reportedBehind = false;
   /** True if anything was sent to the client since the last progress message. */
-  isFresh = true;
+  sentSinceProgress = true;
   /** The revision of the last event delivered, or of `created`. The next message with events includes it. */
   previous: Revision;
 
@@ -121,13 +121,13 @@ export class Watcher {
     this.previous = fromRevision - 1;
   }
 
-  tell(message: WatchMessage): void {
-    this.isFresh = true;
-    this.client.sink.tell(this.watchId, message);
+  notify(message: WatchMessage): void {
+    this.sentSinceProgress = true;
+    this.client.sink.notify(this.watchId, message);
   }
 
-  tellPortion({ message, next }: EventChunk): void {
-    this.tell(message);
+  sendChunk({ message, next }: EventChunk): void {
+    this.notify(message);
     this.previous = message.revision;
     this.position = next;
   }

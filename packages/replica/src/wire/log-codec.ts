@@ -21,7 +21,7 @@ import {
   encodeAs,
   fields,
   identifier,
-  LEVEL,
+  CLUSTER_VERSION,
   list,
   MEMBERS_MAX,
   type MsgpackReader,
@@ -61,10 +61,12 @@ export const ballotCodec: Codec<Ballot> = codec(
     reader.expectArray(3, 'ballot');
     const counter = reader.readUint('ballot counter');
     const id = reader.readUint('replica id', REPLICA_ID_MAX);
-    const of = incarnation.read(reader);
+    const incarnationId = incarnation.read(reader);
     const isSame =
-      lastBallot.counter === counter && lastBallot.replicaId === id && lastBallot.incarnation === of;
-    if (!isSame) lastBallot = { counter, replicaId: id, incarnation: of };
+      lastBallot.counter === counter &&
+      lastBallot.replicaId === id &&
+      lastBallot.incarnation === incarnationId;
+    if (!isSame) lastBallot = { counter, replicaId: id, incarnation: incarnationId };
     return lastBallot;
   },
 );
@@ -87,7 +89,7 @@ const plainConfiguration = fields<Omit<Configuration, 'level'>>({
     (reader) => {
       const members = memberList.read(reader);
       if (members.length === 0) reader.refuse('a configuration must have at least one member');
-      refuseDescending(
+      requireAscending(
         reader,
         'members',
         members.map((member) => member.replicaId),
@@ -109,7 +111,7 @@ export const configurationsCodec: Codec<readonly ConfigurationAt[]> = codec(
   (out, configurations) => configurationList.write(out, configurations),
   (reader) => {
     const configurations = configurationList.read(reader);
-    refuseDescending(
+    requireAscending(
       reader,
       'configurations: slot',
       configurations.map(({ slot }) => slot),
@@ -198,12 +200,12 @@ function readConfiguration(reader: MsgpackReader): Configuration {
     reader.refuse(`an accept quorum of ${configuration.acceptQuorum} exceeds the number of members`);
   if (length === width) return configuration;
   const level = reader.readUint('level');
-  if (level === 0 || level > LEVEL)
-    reader.refuse(`unsupported cluster version ${level}: this release supports 1 to ${LEVEL}`);
+  if (level === 0 || level > CLUSTER_VERSION)
+    reader.refuse(`unsupported cluster version ${level}: this release supports 1 to ${CLUSTER_VERSION}`);
   return { ...configuration, level };
 }
 
-function refuseDescending(reader: MsgpackReader, what: string, numbers: readonly number[]): void {
+function requireAscending(reader: MsgpackReader, what: string, numbers: readonly number[]): void {
   let last = 0;
   for (const number of numbers) {
     if (number <= last) reader.refuse(`${what} ${number} after ${last}, not ascending`);

@@ -37,7 +37,7 @@ import {
   MsgpackWriter,
   type OneOf,
   optional,
-  OWNER_MESSAGE_BYTES_MAX,
+  HOST_MESSAGE_BYTES_MAX,
   packed,
   packedVariant,
   PAGE_ENTRIES_MAX,
@@ -81,15 +81,15 @@ export interface PeerHello {
  * The HTTP header with the cluster version that the sender supports, in the upgrade request and in its response. It is
  * not in the hello because release 0.1.0 rejects a hello with an extra field, but ignores unknown headers.
  */
-export const LEVEL_HEADER = 'kvd-level';
+export const CLUSTER_VERSION_HEADER = 'kvd-level';
 /** The id of the replica that the sender expects at this address. */
-export const DIALLED_HEADER = 'kvd-dialled';
+export const DIALED_HEADER = 'kvd-dialled';
 
 /**
  * A replica's progress and health. Replicas send it to the leader, or to all peers when they know no leader; the leader
  * sends its own to all (MEMBERSHIP.md).
  */
-export interface Report {
+export interface ProgressReport {
   readonly type: 'report';
   /** Its disk holds every chosen value up to this slot, except those that a durable state has replaced. */
   readonly durableThrough: Slot;
@@ -163,21 +163,25 @@ const forwarded: Codec<Request> = codec(
 /**
  * The value of `slowMs` which means that the log accepts no writes. Older releases interpret it as a very slow disk.
  */
-const FOREVER_MS = 2 ** 32 - 1;
+const NOT_WRITABLE_MS = 2 ** 32 - 1;
 
-const reportFields = packed<Omit<Report, 'type' | 'slowMs'> & { readonly slowMs: number }>('report', 0, {
-  durableThrough: Number.MAX_SAFE_INTEGER,
-  heldThrough: Number.MAX_SAFE_INTEGER,
-  heldSlot: Number.MAX_SAFE_INTEGER,
-  slowMs: Number.MAX_SAFE_INTEGER,
-  witness: true,
-  hears: [{ replicaId: REPLICA_ID_MAX, incarnation: ID }],
-});
-const report: Codec<Report> = codec(
-  (out, value) => reportFields.write(out, { ...value, slowMs: value.slowMs ?? FOREVER_MS }),
+const reportFields = packed<Omit<ProgressReport, 'type' | 'slowMs'> & { readonly slowMs: number }>(
+  'report',
+  0,
+  {
+    durableThrough: Number.MAX_SAFE_INTEGER,
+    heldThrough: Number.MAX_SAFE_INTEGER,
+    heldSlot: Number.MAX_SAFE_INTEGER,
+    slowMs: Number.MAX_SAFE_INTEGER,
+    witness: true,
+    hears: [{ replicaId: REPLICA_ID_MAX, incarnation: ID }],
+  },
+);
+const report: Codec<ProgressReport> = codec(
+  (out, value) => reportFields.write(out, { ...value, slowMs: value.slowMs ?? NOT_WRITABLE_MS }),
   (reader) => {
     const value = reportFields.read(reader);
-    return { type: 'report', ...value, slowMs: value.slowMs === FOREVER_MS ? null : value.slowMs };
+    return { type: 'report', ...value, slowMs: value.slowMs === NOT_WRITABLE_MS ? null : value.slowMs };
   },
   reportFields.width,
 );
@@ -223,7 +227,7 @@ function heartbeatCodec<M extends EagerAnswer | Heartbeat | HeartbeatAnswer>(typ
 }
 
 /** The messages that do not belong to the core. Their types are derived from their fields. */
-const OWN_MESSAGES = {
+const REPLICA_MESSAGES = {
   /** A request that is forwarded to the leader. The leader forwards it no further. */
   forward: [15, { forwardId, request: forwarded }],
   'forward-reply': [16, { forwardId, response: responseCodec }],
@@ -271,7 +275,7 @@ const OWN_MESSAGES = {
    * A message from the daemon of one replica to the daemon of another, with which they report their work to each other.
    * The protocol does not depend on it. Sent only to members that support cluster version 3 or higher.
    */
-  'owner-message': [23, { topic, body: bin('body', OWNER_MESSAGE_BYTES_MAX) }],
+  'owner-message': [23, { topic, body: bin('body', HOST_MESSAGE_BYTES_MAX) }],
   /**
    * A forward-reply for members that support cluster version 5 or higher. The receiver relays the response only after
    * it has applied the slots that the response depends on.
@@ -292,8 +296,8 @@ const OWN_MESSAGES = {
   ],
 } as const;
 
-export type PeerMessage = Message | OneOf<typeof OWN_MESSAGES>;
-export type MessageOf<Type extends keyof typeof OWN_MESSAGES> = OneOf<typeof OWN_MESSAGES, Type>;
+export type PeerMessage = Message | OneOf<typeof REPLICA_MESSAGES>;
+export type MessageOf<Type extends keyof typeof REPLICA_MESSAGES> = OneOf<typeof REPLICA_MESSAGES, Type>;
 
 const messages = new Union<PeerMessage>(
   'message',
@@ -323,7 +327,7 @@ const messages = new Union<PeerMessage>(
     'rolled-back': [14, packedVariant('rolled-back', { heard: UINT, incarnation: ID })],
     'eager-answer': [24, heartbeatCodec('eager-answer')],
     notice: [25, { ballot, chosenThrough }],
-    ...OWN_MESSAGES,
+    ...REPLICA_MESSAGES,
   },
   1,
 );

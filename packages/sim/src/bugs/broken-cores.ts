@@ -7,7 +7,7 @@ import {
   type ConfirmedRead,
   formatBallot,
   type Identity,
-  type Input,
+  type PaxosInput,
   type Message,
   type NodeOptions,
   PaxosNode,
@@ -43,10 +43,10 @@ export function withHistory(
 }
 
 /** Transforms each input before the core receives it. */
-export function withMappedInput(change: (input: Input) => Input): ReplicaOverrides {
+export function withMappedInput(change: (input: PaxosInput) => PaxosInput): ReplicaOverrides {
   return withCore(
     class extends PaxosNode {
-      override step(input: Input): void {
+      override step(input: PaxosInput): void {
         super.step(change(input));
       }
     },
@@ -54,7 +54,7 @@ export function withMappedInput(change: (input: Input) => Input): ReplicaOverrid
 }
 
 /** Leaves the last entry out of each promise. */
-export class HidingCore extends PaxosNode {
+export class EntryOmittingCore extends PaxosNode {
   override takeReady(): Ready | null {
     const ready = super.takeReady();
     if (ready === null) return null;
@@ -67,23 +67,23 @@ export class HidingCore extends PaxosNode {
 }
 
 /** Treats any replica that has a member's id as that member, regardless of its incarnation (its disk). */
-export class DiskBlindCore extends PaxosNode {
+export class IncarnationBlindCore extends PaxosNode {
   constructor(options: NodeOptions, log: RecoveredLog) {
     super(options, log);
     const { history } = this;
     const isVoterFrom = history.isVoterFrom.bind(history);
-    history.isVoterFrom = (slot, identity) => isVoterFrom(slot, this.memberWithNumberOf(identity));
+    history.isVoterFrom = (slot, identity) => isVoterFrom(slot, this.memberWithSameId(identity));
   }
 
-  override step(input: Input): void {
+  override step(input: PaxosInput): void {
     super.step(
       input.type === 'message' || input.type === 'marker-heard'
-        ? { ...input, from: this.memberWithNumberOf(input.from) }
+        ? { ...input, from: this.memberWithSameId(input.from) }
         : input,
     );
   }
 
-  private memberWithNumberOf(identity: Identity): Identity {
+  private memberWithSameId(identity: Identity): Identity {
     const members = this.history.latest?.configuration.members ?? [];
     const member = members.find(({ replicaId }) => replicaId === identity.replicaId);
     return member ? { replicaId: member.replicaId, incarnation: member.incarnation } : identity;
@@ -95,7 +95,7 @@ export class DoubleCountingCore extends PaxosNode {
   private readonly counted = new Set<string>();
   private readonly lastMarkers = new Map<string, number>();
 
-  override step(input: Input): void {
+  override step(input: PaxosInput): void {
     super.step(input);
     if (input.type !== 'message') return;
     const { from, marker, message } = input;
@@ -109,8 +109,8 @@ export class DoubleCountingCore extends PaxosNode {
         const other = members.find((member) => !this.counted.has(voteOf(member)));
         if (other === undefined) continue;
         this.counted.add(voteOf(other));
-        const heard = this.lastMarkers.get(other.incarnation) ?? 0;
-        super.step({ ...input, from: other, marker: heard, message: { ...message, slots: [slot] } });
+        const lastMarker = this.lastMarkers.get(other.incarnation) ?? 0;
+        super.step({ ...input, from: other, marker: lastMarker, message: { ...message, slots: [slot] } });
       }
       this.counted.add(voteOf(from));
     }
@@ -119,12 +119,12 @@ export class DoubleCountingCore extends PaxosNode {
 
 /** Never sends the no-ops that fill the gaps below a value that phase 1 found. */
 export class GapLeavingCore extends PaxosNode {
-  private readonly ofClients = new Set<Slot>();
+  private readonly clientSlots = new Set<Slot>();
   private readonly gaps = new Set<string>();
 
   override propose(value: Value): Slot {
     const slot = super.propose(value);
-    this.ofClients.add(slot);
+    this.clientSlots.add(slot);
     return slot;
   }
 
@@ -132,17 +132,17 @@ export class GapLeavingCore extends PaxosNode {
     const ready = super.takeReady();
     if (ready === null) return null;
     const accepts = ready.send.flatMap(({ message }) => (message.type === 'accept' ? [message] : []));
-    const found = accepts.filter(({ slot, value }) => value.type !== 'noop' && !this.ofClients.has(slot));
+    const found = accepts.filter(({ slot, value }) => value.type !== 'noop' && !this.clientSlots.has(slot));
     const lastFound = Math.max(0, ...found.map(({ slot }) => slot));
     for (const { ballot, slot, value } of accepts)
       if (value.type === 'noop' && slot < lastFound) this.gaps.add(`${formatBallot(ballot)} ${slot}`);
-    const leaves = (message: Message): boolean =>
+    const isSent = (message: Message): boolean =>
       message.type !== 'accept' || !this.gaps.has(`${formatBallot(message.ballot)} ${message.slot}`);
-    return { ...ready, send: ready.send.filter(({ message }) => leaves(message)) };
+    return { ...ready, send: ready.send.filter(({ message }) => isSent(message)) };
   }
 }
 
-const NOTHING: Ready = {
+const EMPTY_READY: Ready = {
   persist: null,
   send: [],
   sendAfterPersist: [],
@@ -155,24 +155,24 @@ const NOTHING: Ready = {
 
 /** Confirms an established leader's reads without a read round. */
 export class UnconfirmedReadCore extends PaxosNode {
-  private unasked: ConfirmedRead[] = [];
+  private unconfirmed: ConfirmedRead[] = [];
 
-  override step(input: Input): void {
+  override step(input: PaxosInput): void {
     if (input.type === 'read' && this.isEstablished)
-      this.unasked.push({ token: input.token, slot: this.chosenThrough });
+      this.unconfirmed.push({ token: input.token, slot: this.chosenThrough });
     else super.step(input);
   }
 
   override get hasReady(): boolean {
-    return this.unasked.length > 0 || super.hasReady;
+    return this.unconfirmed.length > 0 || super.hasReady;
   }
 
   override takeReady(): Ready | null {
     const ready = super.takeReady();
-    const { unasked } = this;
-    if (unasked.length === 0) return ready;
-    this.unasked = [];
-    const { confirmedReads, ...rest } = ready ?? NOTHING;
-    return { ...rest, confirmedReads: [...confirmedReads, ...unasked] };
+    const { unconfirmed } = this;
+    if (unconfirmed.length === 0) return ready;
+    this.unconfirmed = [];
+    const { confirmedReads, ...rest } = ready ?? EMPTY_READY;
+    return { ...rest, confirmedReads: [...confirmedReads, ...unconfirmed] };
   }
 }

@@ -1,11 +1,11 @@
 /** Planted bugs in the Paxos core: the handling of promises, votes, ballots and chosen values. */
 import { compareBallots, majorityOf, RULES, votersOf } from '@kvd/paxos';
 import {
-  DiskBlindCore,
+  IncarnationBlindCore,
   DoubleCountingCore,
   GapLeavingCore,
   withMappedInput,
-  HidingCore,
+  EntryOmittingCore,
   UnconfirmedReadCore,
   withCore,
   withRules,
@@ -61,7 +61,7 @@ export const CORE_BUGS: readonly Bug[] = [
     name: 'wiped-vote',
     title: 'votes are counted by replica id, not incarnation, so a replica that lost its disk still votes',
     seed: 5,
-    ...withCore(DiskBlindCore),
+    ...withCore(IncarnationBlindCore),
   },
   {
     name: 'double-vote',
@@ -91,7 +91,7 @@ export const CORE_BUGS: readonly Bug[] = [
     name: 'promise-hides-entries',
     title: 'a promise omits the last accepted entry',
     seed: 34,
-    ...withCore(HidingCore),
+    ...withCore(EntryOmittingCore),
   },
   {
     name: 'marker-blind',

@@ -23,12 +23,12 @@ const EPOCH_MS = 1_700_000_000_000;
 
 function forget({ sessions }: ExactlyOnce, id: number, sequence: number): void {
   const session = sessions.sessions.get(id);
-  if (session !== undefined) sessions.forget(session, sequence);
+  if (session !== undefined) sessions.discardResult(session, sequence);
 }
 
 /** Compacts the on-disk history up to the revision that `through` returns. */
 function compactingThrough(through: (state: KvState) => number): ReplicaOverrides {
-  return inClass(KvState, 'compactMore', (compactMore, state) => () => {
+  return inClass(KvState, 'continueCompaction', (compactMore, state) => () => {
     state.diskHead = { ...state.diskHead, compactRevision: through(state) };
     compactMore();
   });
@@ -40,7 +40,7 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'the batch of a superseded leader takes effect if it is chosen later',
     scenario: 'two-leaders',
     seed: 7,
-    ...inClass(SlotApplier, 'isOvertaken', () => () => false),
+    ...inClass(SlotApplier, 'isSuperseded', () => () => false),
   },
   {
     name: 'wall-clock-leases',
@@ -107,7 +107,7 @@ export const DATA_BUGS: readonly Bug[] = [
     scenario,
     seed: 17,
     ...compactingThrough(({ diskHead }) =>
-      Math.max(diskHead.compactRevision, diskHead.programsCompactRevision),
+      Math.max(diskHead.compactRevision, diskHead.systemCompactRevision),
     ),
   },
   {
@@ -205,16 +205,16 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'a command is proposed and applied although not every member supports it',
     replicas: 3,
     scenario: 'rolling-upgrade',
-    replica: ({ levels }) => {
-      levels.whyTooNew = () => ({ type: 'passed' });
+    replica: ({ versions }) => {
+      versions.checkRequest = () => ({ type: 'passed' });
     },
-    ...inClass(StateModel, 'levelAt', (_, model) => () => model.level),
+    ...inClass(StateModel, 'clusterVersionAt', (_, model) => () => model.supportedVersion),
   },
   {
     name: 'judged-only-by-leader',
     title: 'permissions are checked when a command is proposed, but not when it is applied',
     scenario: 'rights',
-    ...inClass(PermissionChecker, 'refusalOfCommand', () => () => null),
+    ...inClass(PermissionChecker, 'authorizeCommand', () => () => null),
   },
   {
     name: 'range-compared-in-part',
@@ -264,15 +264,15 @@ export const DATA_BUGS: readonly Bug[] = [
     title: "a follower relays the leader's response before it has applied the command",
     replicas: 3,
     replica: ({ requests }) => {
-      requests.told.add = (pending) => pending.tellKnown();
+      requests.deferredResponses.add = (pending) => pending.sendHeldResponse();
     },
   },
   {
     name: 'now-of-its-own',
     title: 'a watch from the current revision starts at the local revision of the replica',
     replicas: 3,
-    replica: ({ own }) => {
-      own.askNow = (_, answer) => answer({ type: 'not-asked' });
+    replica: ({ internalRequests }) => {
+      internalRequests.requestCurrentRevision = (_, answer) => answer({ type: 'not-asked' });
     },
   },
 ];

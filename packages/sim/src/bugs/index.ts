@@ -14,13 +14,13 @@ import { patchCounts, PlantError } from './patch.js';
 import { QUOTA_BUGS } from './quota-bugs.js';
 import { SENDER_BUGS } from './sender-bugs.js';
 import { STORAGE_BUGS } from './storage-bugs.js';
-import { WRITE_AHEAD_BUGS } from './wal-bugs.js';
+import { WAL_BUGS } from './wal-bugs.js';
 
 /** The bugs that the simulator must detect. */
 export const PLANTED_BUGS: readonly Bug[] = [
   ...CORE_BUGS,
   ...STORAGE_BUGS,
-  ...WRITE_AHEAD_BUGS,
+  ...WAL_BUGS,
   ...DATA_BUGS,
   ...JOB_BUGS,
   ...QUOTA_BUGS,
@@ -28,7 +28,7 @@ export const PLANTED_BUGS: readonly Bug[] = [
   ...SENDER_BUGS,
 ];
 
-export interface Hunt {
+export interface SeedSearchResult {
   /** The seed that exposed the bug, or null if none did. */
   readonly seed: number | null;
   readonly seeds: number;
@@ -39,7 +39,7 @@ export interface Hunt {
  * Runs seeds with the bug planted until one fails: first the seed recorded with the bug, then 1, 2, 3, …
  * @throws PlantError if the bug could not be planted, or no run called a method that it replaced
  */
-export async function hunt(bug: Bug, seedsMax: number): Promise<Hunt> {
+export async function findExposingSeed(bug: Bug, seedsMax: number): Promise<SeedSearchResult> {
   const before = { ...patchCounts };
   const result = await runUntilViolation(bug, seedsMax);
   if (patchCounts.installed > before.installed && patchCounts.called === before.called)
@@ -47,7 +47,7 @@ export async function hunt(bug: Bug, seedsMax: number): Promise<Hunt> {
   return result;
 }
 
-async function runUntilViolation(bug: Bug, seedsMax: number): Promise<Hunt> {
+async function runUntilViolation(bug: Bug, seedsMax: number): Promise<SeedSearchResult> {
   const first = bug.seed === undefined ? [] : [bug.seed];
   const others = Array.from({ length: seedsMax - first.length }, (_, i) => i + 1);
   for (const [index, seed] of [...first, ...others].entries()) {

@@ -5,26 +5,26 @@
 import { type Configuration, type ConfigurationHistory, phase2Size, type Slot, votersOf } from '@kvd/paxos';
 import type { Replica } from '@kvd/replica';
 import { StateSnapshot } from '@kvd/state';
-import { DiskBlindCore, withCore, withHistory, withRules } from './broken-cores.js';
+import { IncarnationBlindCore, withCore, withHistory, withRules } from './broken-cores.js';
 import type { Bug } from './bug.js';
 import { overrideProperty, wrap } from './patch.js';
 
 /** The configuration before the one that governs the slot, if it is still known. */
 function configurationBefore(history: ConfigurationHistory, slot: Slot): Configuration | null {
-  const now = history.at(slot);
-  const index = history.all.findIndex(({ configuration }) => configuration === now);
-  return history.all[index - 1]?.configuration ?? now;
+  const current = history.at(slot);
+  const index = history.all.findIndex(({ configuration }) => configuration === current);
+  return history.all[index - 1]?.configuration ?? current;
 }
 
 /** Adds the removed members back to the configuration, without changing the quorum size. */
 function withRemovedMembers(history: ConfigurationHistory, slot: Slot): Configuration | null {
-  const now = history.at(slot);
+  const current = history.at(slot);
   const before = configurationBefore(history, slot);
-  if (now === null || before === null || before === now) return now;
-  const left = votersOf(before).filter(
-    ({ replicaId }) => !now.members.some((member) => member.replicaId === replicaId),
+  if (current === null || before === null || before === current) return current;
+  const removed = votersOf(before).filter(
+    ({ replicaId }) => !current.members.some((member) => member.replicaId === replicaId),
   );
-  return { ...now, members: [...now.members, ...left], acceptQuorum: phase2Size(now) };
+  return { ...current, members: [...current.members, ...removed], acceptQuorum: phase2Size(current) };
 }
 
 /** Lets former members vote, and sends them the proposals. */
@@ -32,17 +32,17 @@ function keepRemovedMembers(history: ConfigurationHistory): void {
   wrap(
     history,
     'isVoterFrom',
-    (isVoterFrom) => (slot, identity) => isVoterFrom(slot, identity) || history.names(identity),
+    (isVoterFrom) => (slot, identity) => isVoterFrom(slot, identity) || history.lists(identity),
   );
   wrap(history, 'replicasFrom', (replicasFrom) => (slot) => {
-    const left = withRemovedMembers(history, slot)?.members.map(({ replicaId }) => replicaId) ?? [];
-    return [...new Set([...replicasFrom(slot), ...left])];
+    const removed = withRemovedMembers(history, slot)?.members.map(({ replicaId }) => replicaId) ?? [];
+    return [...new Set([...replicasFrom(slot), ...removed])];
   });
 }
 
 /** Treats every log truncation as following the replica's own state, never as caused by installing a snapshot. */
-function forgetInstalls({ driver }: Replica): void {
-  overrideProperty(driver, 'installedThrough', () => 0);
+function ignoreSnapshotInstalls({ logDriver }: Replica): void {
+  overrideProperty(logDriver, 'installedThrough', () => 0);
 }
 
 export const MEMBER_BUGS: readonly Bug[] = [
@@ -65,10 +65,10 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a replica dials members only at the addresses in the log',
     replicas: 3,
     scenario: 'moved',
-    replica: ({ neighbours }) =>
+    replica: ({ neighbors }) =>
       wrap(
-        neighbours,
-        'wanted',
+        neighbors,
+        'peersToDial',
         (wanted) => (configuration) =>
           wanted(configuration).map(({ id, address }) => {
             const member = configuration?.members.find(({ replicaId }) => replicaId === id);
@@ -82,7 +82,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'slow-newcomer',
     replica: ({ membership }) => {
-      membership.standing.whyBehind = () => '';
+      membership.progress.whyBehind = () => '';
     },
   },
   {
@@ -90,7 +90,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'the votes of an old incarnation still count after the replica is readmitted',
     replicas: 3,
     scenario: 'old-disk-returns',
-    ...withCore(DiskBlindCore),
+    ...withCore(IncarnationBlindCore),
   },
   {
     name: 'removed-votes',
@@ -104,8 +104,8 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a witness truncates its log beyond what every data voter holds',
     replicas: 3,
     scenario: 'witness-holds-the-rest',
-    replica: ({ options, keeper }) => {
-      if (options.witness === true) keeper.cutter.witnessBound = () => Number.POSITIVE_INFINITY;
+    replica: ({ options, stateManager }) => {
+      if (options.witness === true) stateManager.truncator.witnessBound = () => Number.POSITIVE_INFINITY;
     },
   },
   {
@@ -113,12 +113,12 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a lagging witness skips to the last slot of the sender instead of its truncation point',
     replicas: 5,
     scenario: 'witness-far-behind',
-    replica: ({ driver, keeper }) =>
-      wrap(keeper, 'sendHead', (sendHead) => (to) => {
-        const { cutThrough } = driver;
-        driver.cutThrough = driver.chosenThrough;
+    replica: ({ logDriver, stateManager }) =>
+      wrap(stateManager, 'sendHead', (sendHead) => (to) => {
+        const { truncatedThrough } = logDriver;
+        logDriver.truncatedThrough = logDriver.chosenThrough;
         sendHead(to);
-        driver.cutThrough = cutThrough;
+        logDriver.truncatedThrough = truncatedThrough;
       }),
   },
   {
@@ -127,7 +127,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     replicas: 7,
     scenario: 'witness-far-behind',
     seed: 66,
-    replica: forgetInstalls,
+    replica: ignoreSnapshotInstalls,
   },
   {
     name: 'snapshot-ahead-of-log',
@@ -138,7 +138,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     state: (state) => {
       state.openSnapshot = (done) => state.openFlushed('all', done);
     },
-    replica: forgetInstalls,
+    replica: ignoreSnapshotInstalls,
   },
   // Skips phase 1 with the voters of a new configuration, so their promises and accepted values are unknown. (S11)
   {

@@ -20,7 +20,7 @@ export const QUOTA_BUGS: readonly Bug[] = [
     scenario,
     ...inClass(
       QuotaAccounts,
-      'refusalOf',
+      'checkQuota',
       (refusalOf) =>
         (principal, changes, ...rest) =>
           refusalOf(principal, changes.slice(0, 1), ...rest),
@@ -30,6 +30,6 @@ export const QUOTA_BUGS: readonly Bug[] = [
     name: 'snapshot-without-usage',
     title: 'a snapshot omits the quota usage of tokens',
     scenario,
-    state: (state) => afterInstall(state, () => void state.model.rights.accounts.countAnew()),
+    state: (state) => afterInstall(state, () => void state.model.auth.accounts.startRecount()),
   },
 ];

@@ -13,8 +13,8 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'quick-restarts',
     seed: 39,
-    replica: ({ requests: { forwards } }) => {
-      forwards.nextId = 1;
+    replica: ({ requests: { forwarder } }) => {
+      forwarder.nextId = 1;
     },
   },
   {
@@ -35,7 +35,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'damaged-record',
     seed: 4,
-    replica: ({ keeper: { trust } }) =>
+    replica: ({ stateManager: { trust } }) =>
       wrap(trust, 'onFailure', (onFailure) => (reason) => onFailure(reason, false)),
   },
   {
@@ -54,9 +54,9 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'read-error-and-laggard',
     seed: 61,
-    replica: ({ keeper }) =>
-      wrap(keeper, 'onPeerMessage', (onPeerMessage) => (from, message) => {
-        if (message.type !== 'snapshot-fetch' || keeper.trust.isTrusted) onPeerMessage(from, message);
+    replica: ({ stateManager }) =>
+      wrap(stateManager, 'onPeerMessage', (onPeerMessage) => (from, message) => {
+        if (message.type !== 'snapshot-fetch' || stateManager.trust.isTrusted) onPeerMessage(from, message);
       }),
   },
   {
@@ -65,8 +65,8 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 5,
     scenario: 'damaged-source',
     seed: 116,
-    replica: ({ keeper }) => {
-      keeper.onSnapshotUnreadable = () => undefined;
+    replica: ({ stateManager }) => {
+      stateManager.onSnapshotUnreadable = () => undefined;
     },
   },
   {
@@ -75,7 +75,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'disk-full',
     seed: 217,
-    replica: ({ keeper: { trust } }) =>
+    replica: ({ stateManager: { trust } }) =>
       wrap(trust, 'onNoSnapshot', (onNoSnapshot) => (whileInstalling) => {
         if (whileInstalling) onNoSnapshot(true);
       }),
@@ -85,8 +85,8 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'after one write error, no snapshot can be installed again (seed 107669)',
     replicas: 3,
     scenario: 'snapshot-write-errors',
-    replica: ({ keeper }) => {
-      keeper.onInstallFailure = () => keeper.applier.resume();
+    replica: ({ stateManager }) => {
+      stateManager.onInstallFailure = () => stateManager.applier.resume();
     },
   },
   {
@@ -95,8 +95,8 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'read-error-and-laggard',
     seed: 34,
-    replica: ({ keeper }) => {
-      keeper.objectionTo = () => '';
+    replica: ({ stateManager }) => {
+      stateManager.whyNotInstallable = () => '';
     },
   },
   {
@@ -105,8 +105,8 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 4,
     scenario: 'snapshots-given-up',
     seed: 11,
-    replica: ({ keeper: { sender } }) => {
-      sender.onGivenUp = () => undefined;
+    replica: ({ stateManager: { sender } }) => {
+      sender.onReceiverAborted = () => undefined;
     },
   },
   {
@@ -115,7 +115,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     scenario: 'leaders-take-turns',
     seed: 7,
     replica: ({ clock }) =>
-      wrap(clock, 'lead', (lead) => (ballot, stateMs) => lead(ballot, clock.read(stateMs))),
+      wrap(clock, 'startLeadership', (lead) => (ballot, stateMs) => lead(ballot, clock.read(stateMs))),
   },
   {
     name: 'forward-taken-twice',
@@ -123,8 +123,8 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'bad-network',
     seed: 17,
-    replica: ({ inbox: { forwardsTaken } }) => {
-      forwardsTaken.take = () => true;
+    replica: ({ inbox: { forwardDeduplicator } }) => {
+      forwardDeduplicator.recordIfNew = () => true;
     },
   },
   {

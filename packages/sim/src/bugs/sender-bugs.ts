@@ -8,7 +8,7 @@ export const SENDER_BUGS: readonly Bug[] = [
     title: 'a client assumes that an attempt on a broken connection had no effect',
     replicas: 3,
     seed: 30,
-    ...inClass(Sender, 'onLineLost', (onLineLost) => (line, nowMs) => {
+    ...inClass(Sender, 'onLinkLost', (onLineLost) => (line, nowMs) => {
       const lost = [...line.outstanding.values()];
       onLineLost(line, nowMs);
       for (const operation of lost) operation.uncertain = false;
@@ -18,7 +18,7 @@ export const SENDER_BUGS: readonly Bug[] = [
     name: 'forgets-too-early',
     title: 'a client lets the cluster discard results that it is still waiting for',
     replicas: 3,
-    ...inClass(Session, 'tell', (tell) => () => {
+    ...inClass(Session, 'reportOrigin', (tell) => () => {
       const origin = tell();
       return { ...origin, lowestUnanswered: origin.sequence };
     }),

@@ -121,16 +121,16 @@ export const STORAGE_BUGS: readonly Bug[] = [
   {
     name: 'unmarked-catch-up',
     title: 'a peer that is behind gets accepted values as if they were chosen',
-    replica: ({ driver }) => {
-      overrideProperty(driver, 'chosenThrough', () => Number.MAX_SAFE_INTEGER);
+    replica: ({ logDriver }) => {
+      overrideProperty(logDriver, 'chosenThrough', () => Number.MAX_SAFE_INTEGER);
     },
   },
   {
     name: 'digest-never-speaks',
     title: 'state hashes are never compared',
     scenario: 'state-diverges',
-    replica: ({ keeper }) => {
-      keeper.digests.onApplied = () => undefined;
+    replica: ({ stateManager }) => {
+      stateManager.digests.onApplied = () => undefined;
     },
   },
   {
@@ -139,8 +139,8 @@ export const STORAGE_BUGS: readonly Bug[] = [
     scenario: 'late-disks',
     ...inClass(
       Verification,
-      'judge',
-      (judge) => (parts, check) => judge(parts, check) ?? { logDamage: check.how, stateDamage: null },
+      'verdictOf',
+      (judge) => (parts, check) => judge(parts, check) ?? { logDamage: check.reason, stateDamage: null },
     ),
   },
 ];

@@ -1,6 +1,6 @@
 /** Planted bugs in the write-ahead log (WAL): one for each of its rules (ARCHITECTURE, "The write-ahead log"). */
 import type { LogStore } from '@kvd/replica';
-import { OrderedLogStore, WRITE_AHEAD_LEVEL, WriteAheadLog, writesIn } from '@kvd/storage';
+import { OrderedLogStore, WAL_VERSION, WriteAheadLog, decodeWalWrites } from '@kvd/storage';
 import { type Bug, inClass } from './bug.js';
 import { overrideProperty, PlantError, wrap } from './patch.js';
 
@@ -12,15 +12,15 @@ function orderedLogOf(log: LogStore): OrderedLogStore {
 /** Makes a log write as it would at this cluster version, regardless of its identity file. */
 export function writeAsAtLevel(log: LogStore, level: number): void {
   // Not wrap(): this is applied along with other bugs, and must not count as a call of their replacements.
-  const { parts } = orderedLogOf(log);
-  const { noteLevel } = parts;
-  overrideProperty(parts, 'noteLevel', () => (noted) => {
-    noteLevel?.(noted);
+  const { dependencies } = orderedLogOf(log);
+  const { recordClusterVersion } = dependencies;
+  overrideProperty(dependencies, 'recordClusterVersion', () => (noted) => {
+    recordClusterVersion?.(noted);
     return level;
   });
 }
 
-export const WRITE_AHEAD_BUGS: readonly Bug[] = [
+export const WAL_BUGS: readonly Bug[] = [
   {
     name: 'room-reused-early',
     title: 'the WAL is overwritten before the database has its writes',
@@ -36,24 +36,24 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
     scenario: 'torn-tail',
     log: (log) =>
       wrap(log, 'read', (read) => (...reading) => {
-        const { ahead } = orderedLogOf(log);
-        const { waiting } = ahead;
-        ahead.waiting = new Map();
+        const { wal } = orderedLogOf(log);
+        const { pendingOps } = wal;
+        wal.pendingOps = new Map();
         read(...reading);
-        ahead.waiting = waiting;
+        wal.pendingOps = pendingOps;
       }),
   },
   {
     name: 'file-left-out',
     title: 'verification ignores the WAL',
     scenario: 'power-cut',
-    ...inClass(WriteAheadLog, 'unwritten', () => () => []),
+    ...inClass(WriteAheadLog, 'opsToReplay', () => () => []),
   },
   {
     name: 'file-before-level',
     title: 'the WAL is used while a downgrade is still possible',
     scenario: 'rolling-upgrade',
-    log: (log) => writeAsAtLevel(log, WRITE_AHEAD_LEVEL),
+    log: (log) => writeAsAtLevel(log, WAL_VERSION),
   },
   {
     name: 'earlier-round-replayed',
@@ -61,10 +61,10 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
     scenario: 'torn-tail',
     ...inClass(
       WriteAheadLog,
-      'unwritten',
+      'opsToReplay',
       (_unwritten, { file }) =>
         () =>
-          writesIn(file?.read() ?? Buffer.of(), 0).flatMap(([, ops]) => ops ?? []),
+          decodeWalWrites(file?.read() ?? Buffer.of(), 0).flatMap(([, ops]) => ops ?? []),
     ),
   },
   {
@@ -73,7 +73,7 @@ export const WRITE_AHEAD_BUGS: readonly Bug[] = [
     scenario: 'disk-full',
     ...inClass(
       WriteAheadLog,
-      'endRound',
+      'checkpoint',
       (endRound, ahead) => (number, ops, level, done) =>
         endRound(number, ops, level, (error) =>
           error === null ? done(null) : ahead.write(number, ops, level, done),

@@ -1,20 +1,20 @@
 /** Ballot comparison and formatting for the invariant checkers. */
 import type { Ballot } from '@kvd/paxos';
 
-export function before(a: Ballot, b: Ballot): boolean {
+export function isLowerBallot(a: Ballot, b: Ballot): boolean {
   if (a.counter !== b.counter) return a.counter < b.counter;
   if (a.replicaId !== b.replicaId) return a.replicaId < b.replicaId;
   return a.incarnation < b.incarnation;
 }
 
-export function highest(a: Ballot | null, b: Ballot): Ballot {
-  return a === null || before(a, b) ? b : a;
+export function higherBallot(a: Ballot | null, b: Ballot): Ballot {
+  return a === null || isLowerBallot(a, b) ? b : a;
 }
 
-export function keyOf(ballot: Ballot): string {
+export function ballotKey(ballot: Ballot): string {
   return `${ballot.counter}.${ballot.replicaId}.${ballot.incarnation}`;
 }
 
-export function show(ballot: Ballot): string {
+export function showBallot(ballot: Ballot): string {
   return `${ballot.counter}.${ballot.replicaId}`;
 }

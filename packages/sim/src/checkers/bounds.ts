@@ -15,6 +15,6 @@ export function checkBounds(replica: Replica, id: number): void {
   check('accepted entries', acceptor?.accepted.size ?? 0, alpha + 1);
   check('known values', learner?.known.size ?? 0, alpha + 1);
   check('slots in flight', replica.node.proposer?.leadership?.inFlight.size ?? 0, alpha);
-  check('apply queue', replica.keeper.applier.queue.length, APPLY_QUEUE_MAX);
+  check('apply queue', replica.stateManager.applier.queue.length, APPLY_QUEUE_MAX);
   check('requests', replica.requests.unanswered, PENDING_MAX);
 }

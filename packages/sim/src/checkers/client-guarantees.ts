@@ -6,17 +6,17 @@
  */
 import { type Command, type CommandResult, encodeCommand, type Response } from '@kvd/protocol';
 import { crc32 } from 'node:zlib';
-import type { Reference } from '../reference/reference.js';
+import type { ReferenceModel } from '../reference/reference.js';
 import { safety } from './violation.js';
 import { ACCOUNTS, counterAt, FUNDS } from '../workload/keys.js';
-import { checkRead, type Read, showResult } from './responses.js';
+import { checkRead, type CheckedRead, showResult } from './responses.js';
 
 /** Reports whether applying the log produced this result for a command. */
 export interface LogResults {
-  gave(command: Uint8Array, result: CommandResult): boolean;
+  hasProduced(command: Uint8Array, result: CommandResult): boolean;
 }
 
-interface Tally {
+interface IncrementCounts {
   ok: number;
   unknown: number;
 }
@@ -36,58 +36,61 @@ interface ReportedOutcome {
 export interface LeaseClock {
   nowMs(): number;
   /** The rate of the fastest replica's clock, where 1 is accurate. */
-  readonly fastest: number;
+  readonly fastestClockRate: number;
   readonly tickMs: number;
   /** The number of times a replica has become leader since `atMs`. */
   leadersSince(atMs: number): number;
 }
 
-export class Ledger {
+export class GuaranteeChecker {
   /** The highest revision that any client has seen. */
-  floor = 0;
+  highestSeenRevision = 0;
   private readonly leases = new Map<number, AcknowledgedLease>();
-  private readonly counters = new Map<string, Tally>();
+  private readonly counters = new Map<string, IncrementCounts>();
   private readonly acquired: { readonly lock: string; readonly token: number }[] = [];
-  private readonly guarded: { readonly lock: string; readonly token: number; readonly revision: number }[] =
-    [];
+  private readonly fencedWrites: {
+    readonly lock: string;
+    readonly token: number;
+    readonly revision: number;
+  }[] = [];
   private readonly reportedOutcomes = new Map<number, ReportedOutcome>();
 
   constructor(
-    readonly reference: Reference,
+    readonly reference: ReferenceModel,
     private readonly log: LogResults,
     private readonly time: LeaseClock,
   ) {}
 
-  saw(revision: number): void {
-    this.floor = Math.max(this.floor, revision);
+  onRevisionSeen(revision: number): void {
+    this.highestSeenRevision = Math.max(this.highestSeenRevision, revision);
   }
 
   /** Checks the response to a mutation. Called for every such response. */
-  judgeResult(command: Uint8Array, response: Response): void {
+  checkResult(command: Uint8Array, response: Response): void {
     if (response.type === 'error') return;
-    if (response.type !== 'result' || !this.log.gave(command, response.result))
+    if (response.type !== 'result' || !this.log.hasProduced(command, response.result))
       throw safety(
         'answers',
         `a mutation returned ${describe(response)}, which applying the log never produced`,
       );
-    const fate = this.reportedOutcomes.get(crc32(command));
-    const wasDone = response.result.type !== 'error';
-    if (fate?.status === 'never' && wasDone)
+    const reported = this.reportedOutcomes.get(crc32(command));
+    const wasApplied = response.result.type !== 'error';
+    if (reported?.status === 'never' && wasApplied)
       throw safety(
         'outcome',
-        `${fate.name} was reported as never applied, but returned ${describe(response)}`,
+        `${reported.name} was reported as never applied, but returned ${describe(response)}`,
       );
   }
 
-  judgeRead(request: Read, response: Response, floor: number): void {
-    checkRead(this.reference, request, response, floor);
-    if ('revision' in response) this.saw(response.revision);
+  checkRead(request: CheckedRead, response: Response, minRevision: number): void {
+    checkRead(this.reference, request, response, minRevision);
+    if ('revision' in response) this.onRevisionSeen(response.revision);
   }
 
   // Outcomes of operations
 
   /** Records the outcome that a client received for this command. */
-  fateOf(command: Command, name: string, status: ReportedOutcome['status']): void {
+  onOutcomeReported(command: Command, name: string, status: ReportedOutcome['status']): void {
     const key = crc32(encodeCommand(command));
     const before = this.reportedOutcomes.get(key);
     if (before !== undefined && before.status !== status)
@@ -97,11 +100,11 @@ export class Ledger {
 
   // Leases
 
-  granted(lease: number, ttlMs: number, sentMs: number): void {
+  onLeaseGranted(lease: number, ttlMs: number, sentMs: number): void {
     this.leases.set(lease, { ttlMs, sentMs });
   }
 
-  keptAlive(lease: number, sentMs: number): void {
+  onLeaseKeptAlive(lease: number, sentMs: number): void {
     const acknowledgedLease = this.leases.get(lease);
     if (acknowledgedLease !== undefined)
       acknowledgedLease.sentMs = Math.max(acknowledgedLease.sentMs, sentMs);
@@ -111,52 +114,52 @@ export class Ledger {
    * Checks that a lease did not expire early. Cluster time advances no faster than the fastest clock, apart from one
    * tick for each new leader.
    */
-  onExpired(lease: number): void {
+  onLeaseExpired(lease: number): void {
     const acknowledgedLease = this.leases.get(lease);
     if (acknowledgedLease === undefined) return;
     const { time } = this;
-    const passedMs = time.nowMs() - acknowledgedLease.sentMs;
+    const elapsedMs = time.nowMs() - acknowledgedLease.sentMs;
     const slackMs = time.tickMs * (2 + time.leadersSince(acknowledgedLease.sentMs));
-    if (passedMs * time.fastest + slackMs < acknowledgedLease.ttlMs)
+    if (elapsedMs * time.fastestClockRate + slackMs < acknowledgedLease.ttlMs)
       throw safety(
         'lease',
-        `lease ${lease} of ${acknowledgedLease.ttlMs} ms expired ${passedMs.toFixed(1)} ms after its last keep-alive was sent`,
+        `lease ${lease} of ${acknowledgedLease.ttlMs} ms expired ${elapsedMs.toFixed(1)} ms after its last keep-alive was sent`,
       );
   }
 
   // Locks
 
-  tookLock(lock: string, token: number): void {
+  onLockAcquired(lock: string, token: number): void {
     this.acquired.push({ lock, token });
   }
 
-  wroteGuarded(lock: string, token: number, revision: number): void {
-    this.guarded.push({ lock, token, revision });
+  onFencedWrite(lock: string, token: number, revision: number): void {
+    this.fencedWrites.push({ lock, token, revision });
   }
 
   // Counters
 
   /** Records a completed increment. Failed and rejected increments do not count. */
-  counted(counter: string, outcome: string): void {
-    const tally = this.tallyOf(counter);
-    if (outcome === 'ok' || outcome === 'unknown') tally[outcome] += 1;
+  onIncrement(counter: string, outcome: string): void {
+    const counts = this.countsOf(counter);
+    if (outcome === 'ok' || outcome === 'unknown') counts[outcome] += 1;
   }
 
   /** Records that a client resolved an increment whose outcome was unknown. */
-  recounted(counter: string, applied: boolean): void {
-    this.tallyOf(counter).unknown -= 1;
-    if (applied) this.counted(counter, 'ok');
+  onIncrementResolved(counter: string, applied: boolean): void {
+    this.countsOf(counter).unknown -= 1;
+    if (applied) this.onIncrement(counter, 'ok');
   }
 
-  private tallyOf(counter: string): Tally {
-    const tally = this.counters.get(counter) ?? { ok: 0, unknown: 0 };
-    this.counters.set(counter, tally);
-    return tally;
+  private countsOf(counter: string): IncrementCounts {
+    const counts = this.counters.get(counter) ?? { ok: 0, unknown: 0 };
+    this.counters.set(counter, counts);
+    return counts;
   }
 
   // The bank
 
-  judgeBank(balances: readonly number[], revision: number): void {
+  checkBalances(balances: readonly number[], revision: number): void {
     const sum = balances.reduce((total, balance) => total + balance, 0);
     if (balances.length === 0 || (balances.length === ACCOUNTS && sum === ACCOUNTS * FUNDS)) return;
     throw safety(
@@ -166,8 +169,8 @@ export class Ledger {
   }
 
   /** Checks locks and counters at the end of the run. */
-  judge(): void {
-    for (const { lock, token, revision } of this.guarded) {
+  checkAtEnd(): void {
+    for (const { lock, token, revision } of this.fencedWrites) {
       const later = this.acquired.find(
         (other) => other.lock === lock && other.token > token && other.token < revision,
       );
@@ -181,7 +184,7 @@ export class Ledger {
   }
 
   private checkCounter(counter: string): void {
-    const { ok: acknowledged, unknown } = this.tallyOf(counter);
+    const { ok: acknowledged, unknown } = this.countsOf(counter);
     const count = Number(this.reference.versions.get(counter)?.value ?? 0);
     if (count >= acknowledged && count <= acknowledged + unknown) return;
     throw safety(

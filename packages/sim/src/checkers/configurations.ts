@@ -34,7 +34,7 @@ export class ConfigurationChain {
    * Records that the next slot was chosen. Returns true if it holds a valid configuration, meaning one that names its
    * predecessor.
    */
-  choose(slot: Slot, configuration: Configuration | undefined): boolean {
+  recordChosen(slot: Slot, configuration: Configuration | undefined): boolean {
     this.chosenThrough = slot;
     if (configuration === undefined || configuration.replaces !== (this.latest?.slot ?? 0)) return false;
     this.list.push({ slot, configuration });
@@ -51,14 +51,14 @@ export class ConfigurationChain {
   }
 
   /** True if any chosen configuration included this incarnation. */
-  everNamed(identity: Identity | null): boolean {
+  everIncluded(identity: Identity | null): boolean {
     return this.list.some(({ configuration }) =>
       configuration.members.some(({ incarnation }) => incarnation === identity?.incarnation),
     );
   }
 
   /** The configuration that governs the slot, and those chosen after it through slot `known`. */
-  from(slot: Slot, known: Slot = this.chosenThrough): readonly ConfigurationAt[] {
+  governingFrom(slot: Slot, known: Slot = this.chosenThrough): readonly ConfigurationAt[] {
     return this.list.slice(this.indexFor(slot)).filter((entry) => entry.slot <= known);
   }
 
@@ -87,7 +87,7 @@ export interface QuorumSizes {
   readonly accept: number;
   readonly prepare: number;
   /** The number of disks that can be lost at once without losing data or availability. */
-  readonly disks: number;
+  readonly tolerableDiskLosses: number;
 }
 
 export function quorumsOf(configuration: Configuration): QuorumSizes {
@@ -95,7 +95,12 @@ export function quorumsOf(configuration: Configuration): QuorumSizes {
   const majority = Math.floor(voters / 2) + 1;
   const accept = configuration.acceptQuorum || majority;
   const prepare = configuration.acceptQuorum === 0 ? majority : voters - accept + 1;
-  return { voters, accept, prepare, disks: Math.min(accept - 1, voters - Math.max(accept, prepare)) };
+  return {
+    voters,
+    accept,
+    prepare,
+    tolerableDiskLosses: Math.min(accept - 1, voters - Math.max(accept, prepare)),
+  };
 }
 
 /** True if `voters` includes an accept quorum. Voters are counted by incarnation. */

@@ -6,10 +6,10 @@
 import type { Configuration } from '@kvd/paxos';
 import type { Host } from '../machine/host.js';
 import { quorumsOf } from './configurations.js';
-import type { Cluster } from '../run/cluster.js';
+import type { SimCluster } from '../run/cluster.js';
 
 /** The parts of the simulated world that the convergence check uses. */
-interface ConvergenceWorld extends Cluster {
+interface ConvergenceWorld extends SimCluster {
   readonly operator: { readonly isIdle: boolean };
 }
 
@@ -18,19 +18,19 @@ export class ConvergenceCheck {
 
   /** The machines of the members in the latest configuration. */
   get members(): Host[] {
-    const { votes, hosts } = this.world;
-    return hosts.filter(({ id }) => votes.chain.members.some(({ replicaId }) => replicaId === id));
+    const { protocol, hosts } = this.world;
+    return hosts.filter(({ id }) => protocol.chain.members.some(({ replicaId }) => replicaId === id));
   }
 
   /** The members that have a state machine, that is, all but the witnesses. */
-  get keepers(): Host[] {
+  get dataMembers(): Host[] {
     return this.members.filter(({ isWitness }) => !isWitness);
   }
 
   /** Describes the first automatic change that is still outstanding, or is empty if the membership has converged. */
-  get unsettled(): string {
-    const { votes, hosts, operator } = this.world;
-    const { latest } = votes.chain;
+  get pendingChange(): string {
+    const { protocol, hosts, operator } = this.world;
+    const { latest } = protocol.chain;
     if (latest === null) return 'the cluster is not bootstrapped';
     const { slot, configuration } = latest;
     for (const { replicaId, incarnation, promoteTo, replaces } of configuration.members) {
@@ -43,17 +43,19 @@ export class ConvergenceCheck {
       const promoted = members.map((other) =>
         other.replicaId === replicaId ? { ...other, role: promoteTo } : other,
       );
-      if (isPossible({ ...configuration, members: promoted }))
+      if (hasValidQuorums({ ...configuration, members: promoted }))
         return `${who} was not promoted to ${promoteTo}`;
     }
     for (const host of hosts) {
-      const isNamed = configuration.members.some(({ replicaId }) => replicaId === host.id);
+      const isMember = configuration.members.some(({ replicaId }) => replicaId === host.id);
       // A replica that was added and removed again while it was receiving a snapshot never learns that it was a member.
-      const wasMember = host.identity !== null && votes.directories.of(host.identity).sawItself;
-      if (!isNamed && host.isUp && wasMember && this.isConnectedToMember(host))
+      const wasMember =
+        host.identity !== null && protocol.directories.recordOf(host.identity).hasAppliedOwnMembership;
+      if (!isMember && host.isUp && wasMember && this.isConnectedToMember(host))
         return `replica ${host.id} was removed and has not stopped`;
     }
-    if (!votes.members.isKnown(latest)) return `the membership change in slot ${slot} is not complete`;
+    if (!protocol.members.isKnownToQuorum(latest))
+      return `the membership change in slot ${slot} is not complete`;
     return operator.isIdle ? '' : 'the operator is waiting for a response';
   }
 
@@ -63,7 +65,7 @@ export class ConvergenceCheck {
    */
   private isConnectedToMember({ identity }: Host): boolean {
     return this.members.some(
-      ({ replica }) => identity !== null && replica?.neighbours.with(identity) !== undefined,
+      ({ replica }) => identity !== null && replica?.neighbors.find(identity) !== undefined,
     );
   }
 }
@@ -72,7 +74,7 @@ export class ConvergenceCheck {
  * False when the promotion would leave the configuration without a valid quorum: the learner then stays a
  * learner.
  */
-function isPossible(configuration: Configuration): boolean {
+function hasValidQuorums(configuration: Configuration): boolean {
   const { accept, prepare, voters } = quorumsOf(configuration);
   const witnesses = configuration.members.filter(({ role }) => role === 'witness').length;
   return accept <= voters && witnesses < accept && witnesses < prepare;

@@ -7,14 +7,14 @@ import type { Ballot, Identity, Incarnation, Slot } from '@kvd/paxos';
 export class DirectoryRecord {
   promised: Ballot | null = null;
   /** The highest ballot that it sent in a `promise` or `accepted` message. */
-  told: Ballot | null = null;
+  reportedBallot: Ballot | null = null;
   readonly accepted = new Map<Slot, Ballot>();
   /** Hash of the value that each slot holds, whether it was accepted or fetched as chosen. */
-  readonly content = new Map<Slot, string>();
+  readonly valueHashes = new Map<Slot, string>();
   chosenThrough: Slot = 0;
   /** Slots of the configurations that its log keeps. */
   configurations: ReadonlySet<Slot> = new Set();
-  cutThrough: Slot = 0;
+  truncatedThrough: Slot = 0;
   /** The slot through which its state is on disk. */
   stateThrough: Slot = 0;
   /**
@@ -23,12 +23,12 @@ export class DirectoryRecord {
    */
   heldThrough: Slot = 0;
   /** True if it has applied a configuration that includes it. */
-  sawItself = false;
+  hasAppliedOwnMembership = false;
 
   constructor(
     readonly identity: Identity,
     /** The highest slot that any directory knew to be chosen when this one was formatted. */
-    readonly knownAtBirth: Slot,
+    readonly chosenAtFormat: Slot,
   ) {}
 }
 
@@ -37,13 +37,13 @@ export class DirectoryRecords {
   /** The highest slot that any directory has recorded as chosen. */
   private knownThrough: Slot = 0;
 
-  of(identity: Identity): DirectoryRecord {
+  recordOf(identity: Identity): DirectoryRecord {
     const record = this.records.get(identity.incarnation) ?? new DirectoryRecord(identity, this.knownThrough);
     this.records.set(identity.incarnation, record);
     return record;
   }
 
-  noteKnown(through: Slot): void {
+  recordChosenThrough(through: Slot): void {
     this.knownThrough = Math.max(this.knownThrough, through);
   }
 

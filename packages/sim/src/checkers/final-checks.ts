@@ -8,17 +8,17 @@ import { PROBE_CLIENT } from '../workload/liveness-probe.js';
 import type { SimWatcher } from '../workload/watcher.js';
 import { checkFinalState } from './responses.js';
 import type { ConvergenceCheck } from './convergence.js';
-import { type History, readOf } from './history.js';
-import type { Ledger } from './client-guarantees.js';
+import { type HistoryChecker, observedEntryOf } from './history.js';
+import type { GuaranteeChecker } from './client-guarantees.js';
 import { checkSequenceNumbers } from './sequence-numbers.js';
 import { liveness } from './violation.js';
 
 /** A finished run, with everything that the final checks inspect. */
 export interface CheckedRun extends EndedRun {
   readonly scenario: Scenario | undefined;
-  readonly history: History;
-  readonly ledger: Ledger;
-  readonly census: ConvergenceCheck;
+  readonly history: HistoryChecker;
+  readonly guarantees: GuaranteeChecker;
+  readonly convergence: ConvergenceCheck;
   readonly watchers: readonly SimWatcher[];
   /** True when every member is up and has applied every slot. */
   readonly hasCaughtUp: boolean;
@@ -26,31 +26,38 @@ export interface CheckedRun extends EndedRun {
 
 /** @throws Violation */
 export function checkRun(run: CheckedRun): void {
-  const { scenario, isHopeless, history, ledger, plan, census, reference, hasCaughtUp } = run;
-  ledger.judge();
+  const { scenario, isUnrecoverable, history, guarantees, plan, convergence, reference, hasCaughtUp } = run;
+  guarantees.checkAtEnd();
   checkSequenceNumbers(reference.versions.revisions);
-  const isWhole = plan.operations.every(({ dice }) => dice === undefined);
+  const isComplete = plan.operations.every(({ seed }) => seed === undefined);
   const states = hasCaughtUp
-    ? census.keepers.flatMap(({ id, state }) => (state === null ? [] : { id, state }))
+    ? convergence.dataMembers.flatMap(({ id, state }) => (state === null ? [] : { id, state }))
     : [];
   const finals = states.flatMap(({ id, state }) =>
-    [...history.keys].map((key) => ({ replica: String(id), key, ...readOf(state.get(bytes(key))) })),
+    [...history.keys].map((key) => ({ replica: String(id), key, ...observedEntryOf(state.get(bytes(key))) })),
   );
-  history.judge(finals, isWhole);
+  history.check(finals, isComplete);
   for (const { id, state } of states) checkFinalState(reference, state, id);
-  if (!isHopeless) mustHaveRecovered(run);
+  if (!isUnrecoverable) assertRecovered(run);
   scenario?.expect?.(run);
 }
 
-function mustHaveRecovered({ census, history, states, reference, watchers, hasCaughtUp }: CheckedRun): void {
-  if (census.unsettled !== '') throw liveness('members', census.unsettled);
+function assertRecovered({
+  convergence,
+  history,
+  states,
+  reference,
+  watchers,
+  hasCaughtUp,
+}: CheckedRun): void {
+  if (convergence.pendingChange !== '') throw liveness('members', convergence.pendingChange);
   const unanswered = history.operations.find(
     ({ client, outcome }) => client >= PROBE_CLIENT && outcome !== 'ok',
   );
   if (unanswered !== undefined)
     throw liveness('answers', `replica ${unanswered.client - PROBE_CLIENT} does not respond`);
   if (!hasCaughtUp) {
-    const where = census.members.map(
+    const where = convergence.members.map(
       (host) => `replica ${host.id} ${host.phase} ${host.state?.appliedThrough ?? '-'}`,
     );
     throw liveness('catch-up', `applied through ${states.appliedThrough}; ${where.join(', ')}`);

@@ -20,7 +20,7 @@ import { safety } from './violation.js';
 const STEPS_MAX = 200_000;
 
 /** `failed`: definitely had no effect. `unknown`: may take effect at any later time. */
-type Outcome = 'ok' | 'failed' | 'unknown';
+type CallOutcome = 'ok' | 'failed' | 'unknown';
 
 /** For each kind of operation: the operation that the checker treats it as, and its response type. */
 const KINDS = {
@@ -39,8 +39,8 @@ export interface InvokedOperation {
   readonly value?: string;
 }
 
-export class History {
-  readonly operations: { readonly client: number; outcome: Outcome | 'open' }[] = [];
+export class HistoryChecker {
+  readonly operations: { readonly client: number; outcome: CallOutcome | 'open' }[] = [];
   /** Every key that an operation has accessed. */
   readonly keys = new Set<string>();
   private readonly recorder: HistoryRecorder;
@@ -60,10 +60,10 @@ export class History {
     index: number,
     client: number,
     { kind, keys, value = '' }: InvokedOperation,
-  ): (outcome: Outcome, response: Response | null) => number {
+  ): (outcome: CallOutcome, response: Response | null) => number {
     const { recorder, latest } = this;
     const [op, expected] = KINDS[kind];
-    const operation: History['operations'][number] = { client, outcome: 'open' };
+    const operation: HistoryChecker['operations'][number] = { client, outcome: 'open' };
     this.operations.push(operation);
     for (const key of keys) this.keys.add(key);
     const calls = keys.map((key) => ({
@@ -73,7 +73,7 @@ export class History {
     const complete = (completionOf: (key: string) => Completion): void => {
       for (const { key, id } of calls) recorder.complete(id, completionOf(key));
     };
-    const calledMs = this.nowMs();
+    const invokedMs = this.nowMs();
     return (outcome, response) => {
       operation.outcome = outcome;
       if (outcome !== 'ok') {
@@ -90,13 +90,14 @@ export class History {
       const entries = answer.type === 'page' ? answer.entries : answer.type === 'entry' ? [answer.entry] : [];
       complete((key) => ({
         outcome,
-        ...(op === 'get' && readOf(entries.find((entry) => entry !== null && text(entry.key) === key))),
+        ...(op === 'get' &&
+          observedEntryOf(entries.find((entry) => entry !== null && text(entry.key) === key))),
         ...(kind === 'put' && { revision }),
         ...(kind === 'delete' && answer.type === 'deleted' && { revision, deleted: answer.deleted }),
       }));
 
       const what = `${keys.join(' ')}${value && ` = ${value}`}`;
-      const name = `[#${index} client ${client} ${kind} ${what}, revision ${revision}, ${calledMs.toFixed(1)}-${this.nowMs().toFixed(1)} ms]`;
+      const name = `[#${index} client ${client} ${kind} ${what}, revision ${revision}, ${invokedMs.toFixed(1)}-${this.nowMs().toFixed(1)} ms]`;
       // A deletion that removes nothing creates no revision, and neither does a transaction that changes nothing.
       const createdRevision =
         answer.type === 'put' ||
@@ -117,9 +118,9 @@ export class History {
 
   /**
    * Checks the whole history. `finals` is each replica's final content, or empty if the replicas have not caught up.
-   * `isWhole` means that the history contains every mutation, so that revisions can be counted.
+   * `isComplete` means that the history contains every mutation, so that revisions can be counted.
    */
-  judge(finals: readonly FinalRead[], isWhole = true): void {
+  check(finals: readonly FinalRead[], isComplete = true): void {
     const { operations } = this.recorder.history();
     const failed = new Set<unknown>(
       operations.flatMap((put) => (put.op === 'put' && put.outcome === 'fail' ? put.value : [])),
@@ -131,7 +132,7 @@ export class History {
           `client ${read.client} sees ${read.value} at ${read.key}, although that put definitely failed`,
         );
     const { verdict, linearizability, lost, repeated, revisions } = checkHistory(
-      { operations, finals, ...(isWhole && { baseRevision: 0 }) },
+      { operations, finals, ...(isComplete && { baseRevision: 0 }) },
       { stepLimit: STEPS_MAX, violationsMax: 1 },
     );
     if (verdict !== 'violated') return;
@@ -144,7 +145,7 @@ export class History {
 }
 
 /** Converts an entry, or its absence, to the checker's format. */
-export function readOf(entry: Entry | null | undefined): Omit<FinalRead, 'replica' | 'key'> {
+export function observedEntryOf(entry: Entry | null | undefined): Omit<FinalRead, 'replica' | 'key'> {
   return entry
     ? { value: text(entry.value), modRevision: entry.modRevision, version: entry.version }
     : { value: null };

@@ -14,7 +14,7 @@ import type {
   Slot,
 } from '@kvd/paxos';
 import { safety } from './violation.js';
-import { before } from './ballots.js';
+import { isLowerBallot } from './ballots.js';
 import {
   type ConfigurationChain,
   dataVoters,
@@ -25,7 +25,7 @@ import {
 import type { DirectoryRecord, DirectoryRecords } from './directory-record.js';
 
 /** What this checker reads from the protocol checker (protocol.ts): the disks, the votes, and the chosen values. */
-export interface VotesView {
+export interface ProtocolView {
   readonly chain: ConfigurationChain;
   readonly directories: DirectoryRecords;
   /** Hashes of the chosen values. */
@@ -33,12 +33,12 @@ export interface VotesView {
   proposalsIn(slot: Slot): Iterable<{ readonly ballot: Ballot; readonly hash: string }>;
 }
 
-export class MembershipRules {
+export class MembershipChecker {
   /** The slots of the membership changes known to be complete. */
-  private readonly done = new Set<Slot>();
+  private readonly completed = new Set<Slot>();
 
   constructor(
-    private readonly votes: VotesView,
+    private readonly protocol: ProtocolView,
     /** Replicas whose directories keep no state. */
     private readonly witnesses: readonly ReplicaId[],
   ) {}
@@ -47,28 +47,28 @@ export class MembershipRules {
    * S5: only a replica that a configuration has named as a voter may send probes and prepares. A replica that has no
    * configuration yet may also do so.
    */
-  mayCampaign(identity: Identity, what: string): void {
-    const { chain, directories } = this.votes;
-    if (chain.founding === null || directories.of(identity).chosenThrough === 0) return;
+  assertMayCampaign(identity: Identity, what: string): void {
+    const { chain, directories } = this.protocol;
+    if (chain.founding === null || directories.recordOf(identity).chosenThrough === 0) return;
     const wasVoter = chain.all.some(({ configuration }) =>
       dataVoters(configuration).some(({ incarnation }) => incarnation === identity.incarnation),
     );
     if (!wasVoter)
       throw safety(
         'S5',
-        `replica ${identity.replicaId} ${what} as ${short(identity)}, which was never a voter`,
+        `replica ${identity.replicaId} ${what} as ${describeIncarnation(identity)}, which was never a voter`,
       );
   }
 
   /** A replica applied a configuration. */
-  onSeen(identity: Identity, { members }: Configuration): void {
+  onConfigurationApplied(identity: Identity, { members }: Configuration): void {
     if (members.some(({ incarnation }) => incarnation === identity.incarnation))
-      this.votes.directories.of(identity).sawItself = true;
+      this.protocol.directories.recordOf(identity).hasAppliedOwnMembership = true;
   }
 
   /** A configuration was chosen. Each new voter in it must have caught up. */
-  onConfigured(): void {
-    const { chain } = this.votes;
+  onConfigurationChosen(): void {
+    const { chain } = this.protocol;
     const [before, now] = chain.all.slice(-2);
     if (before === undefined || now === undefined) return;
     for (const { replicaId, role } of votingMembers(now.configuration))
@@ -76,8 +76,8 @@ export class MembershipRules {
         throw safety('witness', `slot ${now.slot} makes replica ${replicaId} a ${role}, which it cannot be`);
     const known = new Set(votingMembers(before.configuration).map(({ incarnation }) => incarnation));
     for (const member of votingMembers(now.configuration))
-      if (!known.has(member.incarnation)) this.mustHaveCaughtUp(member, now);
-    if (hasWitness(now.configuration)) this.mustHoldTruncatedSlots(before, now);
+      if (!known.has(member.incarnation)) this.assertCaughtUp(member, now);
+    if (hasWitness(now.configuration)) this.assertHoldsTruncatedSlots(before, now);
   }
 
   /**
@@ -85,20 +85,20 @@ export class MembershipRules {
    * replica that installed a snapshot needs no log below it. A witness skips those slots instead, which counts as
    * truncating them. (W2)
    */
-  onCut({ identity, cutThrough }: DirectoryRecord, installedThrough: Slot): void {
-    const { chain } = this.votes;
-    const governing = chain.from(chain.chosenThrough + 1);
+  onTruncated({ identity, truncatedThrough }: DirectoryRecord, installedThrough: Slot): void {
+    const { chain } = this.protocol;
+    const governing = chain.governingFrom(chain.chosenThrough + 1);
     const first = governing.findIndex(({ configuration }) => hasWitness(configuration));
     if (first < 0) return;
     const isWitness = governing.some(({ configuration }) => isWitnessOf(configuration, identity));
-    if (!isWitness && cutThrough <= installedThrough) return;
+    if (!isWitness && truncatedThrough <= installedThrough) return;
     for (const { configuration } of governing.slice(first)) {
       for (const voter of dataVoters(configuration)) {
         const held = this.heldThrough(voter);
-        if (held >= cutThrough) continue;
+        if (held >= truncatedThrough) continue;
         throw safety(
           'W1',
-          `replica ${identity.replicaId} truncated its log through slot ${cutThrough}, but replica ${voter.replicaId} holds slots only through ${held}`,
+          `replica ${identity.replicaId} truncated its log through slot ${truncatedThrough}, but replica ${voter.replicaId} holds slots only through ${held}`,
         );
       }
     }
@@ -109,16 +109,16 @@ export class MembershipRules {
    * is a lost disk, which the disk budget accounts for.
    */
   private heldThrough(identity: Identity): Slot {
-    return Math.max(this.contentThrough(identity), this.votes.directories.of(identity).heldThrough);
+    return Math.max(this.contentThrough(identity), this.protocol.directories.recordOf(identity).heldThrough);
   }
 
   /** The slot through which every chosen value is on the directory's disk, in the log or in the state. */
   contentThrough(identity: Identity): Slot {
-    const { directories, chosen } = this.votes;
-    const { content } = directories.of(identity);
+    const { directories, chosen } = this.protocol;
+    const { valueHashes } = directories.recordOf(identity);
     let through = this.knownThrough(identity);
     for (let hash = chosen.get(through + 1); hash !== undefined; hash = chosen.get(through + 1)) {
-      if (content.get(through + 1) !== hash) break;
+      if (valueHashes.get(through + 1) !== hash) break;
       through += 1;
     }
     return through;
@@ -129,18 +129,18 @@ export class MembershipRules {
    * beyond the state, this is the last slot of the state.
    */
   knownThrough(identity: Identity): Slot {
-    const { chosenThrough, cutThrough, stateThrough } = this.votes.directories.of(identity);
-    return stateThrough < cutThrough ? stateThrough : chosenThrough;
+    const { chosenThrough, truncatedThrough, stateThrough } = this.protocol.directories.recordOf(identity);
+    return stateThrough < truncatedThrough ? stateThrough : chosenThrough;
   }
 
   /**
    * The configurations that limit which disks may be lost: the latest one whose change is complete, and all later ones.
    * `isAlive` returns whether an incarnation's disk exists and is intact.
    */
-  undone(isAlive: (member: Member) => boolean): readonly ConfigurationAt[] {
-    const { all } = this.votes.chain;
+  constrainingConfigurations(isAlive: (member: Member) => boolean): readonly ConfigurationAt[] {
+    const { all } = this.protocol.chain;
     let first = all.length - 1;
-    while (first > 0 && !this.isDone(all[first] as ConfigurationAt, isAlive)) first -= 1;
+    while (first > 0 && !this.isComplete(all[first] as ConfigurationAt, isAlive)) first -= 1;
     return all.slice(Math.max(0, first));
   }
 
@@ -148,10 +148,10 @@ export class MembershipRules {
    * True if the membership change is complete. Only disks that exist at the time of the call are counted. Once
    * complete, a change stays complete.
    */
-  isDone(entry: ConfigurationAt, isAlive: (member: Member) => boolean): boolean {
-    if (entry.configuration.replaces === 0 || this.done.has(entry.slot)) return true;
-    if (!this.isKnown(entry, isAlive)) return false;
-    this.done.add(entry.slot);
+  isComplete(entry: ConfigurationAt, isAlive: (member: Member) => boolean): boolean {
+    if (entry.configuration.replaces === 0 || this.completed.has(entry.slot)) return true;
+    if (!this.isKnownToQuorum(entry, isAlive)) return false;
+    this.completed.add(entry.slot);
     return true;
   }
 
@@ -159,15 +159,15 @@ export class MembershipRules {
    * True if a prepare quorum has recorded as chosen every slot before the configuration takes effect. Merely holding
    * the values is not enough.
    */
-  isKnown(
+  isKnownToQuorum(
     { slot, configuration }: ConfigurationAt,
     isAlive: (member: Member) => boolean = () => true,
   ): boolean {
     const through = slot + configuration.alpha - 1;
-    const know = votingMembers(configuration).filter(
+    const informed = votingMembers(configuration).filter(
       (member) => isAlive(member) && this.knownThrough(member) >= through,
     );
-    return configuration.replaces === 0 || know.length >= quorumsOf(configuration).prepare;
+    return configuration.replaces === 0 || informed.length >= quorumsOf(configuration).prepare;
   }
 
   /**
@@ -175,17 +175,17 @@ export class MembershipRules {
    * disk it replaces may have voted for those values. Slots chosen at a higher ballot than the configuration's are
    * excluded, since its proposer could not have known about them.
    */
-  private mustHaveCaughtUp(member: Member, { slot, configuration }: ConfigurationAt): void {
-    const { directories } = this.votes;
+  private assertCaughtUp(member: Member, { slot, configuration }: ConfigurationAt): void {
+    const { directories } = this.protocol;
     const proposer = this.firstBallotOf(slot);
-    let wanted = Math.min(directories.of(member).knownAtBirth, slot - 1);
-    for (let other = wanted; other > wanted - 2 * configuration.alpha && other > 0; other--)
-      if (this.wasChosenAbove(other, proposer)) wanted = other - 1;
+    let required = Math.min(directories.recordOf(member).chosenAtFormat, slot - 1);
+    for (let other = required; other > required - 2 * configuration.alpha && other > 0; other--)
+      if (this.wasChosenAbove(other, proposer)) required = other - 1;
     const held = this.heldThrough(member);
-    if (held >= wanted) return;
+    if (held >= required) return;
     throw safety(
       'caught-up',
-      `slot ${slot} makes replica ${member.replicaId} a ${member.role} as ${short(member)}, which holds slots through ${held}; slots through ${wanted} were chosen before it joined`,
+      `slot ${slot} makes replica ${member.replicaId} a ${member.role} as ${describeIncarnation(member)}, which holds slots through ${held}; slots through ${required} were chosen before it joined`,
     );
   }
 
@@ -194,20 +194,20 @@ export class MembershipRules {
    * already limited truncation. If such a member has since lost its state, that is a lost disk, which the disk budget
    * accounts for.
    */
-  private mustHoldTruncatedSlots(before: ConfigurationAt, { slot, configuration }: ConfigurationAt): void {
-    const { directories } = this.votes;
+  private assertHoldsTruncatedSlots(before: ConfigurationAt, { slot, configuration }: ConfigurationAt): void {
+    const { directories } = this.protocol;
     const bounded = hasWitness(before.configuration) ? dataVoters(before.configuration) : [];
-    const newcomers = dataVoters(configuration).filter(
+    const newVoters = dataVoters(configuration).filter(
       ({ incarnation }) => !bounded.some((voter) => voter.incarnation === incarnation),
     );
     for (const witness of configuration.members.filter(({ role }) => role === 'witness')) {
-      const { cutThrough } = directories.of(witness);
-      for (const voter of newcomers) {
+      const { truncatedThrough } = directories.recordOf(witness);
+      for (const voter of newVoters) {
         const held = this.heldThrough(voter);
-        if (held >= cutThrough) continue;
+        if (held >= truncatedThrough) continue;
         throw safety(
           'W3',
-          `slot ${slot} names witness ${witness.replicaId}, truncated through slot ${cutThrough}, and replica ${voter.replicaId}, which holds slots through ${held}`,
+          `slot ${slot} names witness ${witness.replicaId}, truncated through slot ${truncatedThrough}, and replica ${voter.replicaId}, which holds slots through ${held}`,
         );
       }
     }
@@ -215,17 +215,17 @@ export class MembershipRules {
 
   /** The lowest ballot at which the value chosen in the slot was proposed. */
   private firstBallotOf(slot: Slot): Ballot | null {
-    const hash = this.votes.chosen.get(slot);
+    const hash = this.protocol.chosen.get(slot);
     let first: Ballot | null = null;
-    for (const proposal of this.votes.proposalsIn(slot))
-      if (proposal.hash === hash && (first === null || before(proposal.ballot, first)))
+    for (const proposal of this.protocol.proposalsIn(slot))
+      if (proposal.hash === hash && (first === null || isLowerBallot(proposal.ballot, first)))
         first = proposal.ballot;
     return first;
   }
 
   private wasChosenAbove(slot: Slot, ballot: Ballot | null): boolean {
     const first = this.firstBallotOf(slot);
-    return ballot !== null && first !== null && before(ballot, first);
+    return ballot !== null && first !== null && isLowerBallot(ballot, first);
   }
 }
 
@@ -233,6 +233,6 @@ function isWitnessOf({ members }: Configuration, { incarnation }: Identity): boo
   return members.some((member) => member.role === 'witness' && member.incarnation === incarnation);
 }
 
-function short({ incarnation }: { readonly incarnation: Incarnation }): string {
+function describeIncarnation({ incarnation }: { readonly incarnation: Incarnation }): string {
   return `incarnation ${incarnation.slice(0, 8)}`;
 }

@@ -24,23 +24,23 @@ import { safety } from './violation.js';
 
 /** The checker's view of the log and the replicas. */
 export interface StatesView {
-  reachedWith(command: Uint8Array, result: CommandResult): StateProgress | null;
-  loadsOf(identity: Identity): number;
+  progressAfter(command: Uint8Array, result: CommandResult): StateProgress | null;
+  loadCountOf(identity: Identity): number;
 }
 
 /** The checker's view of the run: the time, the releases and the network. */
 export interface MonotonicReadContext {
   nowMs(): number;
   /** The rate of the fastest replica's clock, where 1 is accurate. */
-  readonly fastest: number;
+  readonly fastestClockRate: number;
   readonly tickMs: number;
   /** True if a replica, or the cluster as a whole, still behaves as a release that cannot provide these guarantees. */
-  isOld(): boolean;
+  runsOldRelease(): boolean;
   /** False if messages between replicas may be reordered, which no real connection allows. */
   readonly isInOrder: boolean;
 }
 
-const NOTHING: StateProgress = { revision: 0, compactRevision: 0 };
+const NO_PROGRESS: StateProgress = { revision: 0, compactRevision: 0 };
 
 export class MonotonicReadChecker {
   /**
@@ -52,36 +52,36 @@ export class MonotonicReadChecker {
 
   constructor(
     private readonly states: StatesView,
-    private readonly surroundings: MonotonicReadContext,
+    private readonly context: MonotonicReadContext,
   ) {}
 
   /** Called when a request reaches the replica. Returns a function that checks the response as it is sent. */
-  asks(replica: Identity, request: Request): (response: Response) => void {
+  onRequest(replica: Identity, request: Request): (response: Response) => void {
     // Track commands even while the cluster runs an old release: the same command may be retried after the upgrade.
     const onResult =
       request.type === 'mutate' ? this.starts.onCommand(replica.replicaId, request.command) : null;
-    if (this.surroundings.isOld()) return () => undefined;
+    if (this.context.runsOldRelease()) return () => undefined;
     const load = this.loadOf(replica);
     const readsSystemKeys = includesSystemKeys(request);
     const before = this.reportedIn(load, readsSystemKeys);
-    const requestedMs = this.surroundings.nowMs();
+    const requestedMs = this.context.nowMs();
     return (response) => {
       if (this.loadOf(replica) === load) checkResponse(replica, request, response, before);
       // With reordering, a request that arrived later may have been forwarded earlier.
-      if (response.type === 'result' && this.surroundings.isInOrder) onResult?.(response.result);
-      const reported = this.reachedBy(request, response);
-      this.starts.told(reported.revision);
+      if (response.type === 'result' && this.context.isInOrder) onResult?.(response.result);
+      const reported = this.progressIn(request, response);
+      this.starts.onRevisionReported(reported.revision);
       // At its deadline, a request is answered with the known result, even if this replica has not applied it yet.
-      if (this.loadOf(replica) === load && !this.isDue(request, requestedMs))
-        this.note(load, reported, readsSystemKeys);
+      if (this.loadOf(replica) === load && !this.isAtDeadline(request, requestedMs))
+        this.recordReported(load, reported, readsSystemKeys);
     };
   }
 
   /**
    * Called when a watch is requested at the replica. Returns a function that checks each message sent to the watcher.
    */
-  watches(replica: Identity, request: WatchRequest): (message: WatchMessage) => void {
-    if (this.surroundings.isOld()) return () => undefined;
+  onWatch(replica: Identity, request: WatchRequest): (message: WatchMessage) => void {
+    if (this.context.runsOldRelease()) return () => undefined;
     const { fromRevision } = request;
     const load = this.loadOf(replica);
     const readsSystemKeys = includesSystemKeys(request);
@@ -93,21 +93,28 @@ export class MonotonicReadChecker {
         onBegin?.(message.revision);
       }
       const now = this.loadOf(replica);
-      const reported = reachedByWatch(message, now === load ? fromRevision : Number.POSITIVE_INFINITY);
-      this.starts.told(reported.revision);
-      this.note(now, reported, readsSystemKeys);
+      const reported = progressInWatchMessage(
+        message,
+        now === load ? fromRevision : Number.POSITIVE_INFINITY,
+      );
+      this.starts.onRevisionReported(reported.revision);
+      this.recordReported(now, reported, readsSystemKeys);
     };
   }
 
   private loadOf(replica: Identity): string {
-    return `${replica.incarnation} ${this.states.loadsOf(replica)}`;
+    return `${replica.incarnation} ${this.states.loadCountOf(replica)}`;
   }
 
   private reportedIn(load: string, readsSystemKeys: boolean): StateProgress {
-    return this.byLoad.get(`${load} ${readsSystemKeys}`) ?? NOTHING;
+    return this.byLoad.get(`${load} ${readsSystemKeys}`) ?? NO_PROGRESS;
   }
 
-  private note(load: string, { revision, compactRevision }: StateProgress, readsSystemKeys: boolean): void {
+  private recordReported(
+    load: string,
+    { revision, compactRevision }: StateProgress,
+    readsSystemKeys: boolean,
+  ): void {
     for (const each of [true, false]) {
       const before = this.reportedIn(load, each);
       // System keys may be compacted further than other keys, but never less far.
@@ -119,17 +126,17 @@ export class MonotonicReadChecker {
     }
   }
 
-  private isDue({ timeoutMs }: Request, requestedMs: number): boolean {
-    const { fastest, tickMs } = this.surroundings;
-    return (this.surroundings.nowMs() - requestedMs) * fastest + 2 * tickMs >= timeoutMs;
+  private isAtDeadline({ timeoutMs }: Request, requestedMs: number): boolean {
+    const { fastestClockRate, tickMs } = this.context;
+    return (this.context.nowMs() - requestedMs) * fastestClockRate + 2 * tickMs >= timeoutMs;
   }
 
-  private reachedBy(request: Request, response: Response): StateProgress {
+  private progressIn(request: Request, response: Response): StateProgress {
     if (response.type === 'result')
       return request.type === 'mutate'
-        ? (this.states.reachedWith(request.command, response.result) ?? NOTHING)
-        : NOTHING;
-    if (response.type === 'error') return reachedByRefusal(request, response);
+        ? (this.states.progressAfter(request.command, response.result) ?? NO_PROGRESS)
+        : NO_PROGRESS;
+    if (response.type === 'error') return progressInError(request, response);
     return {
       revision: 'revision' in response ? response.revision : 0,
       compactRevision: 'compactRevision' in response ? response.compactRevision : 0,
@@ -147,16 +154,16 @@ function includesSystemKeys(request: Request | WatchRequest): boolean {
  * Extracts the state's progress from an error message. The message contains the requested revision, and either the
  * current revision or the oldest readable one.
  */
-function reachedByRefusal(
+function progressInError(
   request: Request,
   { code, message }: Extract<Response, { type: 'error' }>,
 ): StateProgress {
-  if (code !== 'KVD_COMPACTED' && code !== 'KVD_FUTURE_REVISION') return NOTHING;
-  const asked = requestedRevision(request);
-  const [named = 0] = (message.match(/\d+/g) ?? []).map(Number).filter((number) => number !== asked);
-  if (code === 'KVD_FUTURE_REVISION') return { revision: named, compactRevision: 0 };
+  if (code !== 'KVD_COMPACTED' && code !== 'KVD_FUTURE_REVISION') return NO_PROGRESS;
+  const requested = requestedRevision(request);
+  const [mentioned = 0] = (message.match(/\d+/g) ?? []).map(Number).filter((number) => number !== requested);
+  if (code === 'KVD_FUTURE_REVISION') return { revision: mentioned, compactRevision: 0 };
   // The events of the compact revision are gone, but the keys' values as of that revision remain readable.
-  const compactRevision = request.type === 'history' ? Math.max(0, named - 1) : named;
+  const compactRevision = request.type === 'history' ? Math.max(0, mentioned - 1) : mentioned;
   return { revision: compactRevision, compactRevision };
 }
 
@@ -164,7 +171,7 @@ function reachedByRefusal(
  * A revision below `position` may merely echo the watch's own position, from its request or from a state that has since
  * been replaced.
  */
-function reachedByWatch(message: WatchMessage, position: number): StateProgress {
+function progressInWatchMessage(message: WatchMessage, position: number): StateProgress {
   if (message.type === 'ended')
     return {
       revision: 0,
@@ -181,26 +188,28 @@ function checkResponse(
   { revision, compactRevision }: StateProgress,
 ): void {
   if (request.type === 'mutate') return;
-  const asked = requestedRevision(request);
-  const wrong = (what: string): Error => {
+  const requested = requestedRevision(request);
+  const violation = (what: string): Error => {
     const how = 'consistency' in request ? `${request.consistency} ` : '';
     return safety('older', `replica ${replicaId} answered a ${how}${request.type} ${what}`);
   };
   if (response.type === 'error') {
-    if (response.code === 'KVD_FUTURE_REVISION' && asked <= revision)
-      throw wrong(`that revision ${asked} is in the future; it had already reported revision ${revision}`);
+    if (response.code === 'KVD_FUTURE_REVISION' && requested <= revision)
+      throw violation(
+        `that revision ${requested} is in the future; it had already reported revision ${revision}`,
+      );
     return;
   }
   if ('compactRevision' in response && response.compactRevision < compactRevision)
-    throw wrong(
+    throw violation(
       `that ${response.compactRevision} is compacted; it had already reported ${compactRevision} as compacted`,
     );
   const oldest = request.type === 'history' ? compactRevision + 1 : compactRevision;
-  if (asked > 0 && asked < oldest)
-    throw wrong(`as of revision ${asked}; it had already reported ${compactRevision} as compacted`);
-  const isOfPresent = asked === 0 || request.type === 'history';
-  if (isOfPresent && 'revision' in response && response.revision < revision)
-    throw wrong(`as of revision ${response.revision}; it had already reported revision ${revision}`);
+  if (requested > 0 && requested < oldest)
+    throw violation(`as of revision ${requested}; it had already reported ${compactRevision} as compacted`);
+  const readsCurrent = requested === 0 || request.type === 'history';
+  if (readsCurrent && 'revision' in response && response.revision < revision)
+    throw violation(`as of revision ${response.revision}; it had already reported revision ${revision}`);
 }
 
 function checkWatchStart(
@@ -209,8 +218,8 @@ function checkWatchStart(
   begin: number,
   { revision, compactRevision }: StateProgress,
 ): void {
-  const wrong = (what: string): Error =>
+  const violation = (what: string): Error =>
     safety('older', `replica ${replicaId} began a watch after revision ${begin}; ${what}`);
-  if (begin < compactRevision) throw wrong(`it had already reported ${compactRevision} as compacted`);
-  if (fromRevision === 0 && begin < revision) throw wrong(`it had already reported revision ${revision}`);
+  if (begin < compactRevision) throw violation(`it had already reported ${compactRevision} as compacted`);
+  if (fromRevision === 0 && begin < revision) throw violation(`it had already reported revision ${revision}`);
 }

@@ -22,10 +22,10 @@ import type {
 import { encodeConfigurations, type PeerMessage } from '@kvd/replica';
 import { crc32 } from 'node:zlib';
 import { safety } from './violation.js';
-import { before, highest, keyOf, show } from './ballots.js';
+import { isLowerBallot, higherBallot, ballotKey, showBallot } from './ballots.js';
 import { ConfigurationChain, isAcceptedBy } from './configurations.js';
 import { type DirectoryRecord, DirectoryRecords } from './directory-record.js';
-import { MembershipRules } from './membership.js';
+import { MembershipChecker } from './membership.js';
 
 export interface Proposal {
   readonly ballot: Ballot;
@@ -34,7 +34,7 @@ export interface Proposal {
 }
 
 /** The parts of a loaded state that are checked. */
-export interface LoadedState {
+export interface LoadedStateSummary {
   readonly durableThrough: Slot;
   readonly appliedThrough: Slot;
   /** Null for a witness, whose log holds the configurations. */
@@ -46,7 +46,7 @@ export class ProtocolChecker {
   readonly chosen = new Map<Slot, string>();
   readonly chain = new ConfigurationChain();
   readonly directories = new DirectoryRecords();
-  readonly members: MembershipRules;
+  readonly members: MembershipChecker;
   /** All proposals, by slot and by ballot. */
   private readonly proposals = new Map<Slot, Map<string, Proposal>>();
   private readonly configurations = new Map<string, Configuration>();
@@ -54,16 +54,16 @@ export class ProtocolChecker {
 
   /** `witnesses` are the replicas whose directories keep no state. */
   constructor(witnesses: readonly ReplicaId[] = []) {
-    this.members = new MembershipRules(this, witnesses);
+    this.members = new MembershipChecker(this, witnesses);
   }
 
-  get founded(): boolean {
+  get isBootstrapped(): boolean {
     return this.chain.founding !== null;
   }
 
   /** True when the directory has recorded on disk that slot 1 is chosen. */
-  knowsFounding(identity: Identity): boolean {
-    return this.directories.of(identity).chosenThrough > 0;
+  knowsBootstrap(identity: Identity): boolean {
+    return this.directories.recordOf(identity).chosenThrough > 0;
   }
 
   proposalsIn(slot: Slot): Iterable<Proposal> {
@@ -86,11 +86,11 @@ export class ProtocolChecker {
 
   /** Called when a directory is opened. Everything that it promised and reported to peers must still be on disk. */
   onOpened({ identity, promised, chosenThrough, configurations }: RecoveredLog): void {
-    const directory = this.directories.of(identity);
-    if (directory.told && before(promised, directory.told)) {
+    const directory = this.directories.recordOf(identity);
+    if (directory.reportedBallot && isLowerBallot(promised, directory.reportedBallot)) {
       throw safety(
         'S2',
-        `replica ${identity.replicaId} promised ${show(directory.told)} and started with ${show(promised)}`,
+        `replica ${identity.replicaId} promised ${showBallot(directory.reportedBallot)} and started with ${showBallot(promised)}`,
       );
     }
     if (chosenThrough < directory.chosenThrough) {
@@ -110,7 +110,7 @@ export class ProtocolChecker {
 
   /** Called when a log write has become durable. */
   onWritten(identity: Identity, batch: Persist, durableThrough: Slot): void {
-    const directory = this.directories.of(identity);
+    const directory = this.directories.recordOf(identity);
     if ((batch.cutThrough ?? 0) > durableThrough) {
       throw safety(
         'S9',
@@ -119,92 +119,103 @@ export class ProtocolChecker {
     }
     for (const entry of batch.entries) {
       const hash = hashOf(entry.value);
-      directory.content.set(entry.slot, hash);
+      directory.valueHashes.set(entry.slot, hash);
       if (entry.chosen) {
-        this.mustBeChosenValue(identity, entry.slot, hash);
+        this.assertChosenValue(identity, entry.slot, hash);
         continue;
       }
-      if (directory.told && before(entry.ballot, directory.told)) {
+      if (directory.reportedBallot && isLowerBallot(entry.ballot, directory.reportedBallot)) {
         throw safety(
           'S2',
-          `replica ${identity.replicaId} promised ${show(directory.told)} and accepted slot ${entry.slot} at ${show(entry.ballot)}`,
+          `replica ${identity.replicaId} promised ${showBallot(directory.reportedBallot)} and accepted slot ${entry.slot} at ${showBallot(entry.ballot)}`,
         );
       }
       directory.accepted.set(entry.slot, entry.ballot);
-      directory.promised = highest(directory.promised, entry.ballot);
-      this.vote(identity, entry.slot, entry.ballot, entry.value, hash);
+      directory.promised = higherBallot(directory.promised, entry.ballot);
+      this.recordVote(identity, entry.slot, entry.ballot, entry.value, hash);
     }
     if (batch.promised) {
-      if (directory.promised && before(batch.promised, directory.promised) && !this.raisedBy(batch)) {
+      if (
+        directory.promised &&
+        isLowerBallot(batch.promised, directory.promised) &&
+        !this.isPromiseRaisedBy(batch)
+      ) {
         throw safety(
           'S2',
-          `replica ${identity.replicaId} wrote the promise ${show(batch.promised)} over ${show(directory.promised)}`,
+          `replica ${identity.replicaId} wrote the promise ${showBallot(batch.promised)} over ${showBallot(directory.promised)}`,
         );
       }
-      directory.promised = highest(directory.promised, batch.promised);
+      directory.promised = higherBallot(directory.promised, batch.promised);
     }
-    const cutBefore = directory.cutThrough;
+    const truncatedBefore = directory.truncatedThrough;
     directory.chosenThrough = Math.max(directory.chosenThrough, batch.chosenThrough ?? 0);
-    directory.cutThrough = Math.max(cutBefore, batch.cutThrough ?? 0);
+    directory.truncatedThrough = Math.max(truncatedBefore, batch.cutThrough ?? 0);
     directory.stateThrough = durableThrough;
-    this.mustBeChosen(directory);
+    this.assertChosen(directory);
     if (batch.configurations) directory.configurations = slotsOf(batch.configurations);
-    const { cutThrough, chosenThrough, configurations } = directory;
-    this.mustHold('log', identity, cutThrough, chosenThrough, configurations);
+    const { truncatedThrough, chosenThrough, configurations } = directory;
+    this.assertHoldsConfigurations('log', identity, truncatedThrough, chosenThrough, configurations);
     directory.heldThrough = Math.max(directory.heldThrough, this.members.knownThrough(identity));
-    if (directory.cutThrough > cutBefore) this.members.onCut(directory, batch.installedThrough ?? 0);
+    if (directory.truncatedThrough > truncatedBefore)
+      this.members.onTruncated(directory, batch.installedThrough ?? 0);
   }
 
   /** Called when a state is read from disk, dropped, or installed from a snapshot. */
-  onLoaded(identity: Identity, { durableThrough, appliedThrough, configurations }: LoadedState): void {
-    this.directories.of(identity).stateThrough = durableThrough;
+  onLoaded(identity: Identity, { durableThrough, appliedThrough, configurations }: LoadedStateSummary): void {
+    this.directories.recordOf(identity).stateThrough = durableThrough;
     if (configurations === null) return;
-    this.mustHold('state', identity, appliedThrough, appliedThrough, slotsOf(configurations));
+    this.assertHoldsConfigurations(
+      'state',
+      identity,
+      appliedThrough,
+      appliedThrough,
+      slotsOf(configurations),
+    );
   }
 
   /** Called when a replica installs a snapshot. The log must still contain every entry after it. */
   onInstalled(identity: Identity, slot: Slot): void {
-    const { cutThrough } = this.directories.of(identity);
-    if (slot < cutThrough)
+    const { truncatedThrough } = this.directories.recordOf(identity);
+    if (slot < truncatedThrough)
       throw safety(
         'S9',
-        `replica ${identity.replicaId} installed a snapshot of slot ${slot}, but its log is truncated through ${cutThrough}`,
+        `replica ${identity.replicaId} installed a snapshot of slot ${slot}, but its log is truncated through ${truncatedThrough}`,
       );
   }
 
   /**
-   * A message was sent. `life` is the number of the sending process; no two processes may use the same
+   * A message was sent. `processNumber` is the number of the sending process; no two processes may use the same
    * ballot.
    */
-  onSent(identity: Identity, life: number, message: PeerMessage): void {
-    const directory = this.directories.of(identity);
+  onSent(identity: Identity, processNumber: number, message: PeerMessage): void {
+    const directory = this.directories.recordOf(identity);
     const who = `replica ${identity.replicaId}`;
     switch (message.type) {
       case 'promise':
-        this.mustHavePromised(directory, message.ballot, 'promises');
-        directory.told = highest(directory.told, message.ballot);
+        this.assertPromised(directory, message.ballot, 'promises');
+        directory.reportedBallot = higherBallot(directory.reportedBallot, message.ballot);
         return;
       case 'accepted':
-        this.mustHavePromised(directory, message.ballot, 'accepted');
+        this.assertPromised(directory, message.ballot, 'accepted');
         for (const slot of message.slots) {
           // If a snapshot has since covered the slot, the chosen value is known, and any vote agrees with it.
           if (slot <= directory.chosenThrough) continue;
           const at = directory.accepted.get(slot);
-          if (at === undefined || before(at, message.ballot))
+          if (at === undefined || isLowerBallot(at, message.ballot))
             throw safety(
               'S1',
-              `${who} reported accepting slot ${slot} at ${show(message.ballot)}, but that is not on its disk`,
+              `${who} reported accepting slot ${slot} at ${showBallot(message.ballot)}, but that is not on its disk`,
             );
         }
-        directory.told = highest(directory.told, message.ballot);
+        directory.reportedBallot = higherBallot(directory.reportedBallot, message.ballot);
         return;
       case 'probe':
-        this.members.mayCampaign(identity, 'probes');
+        this.members.assertMayCampaign(identity, 'probes');
         return;
       case 'prepare':
-        this.members.mayCampaign(identity, 'prepares');
-        this.mustHavePromised(directory, message.ballot, 'prepares');
-        this.usesBallot(identity, life, message.ballot);
+        this.members.assertMayCampaign(identity, 'prepares');
+        this.assertPromised(directory, message.ballot, 'prepares');
+        this.assertBallotUnused(identity, processNumber, message.ballot);
         return;
       default:
     }
@@ -212,7 +223,7 @@ export class ProtocolChecker {
 
   /** A replica applies a slot. */
   onApplied(identity: Identity, slot: Slot, value: Value): void {
-    if (value.type === 'configuration') this.members.onSeen(identity, value.configuration);
+    if (value.type === 'configuration') this.members.onConfigurationApplied(identity, value.configuration);
     const hash = hashOf(value);
     const chosen = this.chosen.get(slot);
     if (chosen === undefined)
@@ -228,24 +239,24 @@ export class ProtocolChecker {
   }
 
   /** Checks that a quorum has on disk what this directory records as chosen. */
-  private mustBeChosen({ identity, chosenThrough }: DirectoryRecord): void {
+  private assertChosen({ identity, chosenThrough }: DirectoryRecord): void {
     if (chosenThrough > this.chain.chosenThrough)
       throw safety(
         'quorum',
         `replica ${identity.replicaId} has on disk that slots through ${chosenThrough} are chosen; no quorum has slot ${this.chain.chosenThrough + 1}`,
       );
-    this.directories.noteKnown(chosenThrough);
+    this.directories.recordChosenThrough(chosenThrough);
   }
 
   /** S9: a state, and a truncated log, must hold every configuration that later slots may need. */
-  private mustHold(
+  private assertHoldsConfigurations(
     what: string,
     { replicaId }: Identity,
     through: Slot,
     known: Slot,
     held: ReadonlySet<Slot>,
   ): void {
-    for (const { slot } of this.chain.from(through + 1, known)) {
+    for (const { slot } of this.chain.governingFrom(through + 1, known)) {
       if (held.has(slot)) continue;
       throw safety(
         'S9',
@@ -254,25 +265,25 @@ export class ProtocolChecker {
     }
   }
 
-  private mustBeChosenValue({ replicaId }: Identity, slot: Slot, hash: string): void {
-    const right = this.chosen.get(slot);
-    if (right !== hash)
+  private assertChosenValue({ replicaId }: Identity, slot: Slot, hash: string): void {
+    const chosenHash = this.chosen.get(slot);
+    if (chosenHash !== hash)
       throw safety(
         'agreement',
-        `replica ${replicaId} has ${hash} on disk as chosen in slot ${slot}, but ${right ?? 'nothing'} was chosen`,
+        `replica ${replicaId} has ${hash} on disk as chosen in slot ${slot}, but ${chosenHash ?? 'nothing'} was chosen`,
       );
   }
 
-  private vote(identity: Identity, slot: Slot, ballot: Ballot, value: Value, hash: string): void {
+  private recordVote(identity: Identity, slot: Slot, ballot: Ballot, value: Value, hash: string): void {
     let bySlot = this.proposals.get(slot);
     if (bySlot === undefined) this.proposals.set(slot, (bySlot = new Map()));
-    const name = keyOf(ballot);
+    const name = ballotKey(ballot);
     let proposal = bySlot.get(name);
     if (proposal === undefined) bySlot.set(name, (proposal = { ballot, hash, voters: new Set() }));
     if (proposal.hash !== hash)
       throw safety(
         'S4',
-        `slot ${slot} has two values at ballot ${show(ballot)}: ${proposal.hash} and ${hash}`,
+        `slot ${slot} has two values at ballot ${showBallot(ballot)}: ${proposal.hash} and ${hash}`,
       );
     proposal.voters.add(identity.incarnation);
     if (value.type === 'configuration') this.configurations.set(hash, value.configuration);
@@ -281,7 +292,7 @@ export class ProtocolChecker {
     if (chosen !== undefined && chosen !== hash)
       throw safety(
         'agreement',
-        `slot ${slot}: ${chosen} was chosen, and now ${hash} at ballot ${show(ballot)}`,
+        `slot ${slot}: ${chosen} was chosen, and now ${hash} at ballot ${showBallot(ballot)}`,
       );
     this.chosen.set(slot, hash);
     this.advance();
@@ -290,8 +301,8 @@ export class ProtocolChecker {
   /** The configuration whose members vote on the slot. Slot 1 is voted on by the members that it names. */
   private governing(slot: Slot, value: Value, { replicaId }: Identity): Configuration {
     const { chain } = this;
-    const own = value.type === 'configuration' ? value.configuration : null;
-    const configuration = slot === 1 ? (chain.founding ?? own) : chain.governing(slot);
+    const proposed = value.type === 'configuration' ? value.configuration : null;
+    const configuration = slot === 1 ? (chain.founding ?? proposed) : chain.governing(slot);
     if (configuration === null)
       throw safety(
         'S11',
@@ -307,30 +318,37 @@ export class ProtocolChecker {
       hash !== undefined;
       hash = chosen.get(chain.chosenThrough + 1)
     ) {
-      if (chain.choose(chain.chosenThrough + 1, this.configurations.get(hash))) this.members.onConfigured();
+      if (chain.recordChosen(chain.chosenThrough + 1, this.configurations.get(hash)))
+        this.members.onConfigurationChosen();
     }
   }
 
-  private mustHavePromised({ promised, identity }: DirectoryRecord, ballot: Ballot, what: string): void {
-    if (promised === null || before(promised, ballot))
+  private assertPromised({ promised, identity }: DirectoryRecord, ballot: Ballot, what: string): void {
+    if (promised === null || isLowerBallot(promised, ballot))
       throw safety(
         'S1',
-        `replica ${identity.replicaId} ${what} ${show(ballot)}, but its disk holds ${promised ? show(promised) : 'nothing'}`,
+        `replica ${identity.replicaId} ${what} ${showBallot(ballot)}, but its disk holds ${promised ? showBallot(promised) : 'nothing'}`,
       );
   }
 
-  private usesBallot(identity: Identity, life: number, ballot: Ballot): void {
-    const name = keyOf(ballot);
-    const user = `${identity.incarnation}/${life}`;
+  private assertBallotUnused(identity: Identity, processNumber: number, ballot: Ballot): void {
+    const name = ballotKey(ballot);
+    const user = `${identity.incarnation}/${processNumber}`;
     const other = this.prepared.get(name);
     if (other !== undefined && other !== user)
-      throw safety('ballot', `replica ${identity.replicaId} prepares ${show(ballot)}, which was used before`);
+      throw safety(
+        'ballot',
+        `replica ${identity.replicaId} prepares ${showBallot(ballot)}, which was used before`,
+      );
     this.prepared.set(name, user);
   }
 
   /** True when an entry with a higher ballot in the same write has already raised the promise. */
-  private raisedBy({ promised, entries }: Persist): boolean {
-    return promised !== undefined && entries.some((entry) => !entry.chosen && before(promised, entry.ballot));
+  private isPromiseRaisedBy({ promised, entries }: Persist): boolean {
+    return (
+      promised !== undefined &&
+      entries.some((entry) => !entry.chosen && isLowerBallot(promised, entry.ballot))
+    );
   }
 }
 

@@ -17,8 +17,8 @@ import type {
 import type { StateMachine } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
 import { requestedRange, rangeOf, text } from '../reference/txn-model.js';
-import type { Reference } from '../reference/reference.js';
-import type { PlainEntry, PlainEvent } from '../reference/versions.js';
+import type { ReferenceModel } from '../reference/reference.js';
+import type { ModelEntry, ModelEvent } from '../reference/versions.js';
 import { bytes, ENTIRE_KEYSPACE } from '../workload/keys.js';
 import { safety } from './violation.js';
 
@@ -34,41 +34,45 @@ const UNCHECKED_TYPES = [
   'jobs',
   'now',
 ] as const;
-export type Read = Exclude<Request, { type: (typeof UNCHECKED_TYPES)[number] }>;
+export type CheckedRead = Exclude<Request, { type: (typeof UNCHECKED_TYPES)[number] }>;
 
-export function isCheckedRead(request: Request): request is Read {
+export function isCheckedRead(request: Request): request is CheckedRead {
   return UNCHECKED_TYPES.every((type) => type !== request.type);
 }
 
 type ErrorResponse = Extract<Response, { type: 'error' }>;
 
-/** Checks the response to a read. `floor` is a revision that some client had seen before the read began. */
-export function checkRead(reference: Reference, request: Read, response: Response, floor: number): void {
-  const wrong: FailCheck = (what) => {
+/** Checks the response to a read. `minRevision` is a revision that some client had seen before the read began. */
+export function checkRead(
+  reference: ReferenceModel,
+  request: CheckedRead,
+  response: Response,
+  minRevision: number,
+): void {
+  const fail: FailCheck = (what) => {
     throw safety('past', `a ${request.type} at revision ${requestedRevision(request)} returned ${what}`);
   };
-  if (response.type === 'error') return checkRefusal(reference, request, response, floor, wrong);
+  if (response.type === 'error') return checkError(reference, request, response, minRevision, fail);
   if ('revision' in response && response.revision > reference.revision)
-    wrong(`revision ${response.revision}, but no replica has applied more than ${reference.revision}`);
+    fail(`revision ${response.revision}, but no replica has applied more than ${reference.revision}`);
   if (request.type === 'get' && response.type === 'entry')
     assertSame(
-      show(response.entry),
-      show(reference.versions.at(text(request.key), response.revision)),
-      wrong,
+      showEntry(response.entry),
+      showEntry(reference.versions.at(text(request.key), response.revision)),
+      fail,
     );
-  else if (request.type === 'scan' && response.type === 'page')
-    checkPage(reference, request, response, wrong);
+  else if (request.type === 'scan' && response.type === 'page') checkPage(reference, request, response, fail);
   else if (request.type === 'history' && response.type === 'history')
-    checkHistoryPage(reference, request, response, wrong);
+    checkHistoryPage(reference, request, response, fail);
   else if (request.type !== 'leases' || response.type !== 'leases')
-    wrong(`an unexpected response of type ${response.type}`);
+    fail(`an unexpected response of type ${response.type}`);
 }
 
 /** Throws a violation, given a description of what the read returned. */
 type FailCheck = (what: string) => never;
 
-function assertSame(shown: string, right: string, wrong: FailCheck): void {
-  if (shown !== right) wrong(`${shown}, not ${right}`);
+function assertSame(actual: string, expected: string, fail: FailCheck): void {
+  if (actual !== expected) fail(`${actual}, not ${expected}`);
 }
 
 /** The revision that a read requests, or 0 if it reads the current revision or has none. */
@@ -77,71 +81,71 @@ export function requestedRevision(request: Request): number {
   return request.type === 'get' || request.type === 'scan' ? request.revision : 0;
 }
 
-function checkRefusal(
-  reference: Reference,
-  request: Read,
+function checkError(
+  reference: ReferenceModel,
+  request: CheckedRead,
   { code }: ErrorResponse,
-  floor: number,
-  wrong: FailCheck,
+  minRevision: number,
+  fail: FailCheck,
 ): void {
-  const asked = requestedRevision(request);
+  const requested = requestedRevision(request);
   if (code === 'KVD_COMPACTED') {
     const compactRevision = reference.compactRevisionOf(requestedRange(request) ?? ENTIRE_KEYSPACE);
     const oldest = compactRevision + (request.type === 'history' ? 1 : 0);
-    if (asked >= oldest) wrong(`KVD_COMPACTED, but the compact revision is ${compactRevision}`);
+    if (requested >= oldest) fail(`KVD_COMPACTED, but the compact revision is ${compactRevision}`);
   }
-  if (code === 'KVD_FUTURE_REVISION' && request.consistency === 'linearizable' && asked <= floor)
-    wrong(`KVD_FUTURE_REVISION, but revision ${floor} was already known`);
+  if (code === 'KVD_FUTURE_REVISION' && request.consistency === 'linearizable' && requested <= minRevision)
+    fail(`KVD_FUTURE_REVISION, but revision ${minRevision} was already known`);
 }
 
 function checkPage(
-  { versions }: Reference,
+  { versions }: ReferenceModel,
   request: ScanRequest,
   response: Extract<Response, { type: 'page' }>,
-  wrong: FailCheck,
+  fail: FailCheck,
 ): void {
   const { limit, keysOnly, countOnly, reverse } = request;
-  let expected: readonly PlainEntry[] = versions.scan(rangeOf(request), response.revision);
+  let expected: readonly ModelEntry[] = versions.scan(rangeOf(request), response.revision);
   if (reverse) expected = expected.toReversed();
   // The response indicates where the page ends. No key before that point may be missing.
   const { next } = response;
   if (next !== null)
     expected = expected.filter(({ key }) => (reverse ? key >= text(next) : key < text(next)));
-  if (next !== null && response.count === 0 && limit !== 0) wrong('an empty page that is not the last one');
-  if (limit > 0 && response.count > limit) wrong(`${response.count} entries, more than ${limit}`);
-  if (response.count !== expected.length) wrong(`${response.count} keys, not ${expected.length}`);
+  if (next !== null && response.count === 0 && limit !== 0) fail('an empty page that is not the last one');
+  if (limit > 0 && response.count > limit) fail(`${response.count} entries, more than ${limit}`);
+  if (response.count !== expected.length) fail(`${response.count} keys, not ${expected.length}`);
   if (countOnly) return;
   assertSame(
-    response.entries.map(show).join(', '),
-    expected.map((entry) => show(keysOnly ? { ...entry, value: '' } : entry)).join(', '),
-    wrong,
+    response.entries.map(showEntry).join(', '),
+    expected.map((entry) => showEntry(keysOnly ? { ...entry, value: '' } : entry)).join(', '),
+    fail,
   );
 }
 
 function checkHistoryPage(
-  reference: Reference,
+  reference: ReferenceModel,
   request: HistoryRequest,
   response: Extract<Response, { type: 'history' }>,
-  wrong: FailCheck,
+  fail: FailCheck,
 ): void {
   const { start, limit } = request;
   const { versions } = reference;
   const compactRevision = reference.compactRevisionOf(rangeOf(request));
   if (response.compactRevision > compactRevision)
-    wrong(`the compact revision ${response.compactRevision}, not ${compactRevision}`);
+    fail(`the compact revision ${response.compactRevision}, not ${compactRevision}`);
   const first = start.revision === 0 ? response.compactRevision + 1 : start.revision;
   // Only large revisions are split over pages, and the workload has none.
   const last = response.next === null ? response.revision : response.next.revision - 1;
-  if (limit > 0 && response.revisions.length > limit) wrong(`${response.revisions.length} revisions`);
+  if (limit > 0 && response.revisions.length > limit) fail(`${response.revisions.length} revisions`);
   const expected = versions.events(rangeOf(request), first, last);
-  assertSame(showRevisions(response.revisions, showEvent), showRevisions(expected, showPlainEvent), wrong);
+  assertSame(showRevisions(response.revisions, showEvent), showRevisions(expected, showModelEvent), fail);
 }
 
 /** Compares a replica's final state with the reference model. */
-export function checkFinalState({ versions, leases }: Reference, state: StateMachine, id: number): void {
+export function checkFinalState({ versions, leases }: ReferenceModel, state: StateMachine, id: number): void {
   for (const key of versions.keys()) {
-    const held = heldBy(state, key);
-    const expected = show(versions.get(key));
+    const held = showStoredEntry(state, key);
+    const expected = showEntry(versions.get(key));
     if (held !== null && held !== expected)
       throw safety('model', `replica ${id} holds ${held} at the end, not ${expected}`);
   }
@@ -156,35 +160,35 @@ export function checkFinalState({ versions, leases }: Reference, state: StateMac
  * Formats the entry, or returns null if its record is damaged. A replica detects damage only when it reads the record,
  * and this may be the first read.
  */
-function heldBy(state: StateMachine, key: string): string | null {
+function showStoredEntry(state: StateMachine, key: string): string | null {
   try {
-    return show(state.get(bytes(key)));
+    return showEntry(state.get(bytes(key)));
   } catch (error) {
     if (error instanceof StoreError && error.kind === 'damaged') return null;
     throw error;
   }
 }
 
-function show(entry: Entry | PlainEntry | null): string {
+function showEntry(entry: Entry | ModelEntry | null): string {
   if (entry === null) return 'nothing';
   const { key, value, createRevision, modRevision, version, lease } = entry;
-  const of = (bytes: string | Uint8Array): string => (typeof bytes === 'string' ? bytes : text(bytes));
-  return `${of(key)}=${of(value)} (${createRevision} ${modRevision} ${version} ${lease})`;
+  const asText = (bytes: string | Uint8Array): string => (typeof bytes === 'string' ? bytes : text(bytes));
+  return `${asText(key)}=${asText(value)} (${createRevision} ${modRevision} ${version} ${lease})`;
 }
 
 export function showEvent(revision: number, event: KvEvent): string {
-  const after = event.type === 'put' ? show(event.entry) : `deleted ${text(event.key)}`;
-  return `${revision}: ${show(event.previous)} -> ${after}`;
+  const after = event.type === 'put' ? showEntry(event.entry) : `deleted ${text(event.key)}`;
+  return `${revision}: ${showEntry(event.previous)} -> ${after}`;
 }
 
 /** Formats an event. If `withPrevious` is false, omits the previous entry, which a watcher receives only on request. */
-export function showPlainEvent(
+export function showModelEvent(
   revision: number,
-  { key, before, after }: PlainEvent,
+  { key, before, after }: ModelEvent,
   withPrevious = true,
 ): string {
-  const previous = withPrevious ? show(before) : 'nothing';
-  return `${revision}: ${previous} -> ${after === null ? `deleted ${key}` : show(after)}`;
+  const previous = withPrevious ? showEntry(before) : 'nothing';
+  return `${revision}: ${previous} -> ${after === null ? `deleted ${key}` : showEntry(after)}`;
 }
 
 function showNote({ session, sequence, idempotencyKey, principal, reason, wallMs }: RevisionNote): string {
@@ -223,6 +227,6 @@ export function showResult(result: CommandResult): string {
 }
 
 function showOperation(result: TxnOperationResult): string {
-  if (result.type === 'entry') return show(result.entry);
+  if (result.type === 'entry') return showEntry(result.entry);
   return JSON.stringify(result, (_, value: unknown) => (typeof value === 'bigint' ? String(value) : value));
 }

@@ -4,8 +4,8 @@
  * were deleted, and must contain each value once. The same holds for the jobs of a queue; a job keeps its number
  * whether it is waiting or running.
  */
-import type { PlainEntry, PlainRevision } from '../reference/versions.js';
-import { ODD_QUEUE } from '../workload/keys.js';
+import type { ModelEntry, ModelRevision } from '../reference/versions.js';
+import { FUZZ_QUEUE } from '../workload/keys.js';
 import { safety } from './violation.js';
 
 const ENTRY = /^(kvd\/journal\/[^/]*\/)(\d{16})$/;
@@ -17,19 +17,19 @@ interface NumberedItem {
   readonly prefix: string;
   readonly number: number;
   /** The job id, or an empty string for a journal entry. */
-  readonly owner: string;
+  readonly jobId: string;
 }
 
-export function checkSequenceNumbers(revisions: readonly PlainRevision[]): void {
+export function checkSequenceNumbers(revisions: readonly ModelRevision[]): void {
   const last = new Map<string, number>();
-  const owners = new Map<string, string>();
+  const jobIds = new Map<string, string>();
   const values = new Set<string>();
   for (const { revision, events: all } of revisions) {
-    const events = all.filter(({ key }) => !key.startsWith(`kvd/queue/${ODD_QUEUE}/`));
-    const made = events.flatMap(({ after }) => (after === null ? [] : (numberedBy(after) ?? [])));
+    const events = all.filter(({ key }) => !key.startsWith(`kvd/queue/${FUZZ_QUEUE}/`));
+    const assigned = events.flatMap(({ after }) => (after === null ? [] : (numberedItemOf(after) ?? [])));
     // The jobs of one revision may start in a different order.
-    for (const { prefix, number, owner } of made.sort((a, b) => a.number - b.number)) {
-      if (owner !== '' && owners.get(prefix + number) === owner) continue;
+    for (const { prefix, number, jobId } of assigned.sort((a, b) => a.number - b.number)) {
+      if (jobId !== '' && jobIds.get(prefix + number) === jobId) continue;
       const expected = (last.get(prefix) ?? 0) + 1;
       if (number !== expected)
         throw safety(
@@ -37,7 +37,7 @@ export function checkSequenceNumbers(revisions: readonly PlainRevision[]): void 
           `revision ${revision} assigned sequence number ${number} in ${prefix}, expected ${expected}`,
         );
       last.set(prefix, number);
-      owners.set(prefix + number, owner);
+      jobIds.set(prefix + number, jobId);
     }
     for (const { key, after } of events) {
       if (after === null || !WITH_VALUE.test(key)) continue;
@@ -48,12 +48,12 @@ export function checkSequenceNumbers(revisions: readonly PlainRevision[]): void 
   }
 }
 
-function numberedBy({ key, value }: PlainEntry): NumberedItem | null {
+function numberedItemOf({ key, value }: ModelEntry): NumberedItem | null {
   const [, journal, entry] = ENTRY.exec(key) ?? [];
-  if (journal !== undefined) return { prefix: journal, number: Number(entry), owner: '' };
-  const [, queue, place] = WAITING_JOB.exec(key) ?? [];
-  if (queue !== undefined) return { prefix: queue, number: Number(place), owner: value };
-  const [, prefix, owner = ''] = RUNNING.exec(key) ?? [];
+  if (journal !== undefined) return { prefix: journal, number: Number(entry), jobId: '' };
+  const [, queue, sequence] = WAITING_JOB.exec(key) ?? [];
+  if (queue !== undefined) return { prefix: queue, number: Number(sequence), jobId: value };
+  const [, prefix, jobId = ''] = RUNNING.exec(key) ?? [];
   if (prefix === undefined) return null;
-  return { prefix, number: (JSON.parse(value) as { readonly place: number }).place, owner };
+  return { prefix, number: (JSON.parse(value) as { readonly place: number }).place, jobId };
 }

@@ -10,7 +10,7 @@ import {
   type CommandResult,
   decodeCommand,
   encodeResult,
-  OWN_TOKEN,
+  INTERNAL_TOKEN,
   peekCommand,
   type Revision,
   splitToken,
@@ -24,7 +24,7 @@ import {
   NO_LEADER,
   type StateMachine,
 } from '@kvd/replica';
-import type { Reference } from '../reference/reference.js';
+import type { ReferenceModel } from '../reference/reference.js';
 import { crc32 } from 'node:zlib';
 import { bytesOf, ENTIRE_KEYSPACE } from '../workload/keys.js';
 import { safety } from './violation.js';
@@ -35,7 +35,13 @@ const ALL_BYTES = bytesOf(ENTIRE_KEYSPACE);
 /** The parts of a state machine that this checker inspects. */
 type StateMachineView = Pick<
   StateMachine,
-  'appliedThrough' | 'revision' | 'compactRevision' | 'compactRevisionOf' | 'clusterMs' | 'stateHash' | 'auth'
+  | 'appliedThrough'
+  | 'revision'
+  | 'compactRevision'
+  | 'compactRevisionOf'
+  | 'clusterMs'
+  | 'stateHash'
+  | 'authReport'
 >;
 
 interface AppliedSlot {
@@ -62,7 +68,7 @@ export class StateChecker {
   /**
    * The results that the log produced, by command checksum, each with the state after the first slot that produced it.
    */
-  private readonly given = new Map<number, Map<string, StateProgress>>();
+  private readonly produced = new Map<number, Map<string, StateProgress>>();
   private readonly loads = new Map<Incarnation, number>();
   private readonly slots = new Map<Slot, AppliedSlot>();
   /** The replicas whose state was made to diverge and has not been replaced since. */
@@ -72,28 +78,28 @@ export class StateChecker {
   private leader: LeaderBallot = NO_LEADER;
   private clusterMs: ClusterMs = 0;
   /** The number of batches that had no effect because their leader had been superseded by a later one. */
-  overtaken = 0;
+  supersededBatches = 0;
 
   constructor(
     private readonly nowMs: () => number,
     /** The rate of the fastest replica's clock, where 1 is accurate. */
-    private readonly fastest: number,
+    private readonly fastestClockRate: number,
     /** If null, replicas are compared only with each other. */
-    private readonly reference: Reference | null = null,
+    private readonly reference: ReferenceModel | null = null,
   ) {}
 
   /** True if the log produced this result for the command. */
-  gave(command: Uint8Array, result: CommandResult): boolean {
-    return this.reachedWith(command, result) !== null;
+  hasProduced(command: Uint8Array, result: CommandResult): boolean {
+    return this.progressAfter(command, result) !== null;
   }
 
   /** The state after the first slot that produced this result for the command, or null if no slot did. */
-  reachedWith(command: Uint8Array, result: CommandResult): StateProgress | null {
-    return this.given.get(crc32(command))?.get(showResult(result)) ?? null;
+  progressAfter(command: Uint8Array, result: CommandResult): StateProgress | null {
+    return this.produced.get(crc32(command))?.get(showResult(result)) ?? null;
   }
 
   /** How many times the replica has loaded a state, from its disk or from a snapshot. */
-  loadsOf({ incarnation }: Identity): number {
+  loadCountOf({ incarnation }: Identity): number {
     return this.loads.get(incarnation) ?? 0;
   }
 
@@ -139,7 +145,7 @@ export class StateChecker {
 
   /** A replica loaded a state from a snapshot or from its disk. */
   onLoaded(identity: Identity, state: StateMachineView): void {
-    this.loads.set(identity.incarnation, this.loadsOf(identity) + 1);
+    this.loads.set(identity.incarnation, this.loadCountOf(identity) + 1);
     const known = this.slots.get(state.appliedThrough);
     if (known === undefined || known.stateHash === null) return;
     if (known.stateHash === state.stateHash) this.diverged.delete(identity.incarnation);
@@ -157,7 +163,7 @@ export class StateChecker {
     state: StateMachineView,
   ): void {
     const batch = decodeBatch(bytes);
-    if (this.isOvertaken(slot, batch, results, state)) return;
+    if (this.isSuperseded(slot, batch, results, state)) return;
     const { commands } = batch;
     const { revision, compactRevision } = state;
     if (results.length !== commands.length)
@@ -165,7 +171,7 @@ export class StateChecker {
         'S6',
         `slot ${slot} holds ${commands.length} commands but produced ${results.length} results`,
       );
-    if (state.clusterMs > this.nowMs() * this.fastest + 1)
+    if (state.clusterMs > this.nowMs() * this.fastestClockRate + 1)
       throw safety(
         'cluster-time',
         `slot ${slot} advanced cluster time to ${state.clusterMs} ms, but only ${this.nowMs()} ms have passed`,
@@ -174,10 +180,10 @@ export class StateChecker {
       const result = results[i] as CommandResult;
       this.checkExactlyOnce(slot, command, result);
       const name = crc32(splitToken(command).command);
-      const given = this.given.get(name) ?? new Map<string, StateProgress>();
+      const produced = this.produced.get(name) ?? new Map<string, StateProgress>();
       const shown = showResult(result);
-      if (!given.has(shown)) given.set(shown, { revision, compactRevision });
-      this.given.set(name, given);
+      if (!produced.has(shown)) produced.set(shown, { revision, compactRevision });
+      this.produced.set(name, produced);
     }
     if (this.reference !== null) checkAgainstModel(this.reference, slot, batch, results, state);
   }
@@ -186,7 +192,7 @@ export class StateChecker {
    * True if a later leader's batch was applied before this one, in which case this batch must have no effect. Called
    * once for each slot, in order.
    */
-  private isOvertaken(
+  private isSuperseded(
     slot: Slot,
     { ballot }: Batch,
     results: readonly CommandResult[],
@@ -198,7 +204,7 @@ export class StateChecker {
       this.leader = ballot;
       return false;
     }
-    this.overtaken += 1;
+    this.supersededBatches += 1;
     if (results.length === 0 && clusterMs === before) return true;
     const { counter, replicaId } = ballot;
     throw safety(
@@ -239,20 +245,20 @@ function crcOf(results: readonly CommandResult[]): number {
 
 /** Compares the results and the revisions after a slot with those of the reference model. */
 function checkAgainstModel(
-  reference: Reference,
+  reference: ReferenceModel,
   slot: Slot,
   batch: Batch,
   results: readonly CommandResult[],
   state: StateMachineView,
 ): void {
-  for (const [i, right] of reference.apply(slot, batch).entries()) {
+  for (const [i, modelResult] of reference.apply(slot, batch).entries()) {
     const shown = showResult(results[i] as CommandResult);
-    const expected = showResult(right);
+    const expected = showResult(modelResult);
     const { type } = peekCommand(batch.commands[i] as Uint8Array);
     if (shown !== expected) throw safety('model', `slot ${slot}: a ${type} gave ${shown}, not ${expected}`);
   }
-  const show = (at: number, all: number, programs: number): string =>
-    `revision ${at}, compacted ${all}, system keys compacted ${programs}`;
+  const show = (at: number, all: number, system: number): string =>
+    `revision ${at}, compacted ${all}, system keys compacted ${system}`;
   const shown = show(state.revision, state.compactRevision, state.compactRevisionOf(ALL_BYTES));
   const { revision, compactRevision } = reference;
   const expected = show(revision, compactRevision, reference.compactRevisionOf(ENTIRE_KEYSPACE));
@@ -261,10 +267,10 @@ function checkAgainstModel(
 }
 
 /** Compares each token's quota usage with the reference model. */
-function checkQuotaUsage(reference: Reference, slot: Slot, state: StateMachineView): void {
+function checkQuotaUsage(reference: ReferenceModel, slot: Slot, state: StateMachineView): void {
   const show = (used: TokenStorageUsage | null): string => `${used?.keys} keys and ${used?.bytes} bytes`;
-  for (const { name, used } of state.auth(OWN_TOKEN, 0, true).tokens) {
-    const expected = show(reference.usedBy(name));
+  for (const { name, used } of state.authReport(INTERNAL_TOKEN, 0, true).tokens) {
+    const expected = show(reference.usageOf(name));
     if (used !== undefined && show(used) !== expected)
       throw safety('quota', `after slot ${slot} the token ${name} uses ${show(used)}, not ${expected}`);
   }

@@ -5,12 +5,12 @@
 import { writeFile } from 'node:fs/promises';
 import { runSeeds, type SeedResult } from './seed-runner.js';
 import { formatIndices, parseOptions, type SimOptions, UsageError, USAGE } from './options.js';
-import { type Plan, select, type Selection } from '../plan/plan.js';
+import { type Plan, select, type PlanSelection } from '../plan/plan.js';
 import { planOf, SCENARIOS } from '../scenarios/index.js';
 import { shrink } from './shrink.js';
 import { simulate } from '../run/world.js';
-import { Progress } from './progress.js';
-import type { Outcome } from '../run/outcome.js';
+import { SeedProgress } from './progress.js';
+import type { RunOutcome } from '../run/outcome.js';
 
 /** Documented in TESTING.md and in --help. */
 export const EXIT = { ok: 0, safety: 1, usage: 2, liveness: 6 } as const;
@@ -51,27 +51,28 @@ export async function main(
 
 async function runOne(options: SimOptions, run: Run, onStatus: StatusListener): Promise<number> {
   const { seed, replicas, scenario, selection, trace, traceFile } = options;
-  const whole = planOf(seed, replicas, scenario);
-  const plan = select(whole, selection);
-  const records = traceFile !== null;
-  const outcome = await run(plan, { trace, records });
+  const fullPlan = planOf(seed, replicas, scenario);
+  const plan = select(fullPlan, selection);
+  const shouldRecord = traceFile !== null;
+  const outcome = await run(plan, { trace, record: shouldRecord });
   if (outcome.violation !== null) onStatus(EXIT[outcome.violation.kind]);
   if (trace) for (const line of [...outcome.trace, '']) print(line);
   print(describeOutcome(outcome));
-  if (records) await writeRecording(traceFile, outcome);
+  if (shouldRecord) await writeRecording(traceFile, outcome);
   if (outcome.violation === null) return EXIT.ok;
-  const wantsAll = selection.faults === null && selection.operations === null;
-  if (options.shrink && wantsAll) {
-    const smaller = await shrinkAndReport(options, whole, outcome, run);
+  const isFullPlan = selection.faults === null && selection.operations === null;
+  if (options.shrink && isFullPlan) {
+    const smaller = await shrinkAndReport(options, fullPlan, outcome, run);
     // Record the shrunk run instead: it is shorter and violates the same rule.
-    if (records) await writeRecording(traceFile, await run(select(whole, smaller), { records }));
+    if (shouldRecord)
+      await writeRecording(traceFile, await run(select(fullPlan, smaller), { record: shouldRecord }));
   }
   return EXIT[outcome.violation.kind];
 }
 
 async function runMany(options: SimOptions, onStatus: StatusListener): Promise<number> {
   const { seed: from, seeds: count, replicas, scenario, jobs } = options;
-  const progress = new Progress(count, process.stderr);
+  const progress = new SeedProgress(count, process.stderr);
   const failed: SeedResult[] = [];
   await runSeeds({ from, count, replicas, scenario }, jobs, (result) => {
     progress.add(result.violation?.kind ?? null);
@@ -100,7 +101,7 @@ async function runMany(options: SimOptions, onStatus: StatusListener): Promise<n
 }
 
 /** @throws Error when the file cannot be written */
-async function writeRecording(file: string, { recording = [] }: Outcome): Promise<void> {
+async function writeRecording(file: string, { recording = [] }: RunOutcome): Promise<void> {
   await writeFile(file, recording.map((line) => `${JSON.stringify(line)}\n`).join(''));
 }
 
@@ -111,27 +112,27 @@ async function writeRecording(file: string, { recording = [] }: Outcome): Promis
 async function shrinkAndReport(
   options: SimOptions,
   plan: Plan,
-  outcome: Outcome,
+  outcome: RunOutcome,
   run: Run,
-): Promise<Selection> {
+): Promise<PlanSelection> {
   process.stderr.write(`shrinking seed ${plan.seed} …\n`);
-  const { selection, runs, outcome: small } = await shrink(plan, outcome, run, SHRINK_RUNS_MAX);
+  const { selection, runs, outcome: shrunk } = await shrink(plan, outcome, run, SHRINK_RUNS_MAX);
   const { faults, operations } = selection;
   print(
     `seed ${plan.seed}, ${plan.replicas} replicas: ${faults.length} of ${plan.faults.length} faults and ` +
       `${operations.length} of ${plan.operations.length} operations reproduce it (${runs} runs)`,
   );
   for (const i of faults) print(`  fault ${i}: ${JSON.stringify(plan.faults[i])}`);
-  print(`  ${small.violation?.kind}, ${small.violation?.rule}: ${small.violation?.message}`);
+  print(`  ${shrunk.violation?.kind}, ${shrunk.violation?.rule}: ${shrunk.violation?.message}`);
   const { scenario, replicas } = options;
-  const given = (scenario ? ` --scenario ${scenario}` : '') + (replicas ? ` --replicas ${replicas}` : '');
+  const planFlags = (scenario ? ` --scenario ${scenario}` : '') + (replicas ? ` --replicas ${replicas}` : '');
   print(
-    `replay: bin/kvd-sim --seed ${plan.seed}${given} --faults ${formatIndices(faults)} --operations ${formatIndices(operations)} --trace`,
+    `replay: bin/kvd-sim --seed ${plan.seed}${planFlags} --faults ${formatIndices(faults)} --operations ${formatIndices(operations)} --trace`,
   );
   return selection;
 }
 
-function describeOutcome({ plan, violation, atMs, digest, events, slots, operations }: Outcome): string {
+function describeOutcome({ plan, violation, atMs, digest, events, slots, operations }: RunOutcome): string {
   const { ok, failed, unknown } = operations;
   const head =
     `seed ${plan.seed}, ${plan.replicas} replicas, ${(atMs / 1000).toFixed(1)} virtual seconds, ${events} events, ` +

@@ -2,7 +2,7 @@
 import { parseArgs } from 'node:util';
 import { SCENARIOS, scenarioNamed } from '../scenarios/index.js';
 import { times } from '../run/random.js';
-import type { Selection } from '../plan/plan.js';
+import type { PlanSelection } from '../plan/plan.js';
 
 export interface SimOptions {
   /** The first seed, and the number of seeds. */
@@ -15,7 +15,7 @@ export interface SimOptions {
   /** The file to which to write the trace for playback in the console, or null for none. */
   readonly traceFile: string | null;
   readonly shrink: boolean;
-  readonly selection: Selection;
+  readonly selection: PlanSelection;
   readonly list: boolean;
   readonly help: boolean;
 }

@@ -9,11 +9,11 @@ export interface ProgressOutput {
   write(text: string): unknown;
 }
 
-export class Progress {
+export class SeedProgress {
   private done = 0;
-  private unsafe = 0;
-  private stuck = 0;
-  private readonly beganMs = performance.now();
+  private safetyViolations = 0;
+  private livenessViolations = 0;
+  private readonly startedMs = performance.now();
   private shownMs = performance.now();
 
   constructor(
@@ -23,8 +23,8 @@ export class Progress {
 
   add(violation: 'safety' | 'liveness' | null): void {
     this.done += 1;
-    if (violation === 'safety') this.unsafe += 1;
-    if (violation === 'liveness') this.stuck += 1;
+    if (violation === 'safety') this.safetyViolations += 1;
+    if (violation === 'liveness') this.livenessViolations += 1;
     const nowMs = performance.now();
     if (nowMs - this.shownMs < (this.output.isTTY ? TERMINAL_EVERY_MS : LINE_EVERY_MS)) return;
     this.shownMs = nowMs;
@@ -47,8 +47,8 @@ export class Progress {
   }
 
   private text(): string {
-    const seconds = (performance.now() - this.beganMs) / 1000;
+    const seconds = (performance.now() - this.startedMs) / 1000;
     const rate = this.done / Math.max(seconds, 0.001);
-    return `${this.done} of ${this.count} seeds, ${rate.toFixed(1)} per second, ${this.unsafe} safety violations, ${this.stuck} liveness violations`;
+    return `${this.done} of ${this.count} seeds, ${rate.toFixed(1)} per second, ${this.safetyViolations} safety violations, ${this.livenessViolations} liveness violations`;
   }
 }

@@ -3,12 +3,12 @@
  * the remainder still fails in the same way. (Zeller and Hildebrandt, Simplifying and Isolating Failure-Inducing Input)
  */
 import { type Plan, select } from '../plan/plan.js';
-import type { Outcome } from '../run/outcome.js';
+import type { RunOutcome } from '../run/outcome.js';
 
 export interface ShrinkResult {
   /** The indices of the faults and operations that suffice to reproduce the failure. */
   readonly selection: Readonly<Record<'faults' | 'operations', readonly number[]>>;
-  readonly outcome: Outcome;
+  readonly outcome: RunOutcome;
   /** The number of runs that shrinking took. */
   readonly runs: number;
 }
@@ -16,8 +16,8 @@ export interface ShrinkResult {
 /** `failed` is the outcome of the whole plan. */
 export async function shrink(
   plan: Plan,
-  failed: Outcome,
-  run: (plan: Plan) => Promise<Outcome>,
+  failed: RunOutcome,
+  run: (plan: Plan) => Promise<RunOutcome>,
   runsMax: number,
 ): Promise<ShrinkResult> {
   let selection = { faults: [...plan.faults.keys()], operations: [...plan.operations.keys()] };

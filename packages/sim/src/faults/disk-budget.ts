@@ -7,12 +7,12 @@
 import type { Configuration, Member } from '@kvd/paxos';
 import { quorumsOf, votingMembers } from '../checkers/configurations.js';
 import type { Host } from '../machine/host.js';
-import type { Cluster } from '../run/cluster.js';
+import type { SimCluster } from '../run/cluster.js';
 
 /** The parts of the simulated world that the budget uses. */
-interface BudgetedWorld extends Cluster {
+interface BudgetedWorld extends SimCluster {
   /** Returns the configurations that may soon follow the latest one. */
-  readonly operator: { prospects(latest: Configuration): Configuration[] };
+  readonly operator: { possibleConfigurations(latest: Configuration): Configuration[] };
 }
 
 export class DiskBudget {
@@ -22,7 +22,7 @@ export class DiskBudget {
   constructor(private readonly world: BudgetedWorld) {}
 
   /** Charges this machine's disk to the budget if it may be wiped or damaged. Otherwise returns false. */
-  spend(host: Host): boolean {
+  tryCharge(host: Host): boolean {
     if (!this.allows(host)) return false;
     this.lastLossMs = this.world.clock.nowMs;
     return true;
@@ -30,17 +30,18 @@ export class DiskBudget {
 
   /** True when the disk of this machine may be wiped or damaged. */
   allows(host: Host): boolean {
-    const { votes, isHopeless } = this.world;
-    if (!this.isFounded(host)) return false;
-    if (isHopeless) return true;
-    const isLostThen = (member: Member): boolean =>
-      !this.holds(member) || member.incarnation === host.identity?.incarnation;
-    const done = votes.members
-      .undone((member) => this.holds(member))
+    const { protocol, isUnrecoverable } = this.world;
+    if (!this.survivesBootstrapLoss(host)) return false;
+    if (isUnrecoverable) return true;
+    const wouldBeLost = (member: Member): boolean =>
+      !this.isIntact(member) || member.incarnation === host.identity?.incarnation;
+    const constraining = protocol.members
+      .constrainingConfigurations((member) => this.isIntact(member))
       .map(({ configuration }) => configuration);
-    return [...done, ...this.prospects()].every(
+    return [...constraining, ...this.possibleConfigurations()].every(
       (configuration) =>
-        votingMembers(configuration).filter(isLostThen).length <= quorumsOf(configuration).disks,
+        votingMembers(configuration).filter(wouldBeLost).length <=
+        quorumsOf(configuration).tolerableDiskLosses,
     );
   }
 
@@ -48,7 +49,7 @@ export class DiskBudget {
    * True if this incarnation's disk exists and is intact. The disk of a duplicate incarnation exists only temporarily,
    * so it does not count.
    */
-  holds({ replicaId, incarnation }: Member): boolean {
+  isIntact({ replicaId, incarnation }: Member): boolean {
     return this.world.hosts.some(
       (host) => host.id === replicaId && host.identity?.incarnation === incarnation && !host.isDiskLost,
     );
@@ -59,30 +60,30 @@ export class DiskBudget {
    * bootstrap a new cluster, so without such a member the machine must be started in join mode, as an operator would
    * start it (docs/MEMBERS.md).
    */
-  isRemembered(host: Host): boolean {
-    const { votes, founders } = this.world;
-    return founders.some(
+  isClusterKnownElsewhere(host: Host): boolean {
+    const { protocol, foundingHosts } = this.world;
+    return foundingHosts.some(
       ({ number, identity, isDiskLost, isRemoved }) =>
         number !== host.number &&
         !isDiskLost &&
         !isRemoved &&
         identity !== null &&
-        votes.knowsFounding(identity),
+        protocol.knowsBootstrap(identity),
     );
   }
 
   /** The configurations that may replace the latest one before it can be prevented. */
-  private prospects(): Configuration[] {
-    const { votes, operator, machines } = this.world;
-    const { latest } = votes.chain;
+  private possibleConfigurations(): Configuration[] {
+    const { protocol, operator, machines } = this.world;
+    const { latest } = protocol.chain;
     if (latest === null) return [];
-    const proposed = [...votes.configurationsProposed(), ...machines.flatMap(configurationsInFlight)].filter(
-      (configuration) => configuration.replaces === latest.slot,
+    const proposed = [
+      ...protocol.configurationsProposed(),
+      ...machines.flatMap(configurationsInFlight),
+    ].filter((configuration) => configuration.replaces === latest.slot);
+    return [...proposed, ...operator.possibleConfigurations(latest.configuration)].flatMap(
+      (configuration) => [configuration, ...withPendingPromotions(configuration)],
     );
-    return [...proposed, ...operator.prospects(latest.configuration)].flatMap((configuration) => [
-      configuration,
-      ...withPendingPromotions(configuration),
-    ]);
   }
 
   /**
@@ -90,24 +91,24 @@ export class DiskBudget {
    * no write is acknowledged before it completes (S11), so every other founding member must have the configuration on
    * disk. Having it in memory is not enough, because a power failure may occur at the same time.
    */
-  private isFounded(host: Host): boolean {
-    const { votes, founders } = this.world;
-    if (!votes.founded) return false;
-    if (votes.chain.all.length > 1) return true;
-    if (founders.some(({ identity }) => identity === null)) return false;
-    return founders.every(
+  private survivesBootstrapLoss(host: Host): boolean {
+    const { protocol, foundingHosts } = this.world;
+    if (!protocol.isBootstrapped) return false;
+    if (protocol.chain.all.length > 1) return true;
+    if (foundingHosts.some(({ identity }) => identity === null)) return false;
+    return foundingHosts.every(
       (other) =>
         other === host ||
         other.isDiskLost ||
-        (other.identity !== null && votes.knowsFounding(other.identity)),
+        (other.identity !== null && protocol.knowsBootstrap(other.identity)),
     );
   }
 }
 
 /** Configurations that this leader has proposed and that are not chosen yet. */
 function configurationsInFlight({ replica }: Host): Configuration[] {
-  const flights = replica?.node.proposer?.leadership?.inFlight.values() ?? [];
-  return [...flights].flatMap(({ value }) => (value.type === 'configuration' ? [value.configuration] : []));
+  const proposals = replica?.node.proposer?.leadership?.inFlight.values() ?? [];
+  return [...proposals].flatMap(({ value }) => (value.type === 'configuration' ? [value.configuration] : []));
 }
 
 /** The configurations that result from promoting each learner that has a pending promotion. */

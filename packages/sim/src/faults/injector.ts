@@ -6,34 +6,34 @@
 import type { Host } from '../machine/host.js';
 import type { NetworkNode } from '../network/network-node.js';
 import type { Fault } from '../plan/plan.js';
-import { type Cluster, findTarget } from '../run/cluster.js';
-import { MARK } from '../run/event-log.js';
+import { type SimCluster, findTarget } from '../run/cluster.js';
+import { EVENT_KIND } from '../run/event-log.js';
 import type { Operator } from '../workload/operator.js';
 import type { DiskBudget } from './disk-budget.js';
 
 /** The parts of the simulated world that the fault injector uses. */
-interface FaultyWorld extends Cluster {
+interface FaultyWorld extends SimCluster {
   readonly budget: DiskBudget;
   readonly operator: Operator;
 }
 
 export class FaultInjector {
   /** Pending repairs. They run at the start of the calm phase at the latest. */
-  private readonly undo = new Set<() => void>();
+  private readonly repairs = new Set<() => void>();
   private readonly swapped = new Set<NetworkNode>();
 
   constructor(private readonly world: FaultyWorld) {}
 
   schedule(): void {
-    const { clock, plan, journal } = this.world;
+    const { clock, plan, eventLog } = this.world;
     for (const [i, fault] of plan.faults.entries()) {
       clock.at(fault.atMs, () => {
-        journal.mark(MARK.fault, 0, i);
-        journal.say('fault', () => JSON.stringify(fault));
+        eventLog.mark(EVENT_KIND.fault, 0, i);
+        eventLog.trace('fault', () => JSON.stringify(fault));
         this.inject(fault);
       });
     }
-    clock.at(plan.calmMs, () => this.calm());
+    clock.at(plan.calmMs, () => this.startCalmPhase());
   }
 
   /** True when this machine must refuse to start, because it holds the directory of another replica. */
@@ -47,11 +47,11 @@ export class FaultInjector {
     const { disk, replica } = host;
     switch (fault.kind) {
       case 'crash': {
-        const die = (): void => {
+        const crash = (): void => {
           host.crash(fault.writes, fault.sideLags);
           this.keepDown(host, fault.downMs);
         };
-        return fault.fuse === null ? die() : host.light(fault.fuse, die);
+        return fault.fuse === null ? crash() : host.armCrashTrigger(fault.fuse, crash);
       }
       case 'crash-all':
         for (const each of world.hosts) {
@@ -72,19 +72,19 @@ export class FaultInjector {
       case 'flap':
         return this.flap(host, fault.periodMs, world.clock.nowMs + fault.forMs);
       case 'slow-disk':
-        disk.slowness = fault.factor;
-        return this.later(fault.forMs, () => {
-          disk.slowness = 1;
+        disk.latencyFactor = fault.factor;
+        return this.repairAfter(fault.forMs, () => {
+          disk.latencyFactor = 1;
         });
       case 'stuck-disk':
         disk.setStuck(true);
-        return this.later(fault.forMs, () => disk.setStuck(false));
+        return this.repairAfter(fault.forMs, () => disk.setStuck(false));
       case 'write-error':
         disk.failWrites(fault.part, fault.error, fault.extent);
-        return this.later(fault.forMs, () => disk.healPart(fault.part));
+        return this.repairAfter(fault.forMs, () => disk.healPart(fault.part));
       case 'read-error':
         disk.failReads(fault.part);
-        return this.later(fault.forMs, () => disk.healPart(fault.part));
+        return this.repairAfter(fault.forMs, () => disk.healPart(fault.part));
       case 'flip-bit':
       case 'lose-tail':
       case 'wipe':
@@ -99,23 +99,23 @@ export class FaultInjector {
         return this.swapDisks(host, findTarget(world, fault.other), fault.forMs);
       case 'pause':
         host.pause();
-        return this.later(fault.forMs, () => host.resume());
+        return this.repairAfter(fault.forMs, () => host.resume());
       case 'clock-jump':
         host.wallOffsetMs += fault.byMs;
         return;
       case 'kill-role':
         replica?.killRole(fault.role);
-        return this.later(fault.downMs, () => replica?.restoreRole(fault.role));
+        return this.repairAfter(fault.downMs, () => replica?.restoreRole(fault.role));
       case 'campaign':
         replica?.campaign();
         return;
       case 'storm':
-        world.network.weather = fault.weather;
-        return this.later(fault.forMs, () => {
-          world.network.weather = world.plan.weather;
+        world.network.conditions = fault.weather;
+        return this.repairAfter(fault.forMs, () => {
+          world.network.conditions = world.plan.networkConditions;
         });
       case 'members':
-        return world.operator.ask(fault.ask);
+        return world.operator.request(fault.ask);
       case 'join':
         world.operator.start(host);
         return;
@@ -123,13 +123,13 @@ export class FaultInjector {
         if (host.isRemoved) host.install();
         return;
       case 'move':
-        return this.move(fault.downMs);
+        return this.rotateAddresses(fault.downMs);
       case 'twin':
-        return this.twin(host, fault);
+        return this.startDuplicate(host, fault);
     }
   }
 
-  private move(downMs: number): void {
+  private rotateAddresses(downMs: number): void {
     const { hosts } = this.world;
     const addresses = hosts.map(({ address }) => address);
     for (const [i, host] of hosts.entries()) {
@@ -142,15 +142,15 @@ export class FaultInjector {
   private damage(host: Host, fault: Extract<Fault, { kind: 'flip-bit' | 'lose-tail' | 'wipe' }>): void {
     const { world } = this;
     const { disk } = host;
-    if (fault.kind === 'lose-tail' && !disk.isSideCurrent) return;
-    if (!world.budget.spend(host)) return;
+    if (fault.kind === 'lose-tail' && !disk.isAckFileCurrent) return;
+    if (!world.budget.tryCharge(host)) return;
     host.loseDisk(fault.kind === 'wipe');
     const live = fault.kind === 'flip-bit' && fault.live && (fault.part === 'log' || fault.part === 'state');
     if (!live) host.crash('some', false);
     switch (fault.kind) {
       case 'wipe':
         disk.wipe();
-        if (!world.budget.isRemembered(host)) host.joinNext();
+        if (!world.budget.isClusterKnownElsewhere(host)) host.joinNext();
         break;
       case 'lose-tail':
         disk.loseTail(fault.part, fault.batches);
@@ -158,7 +158,7 @@ export class FaultInjector {
       case 'flip-bit':
         disk.flipBit(fault.part, fault.where);
     }
-    world.journal.say(host.id, () => 'its disk is damaged');
+    world.eventLog.trace(host.id, () => 'its disk is damaged');
     if (!live) this.keepDown(host, fault.downMs);
   }
 
@@ -166,13 +166,13 @@ export class FaultInjector {
     const { world } = this;
     const copy = host.disk.copy();
     world.clock.after(ageMs, () => {
-      if (!world.budget.spend(host)) return;
+      if (!world.budget.tryCharge(host)) return;
       host.loseDisk(true);
       host.crash('all', false);
       host.disk.memory = copy;
       if (host.identity !== null) {
-        world.votes.forget(host.identity);
-        world.rollbacks.onPutBack(host.identity);
+        world.protocol.forget(host.identity);
+        world.rollbacks.onRestored(host.identity);
       }
       this.keepDown(host, downMs);
     });
@@ -187,7 +187,7 @@ export class FaultInjector {
     };
     for (const host of [a, b]) this.swapped.add(host);
     swap();
-    this.later(forMs, () => {
+    this.repairAfter(forMs, () => {
       swap();
       for (const host of [a, b]) this.swapped.delete(host);
     });
@@ -197,21 +197,21 @@ export class FaultInjector {
    * Starts a duplicate incarnation: a second process with the same replica id, on a copy of its directory or on an
    * empty disk.
    */
-  private twin(host: Host, { disk, afterMs, forMs }: Extract<Fault, { kind: 'twin' }>): void {
+  private startDuplicate(host: Host, { disk, afterMs, forMs }: Extract<Fault, { kind: 'twin' }>): void {
     const { world } = this;
-    const twin = world.addTwin(host);
+    const duplicate = world.addDuplicate(host);
     if (disk === 'old') {
-      if (!world.budget.spend(host)) return;
+      if (!world.budget.tryCharge(host)) return;
       host.crash('all', false);
-      twin.disk.memory = host.disk.copy();
+      duplicate.disk.memory = host.disk.copy();
       host.loseDisk(true);
       host.disk.wipe();
       this.keepDown(host, 1);
     }
-    world.clock.after(disk === 'old' ? afterMs : 0, () => twin.install());
-    this.later(afterMs + forMs, () => {
-      twin.isInstalled = false;
-      twin.crash();
+    world.clock.after(disk === 'old' ? afterMs : 0, () => duplicate.install());
+    this.repairAfter(afterMs + forMs, () => {
+      duplicate.isInstalled = false;
+      duplicate.crash();
     });
   }
 
@@ -226,7 +226,7 @@ export class FaultInjector {
       }
     }
     for (const [a, b] of pairs) network.block(a, b, noticed);
-    this.later(forMs, () => {
+    this.repairAfter(forMs, () => {
       for (const [a, b] of pairs) network.unblock(a, b);
     });
   }
@@ -240,31 +240,31 @@ export class FaultInjector {
 
   /** Restarts the machine after `forMs`. If two faults hold it down, both must have ended. */
   private keepDown(host: Host, forMs: number): void {
-    host.heldDown += 1;
-    this.later(forMs, () => {
-      host.heldDown -= 1;
+    host.downFaults += 1;
+    this.repairAfter(forMs, () => {
+      host.downFaults -= 1;
       host.start();
     });
   }
 
-  private later(afterMs: number, undo: () => void): void {
+  private repairAfter(afterMs: number, repair: () => void): void {
     const once = (): void => {
-      if (this.undo.delete(once)) undo();
+      if (this.repairs.delete(once)) repair();
     };
-    this.undo.add(once);
+    this.repairs.add(once);
     this.world.clock.after(afterMs, once);
   }
 
-  private calm(): void {
+  private startCalmPhase(): void {
     const { world } = this;
-    world.journal.say('fault', () => 'calm phase: no further faults');
+    world.eventLog.trace('fault', () => 'calm phase: no further faults');
     // Each call removes itself from the set.
-    for (const undo of Array.from(this.undo)) undo();
+    for (const repair of Array.from(this.repairs)) repair();
     for (const host of world.machines) {
-      host.disarm();
+      host.disarmCrashTrigger();
       host.disk.heal();
       host.start();
     }
-    world.network.weather = { ...world.plan.weather, loss: 0, duplication: 0, reordering: 0 };
+    world.network.conditions = { ...world.plan.networkConditions, loss: 0, duplication: 0, reordering: 0 };
   }
 }

@@ -5,7 +5,7 @@ import { decodeBatch, type LogStore } from '@kvd/replica';
 import { text } from '../reference/txn-model.js';
 
 /** A log entry. `value` is the value that was put, `members` for a configuration, or `empty` for a no-op. */
-export interface ShownEntry {
+export interface EntryView {
   readonly slot: Slot;
   /** The ballot at which the value was accepted, or an empty string if the entry was fetched as already chosen. */
   readonly ballot: string;
@@ -15,17 +15,17 @@ export interface ShownEntry {
 const MEMBERS = 'members';
 export const EMPTY = 'empty';
 
-export class ShownDisk {
+export class DiskView {
   promised = '';
   chosenThrough: Slot = 0;
   #highest: Persist['promised'];
-  readonly #entries = new Map<Slot, ShownEntry>();
+  readonly #entries = new Map<Slot, EntryView>();
 
-  get entries(): ShownEntry[] {
+  get entries(): EntryView[] {
     return [...this.#entries.values()].sort((a, b) => a.slot - b.slot);
   }
 
-  at(slot: Slot): ShownEntry | undefined {
+  at(slot: Slot): EntryView | undefined {
     return this.#entries.get(slot);
   }
 
@@ -36,28 +36,28 @@ export class ShownDisk {
       this.#highest = ballot;
       this.promised = formatBallot(ballot);
     }
-    for (const entry of entries) this.#entries.set(entry.slot, shown(entry));
+    for (const entry of entries) this.#entries.set(entry.slot, entryViewOf(entry));
     this.chosenThrough = Math.max(this.chosenThrough, chosenThrough);
   }
 }
 
 /** Every disk that has existed in the run, by replica incarnation. */
-export class ShownDisks {
-  readonly #disks = new Map<string, ShownDisk>();
+export class DiskViews {
+  readonly #disks = new Map<string, DiskView>();
   /** For each slot and ballot, the value and the replicas that had it on disk. */
   readonly #votes = new Map<Slot, Map<string, { readonly value: string; readonly voters: Set<string> }>>();
 
   constructor(private readonly replicas = 3) {}
 
-  of(incarnation: string): ShownDisk {
-    const disk = this.#disks.get(incarnation) ?? new ShownDisk();
+  diskOf(incarnation: string): DiskView {
+    const disk = this.#disks.get(incarnation) ?? new DiskView();
     this.#disks.set(incarnation, disk);
     return disk;
   }
 
   /** Records all further writes to this disk. */
   observe(log: LogStore, incarnation: string): void {
-    const disk = this.of(incarnation);
+    const disk = this.diskOf(incarnation);
     const write = log.write.bind(log);
     log.write = (batch, done) =>
       write(batch, (error, marker) => {
@@ -82,7 +82,7 @@ export class ShownDisks {
     return this.#votes.get(slot)?.get(ballot)?.value;
   }
 
-  #count(entry: ShownEntry | undefined, voter: string): void {
+  #count(entry: EntryView | undefined, voter: string): void {
     if (entry === undefined || entry.ballot === '') return;
     const { slot, ballot, value } = entry;
     const votes = this.#votes.get(slot) ?? new Map<string, { value: string; voters: Set<string> }>();
@@ -93,7 +93,7 @@ export class ShownDisks {
   }
 }
 
-function shown({ slot, ballot, value, chosen }: LogEntry): ShownEntry {
+function entryViewOf({ slot, ballot, value, chosen }: LogEntry): EntryView {
   return { slot, ballot: chosen ? '' : formatBallot(ballot), value: valueText(value) };
 }
 

@@ -1,4 +1,4 @@
-import { type Lesson, said } from './story.js';
+import { type Lesson, sentenceOf } from './story.js';
 
 export const DUEL: Lesson = {
   name: 'duel',
@@ -7,29 +7,31 @@ export const DUEL: Lesson = {
   seed: 1,
   play: async (story) => {
     const stage = await story.open();
-    story.tell(
-      (f) => said`${f.leads(1)}.`,
+    story.narrate(
+      (f) => sentenceOf`${f.leads(1)}.`,
       'A ballot numbers one attempt to lead, like a term in Raft. The number after the dot is the candidate, so every ballot is unique. All replicas have promised this ballot: they reject lower ones.',
     );
 
     stage.kill(1);
-    await stage.until('the others have noticed', () => [2, 3].every((id) => stage.follows(id) === 0));
-    story.tell(
-      (f) => said`${f.died(1)}, and ${f.nobodyLeads()}.`,
+    await stage.until('the others have noticed', () => [2, 3].every((id) => stage.leaderOf(id) === 0));
+    story.narrate(
+      (f) => sentenceOf`${f.crashed(1)}, and ${f.nobodyLeads()}.`,
       'Two of three are left. That is a majority, so either of them can become the leader if the other gives it a promise.',
     );
 
-    stage.stand(2);
-    await stage.until('replica 3 promises', () => stage.saw({ type: 'promised', replica: 3, ballot: '2.2' }));
-    story.tell(
-      (f) => said`${f.stood(2)}, and ${f.promised(3, 2)}.`,
+    stage.campaign(2);
+    await stage.until('replica 3 promises', () =>
+      stage.hasRecorded({ type: 'promised', replica: 3, ballot: '2.2' }),
+    );
+    story.narrate(
+      (f) => sentenceOf`${f.campaigned(2)}, and ${f.promised(3, 2)}.`,
       'Two of three have now promised this ballot: the candidate and one other replica. That is a majority.',
     );
 
-    stage.stand(3);
-    await stage.elected(2);
-    story.tell(
-      (f) => said`${f.leads(2)}. But now ${f.stood(3)}.`,
+    stage.campaign(3);
+    await stage.untilElected(2);
+    story.narrate(
+      (f) => sentenceOf`${f.leads(2)}. But now ${f.campaigned(3)}.`,
       'A candidate also promises its own ballot.',
       {
         text: 'The first entry of replica 2 is in flight to replica 3, at ballot 2.2. What will replica 3 do?',
@@ -46,25 +48,25 @@ export const DUEL: Lesson = {
     await stage.until(
       'replica 2 promises',
       () =>
-        stage.saw({ type: 'promised', replica: 2, ballot: '3.3' }) &&
-        stage.saw({ message: 'nack', from: 3, to: 2 }),
+        stage.hasRecorded({ type: 'promised', replica: 2, ballot: '3.3' }) &&
+        stage.hasRecorded({ message: 'nack', from: 3, to: 2 }),
     );
-    story.tell(
-      (f) => said`${f.refused(3, 2)}, and ${f.promised(2, 3)}.`,
+    story.narrate(
+      (f) => sentenceOf`${f.refused(3, 2)}, and ${f.promised(2, 3)}.`,
       'A ballot does not win just by being higher: it only preempts the lower one. Becoming the leader requires promises from a majority, and choosing a value requires a majority that still accepts the ballot.',
     );
 
-    await stage.elected(3);
-    stage.stand(2);
+    await stage.untilElected(3);
+    stage.campaign(2);
     await stage.until('replica 2 stands again', () => stage.disk(2).promised === '4.2');
-    story.tell(
-      (f) => said`${f.leads(3)}. But now ${f.stood(2)}.`,
+    story.narrate(
+      (f) => sentenceOf`${f.leads(3)}. But now ${f.campaigned(2)}.`,
       'The roles are now reversed, so the next entry will also be rejected.',
     );
 
-    await stage.elected(2);
-    story.tell(
-      (f) => said`${f.refused(2, 3)}. ${f.promised(3, 2)}, so ${f.leads(2)}.`,
+    await stage.untilElected(2);
+    story.narrate(
+      (f) => sentenceOf`${f.refused(2, 3)}. ${f.promised(3, 2)}, so ${f.leads(2)}.`,
       'This livelock could continue forever. Safety is never violated, but no value is chosen.',
       {
         text: 'What ends the duel?',
@@ -77,9 +79,10 @@ export const DUEL: Lesson = {
     );
 
     const green = stage.put(2, 'green');
-    await stage.answered(green);
-    story.tell(
-      (f) => said`${f.waited(3)}, and ${f.leads(2)}. ${f.asked(2, 'green')}, and ${f.isChosen('green')}.`,
+    await stage.untilAnswered(green);
+    story.narrate(
+      (f) =>
+        sentenceOf`${f.waited(3)}, and ${f.leads(2)}. ${f.requested(2, 'green')}, and ${f.isChosen('green')}.`,
       'After a failed campaign, a replica backs off for a random time, which breaks the symmetry. Outside this lesson, a replica also probes whether it could win before it campaigns (pre-vote in Raft), so duels are rare.',
     );
   },

@@ -5,18 +5,18 @@
  * "Since" means since the lesson's last narrated moment.
  */
 import { EMPTY } from './disk-view.js';
-import { lastWith, REPLICAS, type Stage, type RecordedStep } from './stage.js';
+import { lastWith, REPLICAS, type LessonCluster, type RecordedStep } from './stage.js';
 
 /** The text of a claim that has been verified. */
 export class Fact {
   constructor(readonly text: string) {}
 }
 
-export class FalseClaim extends Error {}
+export class FalseClaimError extends Error {}
 
 export class FactChecker {
   constructor(
-    readonly stage: Stage,
+    readonly stage: LessonCluster,
     /** The steps that happened since the last moment. */
     readonly since: readonly RecordedStep[],
   ) {}
@@ -46,7 +46,7 @@ export class FactChecker {
   }
 
   /** Exactly these replicas have the value on disk. */
-  hold(ids: readonly number[], value: string): Fact {
+  haveOnDisk(ids: readonly number[], value: string): Fact {
     const slot = this.#slotOf(value);
     const holders = REPLICAS.filter((id) => this.stage.disk(id).at(slot)?.value === value);
     const some = ids.length === 1 ? `only replica ${ids[0]} has` : `replicas ${ids.join(' and ')} have`;
@@ -55,9 +55,11 @@ export class FactChecker {
   }
 
   /** No disk has the value any more. */
-  isGone(value: string): Fact {
-    const isThere = REPLICAS.some((id) => this.stage.disk(id).entries.some((entry) => entry.value === value));
-    return fact(!isThere, `${value} is no longer on any disk`);
+  isOnNoDisk(value: string): Fact {
+    const isOnDisk = REPLICAS.some((id) =>
+      this.stage.disk(id).entries.some((entry) => entry.value === value),
+    );
+    return fact(!isOnDisk, `${value} is no longer on any disk`);
   }
 
   logsAreEqual(): Fact {
@@ -83,11 +85,11 @@ export class FactChecker {
     );
   }
 
-  asked(id: number, value: string): Fact {
+  requested(id: number, value: string): Fact {
     return fact(this.#putOf(value)?.replica === id, `a client asks replica ${id} to store ${value}`);
   }
 
-  isTold(value: string, answer: 'done' | 'unknown'): Fact {
+  gotResponse(value: string, answer: 'done' | 'unknown'): Fact {
     const words = {
       done: `an acknowledgment for ${value}`,
       unknown: `an error: the outcome for ${value} is unknown`,
@@ -95,31 +97,34 @@ export class FactChecker {
     return fact(this.#putOf(value)?.answer === answer, `the client receives ${words[answer]}`);
   }
 
-  isToldNothing(value: string): Fact {
+  hasNoResponse(value: string): Fact {
     return fact(this.#putOf(value)?.answer === null, `the client that wrote ${value} has no response`);
   }
 
-  isCutOff(id: number): Fact {
+  isPartitioned(id: number): Fact {
     const others = REPLICAS.filter((other) => other !== id);
     return fact(
-      others.every((other) => this.stage.cuts.has(`${id}-${other}`)),
+      others.every((other) => this.stage.blockedLinks.has(`${id}-${other}`)),
       `replica ${id} is partitioned from the others`,
     );
   }
 
   isCut(a: number, b: number): Fact {
-    return fact(this.stage.cuts.has(`${a}-${b}`), `the link between replica ${a} and replica ${b} is cut`);
+    return fact(
+      this.stage.blockedLinks.has(`${a}-${b}`),
+      `the link between replica ${a} and replica ${b} is cut`,
+    );
   }
 
-  isMended(): Fact {
-    return fact(this.stage.cuts.size === 0, 'the partition heals');
+  isHealed(): Fact {
+    return fact(this.stage.blockedLinks.size === 0, 'the partition heals');
   }
 
-  reach(a: number, b: number): Fact {
-    return fact(!this.stage.cuts.has(`${a}-${b}`), `replica ${a} can reach replica ${b} again`);
+  canReach(a: number, b: number): Fact {
+    return fact(!this.stage.blockedLinks.has(`${a}-${b}`), `replica ${a} can reach replica ${b} again`);
   }
 
-  died(id: number): Fact {
+  crashed(id: number): Fact {
     return fact(
       this.#last({ type: 'stopped', replica: id }) && !this.stage.host(id).isUp,
       `replica ${id} crashes`,
@@ -127,7 +132,7 @@ export class FactChecker {
   }
 
   /** The replica died before it learned that a majority has the value. */
-  neverHeard(id: number, value: string): Fact {
+  neverLearned(id: number, value: string): Fact {
     const slot = this.#slotOf(value);
     return fact(
       this.stage.knownThrough(id) < slot,
@@ -135,7 +140,7 @@ export class FactChecker {
     );
   }
 
-  returned(id: number): Fact {
+  restarted(id: number): Fact {
     return fact(
       this.#last({ type: 'started', replica: id }) && this.stage.host(id).isUp,
       `replica ${id} restarts`,
@@ -152,11 +157,11 @@ export class FactChecker {
     return fact(this.stage.isMember(id), `replica ${id} is readmitted with its new disk`);
   }
 
-  isNoMember(id: number): Fact {
+  isNotMember(id: number): Fact {
     return fact(!this.stage.isMember(id), `the vote of replica ${id} does not count`);
   }
 
-  stood(id: number): Fact {
+  campaigned(id: number): Fact {
     const ballot = this.#last({ type: 'preparing', replica: id })?.ballot;
     return fact(ballot, `replica ${id} campaigns with ballot ${ballot}`);
   }
@@ -170,8 +175,8 @@ export class FactChecker {
   reported(id: number, to: number, value: string): Fact {
     const slot = this.#slotOf(value);
     const has = this.stage.disk(id).at(slot)?.value === value && this.stage.knownThrough(id) < slot;
-    const isSaid = this.#last({ message: 'promise', from: id, to });
-    return fact(has && isSaid, `replica ${id} reports that it has accepted ${value}, in slot ${slot}`);
+    const isReported = this.#last({ message: 'promise', from: id, to });
+    return fact(has && isReported, `replica ${id} reports that it has accepted ${value}, in slot ${slot}`);
   }
 
   /** The replica gave up and did not campaign again. */
@@ -185,7 +190,7 @@ export class FactChecker {
   /** The replica's disk lacks a promise that the replica made. */
   forgot(id: number, ballot: string): Fact {
     const { promised } = this.stage.disk(id);
-    const isForgotten = this.stage.saw({ type: 'promised', replica: id, ballot });
+    const isForgotten = this.stage.hasRecorded({ type: 'promised', replica: id, ballot });
     return fact(
       isForgotten && promised !== ballot,
       `the disk of replica ${id} records ballot ${promised}, not ${ballot}`,
@@ -232,21 +237,21 @@ export class FactChecker {
   }
 
   #putOf(value: string) {
-    return this.stage.wishes.find((wish) => wish.value === value);
+    return this.stage.puts.find((wish) => wish.value === value);
   }
 
   #slotOf(value: string): number {
     const found = REPLICAS.flatMap((id) => this.stage.disk(id).entries).find(
       (entry) => entry.value === value,
     );
-    if (found === undefined) throw new FalseClaim(`${value} is on no disk`);
+    if (found === undefined) throw new FalseClaimError(`${value} is on no disk`);
     return found.slot;
   }
 }
 
-/** @throws FalseClaim unless `evidence` is truthy */
+/** @throws FalseClaimError unless `evidence` is truthy */
 function fact(evidence: unknown, text: string): Fact {
-  if (!evidence) throw new FalseClaim(`it is not true that ${text}`);
+  if (!evidence) throw new FalseClaimError(`it is not true that ${text}`);
   return new Fact(text);
 }
 

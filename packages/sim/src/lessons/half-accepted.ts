@@ -1,4 +1,4 @@
-import { type Lesson, said } from './story.js';
+import { type Lesson, sentenceOf } from './story.js';
 
 export const HALF_ACCEPTED: Lesson = {
   name: 'half-accepted',
@@ -7,29 +7,30 @@ export const HALF_ACCEPTED: Lesson = {
   seed: 4,
   play: async (story) => {
     const stage = await story.open();
-    stage.cut([1], [3]);
+    stage.partition([1], [3]);
     stage.put(1, 'green');
     await stage.until('green is on two disks', () =>
       [1, 2].every((id) => stage.disk(id).at(2) !== undefined),
     );
     stage.kill(1);
-    story.tell(
+    story.narrate(
       (f) =>
-        said`${f.isCut(1, 3)}. ${f.asked(1, 'green')}, and ${f.hold([1, 2], 'green')}. Now ${f.died(1)}.`,
+        sentenceOf`${f.isCut(1, 3)}. ${f.requested(1, 'green')}, and ${f.haveOnDisk([1, 2], 'green')}. Now ${f.crashed(1)}.`,
       'A leader asks all replicas to accept a value, which means writing it to disk. Once a majority has done so, the value is chosen. The leader responds to the client when it has their acknowledgments.',
     );
 
-    await stage.until('the others have noticed', () => [2, 3].every((id) => stage.follows(id) === 0));
-    story.tell(
-      (f) => said`${f.isChosen('green')}, but ${f.neverHeard(1, 'green')}. ${f.isToldNothing('green')}.`,
+    await stage.until('the others have noticed', () => [2, 3].every((id) => stage.leaderOf(id) === 0));
+    story.narrate(
+      (f) =>
+        sentenceOf`${f.isChosen('green')}, but ${f.neverLearned(1, 'green')}. ${f.hasNoResponse('green')}.`,
       'A majority has it on disk, so it is chosen, even if no replica knows that yet. This page shows all disks, but each replica sees only its own.',
     );
 
     const orange = stage.put(3, 'orange');
-    await stage.promises(2, 3);
-    story.tell(
+    await stage.untilPromised(2, 3);
+    story.narrate(
       (f) =>
-        said`${f.asked(3, 'orange')}. ${f.stood(3)}. ${f.promised(2, 3)}, and ${f.reported(2, 3, 'green')}.`,
+        sentenceOf`${f.requested(3, 'orange')}. ${f.campaigned(3)}. ${f.promised(2, 3)}, and ${f.reported(2, 3, 'green')}.`,
       'A promise has two parts: the replica rejects lower ballots from now on, and it reports the values that it has already accepted.',
       {
         text: 'Which value must replica 3 propose in slot 2?',
@@ -45,22 +46,23 @@ export const HALF_ACCEPTED: Lesson = {
       },
     );
 
-    await stage.holds(3, 3);
-    story.tell(
-      (f) => said`${f.leads(3)}. ${f.proposed(3, 'green', 2)}, and then ${f.proposed(3, 'orange', 3)}.`,
+    await stage.untilStored(3, 3);
+    story.narrate(
+      (f) => sentenceOf`${f.leads(3)}. ${f.proposed(3, 'green', 2)}, and then ${f.proposed(3, 'orange', 3)}.`,
       'In a slot where a value may already be chosen, a new leader must propose the reported value again, at its own ballot. If several values were reported, it adopts the one with the highest ballot. So a chosen value stays chosen under every later leader.',
     );
 
-    await stage.answered(orange);
-    story.tell(
-      (f) => said`${f.hold([1, 2, 3], 'green')}. ${f.isChosen('orange')}, and ${f.isTold('orange', 'done')}.`,
+    await stage.untilAnswered(orange);
+    story.narrate(
+      (f) =>
+        sentenceOf`${f.haveOnDisk([1, 2, 3], 'green')}. ${f.isChosen('orange')}, and ${f.gotResponse('orange', 'done')}.`,
     );
 
-    stage.mend([1], [3]);
+    stage.heal([1], [3]);
     stage.start(1);
     await stage.until('all know the same', () => stage.hasEqualLogs);
-    story.tell(
-      (f) => said`${f.returned(1)}, and ${f.logsAreEqual()}.`,
+    story.narrate(
+      (f) => sentenceOf`${f.restarted(1)}, and ${f.logsAreEqual()}.`,
       'It learns what was chosen while it was down. Nothing was lost, and nothing was chosen twice.',
     );
   },

@@ -1,4 +1,4 @@
-import { type Lesson, said } from './story.js';
+import { type Lesson, sentenceOf } from './story.js';
 
 export const HIGHEST_BALLOT: Lesson = {
   name: 'highest-ballot',
@@ -7,31 +7,32 @@ export const HIGHEST_BALLOT: Lesson = {
   seed: 1,
   play: async (story) => {
     const stage = await story.open();
-    stage.cut([1], [2, 3]);
+    stage.partition([1], [2, 3]);
     stage.put(1, 'green');
     await stage.until('green is on its disk', () => stage.disk(1).at(2) !== undefined);
-    story.tell(
-      (f) => said`${f.isCutOff(1)}. ${f.asked(1, 'green')}, and ${f.hold([1], 'green')}.`,
+    story.narrate(
+      (f) =>
+        sentenceOf`${f.isPartitioned(1)}. ${f.requested(1, 'green')}, and ${f.haveOnDisk([1], 'green')}.`,
       'One disk of three is not a majority. But an accepted value stays on disk until another value overwrites its slot.',
     );
 
     await stage.until('the slot is taken', () => [2, 3].every((id) => stage.disk(id).at(2) !== undefined));
-    story.tell(
-      (f) => said`${f.leads(2)}, and ${f.proposed(2, 'empty', 2)}. ${f.accepted(3, 'empty', '2.2')}.`,
+    story.narrate(
+      (f) => sentenceOf`${f.leads(2)}, and ${f.proposed(2, 'empty', 2)}. ${f.accepted(3, 'empty', '2.2')}.`,
       'No replica in its majority reported a value, so nothing was chosen in that slot, and the new leader could propose anything. A no-op is a value like any other.',
     );
 
     stage.kill(2);
-    stage.mend([1], [2, 3]);
-    story.tell(
-      (f) => said`${f.died(2)}, and ${f.isMended()}.`,
+    stage.heal([1], [2, 3]);
+    story.narrate(
+      (f) => sentenceOf`${f.crashed(2)}, and ${f.isHealed()}.`,
       'Two disks have the newer value, so it is chosen. But the surviving replicas see only one disk with each value.',
     );
 
-    stage.stand(3);
-    await stage.promises(1, 3);
-    story.tell(
-      (f) => said`${f.stood(3)}. ${f.promised(1, 3)}, and ${f.reported(1, 3, 'green')}.`,
+    stage.campaign(3);
+    await stage.untilPromised(1, 3);
+    story.narrate(
+      (f) => sentenceOf`${f.campaigned(3)}. ${f.promised(1, 3)}, and ${f.reported(1, 3, 'green')}.`,
       'With its promise, a replica also reports the ballot at which it accepted each value.',
       {
         text: 'Replica 3 knows of green at 1.1, and of its own no-op at 2.2. Which must it propose in slot 2?',
@@ -46,8 +47,8 @@ export const HIGHEST_BALLOT: Lesson = {
     );
 
     await stage.until('green is gone', () => stage.disk(1).at(2)?.value !== 'green');
-    story.tell(
-      (f) => said`${f.proposed(3, 'empty', 2)}, and ${f.isGone('green')}.`,
+    story.narrate(
+      (f) => sentenceOf`${f.proposed(3, 'empty', 2)}, and ${f.isOnNoDisk('green')}.`,
       'Each leader adopts any value that may already be chosen. So once a value is chosen, every higher ballot proposes it. A lower ballot may carry a value that was never chosen, but if any value is chosen, the highest ballot that a majority reports carries it.',
     );
   },

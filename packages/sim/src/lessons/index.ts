@@ -9,7 +9,7 @@ import { HIGHEST_BALLOT } from './highest-ballot.js';
 import { LOST_DISK } from './lost-disk.js';
 import { LOST_PROMISE } from './lost-promise.js';
 import { MINORITY } from './minority.js';
-import { type Lesson, type Moment, Story } from './story.js';
+import { type Lesson, type LessonMoment, Narrator } from './story.js';
 
 export const LESSONS: readonly Lesson[] = [
   MINORITY,
@@ -22,7 +22,7 @@ export const LESSONS: readonly Lesson[] = [
 
 /** A lesson as the console shows it. */
 export interface NarratedLesson extends Omit<Lesson, 'play'> {
-  readonly moments: readonly Moment[];
+  readonly moments: readonly LessonMoment[];
 }
 
 /**
@@ -33,7 +33,7 @@ export async function narrateLesson(
   { play, ...lesson }: Lesson,
   parts?: ReplicaOverrides,
 ): Promise<NarratedLesson> {
-  const story = new Story(lesson.seed, parts);
+  const story = new Narrator(lesson.seed, parts);
   await play(story);
   return { ...lesson, moments: story.finish() };
 }

@@ -1,6 +1,6 @@
 import type { ReplicaOverrides } from '../overrides.js';
-import type { Stage, LessonPut } from './stage.js';
-import { type Lesson, said, type Story } from './story.js';
+import type { LessonCluster, LessonPut } from './stage.js';
+import { type Lesson, sentenceOf, type Narrator } from './story.js';
 
 /** A planted bug: replica 2 sends its promise without writing it to disk. */
 const WRITES_NO_PROMISE: ReplicaOverrides = {
@@ -21,21 +21,22 @@ export const LOST_PROMISE: Lesson = {
   about: 'Why a replica must persist a promise before sending it.',
   seed: 3,
   play: async (story) => {
-    const { stage, green } = await begin(story, WRITES_NO_PROMISE);
-    story.tell(
-      (f) => said`${f.isCutOff(1)}. ${f.asked(1, 'green')}, and ${f.hold([1], 'green')}.`,
+    const { stage, green } = await startWithPartitionedLeader(story, WRITES_NO_PROMISE);
+    story.narrate(
+      (f) =>
+        sentenceOf`${f.isPartitioned(1)}. ${f.requested(1, 'green')}, and ${f.haveOnDisk([1], 'green')}.`,
       'A value is chosen once a majority has it on disk. One of three is not a majority, so the client must wait.',
     );
 
-    await stage.promises(2, 3);
-    story.tell(
-      (f) => said`${f.stood(3)}, and ${f.promised(2, 3)}. But ${f.forgot(2, '2.3')}.`,
+    await stage.untilPromised(2, 3);
+    story.narrate(
+      (f) => sentenceOf`${f.campaigned(3)}, and ${f.promised(2, 3)}. But ${f.forgot(2, '2.3')}.`,
       'A replica must write a promise to disk before sending it. This run has a planted bug: a replica sends its promise without writing it.',
     );
 
     await crash(stage);
-    story.tell(
-      (f) => said`${f.leads(3)}. ${f.returned(2)}. ${f.isCut(2, 3)}, but ${f.reach(1, 2)}.`,
+    story.narrate(
+      (f) => sentenceOf`${f.leads(3)}. ${f.restarted(2)}. ${f.isCut(2, 3)}, but ${f.canReach(1, 2)}.`,
       'After a crash, a replica knows only what is on its disk.',
       {
         text: 'Replica 1 asks replica 2 to accept green, at ballot 1.1. What will replica 2 do?',
@@ -47,26 +48,26 @@ export const LOST_PROMISE: Lesson = {
       },
     );
 
-    await stage.answered(green);
-    story.tell(
+    await stage.untilAnswered(green);
+    story.narrate(
       (f) =>
-        said`${f.accepted(2, 'green', '1.1')}. So ${f.isChosen('green')}, and ${f.isTold('green', 'done')}.`,
+        sentenceOf`${f.accepted(2, 'green', '1.1')}. So ${f.isChosen('green')}, and ${f.gotResponse('green', 'done')}.`,
       'But there is already a new leader, which relies on the promise that no lower ballot can get a value chosen.',
     );
 
-    stage.cut([1], [2]);
-    stage.mend([2], [3]);
+    stage.partition([1], [2]);
+    stage.heal([2], [3]);
     await stage.until('slot 2 has another value', () => stage.disks.chosenIn(2).length === 2);
-    story.tell(
-      (f) => said`${f.accepted(2, 'empty', '2.3')}. ${f.hasTwoValues(2)}.`,
+    story.narrate(
+      (f) => sentenceOf`${f.accepted(2, 'empty', '2.3')}. ${f.hasTwoValues(2)}.`,
       'The write was acknowledged to the client, but a majority now has a different value in that slot. This violates safety, which is why a promise must be durable before it is sent.',
     );
 
-    const again = await begin(story);
-    await again.stage.promises(2, 3);
+    const again = await startWithPartitionedLeader(story);
+    await again.stage.untilPromised(2, 3);
     await crash(again.stage);
-    story.tell(
-      (f) => said`${f.promised(2, 3)}. ${f.returned(2)}, and ${f.remembers(2, '2.3')}.`,
+    story.narrate(
+      (f) => sentenceOf`${f.promised(2, 3)}. ${f.restarted(2)}, and ${f.remembers(2, '2.3')}.`,
       'This is the same run from the beginning, without the bug: the promise was written to disk first.',
       {
         text: 'Replica 1 asks replica 2 to accept green, at ballot 1.1. What will replica 2 do this time?',
@@ -79,32 +80,32 @@ export const LOST_PROMISE: Lesson = {
     );
 
     await again.stage.until('replica 1 gives up', () => !again.stage.leads(1));
-    story.tell(
-      (f) => said`${f.refused(2, 1)}. ${f.isNotChosen('green')}, and ${f.isToldNothing('green')}.`,
+    story.narrate(
+      (f) => sentenceOf`${f.refused(2, 1)}. ${f.isNotChosen('green')}, and ${f.hasNoResponse('green')}.`,
       'No client received a false acknowledgment. The client can retry, and the new leader can then store its value.',
     );
   },
 };
 
-async function begin(
-  story: Story,
+async function startWithPartitionedLeader(
+  story: Narrator,
   bug?: ReplicaOverrides,
-): Promise<{ readonly stage: Stage; readonly green: LessonPut }> {
+): Promise<{ readonly stage: LessonCluster; readonly green: LessonPut }> {
   const stage = await story.open(bug);
-  stage.cut([1], [2, 3]);
+  stage.partition([1], [2, 3]);
   const green = stage.put(1, 'green');
-  await stage.holds(1, 2);
+  await stage.untilStored(1, 2);
   return { stage, green };
 }
 
 /**
  * Crashes replica 2 just after it has sent its promise. After the restart, it can reach replica 1 but not replica 3.
  */
-async function crash(stage: Stage): Promise<void> {
-  await stage.elected(3);
+async function crash(stage: LessonCluster): Promise<void> {
+  await stage.untilElected(3);
   stage.kill(2);
-  stage.cut([2], [3]);
-  stage.mend([1], [2]);
+  stage.partition([2], [3]);
+  stage.heal([1], [2]);
   stage.start(2);
   await stage.until('replica 2 is back', () => stage.host(2).isUp);
 }

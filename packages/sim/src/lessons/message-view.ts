@@ -1,7 +1,7 @@
 /** A human-readable view of the messages between replicas. */
-import type { Stage } from './stage.js';
+import type { LessonCluster } from './stage.js';
 
-export interface ShownMessage {
+export interface MessageView {
   readonly from: number;
   readonly to: readonly number[];
   readonly lost: readonly number[];
@@ -16,7 +16,14 @@ export interface ShownMessage {
 }
 
 /** The message types that lessons show. Heartbeats and the like are omitted. */
-const SHOWN: ReadonlySet<string> = new Set(['prepare', 'promise', 'nack', 'accept', 'accepted', 'chosen']);
+const SHOWN_TYPES: ReadonlySet<string> = new Set([
+  'prepare',
+  'promise',
+  'nack',
+  'accept',
+  'accepted',
+  'chosen',
+]);
 /** A message takes 1 ms. One that has been in flight for longer than this was lost. */
 const IN_FLIGHT_MS = 1.5;
 
@@ -24,14 +31,14 @@ const IN_FLIGHT_MS = 1.5;
  * The messages that were sent or arrived after `sinceMs`. A broadcast is shown as one message. Retransmissions, and
  * messages to replicas that are down, are omitted.
  */
-export function shownMessages(stage: Stage, sinceMs: number): ShownMessage[] {
-  const shown = new Map<string, ShownMessage>();
-  for (const { type, at, from, to = 0, message = '', slot = 0, ballot = '', arrives = null } of stage.told) {
-    if (type !== 'message' || !SHOWN.has(message) || Math.max(at, arrives ?? 0) <= sinceMs) continue;
-    const isThere = stage.host(to).isUp;
-    if (arrives === null && !isThere) continue;
+export function messageViews(stage: LessonCluster, sinceMs: number): MessageView[] {
+  const shown = new Map<string, MessageView>();
+  for (const { type, at, from, to = 0, message = '', slot = 0, ballot = '', arrives = null } of stage.steps) {
+    if (type !== 'message' || !SHOWN_TYPES.has(message) || Math.max(at, arrives ?? 0) <= sinceMs) continue;
+    const isReceiverUp = stage.host(to).isUp;
+    if (arrives === null && !isReceiverUp) continue;
     const isInFlight =
-      arrives === null && !stage.cuts.has(`${from}-${to}`) && stage.nowMs - at < IN_FLIGHT_MS;
+      arrives === null && !stage.blockedLinks.has(`${from}-${to}`) && stage.nowMs - at < IN_FLIGHT_MS;
     const name = `${from} ${message} ${ballot} ${slot}`;
     const first = { from: Number(from), to: [], lost: [], underWay: [], message, ballot, slot, value: '' };
     const known = shown.get(name) ?? first;
@@ -47,7 +54,7 @@ export function shownMessages(stage: Stage, sinceMs: number): ShownMessage[] {
 }
 
 /** Adds the values to the messages. The values are read from the disks, so some become known only slightly later. */
-export function nameValues(messages: readonly ShownMessage[], stage: Stage): ShownMessage[] {
+export function withValues(messages: readonly MessageView[], stage: LessonCluster): MessageView[] {
   return messages.map((each) =>
     each.message === 'accept' || each.message === 'accepted'
       ? { ...each, value: stage.disks.proposedAt(each.slot, each.ballot) ?? '' }

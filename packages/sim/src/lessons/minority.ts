@@ -1,4 +1,4 @@
-import { type Lesson, said } from './story.js';
+import { type Lesson, sentenceOf } from './story.js';
 
 export const MINORITY: Lesson = {
   name: 'minority',
@@ -9,23 +9,24 @@ export const MINORITY: Lesson = {
     const stage = await story.open();
     const blue = stage.put(1, 'blue');
     await stage.until('blue is done', () => blue.answer !== null && stage.isSettled);
-    story.tell(
-      (f) => said`${f.isLeader(1)}. ${f.hold([1, 2, 3], 'blue')}, and ${f.isTold('blue', 'done')}.`,
+    story.narrate(
+      (f) =>
+        sentenceOf`${f.isLeader(1)}. ${f.haveOnDisk([1, 2, 3], 'blue')}, and ${f.gotResponse('blue', 'done')}.`,
       'All replicas keep the same log. The leader assigns each value to the next slot. A value is chosen once a majority of the replicas have it on disk, and can never change after that.',
     );
 
-    stage.cut([1], [2, 3]);
+    stage.partition([1], [2, 3]);
     const green = stage.put(1, 'green');
-    await stage.holds(1, 3);
-    story.tell(
+    await stage.untilStored(1, 3);
+    story.narrate(
       (f) =>
-        said`${f.isCutOff(1)}, but ${f.stillLeads(1)}. ${f.asked(1, 'green')}, and ${f.hold([1], 'green')}.`,
+        sentenceOf`${f.isPartitioned(1)}, but ${f.stillLeads(1)}. ${f.requested(1, 'green')}, and ${f.haveOnDisk([1], 'green')}.`,
       'A leader is not notified of a partition. It just stops receiving responses.',
       {
         text: 'What may replica 1 tell this client now?',
         answers: {
-          'That green is stored: replica 1 is the leader.': (f) => f.isTold('green', 'done'),
-          'Nothing yet: only its own disk has green.': (f) => f.isToldNothing('green'),
+          'That green is stored: replica 1 is the leader.': (f) => f.gotResponse('green', 'done'),
+          'Nothing yet: only its own disk has green.': (f) => f.hasNoResponse('green'),
         },
         fails: [
           'The others may elect a leader that never learns of green, and an acknowledged write would be lost.',
@@ -34,34 +35,38 @@ export const MINORITY: Lesson = {
     );
 
     await stage.until('it has asked in vain', () => stage.nowMs > 900);
-    story.tell(
-      (f) => said`${f.isToldNothing('green')}, because ${f.isNotChosen('green')}.`,
+    story.narrate(
+      (f) => sentenceOf`${f.hasNoResponse('green')}, because ${f.isNotChosen('green')}.`,
       'One of three is not a majority. A leader without a majority can keep proposing values, but none of them is chosen.',
     );
 
     await stage.until('another one leads', () => stage.leader === 2);
-    story.tell(
-      (f) => said`${f.stood(2)}, and ${f.promised(3, 2)}. So ${f.leads(2)}.`,
+    story.narrate(
+      (f) => sentenceOf`${f.campaigned(2)}, and ${f.promised(3, 2)}. So ${f.leads(2)}.`,
       'Two of three are a majority, so they can continue without the third. A ballot numbers one attempt to lead, like a term in Raft. A replica that promises a ballot rejects all lower ones.',
     );
 
     const orange = stage.put(2, 'orange');
-    await stage.answered(orange);
-    story.tell(
-      (f) => said`${f.asked(2, 'orange')}. ${f.isChosen('orange')}, and ${f.isTold('orange', 'done')}.`,
+    await stage.untilAnswered(orange);
+    story.narrate(
+      (f) =>
+        sentenceOf`${f.requested(2, 'orange')}. ${f.isChosen('orange')}, and ${f.gotResponse('orange', 'done')}.`,
       'A new leader first proposes a no-op, to confirm that a majority accepts its ballot. Then it proposes the values of its clients.',
       {
         text: 'The partition now heals. What happens to green, which only replica 1 has?',
         answers: {
-          'It is added to the logs of the others.': (f) => f.hold([1, 2, 3], 'green'),
-          'It is overwritten: another value is chosen in its slot.': (f) => f.isGone('green'),
+          'It is added to the logs of the others.': (f) => f.haveOnDisk([1, 2, 3], 'green'),
+          'It is overwritten: another value is chosen in its slot.': (f) => f.isOnNoDisk('green'),
         },
         fails: ['Another value is chosen in its slot, and a chosen value never changes.'],
       },
     );
 
-    stage.mend([1], [2, 3]);
+    stage.heal([1], [2, 3]);
     await stage.until('it has the log of the others', () => green.answer !== null && stage.hasEqualLogs);
-    story.tell((f) => said`${f.isMended()}. ${f.isGone('green')}, and ${f.isTold('green', 'unknown')}.`, '');
+    story.narrate(
+      (f) => sentenceOf`${f.isHealed()}. ${f.isOnNoDisk('green')}, and ${f.gotResponse('green', 'unknown')}.`,
+      '',
+    );
   },
 };

@@ -11,7 +11,7 @@ import { type OverrideContext, type ReplicaOverrides, NO_OVERRIDES } from '../ov
 import type { Plan } from '../plan/plan.js';
 import { findTarget } from '../run/cluster.js';
 import { World } from '../run/world.js';
-import { type ShownDisk, ShownDisks } from './disk-view.js';
+import { type DiskView, DiskViews } from './disk-view.js';
 
 /** The maximum virtual time that a lesson waits for a condition. */
 const WAIT_TIMEOUT_MS = 8_000;
@@ -39,13 +39,13 @@ export interface LessonPut {
   answer: 'done' | 'unknown' | null;
 }
 
-export class Stage {
+export class LessonCluster {
   readonly world: World;
-  readonly wishes: LessonPut[] = [];
-  readonly cuts = new Set<string>();
+  readonly puts: LessonPut[] = [];
+  readonly blockedLinks = new Set<string>();
   /** The number of faults that the lesson has injected so far. */
   faults = 0;
-  readonly disks = new ShownDisks();
+  readonly disks = new DiskViews();
 
   private constructor(
     seed: number,
@@ -56,17 +56,17 @@ export class Stage {
       this.disks.observe(store, owner.identity.incarnation);
       bug.log?.(store, owner);
     };
-    this.world = new World(lessonPlan(seed), { parts: { ...bug, log }, records: true });
+    this.world = new World(lessonPlan(seed), { parts: { ...bug, log }, record: true });
   }
 
   /** True if no bug is planted, in which case the invariant checkers must find no violation. */
-  get isHonest(): boolean {
+  get hasNoBug(): boolean {
     return this.bug === NO_OVERRIDES;
   }
 
   /** Starts a cluster with replica 1 as the leader. */
-  static async open(seed: number, bug: ReplicaOverrides = NO_OVERRIDES): Promise<Stage> {
-    const stage = new Stage(seed, bug);
+  static async open(seed: number, bug: ReplicaOverrides = NO_OVERRIDES): Promise<LessonCluster> {
+    const stage = new LessonCluster(seed, bug);
     for (const host of stage.world.hosts) stage.world.clock.after(host.id, () => host.start());
     await stage.until('replica 1 leads', () => stage.leader === 1 && stage.isSettled);
     return stage;
@@ -85,34 +85,36 @@ export class Stage {
     }
   }
 
-  answered(put: LessonPut): Promise<void> {
+  untilAnswered(put: LessonPut): Promise<void> {
     return this.until(`${put.value} is done`, () => put.answer !== null);
   }
 
   /** Runs the cluster until `replica` has promised a ballot of replica `to`. */
-  promises(replica: number, to: number): Promise<void> {
-    return this.until(`replica ${replica} promises`, () => this.saw({ type: 'promised', replica, to }));
+  untilPromised(replica: number, to: number): Promise<void> {
+    return this.until(`replica ${replica} promises`, () =>
+      this.hasRecorded({ type: 'promised', replica, to }),
+    );
   }
 
-  elected(id: number): Promise<void> {
+  untilElected(id: number): Promise<void> {
     return this.until(`replica ${id} leads`, () => this.leads(id));
   }
 
-  holds(id: number, slot: number): Promise<void> {
+  untilStored(id: number, slot: number): Promise<void> {
     return this.until(
       `replica ${id} has slot ${slot} on its disk`,
       () => this.disk(id).at(slot) !== undefined,
     );
   }
 
-  async pass(ms: number): Promise<void> {
+  async runFor(ms: number): Promise<void> {
     const endMs = this.world.clock.nowMs + ms;
     while (await this.#step(endMs));
   }
 
   /** The steps recorded so far. For a message in flight, `arrives` is null. */
-  get told(): readonly RecordedStep[] {
-    return (this.world.journal.recording?.events ?? []) as unknown as RecordedStep[];
+  get steps(): readonly RecordedStep[] {
+    return (this.world.eventLog.recording?.events ?? []) as unknown as RecordedStep[];
   }
 
   get nowMs(): number {
@@ -125,8 +127,8 @@ export class Stage {
     return host;
   }
 
-  disk(id: number): ShownDisk {
-    return this.disks.of(this.host(id).identity?.incarnation ?? '');
+  disk(id: number): DiskView {
+    return this.disks.diskOf(this.host(id).identity?.incarnation ?? '');
   }
 
   /** The leader with the highest ballot, or 0 if there is none. */
@@ -140,18 +142,18 @@ export class Stage {
   }
 
   /** The leader that this replica follows, or 0 if it has none. */
-  follows(id: number): number {
+  leaderOf(id: number): number {
     return this.host(id).replica?.status().leader ?? 0;
   }
 
   /** True if a step or message with these fields has been recorded. */
-  saw(fields: Partial<RecordedStep>): boolean {
-    return lastWith(this.told, fields) !== undefined;
+  hasRecorded(fields: Partial<RecordedStep>): boolean {
+    return lastWith(this.steps, fields) !== undefined;
   }
 
   /** True if the latest chosen configuration includes the replica with its current disk (incarnation). */
   isMember(id: number): boolean {
-    return this.world.votes.chain.members.some(
+    return this.world.protocol.chain.members.some(
       ({ incarnation }) => incarnation === this.host(id).identity?.incarnation,
     );
   }
@@ -191,46 +193,46 @@ export class Stage {
       put.answer = response.type === 'error' ? 'unknown' : 'done';
     };
     const client = {
-      id: this.wishes.length,
+      id: this.puts.length,
       slowMs: 0,
       onFrame: (frame: Uint8Array) => decodeServerFrame(frame, { ...IGNORE_SERVER_FRAMES, onResponse }),
     };
-    this.wishes.push(put);
+    this.puts.push(put);
     const frame = encodeRequest(1, { type: 'mutate', timeoutMs: WAIT_TIMEOUT_MS, command });
     this.world.connections.request(client, replica, frame);
     return put;
   }
 
   /** Cuts every link between `some` and `others`. Messages in flight on those links are lost. */
-  cut(some: readonly number[], others: readonly number[]): void {
+  partition(some: readonly number[], others: readonly number[]): void {
     this.faults += 1;
     this.#eachWay(some, others, (from, to) => {
-      if (this.cuts.has(`${from}-${to}`)) return;
-      this.cuts.add(`${from}-${to}`);
+      if (this.blockedLinks.has(`${from}-${to}`)) return;
+      this.blockedLinks.add(`${from}-${to}`);
       this.world.network.block(from, to, false);
     });
   }
 
-  mend(some: readonly number[], others: readonly number[]): void {
+  heal(some: readonly number[], others: readonly number[]): void {
     this.#eachWay(some, others, (from, to) => {
-      if (this.cuts.delete(`${from}-${to}`)) this.world.network.unblock(from, to);
+      if (this.blockedLinks.delete(`${from}-${to}`)) this.world.network.unblock(from, to);
     });
   }
 
   kill(id: number): void {
     this.faults += 1;
     this.host(id).crash('lost');
-    this.host(id).heldDown += 1;
+    this.host(id).downFaults += 1;
   }
 
   /** Makes the replica campaign immediately, without a probe (Raft: pre-vote). */
-  stand(id: number): void {
+  campaign(id: number): void {
     this.host(id).deliver(() => this.host(id).replica?.campaign());
   }
 
   /** Starts the process of a replica that was killed. */
   start(id: number): void {
-    this.host(id).heldDown -= 1;
+    this.host(id).downFaults -= 1;
     this.host(id).start();
   }
 
@@ -256,15 +258,15 @@ export class Stage {
   /** Runs the next event, if it is due by `endMs`. */
   async #step(endMs: number): Promise<boolean> {
     const { world } = this;
-    let more = false;
+    let hasStepped = false;
     world.network.flush();
     world.guard(() => {
-      more = world.clock.step(endMs);
+      hasStepped = world.clock.step(endMs);
     });
     // Let asynchronous work, such as opening a directory, finish before the next event.
     await new Promise((resolve) => setImmediate(resolve));
     world.network.flush();
-    return more;
+    return hasStepped;
   }
 }
 
@@ -298,9 +300,9 @@ export function lessonPlan(seed: number): Plan {
     promiseEntries: 1024,
     digestSlots: 1024,
     lateFrames: false,
-    twoQueues: false,
-    drift: REPLICAS.map(() => 1),
-    weather: { loss: 0, duplication: 0, reordering: 0, delayMs: 1, jitterMs: 0 },
+    hasSeparateWriteQueues: false,
+    clockRates: REPLICAS.map(() => 1),
+    networkConditions: { loss: 0, duplication: 0, reordering: 0, delayMs: 1, jitterMs: 0 },
     syncMs: 0.5,
     readMs: 0.1,
     keys: 1,

@@ -2,10 +2,10 @@
  * Collects the narrated moments of a lesson. Each has a sentence built from verified facts, the disk contents at that
  * time, and the messages since the previous moment. The console displays them (packages/console/src/learn).
  */
-import { type Fact, FactChecker, FalseClaim } from './facts.js';
+import { type Fact, FactChecker, FalseClaimError } from './facts.js';
 import { type ReplicaOverrides, NO_OVERRIDES } from '../overrides.js';
-import { nameValues, type ShownMessage, shownMessages } from './message-view.js';
-import { REPLICAS, Stage } from './stage.js';
+import { withValues, type MessageView, messageViews } from './message-view.js';
+import { REPLICAS, LessonCluster } from './stage.js';
 
 /** A script that injects faults into a simulated cluster and narrates the results. */
 export interface Lesson {
@@ -15,28 +15,28 @@ export interface Lesson {
   readonly about: string;
   /** Determines which replica's election timeout fires first, and all other timing. */
   readonly seed: number;
-  /** @throws FalseClaim, or Error if a condition that it waits for never becomes true */
-  readonly play: (story: Story) => Promise<void>;
+  /** @throws FalseClaimError, or Error if a condition that it waits for never becomes true */
+  readonly play: (story: Narrator) => Promise<void>;
 }
 
 /** One moment, as the console receives it. Everything except `why` and the question is taken from the run. */
-export interface Moment {
+export interface LessonMoment {
   readonly sentence: string;
   /** The general rule behind this moment. It mentions no specific replica, ballot or value. */
   readonly why: string;
   /** A question posed after this moment. The next moment reveals the answer. */
-  readonly question: Question | null;
+  readonly question: LessonQuestion | null;
   /** Whether a fault was injected, and whether a replica campaigned, since the previous moment. */
   readonly isFault: boolean;
   readonly isElection: boolean;
-  readonly replicas: readonly ShownReplica[];
+  readonly replicas: readonly ReplicaView[];
   /** The values that a majority has had on disk, by slot. */
   readonly chosen: readonly { readonly slot: number; readonly values: readonly string[] }[];
-  readonly messages: readonly ShownMessage[];
+  readonly messages: readonly MessageView[];
   readonly clients: readonly { readonly value: string; readonly replica: number; readonly answer: string }[];
 }
 
-export interface Question {
+export interface LessonQuestion {
   readonly text: string;
   readonly answers: readonly string[];
   readonly right: number;
@@ -44,7 +44,7 @@ export interface Question {
   readonly fails: readonly string[];
 }
 
-export interface ShownReplica {
+export interface ReplicaView {
   readonly id: number;
   readonly state: 'leads' | 'stands' | 'follows' | 'waits' | 'down';
   readonly promised: string;
@@ -68,16 +68,16 @@ interface QuestionSpec {
 }
 
 /** The only words allowed between facts, so that a sentence cannot make an unverified claim. */
-const BETWEEN =
+const CONNECTIVES =
   /^(?:[\s,.;:]|\b(?:and|but|so|then|now|while|because|before that|after that|once more|meanwhile|although)\b)*$/i;
 /** Words that would make a general rule sound like an event of this run. */
 const SPECIFIC = /\d|\breplica (?:one|two|three)\b|\b(?:blue|green|orange)\b/i;
 
-export class Story {
-  readonly moments: Moment[] = [];
+export class Narrator {
+  readonly moments: LessonMoment[] = [];
   /** The cluster that each moment is about. */
-  readonly #stages: Stage[] = [];
-  #stage: Stage | null = null;
+  readonly #stages: LessonCluster[] = [];
+  #stage: LessonCluster | null = null;
   #from = 0;
   #sinceMs = 0;
   #faults = 0;
@@ -86,36 +86,36 @@ export class Story {
   /** @param parts lets a test plant a bug in all clusters of the lesson */
   constructor(
     readonly seed: number,
-    readonly parts: ReplicaOverrides = NO_OVERRIDES,
+    readonly overrides: ReplicaOverrides = NO_OVERRIDES,
   ) {}
 
   /**
    * Starts a new cluster, to which all following moments refer.
    * @param bug the bug that the lesson demonstrates
    */
-  async open(bug: ReplicaOverrides = this.parts): Promise<Stage> {
-    this.#stage = await Stage.open(this.seed, bug);
+  async open(bug: ReplicaOverrides = this.overrides): Promise<LessonCluster> {
+    this.#stage = await LessonCluster.open(this.seed, bug);
     this.skip();
     return this.#stage;
   }
 
   /** Omits everything that happened since the last moment. */
   skip(): void {
-    this.#from = this.#open.told.length;
+    this.#from = this.#open.steps.length;
     this.#sinceMs = this.#open.nowMs;
     this.#faults = this.#open.faults;
   }
 
-  /** @throws FalseClaim if the sentence claims something that did not happen */
-  tell(sentence: (facts: FactChecker) => string, why = '', asks: QuestionSpec | null = null): void {
+  /** @throws FalseClaimError if the sentence claims something that did not happen */
+  narrate(sentence: (facts: FactChecker) => string, why = '', question: QuestionSpec | null = null): void {
     const stage = this.#open;
-    const since = stage.told.slice(this.#from);
+    const since = stage.steps.slice(this.#from);
     const facts = new FactChecker(stage, since);
-    if (stage.isHonest && stage.world.violation !== null) throw stage.world.violation;
+    if (stage.hasNoBug && stage.world.violation !== null) throw stage.world.violation;
     if (SPECIFIC.test(why))
-      throw new FalseClaim(`a general rule must not mention a specific replica or value: ${why}`);
+      throw new FalseClaimError(`a general rule must not mention a specific replica or value: ${why}`);
     this.#resolveQuestion(facts);
-    this.#pendingQuestion = asks;
+    this.#pendingQuestion = question;
     const { faults } = stage;
     this.#stages.push(stage);
     this.moments.push({
@@ -124,19 +124,19 @@ export class Story {
       question: null,
       isFault: faults > this.#faults,
       isElection: since.some(({ type }) => type === 'preparing'),
-      replicas: REPLICAS.map((id) => shownReplica(stage, id)),
+      replicas: REPLICAS.map((id) => replicaViewOf(stage, id)),
       chosen: slotsOf(stage).map((slot) => ({ slot, values: stage.disks.chosenIn(slot) })),
-      messages: shownMessages(stage, this.#sinceMs),
-      clients: stage.wishes.map(({ value, replica, answer }) => ({ value, replica, answer: answer ?? '' })),
+      messages: messageViews(stage, this.#sinceMs),
+      clients: stage.puts.map(({ value, replica, answer }) => ({ value, replica, answer: answer ?? '' })),
     });
     this.skip();
   }
 
   /** Returns the moments, once the lesson is complete. */
-  finish(): readonly Moment[] {
+  finish(): readonly LessonMoment[] {
     return this.moments.map((moment, i) => ({
       ...moment,
-      messages: nameValues(moment.messages, this.#stages[i] as Stage),
+      messages: withValues(moment.messages, this.#stages[i] as LessonCluster),
     }));
   }
 
@@ -147,7 +147,7 @@ export class Story {
     const { text, answers, fails = [] } = this.#pendingQuestion;
     const right = Object.values(answers).map((fact) => isTrue(() => fact(facts)));
     if (right.filter(Boolean).length !== 1)
-      throw new FalseClaim(`“${text}” has ${right.filter(Boolean).length} right answers`);
+      throw new FalseClaimError(`“${text}” has ${right.filter(Boolean).length} right answers`);
     const question = {
       text,
       answers: Object.keys(answers),
@@ -157,16 +157,16 @@ export class Story {
     this.moments[this.moments.length - 1] = { ...last, question };
   }
 
-  get #open(): Stage {
+  get #open(): LessonCluster {
     if (this.#stage === null) throw new Error('open() must be called first');
     return this.#stage;
   }
 }
 
 /** Joins facts into a sentence. */
-export function said(words: TemplateStringsArray, ...facts: readonly Fact[]): string {
-  const free = words.find((text) => !BETWEEN.test(text));
-  if (free !== undefined) throw new FalseClaim(`“${free.trim()}” is not a verified fact`);
+export function sentenceOf(words: TemplateStringsArray, ...facts: readonly Fact[]): string {
+  const unverified = words.find((text) => !CONNECTIVES.test(text));
+  if (unverified !== undefined) throw new FalseClaimError(`“${unverified.trim()}” is not a verified fact`);
   const text = words.map((word, i) => word + textOf(facts[i], facts[i - 1])).join('');
   return text.replace(/(^|\. )([a-z])/g, (_, before: string, first: string) => before + first.toUpperCase());
 }
@@ -185,29 +185,29 @@ function isTrue(claim: () => Fact): boolean {
     claim();
     return true;
   } catch (error) {
-    if (error instanceof FalseClaim) return false;
+    if (error instanceof FalseClaimError) return false;
     throw error;
   }
 }
 
-function slotsOf(stage: Stage): number[] {
+function slotsOf(stage: LessonCluster): number[] {
   const slots = REPLICAS.flatMap((id) => stage.disk(id).entries.map(({ slot }) => slot));
   return [...new Set(slots)].sort((a, b) => a - b);
 }
 
-function shownReplica(stage: Stage, id: number): ShownReplica {
+function replicaViewOf(stage: LessonCluster, id: number): ReplicaView {
   const known = stage.knownThrough(id);
   const disk = stage.disk(id);
   return {
     id,
     state: stateOf(stage, id),
     promised: disk.promised,
-    cutFrom: REPLICAS.filter((other) => stage.cuts.has(`${id}-${other}`)),
+    cutFrom: REPLICAS.filter((other) => stage.blockedLinks.has(`${id}-${other}`)),
     log: disk.entries.map(({ slot, value, ballot }) => ({ slot, value, ballot, isKnown: slot <= known })),
   };
 }
 
-function stateOf(stage: Stage, id: number): ShownReplica['state'] {
+function stateOf(stage: LessonCluster, id: number): ReplicaView['state'] {
   const status = stage.host(id).replica?.node.status();
   if (status === undefined) return 'down';
   if (status.phase === 'leading') return 'leads';

@@ -4,22 +4,22 @@ import type { openMemoryDirectory } from '@kvd/directory';
 import type { Random } from '../run/random.js';
 
 /** The workload's values are about five characters long. */
-const APART_BYTES = 4;
+const OUT_OF_LINE_BYTES = 4;
 const SPAN_REVISIONS = 32;
-const FIRST_LIFE = 1;
+const FIRST_PROCESS = 1;
 
 interface ProcessSettings {
   readonly replicaId: number;
   /** The list of founding members, or an empty string for a replica that joins. */
   readonly founding: string;
   readonly witness: boolean;
-  readonly life: number;
-  readonly level: number;
+  readonly processNumber: number;
+  readonly supportedVersion: number;
 }
 
-export function directoryRequest(
+export function directoryOptions(
   random: Random,
-  { replicaId, founding, witness, life, level }: ProcessSettings,
+  { replicaId, founding, witness, processNumber, supportedVersion }: ProcessSettings,
 ): Parameters<typeof openMemoryDirectory>[1] {
   return {
     replicaId,
@@ -29,13 +29,13 @@ export function directoryRequest(
     state: {
       cacheBytes: random.chance(0.5) ? 4 * 1024 : 1024 * 1024,
       // Every second process on a machine stores large values separately.
-      apartBytes: life % 2 === 0 ? APART_BYTES : DEFAULT_STATE_OPTIONS.apartBytes,
+      outOfLineBytes: processNumber % 2 === 0 ? OUT_OF_LINE_BYTES : DEFAULT_STATE_OPTIONS.outOfLineBytes,
       spanRevisions: SPAN_REVISIONS,
       // Some processes delete the keys of a range in bulk, others one by one. The resulting state is the same.
-      togetherKeys: life % 2 === 0 ? 2 : 1_000,
+      bulkDeleteKeysMin: processNumber % 2 === 0 ? 2 : 1_000,
       // The first process writes versions in the layout of a release without spans.
-      versions: life === FIRST_LIFE ? 'one-order' : 'spans',
-      level,
+      versionLayout: processNumber === FIRST_PROCESS ? 'one-order' : 'spans',
+      supportedVersion,
     },
   };
 }

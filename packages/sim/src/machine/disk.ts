@@ -9,12 +9,12 @@ import type { DamagedPart, WritesAtCrash } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
 
 /** The number of earlier versions of the ack file to keep. A power failure can revert the file to one of them. */
-const SIDE_HISTORY = 8;
-const SIDE_EVERY = 3;
+const ACK_FILE_VERSIONS = 8;
+const ACK_FILE_VERSION_EVERY = 3;
 const SYNCED_AT_FORMAT = 1;
 /** Layout of the ack file (ack-file.ts): two sectors, each with a CRC after its content. */
-const SIDE_SECTOR_BYTES = 512;
-const SIDE_CRC_AT = 13;
+const ACK_FILE_SECTOR_BYTES = 512;
+const ACK_FILE_CRC_OFFSET = 13;
 
 export interface DiskTimes {
   readonly syncMs: number;
@@ -27,28 +27,28 @@ interface WriteQueue {
   lastMs: number;
 }
 
-interface Write {
+interface PendingWrite {
   readonly task: () => void;
   readonly queue: WriteQueue;
   /** True if the write has completed or was lost. */
-  over: boolean;
+  isFinished: boolean;
 }
 
 export class VirtualDisk {
-  slowness = 1;
+  latencyFactor = 1;
   /** True if the disk was wiped, damaged or swapped. On any other disk, a process must not report damage. */
   isTampered = false;
   private directory = new MemoryDisk();
   private stuck = false;
-  private held: (() => void)[] = [];
-  private writes: Write[] = [];
+  private heldCompletions: (() => void)[] = [];
+  private writes: PendingWrite[] = [];
   private readonly queues: readonly [WriteQueue, WriteQueue] = [{ lastMs: 0 }, { lastMs: 0 }];
   private writesDone = 0;
   /** Number of the current process. Completions for earlier processes are ignored. */
-  private life = 0;
-  private sides: Buffer[] = [];
+  private processNumber = 0;
+  private ackFileVersions: Buffer[] = [];
   /** The older version of the ack file that a power failure reverted to. */
-  private laggingSide: Buffer | null = null;
+  private staleAckFile: Buffer | null = null;
   /** True if the log lost its last writes and no start has detected that yet. The ack file reveals the loss. */
   private hasLostTail = false;
 
@@ -71,7 +71,7 @@ export class VirtualDisk {
 
   /** Creates the I/O schedule for a process that is starting. */
   newSchedule(onWrite: () => void): Schedule {
-    this.life += 1;
+    this.processNumber += 1;
     return this.schedule(this.queues[0], onWrite);
   }
 
@@ -81,17 +81,17 @@ export class VirtualDisk {
   }
 
   private schedule(queue: WriteQueue, onWrite: () => void): Schedule {
-    const { life } = this;
+    const { processNumber } = this;
     return (task, kind) => {
-      if (life !== this.life) return;
+      if (processNumber !== this.processNumber) return;
       if (kind === 'read') {
-        this.later(life, this.clock.nowMs + this.duration(this.times.readMs), task);
+        this.completeAt(processNumber, this.clock.nowMs + this.duration(this.times.readMs), task);
         return;
       }
-      const write = { task, queue, over: false };
+      const write = { task, queue, isFinished: false };
       this.writes.push(write);
       queue.lastMs = Math.max(queue.lastMs, this.clock.nowMs + this.duration(this.times.syncMs));
-      this.later(life, queue.lastMs, () => this.finish(write));
+      this.completeAt(processNumber, queue.lastMs, () => this.finish(write));
       onWrite();
     };
   }
@@ -100,42 +100,42 @@ export class VirtualDisk {
    * Simulates a process crash. Returns how many of the writes in flight still reached the disk; none of them is
    * acknowledged.
    */
-  crash(writes: WritesAtCrash, sideLags: boolean): number {
-    let reached = 0;
+  crash(writes: WritesAtCrash, ackFileLags: boolean): number {
+    let persisted = 0;
     for (const queue of this.queues) {
-      const own = this.writes.filter((write) => write.queue === queue);
-      if (own.length === 0 && queue !== this.queues[0]) continue;
+      const queued = this.writes.filter((write) => write.queue === queue);
+      if (queued.length === 0 && queue !== this.queues[0]) continue;
       const through =
-        writes === 'lost' ? 0 : writes === 'all' ? own.length : this.random.integer(0, own.length);
-      for (const write of own.slice(0, through)) this.finish(write);
-      reached += through;
+        writes === 'lost' ? 0 : writes === 'all' ? queued.length : this.random.integer(0, queued.length);
+      for (const write of queued.slice(0, through)) this.finish(write);
+      persisted += through;
     }
-    this.life += 1;
+    this.processNumber += 1;
     this.writes = [];
-    this.held = [];
+    this.heldCompletions = [];
     this.memory.crash();
-    const mayLag = sideLags && !this.hasLostTail && this.sides.length > 0;
-    const older = mayLag ? this.random.pick(this.sides) : null;
-    if (older !== null && this.memory.side !== null) {
-      this.memory.side = Buffer.from(older);
-      this.laggingSide = older;
+    const mayLag = ackFileLags && !this.hasLostTail && this.ackFileVersions.length > 0;
+    const older = mayLag ? this.random.pick(this.ackFileVersions) : null;
+    if (older !== null && this.memory.ackFile !== null) {
+      this.memory.ackFile = Buffer.from(older);
+      this.staleAckFile = older;
     }
-    this.rememberSide();
-    return reached;
+    this.saveAckFileVersion();
+    return persisted;
   }
 
   setStuck(stuck: boolean): void {
     this.stuck = stuck;
     if (stuck) return;
-    const { held } = this;
-    this.held = [];
-    for (const run of held) this.complete(run);
+    const { heldCompletions } = this;
+    this.heldCompletions = [];
+    for (const run of heldCompletions) this.complete(run);
   }
 
   failWrites(part: 'log' | 'state', error: 'no-space' | 'io', extent: 'once' | 'always'): void {
     for (const content of this.contents(part)) {
       // A disk that stays full still accepts writes to the WAL file, because its space is preallocated.
-      if (content === this.memory.ahead && error === 'no-space' && extent === 'always') continue;
+      if (content === this.memory.wal && error === 'no-space' && extent === 'always') continue;
       content.failWrites(new StoreError(error, `injected: ${error}`), extent);
     }
   }
@@ -157,17 +157,17 @@ export class VirtualDisk {
 
   heal(): void {
     for (const content of this.memory.stores.values()) content.heal();
-    this.slowness = 1;
+    this.latencyFactor = 1;
     this.setStuck(false);
-    this.hurry();
+    this.rescheduleWrites();
   }
 
   /** Reschedules the writes in flight at the speed of the healed disk. */
-  private hurry(): void {
+  private rescheduleWrites(): void {
     let atMs = this.clock.nowMs;
     for (const write of this.writes) {
       atMs += this.duration(this.times.syncMs);
-      this.later(this.life, atMs, () => this.finish(write));
+      this.completeAt(this.processNumber, atMs, () => this.finish(write));
     }
     for (const queue of this.queues) queue.lastMs = Math.min(queue.lastMs, atMs);
   }
@@ -175,7 +175,7 @@ export class VirtualDisk {
   wipe(): void {
     this.isTampered = true;
     this.memory.wipe();
-    this.sides = [];
+    this.ackFileVersions = [];
     this.hasLostTail = false;
   }
 
@@ -195,10 +195,10 @@ export class VirtualDisk {
     const { memory } = this;
     const within = (where * 7919) % 1;
     if (part === 'side') {
-      if (memory.side === null) return false;
+      if (memory.ackFile === null) return false;
       // Damages both sectors, because one is a spare. The byte belongs to the checksum at the end of each.
-      for (const at of [SIDE_CRC_AT, SIDE_CRC_AT + SIDE_SECTOR_BYTES])
-        memory.side.writeUInt8(memory.side.readUInt8(at) ^ 1, at);
+      for (const at of [ACK_FILE_CRC_OFFSET, ACK_FILE_CRC_OFFSET + ACK_FILE_SECTOR_BYTES])
+        memory.ackFile.writeUInt8(memory.ackFile.readUInt8(at) ^ 1, at);
       return true;
     }
     if (part === 'identity') {
@@ -211,9 +211,9 @@ export class VirtualDisk {
     }
     const records = this.contents(part).flatMap((content) => content.keys().map((key) => ({ content, key })));
     const record = records[Math.floor(where * records.length)];
-    if (record !== undefined && record.content === memory.ahead) {
+    if (record !== undefined && record.content === memory.wal) {
       // Only the ack file distinguishes a flipped bit in the last write from a torn write.
-      if (!this.isSideCurrent) return false;
+      if (!this.isAckFileCurrent) return false;
       this.hasLostTail = true;
     }
     return record?.content.corrupt(record.key, Math.floor(within * 4096)) === true;
@@ -224,55 +224,55 @@ export class VirtualDisk {
     const copy = new MemoryDisk();
     for (const [part, content] of this.memory.stores) copy.stores.set(part, content.clone());
     for (const [part, text] of this.memory.texts) copy.texts.set(part, text);
-    copy.side = this.memory.side === null ? null : Buffer.from(this.memory.side);
+    copy.ackFile = this.memory.ackFile === null ? null : Buffer.from(this.memory.ackFile);
     return copy;
   }
 
   /** Called when the directory is reformatted. The old directory's ack files can no longer reappear. */
-  formatted(): void {
-    this.sides = [];
+  onFormatted(): void {
+    this.ackFileVersions = [];
     this.hasLostTail = false;
-    this.rememberSide();
+    this.saveAckFileVersion();
   }
 
   /** True if the ack file reflects the last write. Otherwise no start can detect that the log lost its tail. */
-  get isSideCurrent(): boolean {
-    return this.laggingSide === null || this.memory.side?.equals(this.laggingSide) === false;
+  get isAckFileCurrent(): boolean {
+    return this.staleAckFile === null || this.memory.ackFile?.equals(this.staleAckFile) === false;
   }
 
-  get writesUnderWay(): number {
+  get writesInFlight(): number {
     return this.writes.length;
   }
 
-  private finish(write: Write): void {
-    if (write.over) return;
-    write.over = true;
+  private finish(write: PendingWrite): void {
+    if (write.isFinished) return;
+    write.isFinished = true;
     this.writes = this.writes.filter((other) => other !== write);
     write.task();
     this.writesDone += 1;
-    if (this.writesDone % SIDE_EVERY === 0) this.rememberSide();
+    if (this.writesDone % ACK_FILE_VERSION_EVERY === 0) this.saveAckFileVersion();
   }
 
-  private later(life: number, atMs: number, run: () => void): void {
+  private completeAt(processNumber: number, atMs: number, run: () => void): void {
     const arrive = (): void => {
-      if (life !== this.life) return;
-      if (this.stuck) this.held.push(arrive);
+      if (processNumber !== this.processNumber) return;
+      if (this.stuck) this.heldCompletions.push(arrive);
       else
         this.complete(() => {
-          if (life === this.life) run();
+          if (processNumber === this.processNumber) run();
         });
     };
     this.clock.at(atMs, arrive);
   }
 
   private duration(meanMs: number): number {
-    return (meanMs / 4 + this.random.exponential((meanMs * 3) / 4)) * this.slowness;
+    return (meanMs / 4 + this.random.exponential((meanMs * 3) / 4)) * this.latencyFactor;
   }
 
-  private rememberSide(): void {
-    const { side } = this.memory;
-    if (side === null) return;
-    if (this.sides.length >= SIDE_HISTORY) this.sides.splice(SYNCED_AT_FORMAT, 1);
-    this.sides.push(Buffer.from(side));
+  private saveAckFileVersion(): void {
+    const { ackFile } = this.memory;
+    if (ackFile === null) return;
+    if (this.ackFileVersions.length >= ACK_FILE_VERSIONS) this.ackFileVersions.splice(SYNCED_AT_FORMAT, 1);
+    this.ackFileVersions.push(Buffer.from(ackFile));
   }
 }

@@ -2,21 +2,26 @@
  * Determines the cluster version that a peer frame requires of its receiver. A real release with a lower version cannot
  * decode the frame and closes the connection; in the simulator, it simply does not receive the frame.
  */
-import { type Configuration, levelOf, type Value } from '@kvd/paxos';
-import { OWNERS_LEVEL, PROMPT_LEVEL, TOKENS_LEVEL } from '@kvd/protocol';
+import { type Configuration, clusterVersionOf, type Value } from '@kvd/paxos';
+import { HOST_MESSAGES_VERSION, CHOSEN_NOTIFICATION_VERSION, TOKENS_VERSION } from '@kvd/protocol';
 import { decodePeerFrame, type PeerMessage } from '@kvd/replica';
 
-const PROMPT: ReadonlySet<PeerMessage['type']> = new Set(['eager-answer', 'notice', 'forward-answer']);
+const PROMPT_MESSAGE_TYPES: ReadonlySet<PeerMessage['type']> = new Set([
+  'eager-answer',
+  'notice',
+  'forward-answer',
+]);
 
-export function requiredLevelOfFrame(frame: Uint8Array): number {
-  let level = 0;
+export function requiredVersionOfFrame(frame: Uint8Array): number {
+  let version = 0;
   decodePeerFrame(frame, ({ message }) => {
-    for (const configuration of configurationsIn(message)) level = Math.max(level, levelOf(configuration));
-    if (message.type === 'forward-asked') level = Math.max(level, TOKENS_LEVEL);
-    if (message.type === 'owner-message') level = Math.max(level, OWNERS_LEVEL);
-    if (PROMPT.has(message.type)) level = Math.max(level, PROMPT_LEVEL);
+    for (const configuration of configurationsIn(message))
+      version = Math.max(version, clusterVersionOf(configuration));
+    if (message.type === 'forward-asked') version = Math.max(version, TOKENS_VERSION);
+    if (message.type === 'owner-message') version = Math.max(version, HOST_MESSAGES_VERSION);
+    if (PROMPT_MESSAGE_TYPES.has(message.type)) version = Math.max(version, CHOSEN_NOTIFICATION_VERSION);
   });
-  return level;
+  return version;
 }
 
 function configurationsIn(message: PeerMessage): readonly Configuration[] {

@@ -4,7 +4,7 @@
  * supervisor would.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
-import { LEVEL, type TokenId } from '@kvd/protocol';
+import { CLUSTER_VERSION, type TokenId } from '@kvd/protocol';
 import {
   Replica,
   type ReplicaOptions,
@@ -12,75 +12,75 @@ import {
   type ReplySink,
   type StateMachine,
 } from '@kvd/replica';
-import { DirectoryError, WRITE_AHEAD_LEVEL } from '@kvd/storage';
+import { DirectoryError, WAL_VERSION } from '@kvd/storage';
 import { KvState } from '@kvd/state';
 import { type MemoryProcessPorts, type OpenedDirectory, openMemoryDirectory } from '@kvd/directory';
 import { checkSentFrame } from '../checkers/sent-frames.js';
 import { safety } from '../checkers/violation.js';
-import { Dialler } from '../network/dialer.js';
+import { Dialer } from '../network/dialer.js';
 import type { NetworkNode } from '../network/network-node.js';
 import { writeAsAtLevel } from '../bugs/wal-bugs.js';
 import type { OverrideContext } from '../overrides.js';
 import type { CrashTrigger, WritesAtCrash } from '../plan/plan.js';
 import { describeFrame } from '../run/describe.js';
-import { MARK } from '../run/event-log.js';
+import { EVENT_KIND } from '../run/event-log.js';
 import { Random } from '../run/random.js';
-import { directoryRequest } from './directory-request.js';
+import { directoryOptions } from './directory-request.js';
 import { DiskLoss } from './disk-loss.js';
 import { VirtualDisk } from './disk.js';
 import { addressOf } from './founding.js';
 import { Inbox } from './inbox.js';
-import { requiredLevelOfFrame } from './frame-version.js';
-import { observeLog, observeState, type StorageOwner } from './observed-storage.js';
+import { requiredVersionOfFrame } from './frame-version.js';
+import { observeLog, observeState, type StorageProcess } from './observed-storage.js';
 import { replicaOptions } from './replica-options.js';
-import { StorageGuard } from './storage-guard.js';
+import { SimStorageGuard } from './storage-guard.js';
 import type { MachineContext } from './machine-context.js';
 
 const RESTART_MS = 400;
 /** The probability that a directory verification is aborted for a reason unrelated to the disk. */
-const CUT_SHORT = 0.1;
+const VERIFICATION_ABORT_PROBABILITY = 0.1;
 
-export type Phase = 'down' | 'opening' | 'up';
+export type HostPhase = 'down' | 'opening' | 'up';
 
 export class Host implements NetworkNode {
   address: string;
   readonly disk: VirtualDisk;
-  phase: Phase = 'down';
+  phase: HostPhase = 'down';
   identity: Identity | null = null;
   replica: Replica | null = null;
   state: StateMachine | null = null;
   /** The state, unless this is a witness. */
-  private kept: KvState | null = null;
+  private kvState: KvState | null = null;
   /** Number of the current process, or of the next one while none runs. */
-  life = 0;
+  processNumber = 0;
   /** True if this machine has a replica to start: a founding member, or one that is to join. */
   isInstalled: boolean;
   /** True if the replica was notified of its removal from the cluster, and has stopped. */
   isRemoved = false;
   wallOffsetMs = 0;
   /** The rate of its clock. At 2, it ticks twice as often. */
-  drift = 1;
+  clockRate = 1;
   /** Number of faults that keep the machine down. */
-  heldDown = 0;
+  downFaults = 0;
   private readonly random: Random;
   /** The random stream that decides the outcome of directory verifications. */
-  private readonly checks: Random;
+  private readonly verificationRandom: Random;
   private readonly inbox = new Inbox((event) => this.run(event));
-  private fuse: { what: CrashTrigger['what']; count: number; blow: () => void } | null = null;
+  private crashTrigger: { what: CrashTrigger['what']; count: number; fire: () => void } | null = null;
   /**
    * True if the process died in the middle of an event. Whatever it does for the rest of that event has no external
    * effect.
    */
-  private zombie = false;
+  private isDying = false;
   private asyncWork = 0;
   clusterId = '';
   /** The cluster version that its release supports (WIRE.md). */
-  level = LEVEL;
-  private clusterLevel = 0;
-  private readonly dialler: Dialler;
+  supportedVersion = CLUSTER_VERSION;
+  private clusterVersion = 0;
+  private readonly dialer: Dialer;
   /** True if it joins an existing cluster instead of bootstrapping one. */
   private joins: boolean;
-  private places: readonly string[] = [];
+  private candidateAddresses: readonly string[] = [];
   private readonly loss = new DiskLoss();
   private readonly onWrite = (): void => this.advanceCrashTrigger('write');
 
@@ -93,14 +93,14 @@ export class Host implements NetworkNode {
     this.address = addressOf(number);
     this.isInstalled = id <= world.plan.replicas && number === id;
     this.joins = id > world.plan.replicas;
-    this.dialler = new Dialler(() => world.machines);
+    this.dialer = new Dialer(() => world.machines);
     this.random = world.random.fork(`host ${number}`);
-    this.checks = new Random(world.plan.seed, `checks ${number}`);
+    this.verificationRandom = new Random(world.plan.seed, `checks ${number}`);
     this.disk = new VirtualDisk(world.clock, this.random.fork('disk'), world.plan, (run) => {
-      if (this.asyncWork > 0) world.settle();
+      if (this.asyncWork > 0) world.awaitAsyncWork();
       this.deliver(run);
     });
-    this.drift = world.plan.drift[id - 1] ?? 1;
+    this.clockRate = world.plan.clockRates[id - 1] ?? 1;
   }
 
   get isWitness(): boolean {
@@ -108,7 +108,7 @@ export class Host implements NetworkNode {
   }
 
   dials(other: NetworkNode): boolean {
-    return this.dialler.dials(other);
+    return this.dialer.dials(other);
   }
 
   // The disk
@@ -129,12 +129,12 @@ export class Host implements NetworkNode {
   }
 
   /**
-   * Changes the address on which the next process listens. `places` lists the addresses at which replicas may now be
+   * Changes the address on which the next process listens. `candidateAddresses` lists the addresses at which replicas may now be
    * found.
    */
-  move(address: string, places: readonly string[]): void {
+  move(address: string, candidateAddresses: readonly string[]): void {
     this.address = address;
-    this.places = places;
+    this.candidateAddresses = candidateAddresses;
   }
 
   /** Makes all later processes start in join mode. */
@@ -142,16 +142,21 @@ export class Host implements NetworkNode {
     this.joins = true;
   }
 
-  /** Records that the disk's content is lost or incorrect. If `isForGood` is true, no startup check can detect it. */
-  loseDisk(isForGood: boolean): void {
-    const { life, identity, world } = this;
+  /** Records that the disk's content is lost or incorrect. If `isUndetectable` is true, no startup check can detect it. */
+  loseDisk(isUndetectable: boolean): void {
+    const { processNumber, identity, world } = this;
     if (identity === null) return;
-    this.loss.note(identity, life, world.votes.directories.of(identity).chosenThrough, isForGood);
+    this.loss.record(
+      identity,
+      processNumber,
+      world.protocol.directories.recordOf(identity).chosenThrough,
+      isUndetectable,
+    );
   }
 
   get isDiskLost(): boolean {
-    this.noteRepaired();
-    return this.loss.isOf(this.identity);
+    this.clearLossIfRepaired();
+    return this.loss.affects(this.identity);
   }
 
   get isUp(): boolean {
@@ -161,39 +166,41 @@ export class Host implements NetworkNode {
   // The process
 
   start(): void {
-    if (this.phase !== 'down' || this.heldDown > 0 || !this.isInstalled || this.isRemoved) return;
+    if (this.phase !== 'down' || this.downFaults > 0 || !this.isInstalled || this.isRemoved) return;
     const { world, id } = this;
-    this.life += 1;
-    this.level = world.clock.nowMs < (world.plan.upgradedMs?.[id - 1] ?? 0) ? 0 : LEVEL;
-    const { life, level } = this;
+    this.processNumber += 1;
+    this.supportedVersion = world.clock.nowMs < (world.plan.upgradedMs?.[id - 1] ?? 0) ? 0 : CLUSTER_VERSION;
+    const { processNumber, supportedVersion } = this;
     this.phase = 'opening';
-    this.zombie = false;
-    world.journal.mark(MARK.start, id, life);
-    world.journal.say(id, () => 'starts');
+    this.isDying = false;
+    world.eventLog.mark(EVENT_KIND.start, id, processNumber);
+    world.eventLog.trace(id, () => 'starts');
     this.asyncWork += 1;
-    world.settle();
+    world.awaitAsyncWork();
     const schedule = this.disk.newSchedule(this.onWrite);
-    const ofState = world.plan.twoQueues ? this.disk.stateSchedule(this.onWrite) : schedule;
+    const stateSchedule = world.plan.hasSeparateWriteQueues
+      ? this.disk.stateSchedule(this.onWrite)
+      : schedule;
     const founding = this.joins ? '' : world.founding.list;
-    const settings = { replicaId: id, founding, witness: this.isWitness, life, level };
-    const request = directoryRequest(this.random, settings);
+    const settings = { replicaId: id, founding, witness: this.isWitness, processNumber, supportedVersion };
+    const request = directoryOptions(this.random, settings);
     const ports: MemoryProcessPorts = {
       after: (delayMs, task) =>
         world.clock.after(delayMs, () => {
-          if (life !== this.life) return;
-          world.settle();
+          if (processNumber !== this.processNumber) return;
+          world.awaitAsyncWork();
           this.deliver(task);
         }),
-      isCutShort: () => this.checks.chance(CUT_SHORT),
+      shouldKillCheck: () => this.verificationRandom.chance(VERIFICATION_ABORT_PROBABILITY),
     };
-    openMemoryDirectory(this.disk.memory, request, schedule, ofState, ports).then(
+    openMemoryDirectory(this.disk.memory, request, schedule, stateSchedule, ports).then(
       (opened) => {
-        if (life !== this.life) return;
+        if (processNumber !== this.processNumber) return;
         this.asyncWork -= 1;
         world.guard(() => this.boot(opened));
       },
       (error: unknown) => {
-        if (life !== this.life) return;
+        if (processNumber !== this.processNumber) return;
         this.asyncWork -= 1;
         world.guard(() => this.onRefused(error));
       },
@@ -201,23 +208,26 @@ export class Host implements NetworkNode {
   }
 
   /** Kills the process at once. */
-  crash(writes: WritesAtCrash = 'lost', sideLags = false): void {
+  crash(writes: WritesAtCrash = 'lost', ackFileLags = false): void {
     if (this.phase === 'down') return;
-    this.zombie = true;
-    const reached = this.disk.crash(writes, sideLags);
-    this.world.journal.say(this.id, () => `crashes; ${reached} of the writes in flight reached the disk`);
-    this.ended();
+    this.isDying = true;
+    const persisted = this.disk.crash(writes, ackFileLags);
+    this.world.eventLog.trace(
+      this.id,
+      () => `crashes; ${persisted} of the writes in flight reached the disk`,
+    );
+    this.onProcessEnded();
   }
 
   /** Stops the process gracefully, as SIGTERM does: it transfers leadership, flushes and exits. */
   stop(): void {
-    const { replica, life } = this;
+    const { replica, processNumber } = this;
     if (replica === null || this.inbox.isPaused) {
       this.crash();
       return;
     }
     const end = (): void => {
-      if (life === this.life && this.phase === 'up') this.crash();
+      if (processNumber === this.processNumber && this.phase === 'up') this.crash();
     };
     this.world.clock.after(2000, end);
     replica.stop(() => this.world.clock.after(0, end));
@@ -228,19 +238,19 @@ export class Host implements NetworkNode {
   }
 
   resume(): void {
-    const { life, inbox } = this;
+    const { processNumber, inbox } = this;
     if (!inbox.isPaused) return;
-    if (this.asyncWork > 0) this.world.settle();
-    inbox.resume(() => life === this.life);
+    if (this.asyncWork > 0) this.world.awaitAsyncWork();
+    inbox.resume(() => processNumber === this.processNumber);
   }
 
   /** Arms a crash trigger, which kills the process on its `count`th send or write from now. */
-  light(fuse: CrashTrigger, blow: () => void): void {
-    if (this.phase !== 'down') this.fuse = { ...fuse, blow };
+  armCrashTrigger(trigger: CrashTrigger, fire: () => void): void {
+    if (this.phase !== 'down') this.crashTrigger = { ...trigger, fire };
   }
 
-  disarm(): void {
-    this.fuse = null;
+  disarmCrashTrigger(): void {
+    this.crashTrigger = null;
   }
 
   /**
@@ -248,11 +258,11 @@ export class Host implements NetworkNode {
    * shows only in the state hash.
    */
   diverge(): void {
-    const { kept, identity, world } = this;
-    if (kept === null || identity === null) return;
+    const { kvState, identity, world } = this;
+    if (kvState === null || identity === null) return;
     world.states.onDiverged(identity);
     this.disk.isTampered = true;
-    kept.model.runningHash.mix(1);
+    kvState.model.runningHash.mix(1);
   }
 
   // Events delivered to the process
@@ -263,16 +273,25 @@ export class Host implements NetworkNode {
 
   onFrame(from: Identity, bytes: Uint8Array): void {
     const { replica, world } = this;
-    if (replica === null || (this.level < LEVEL && requiredLevelOfFrame(bytes) > this.level)) return;
-    world.journal.recording?.onArrival(this.number, bytes);
-    world.journal.say(this.id, () => `receives from ${from.replicaId}: ${describeFrame(bytes)}`);
+    if (
+      replica === null ||
+      (this.supportedVersion < CLUSTER_VERSION && requiredVersionOfFrame(bytes) > this.supportedVersion)
+    )
+      return;
+    world.eventLog.recording?.onArrival(this.number, bytes);
+    world.eventLog.trace(this.id, () => `receives from ${from.replicaId}: ${describeFrame(bytes)}`);
     world.rollbacks.onFrame(this, from, bytes);
     replica.onPeerFrame(from, bytes);
   }
 
   onConnected(from: Identity, address: string): void {
     const other = this.world.machines.find(({ identity }) => identity?.incarnation === from.incarnation);
-    this.replica?.onPeerConnected(from, address, other?.clusterId ?? '', other?.level ?? LEVEL);
+    this.replica?.onPeerConnected(
+      from,
+      address,
+      other?.clusterId ?? '',
+      other?.supportedVersion ?? CLUSTER_VERSION,
+    );
   }
 
   onDisconnected(from: Identity): void {
@@ -282,31 +301,32 @@ export class Host implements NetworkNode {
   accepts(other: NetworkNode): boolean {
     const isSameCluster =
       other.clusterId === '' || this.clusterId === '' || other.clusterId === this.clusterId;
-    return this.isUp && isSameCluster && other.level >= this.clusterLevel;
+    return this.isUp && isSameCluster && other.supportedVersion >= this.clusterVersion;
   }
 
   /** Creates a reply sink that forwards responses until the process ends. */
   sink(reply: ReplySink['reply'], token: TokenId): ReplySink {
-    const { life } = this;
+    const { processNumber } = this;
     return {
       token,
       reply: (requestId, response) => {
-        if (life === this.life && !this.zombie) reply(requestId, response);
+        if (processNumber === this.processNumber && !this.isDying) reply(requestId, response);
       },
     };
   }
 
   private run(run: () => void): void {
-    const { life } = this;
+    const { processNumber } = this;
     this.world.guard(run);
-    if (this.zombie && life === this.life && this.phase !== 'down') this.fuse?.blow();
+    if (this.isDying && processNumber === this.processNumber && this.phase !== 'down')
+      this.crashTrigger?.fire();
   }
 
   private advanceCrashTrigger(what: CrashTrigger['what']): void {
-    const { fuse } = this;
-    if (fuse === null || fuse.what !== what || this.zombie) return;
-    fuse.count -= 1;
-    if (fuse.count <= 0) this.zombie = true;
+    const { crashTrigger: trigger } = this;
+    if (trigger === null || trigger.what !== what || this.isDying) return;
+    trigger.count -= 1;
+    if (trigger.count <= 0) this.isDying = true;
   }
 
   private boot(opened: OpenedDirectory): void {
@@ -314,94 +334,94 @@ export class Host implements NetworkNode {
     this.identity = opened.identity;
     this.clusterId = opened.clusterId;
     this.phase = 'up';
-    if (opened.isNew) this.disk.formatted();
-    for (const what of opened.setAside) {
-      world.journal.say(id, () => `quarantined: ${what}`);
+    if (opened.isNew) this.disk.onFormatted();
+    for (const what of opened.repairNotices) {
+      world.eventLog.trace(id, () => `quarantined: ${what}`);
       if (!this.disk.isTampered)
         throw safety('false-alarm', `damage was reported on an intact disk: ${what}`);
     }
-    if (this.level < WRITE_AHEAD_LEVEL && this.disk.memory.ahead !== undefined)
+    if (this.supportedVersion < WAL_VERSION && this.disk.memory.wal !== undefined)
       throw safety('older', `replica ${id} has a WAL file, which its release cannot read`);
     const { recovered } = opened.log;
-    world.votes.onOpened(recovered);
+    world.protocol.onOpened(recovered);
     world.rollbacks.onOpened(
       opened.identity,
       recovered.marker,
       world.machines.filter((host) => host.isUp),
     );
-    const owner = this.owner();
-    const { parts } = world;
-    const kept = opened.state instanceof KvState ? opened.state : null;
-    if (kept !== null) parts.state?.(kept, owner);
-    this.kept = kept;
+    const context = this.overrideContext();
+    const { overrides } = world;
+    const kvState = opened.state instanceof KvState ? opened.state : null;
+    if (kvState !== null) overrides.state?.(kvState, context);
+    this.kvState = kvState;
     this.state = opened.state;
-    observeState(this.state, opened.identity, kept !== null, world);
-    const guard = this.guard(opened);
-    const { address, joins, isWitness, level } = this;
+    observeState(this.state, opened.identity, kvState !== null, world);
+    const guard = this.createStorageGuard(opened);
+    const { address, joins, isWitness, supportedVersion } = this;
     const { mayFound } = opened;
     const newClusterId = this.random.identifier();
     const options: ReplicaOptions = {
-      ...replicaOptions(world, { address, joins, isWitness, level, mayFound, newClusterId }),
-      ...(this.places.length > 0 &&
-        (id % 2 === 0 ? { contacts: world.contacts } : { elsewhere: this.places })),
+      ...replicaOptions(world, { address, joins, isWitness, supportedVersion, mayFound, newClusterId }),
+      ...(this.candidateAddresses.length > 0 &&
+        (id % 2 === 0 ? { contacts: world.contacts } : { fallbackAddresses: this.candidateAddresses })),
     };
-    this.dialler.set(options.founding ?? options.contacts ?? []);
+    this.dialer.set(options.founding ?? options.contacts ?? []);
     observeLog(opened.log, opened.identity, this.storageOwner(), world);
     // Search for a rare bug with the WAL disabled, so that its seed does not depend on the WAL's rounds.
-    if ('seed' in parts) writeAsAtLevel(opened.log, 0);
-    parts.log?.(opened.log, owner);
+    if ('seed' in overrides) writeAsAtLevel(opened.log, 0);
+    overrides.log?.(opened.log, context);
     const ports: ReplicaPorts = {
       log: opened.log,
       state: this.state,
       transport: {
         send: (to, bytes) => this.send(to, bytes),
-        isLate: (to) => this.isLate(to),
-        sendAhead: (to, bytes) => this.isLate(to) && this.send(to, bytes, true),
-        arriving: () => world.network.arriving(this),
+        isBacklogged: (to) => this.isBacklogged(to),
+        sendPriority: (to, bytes) => this.isBacklogged(to) && this.send(to, bytes, true),
+        peersWithPartialFrames: () => world.network.arriving(this),
         setPeers: (peers) => {
-          if (this.dialler.set(peers)) world.network.redial(this);
+          if (this.dialer.set(peers)) world.network.redial(this);
         },
         setCluster: (clusterId, level) => {
           this.clusterId = clusterId;
-          this.clusterLevel = level;
+          this.clusterVersion = level;
         },
       },
       trace: { event: (level, name, fields) => this.onTrace(level, name, fields) },
-      ...(world.journal.recording !== null && {
-        recorder: world.journal.recording.recorderOf(id, () => this.zombie),
+      ...(world.eventLog.recording !== null && {
+        recorder: world.eventLog.recording.recorderOf(id, () => this.isDying),
       }),
-      random: this.random.fork(`life ${this.life}`).next,
+      random: this.random.fork(`life ${this.processNumber}`).next,
       endOfTurn: (task) => this.after(0, task),
-      ...(parts.core && { core: parts.core }),
+      ...(overrides.core && { createCore: overrides.core }),
       listeners: {
         onCluster: (clusterId) => opened.setClusterId(clusterId),
         onFailure: (failure) => {
-          if (!this.zombie) guard.onFailure(failure);
+          if (!this.isDying) guard.onFailure(failure);
         },
       },
     };
     this.replica = new Replica(options, ports);
-    parts.replica?.(this.replica, owner);
+    overrides.replica?.(this.replica, context);
     this.replica.start();
-    world.journal.say(
+    world.eventLog.trace(
       id,
       () =>
         `is up: ${opened.isNew ? 'a new directory' : 'its existing directory'}, incarnation ${opened.identity.incarnation.slice(0, 8)}`,
     );
-    world.network.stationUp(this);
-    this.scheduleTick(this.life, this.random.between(0, world.plan.tickMs));
+    world.network.onNodeUp(this);
+    this.scheduleTick(this.processNumber, this.random.between(0, world.plan.tickMs));
     guard.scrub();
   }
 
-  private storageOwner(): StorageOwner {
-    const { life } = this;
+  private storageOwner(): StorageProcess {
+    const { processNumber } = this;
     return {
       id: this.id,
       durableThrough: () => this.state?.durableThrough ?? 0,
       disk: this.disk,
-      reloading: (isUnderWay) => {
-        if (isUnderWay) this.world.settle();
-        if (life === this.life) this.asyncWork += isUnderWay ? 1 : -1;
+      reloading: (isInProgress) => {
+        if (isInProgress) this.world.awaitAsyncWork();
+        if (processNumber === this.processNumber) this.asyncWork += isInProgress ? 1 : -1;
       },
     };
   }
@@ -409,18 +429,21 @@ export class Host implements NetworkNode {
   private onTrace(level: string, name: string, fields: Readonly<Record<string, unknown>>): void {
     const { world, id } = this;
     if (name === 'leader' && fields['leading'] === true) world.onLeading(id);
-    world.journal.say(id, () => `${level === 'debug' ? '' : `${level} `}${name} ${JSON.stringify(fields)}`);
+    world.eventLog.trace(
+      id,
+      () => `${level === 'debug' ? '' : `${level} `}${name} ${JSON.stringify(fields)}`,
+    );
   }
 
   /** Runs a callback in this process after a delay, unless the process has ended by then. */
   private after(delayMs: number, run: () => void): void {
-    const { life } = this;
+    const { processNumber } = this;
     this.world.clock.after(delayMs, () => {
-      if (life === this.life) this.deliver(run);
+      if (processNumber === this.processNumber) this.deliver(run);
     });
   }
 
-  private owner(): OverrideContext {
+  private overrideContext(): OverrideContext {
     const { world } = this;
     return {
       id: this.id,
@@ -431,53 +454,53 @@ export class Host implements NetworkNode {
   }
 
   /** Starts the timer of the process. Ticks that are due during a pause are skipped. */
-  private scheduleTick(life: number, afterMs: number, wereTwo = false): void {
+  private scheduleTick(processNumber: number, afterMs: number, wasDoubleInterval = false): void {
     const { world } = this;
     world.clock.after(afterMs, () => {
-      if (life !== this.life || this.phase === 'down') return;
+      if (processNumber !== this.processNumber || this.phase === 'down') return;
       const { replica } = this;
-      const isQuiet = replica?.isQuiet ?? false;
+      const isQuiet = replica?.isIdle ?? false;
       if (!this.inbox.isPaused && replica !== null) {
         const wallMs = Math.round(1_700_000_000_000 + world.clock.nowMs + this.wallOffsetMs);
-        for (let ticks = wereTwo && isQuiet ? 2 : 1; ticks > 0; ticks -= 1)
+        for (let ticks = wasDoubleInterval && isQuiet ? 2 : 1; ticks > 0; ticks -= 1)
           this.run(() => replica.tick(wallMs));
       }
       // Mirrors the daemon's ticker (kvd/src/time/ticker.ts).
-      this.scheduleTick(life, ((isQuiet ? 2 : 1) * world.plan.tickMs) / this.drift, isQuiet);
+      this.scheduleTick(processNumber, ((isQuiet ? 2 : 1) * world.plan.tickMs) / this.clockRate, isQuiet);
     });
   }
 
-  private isLate(to: ReplicaId): boolean {
-    const station = this.dialler.stationOf(to);
-    return station !== undefined && this.world.network.isLate(this, station);
+  private isBacklogged(to: ReplicaId): boolean {
+    const peer = this.dialer.nodeOf(to);
+    return peer !== undefined && this.world.network.isBacklogged(this, peer);
   }
 
-  private send(to: ReplicaId, bytes: Uint8Array, isAhead = false): boolean {
+  private send(to: ReplicaId, bytes: Uint8Array, isUrgent = false): boolean {
     this.advanceCrashTrigger('send');
-    const { world, identity, life } = this;
-    if (this.zombie || identity === null || this.phase === 'down') return false;
-    checkSentFrame(world.votes, { identity, life }, bytes, (judge) => world.guard(judge));
-    world.journal.say(this.id, () => `sends to ${to}: ${describeFrame(bytes)}`);
-    const station = this.dialler.stationOf(to);
-    if (station !== undefined) world.journal.recording?.onSend(this.id, to, station.number, bytes);
-    return station !== undefined && world.network.send(this, station, bytes, isAhead);
+    const { world, identity, processNumber } = this;
+    if (this.isDying || identity === null || this.phase === 'down') return false;
+    checkSentFrame(world.protocol, { identity, life: processNumber }, bytes, (check) => world.guard(check));
+    world.eventLog.trace(this.id, () => `sends to ${to}: ${describeFrame(bytes)}`);
+    const peer = this.dialer.nodeOf(to);
+    if (peer !== undefined) world.eventLog.recording?.onSend(this.id, to, peer.number, bytes);
+    return peer !== undefined && world.network.send(this, peer, bytes, isUrgent);
   }
 
-  private guard(opened: OpenedDirectory): StorageGuard {
-    const { life, world, id } = this;
-    const isAlive = (): boolean => life === this.life && !this.zombie;
-    return new StorageGuard({
+  private createStorageGuard(opened: OpenedDirectory): SimStorageGuard {
+    const { processNumber, world, id } = this;
+    const isAlive = (): boolean => processNumber === this.processNumber && !this.isDying;
+    return new SimStorageGuard({
       opened,
       replica: () => (isAlive() ? this.replica : null),
       after: (delayMs, run) => this.after(delayMs, run),
-      say: (what) => world.journal.say(id, () => what),
+      log: (what) => world.eventLog.trace(id, () => what),
       exit: (reason) => {
-        world.journal.say(id, () => `exits: ${reason}`);
+        world.eventLog.trace(id, () => `exits: ${reason}`);
         world.clock.after(0, () => {
-          if (life === this.life) this.crash();
+          if (processNumber === this.processNumber) this.crash();
         });
       },
-      removed: () => {
+      onRemoved: () => {
         this.isRemoved = this.random.chance(0.7);
         return this.isRemoved;
       },
@@ -485,30 +508,31 @@ export class Host implements NetworkNode {
   }
 
   private onRefused(error: unknown): void {
-    this.world.journal.say(this.id, () => `cannot start: ${String(error)}`);
+    this.world.eventLog.trace(this.id, () => `cannot start: ${String(error)}`);
     if (error instanceof DirectoryError && error.kind === 'removed') this.isRemoved = true;
     else this.world.onRefused(this, error);
     this.disk.crash('lost', false);
-    this.ended();
+    this.onProcessEnded();
   }
 
   /**
    * Only a running process has verified its disk. While the machine is down, the disk stays as the last process left
    * it.
    */
-  private noteRepaired(): void {
-    if (this.isUp && this.state !== null) this.loss.forgetIfRepaired(this.life, this.state.durableThrough);
+  private clearLossIfRepaired(): void {
+    if (this.isUp && this.state !== null)
+      this.loss.clearIfRepaired(this.processNumber, this.state.durableThrough);
   }
 
-  private ended(): void {
-    this.world.journal.recording?.onEnd(this.id);
-    this.noteRepaired();
+  private onProcessEnded(): void {
+    this.world.eventLog.recording?.onEnd(this.id);
+    this.clearLossIfRepaired();
     this.phase = 'down';
-    this.life += 1;
+    this.processNumber += 1;
     this.replica = null;
     this.state = null;
-    this.kept = null;
-    this.fuse = null;
+    this.kvState = null;
+    this.crashTrigger = null;
     this.inbox.clear();
     this.asyncWork = 0;
     this.world.onDown(this);

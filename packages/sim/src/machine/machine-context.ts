@@ -9,18 +9,18 @@ import type { NetworkNode } from '../network/network-node.js';
 import type { ReplicaOverrides } from '../overrides.js';
 import type { Plan } from '../plan/plan.js';
 import type { VirtualClock } from '../run/clock.js';
-import type { RunJournal } from '../run/event-log.js';
+import type { EventLog } from '../run/event-log.js';
 import type { Random } from '../run/random.js';
 import type { Founding } from './founding.js';
 
 export interface MachineContext {
   readonly plan: Plan;
-  readonly parts: ReplicaOverrides;
+  readonly overrides: ReplicaOverrides;
   readonly clock: VirtualClock;
   readonly random: Random;
-  readonly journal: RunJournal;
+  readonly eventLog: EventLog;
   readonly network: Network;
-  readonly votes: ProtocolChecker;
+  readonly protocol: ProtocolChecker;
   readonly states: StateChecker;
   readonly rollbacks: RollbackChecker;
   readonly founding: Founding;
@@ -31,7 +31,7 @@ export interface MachineContext {
   /** Runs a callback. An exception ends the run with a violation. */
   guard(run: () => void): void;
   /** Signals that asynchronous work has started, which must finish before the next event. */
-  settle(): void;
+  awaitAsyncWork(): void;
   /** Called when a replica becomes leader. */
   onLeading(id: ReplicaId): void;
   /** Called when a machine's process has ended. */

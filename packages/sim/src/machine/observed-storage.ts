@@ -3,64 +3,64 @@ import type { Identity, Persist, Slot } from '@kvd/paxos';
 import type { LogStore, StateMachine } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
 import { safety } from '../checkers/violation.js';
-import { MARK } from '../run/event-log.js';
+import { EVENT_KIND } from '../run/event-log.js';
 import type { VirtualDisk } from './disk.js';
 import type { MachineContext } from './machine-context.js';
 
 /** The parts of the simulated world that receive the observations. */
-type CheckerContext = Pick<MachineContext, 'journal' | 'votes' | 'states' | 'guard'>;
+type CheckerContext = Pick<MachineContext, 'eventLog' | 'protocol' | 'states' | 'guard'>;
 
 /** What the invariant checkers need from the process. */
-export interface StorageOwner {
+export interface StorageProcess {
   readonly id: number;
   /** The slot through which its state is on disk. */
   durableThrough(): number;
   readonly disk: VirtualDisk;
   /** Called when the process starts (true) or finishes (false) reloading its log, which is asynchronous. */
-  reloading(isUnderWay: boolean): void;
+  reloading(isInProgress: boolean): void;
 }
 
 export function observeLog(
   log: LogStore,
   identity: Identity,
-  owner: StorageOwner,
+  host: StorageProcess,
   world: CheckerContext,
 ): void {
-  const { journal, votes } = world;
-  const { id } = owner;
+  const { eventLog, protocol } = world;
+  const { id } = host;
   const write = log.write.bind(log);
   const read = log.read.bind(log);
   const reload = log.reload.bind(log);
   log.read = (from, through, bytesMax, done) =>
     read(from, through, bytesMax, (error, entries) => {
       world.guard(() => {
-        if (error instanceof StoreError && error.kind === 'damaged' && !owner.disk.isTampered)
+        if (error instanceof StoreError && error.kind === 'damaged' && !host.disk.isTampered)
           throw safety('false-alarm', `replica ${id} reported damage on an intact disk: ${error.message}`);
       });
       done(error, entries);
     });
   log.write = (batch, done) => {
-    journal.say(id, () => `writes ${describePersist(batch)}`);
+    eventLog.trace(id, () => `writes ${describePersist(batch)}`);
     write(batch, (error, marker) => {
-      journal.mark(MARK.disk, id, error === null ? marker : -1);
-      journal.say(id, () =>
+      eventLog.mark(EVENT_KIND.disk, id, error === null ? marker : -1);
+      eventLog.trace(id, () =>
         error === null ? `write ${marker} is on disk` : `a write failed: ${error.message}`,
       );
       // Notify the checkers before the writer itself.
       if (error === null)
         world.guard(() => {
-          if (owner.disk.memory.log?.isRefusing === true)
+          if (host.disk.memory.log?.isRejectingWrites === true)
             throw safety('full-disk', `replica ${id} votes although its disk rejects log writes`);
-          votes.onWritten(identity, batch, owner.durableThrough());
+          protocol.onWritten(identity, batch, host.durableThrough());
         });
       done(error, marker);
     });
   };
   log.reload = (done) => {
-    owner.reloading(true);
+    host.reloading(true);
     reload((error, recovered) => {
-      owner.reloading(false);
-      if (error === null) world.guard(() => votes.onOpened(recovered));
+      host.reloading(false);
+      if (error === null) world.guard(() => protocol.onOpened(recovered));
       done(error, recovered);
     });
   };
@@ -87,19 +87,19 @@ export function observeState(
   hasState: boolean,
   world: CheckerContext,
 ): void {
-  const { journal, states, votes } = world;
+  const { eventLog, states, protocol } = world;
   const onLoaded = (): void => {
     const { durableThrough, appliedThrough } = state;
     const configurations = hasState ? state.configurations : null;
-    world.guard(() => votes.onLoaded(identity, { durableThrough, appliedThrough, configurations }));
+    world.guard(() => protocol.onLoaded(identity, { durableThrough, appliedThrough, configurations }));
     if (hasState) world.guard(() => states.onLoaded(identity, state));
   };
   const apply = state.apply.bind(state);
   const reload = state.reload.bind(state);
   state.apply = (slot, value) => {
-    world.guard(() => votes.onApplied(identity, slot, value));
+    world.guard(() => protocol.onApplied(identity, slot, value));
     const results = apply(slot, value);
-    journal.mark(MARK.apply, identity.replicaId, slot);
+    eventLog.mark(EVENT_KIND.apply, identity.replicaId, slot);
     if (hasState) world.guard(() => states.onApplied(identity, slot, value, results, state));
     return results;
   };
@@ -110,20 +110,20 @@ export function observeState(
     });
   afterInstall(state, (slot) => {
     onLoaded();
-    world.guard(() => votes.onInstalled(identity, slot));
+    world.guard(() => protocol.onInstalled(identity, slot));
   });
   onLoaded();
 }
 
-/** Calls `then` after a snapshot has replaced the state. */
-export function afterInstall(state: StateMachine, then: (slot: Slot) => void): void {
+/** Calls `callback` after a snapshot has replaced the state. */
+export function afterInstall(state: StateMachine, callback: (slot: Slot) => void): void {
   const createInstaller = state.createInstaller.bind(state);
   state.createInstaller = () => {
     const installer = createInstaller();
     const finish = installer.finish.bind(installer);
     installer.finish = (slot, done) =>
       finish(slot, (error) => {
-        if (error === null) then(slot);
+        if (error === null) callback(slot);
         done(error, undefined);
       });
     return installer;

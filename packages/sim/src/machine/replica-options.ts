@@ -9,14 +9,14 @@ export interface MachineOptions {
   readonly joins: boolean;
   readonly isWitness: boolean;
   /** The cluster version that its release supports. */
-  readonly level: number;
+  readonly supportedVersion: number;
   readonly mayFound: boolean;
   readonly newClusterId: string;
 }
 
 export function replicaOptions(
   { plan, contacts, founding }: Pick<MachineContext, 'plan' | 'contacts' | 'founding'>,
-  { address, joins, isWitness, level, mayFound, newClusterId }: MachineOptions,
+  { address, joins, isWitness, supportedVersion, mayFound, newClusterId }: MachineOptions,
 ): ReplicaOptions {
   return {
     founding: joins ? null : founding.replicas,
@@ -24,7 +24,7 @@ export function replicaOptions(
     acceptQuorum: plan.acceptQuorum,
     readmit: plan.readmit,
     witness: isWitness,
-    level,
+    supportedVersion,
     newClusterId,
     mayFound,
     address,

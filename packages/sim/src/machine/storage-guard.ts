@@ -1,5 +1,5 @@
 /**
- * Handles the failures that prevent a simulated process from continuing, as kvd's own StorageGuard does. When the disk
+ * Handles the failures that prevent a simulated process from continuing, as kvd's own SimStorageGuard does. When the disk
  * is full, it reopens and verifies the log, with exponential backoff. After any other failure it exits the process,
  * which is then restarted. A removed replica exits permanently.
  */
@@ -16,14 +16,14 @@ export interface GuardedProcess {
   readonly opened: OpenedDirectory;
   replica(): Replica | null;
   after(delayMs: number, run: () => void): void;
-  say(what: string): void;
+  log(what: string): void;
   /** Exits the process once the call that reports the failure has returned. */
   exit(reason: string): void;
   /** Called when the replica is no longer a member. Returns false if the process dies before recording that on disk. */
-  removed(): boolean;
+  onRemoved(): boolean;
 }
 
-export class StorageGuard {
+export class SimStorageGuard {
   private attempts = 0;
 
   constructor(private readonly process: GuardedProcess) {}
@@ -37,14 +37,14 @@ export class StorageGuard {
           process.exit('the log failed');
         return;
       case 'state':
-        process.say(`the state failed: ${failure.error.message}`);
+        process.log(`the state failed: ${failure.error.message}`);
         return;
       case 'rolled-back':
-        process.opened.condemnLog('a peer has heard a newer write from it');
+        process.opened.markLogCorrupt('a peer has heard a newer write from it');
         process.exit('the directory was rolled back');
         return;
       case 'removed':
-        if (process.removed()) process.opened.noteRemoved('it was removed');
+        if (process.onRemoved()) process.opened.recordRemoval('it was removed');
         process.exit('it was removed');
     }
   }
@@ -55,7 +55,7 @@ export class StorageGuard {
     if (opened.isNew || !(opened.state instanceof KvState)) return;
     opened.state.scrub((error) => {
       if (process.replica() === null || !(error instanceof StoreError) || error.kind !== 'damaged') return;
-      opened.condemnState(error.message);
+      opened.markStateCorrupt(error.message);
       process.exit(`the state is damaged: ${error.message}`);
     });
   }

@@ -15,8 +15,8 @@ import {
 import type { WatchSink } from '@kvd/replica';
 import { describeResponse, describeWatchMessage } from '../run/describe.js';
 import type { Host } from '../machine/host.js';
-import type { Cluster } from '../run/cluster.js';
-import { MARK } from '../run/event-log.js';
+import type { SimCluster } from '../run/cluster.js';
+import { EVENT_KIND } from '../run/event-log.js';
 import type { Random } from '../run/random.js';
 
 /**
@@ -41,7 +41,7 @@ const IGNORE_CLIENT_FRAMES: ClientFrameHandler = {
 };
 
 /** The receiver of responses: a workload client, or the operator. */
-export interface ClientEnd {
+export interface ResponseReceiver {
   readonly id: number;
   /** The additional delay before a response arrives. */
   readonly slowMs: number;
@@ -63,14 +63,14 @@ export interface WatchLink {
 
 interface OpenLink {
   readonly hostId: ReplicaId;
-  lost(): void;
+  onLost(): void;
 }
 
 export class Connections {
   private readonly watching = new Set<OpenLink>();
 
   constructor(
-    private readonly world: Cluster,
+    private readonly world: SimCluster,
     private readonly random: Random,
     private readonly watchRandom: Random,
     /** The token for clients that have none of their own. */
@@ -78,29 +78,29 @@ export class Connections {
   ) {}
 
   /** Sends a request. Returns false if the replica is not listening. */
-  request(client: ClientEnd, to: ReplicaId, frame: Uint8Array, token = this.token): boolean {
+  request(client: ResponseReceiver, to: ReplicaId, frame: Uint8Array, token = this.token): boolean {
     const { world } = this;
-    const host = this.listening(to);
+    const host = this.listeningHost(to);
     if (host === null) return false;
-    world.journal.markBytes(MARK.client, client.id * 16 + to, frame);
-    const { life, identity } = host;
+    world.eventLog.markBytes(EVENT_KIND.client, client.id * 16 + to, frame);
+    const { processNumber, identity } = host;
     let check: (response: Response) => void = () => undefined;
     const sink = host.sink((requestId, response) => {
       world.guard(() => check(response));
-      const answer = encodeResponse(requestId, response);
-      world.journal.markBytes(MARK.client, to * 16 + client.id, answer);
-      world.journal.say(to, () => `responds to client ${client.id} ${describeResponse(response)}`);
+      const responseFrame = encodeResponse(requestId, response);
+      world.eventLog.markBytes(EVENT_KIND.client, to * 16 + client.id, responseFrame);
+      world.eventLog.trace(to, () => `responds to client ${client.id} ${describeResponse(response)}`);
       world.clock.after(this.delay(this.random) + client.slowMs, () =>
-        world.guard(() => client.onFrame(answer)),
+        world.guard(() => client.onFrame(responseFrame)),
       );
     }, token);
     world.clock.after(this.delay(this.random), () => {
-      if (host.life !== life) return;
+      if (host.processNumber !== processNumber) return;
       host.deliver(() =>
         decodeClientFrame(frame, {
           ...IGNORE_CLIENT_FRAMES,
           onRequest: (requestId, request) => {
-            if (identity !== null) check = world.told.asks(identity, request);
+            if (identity !== null) check = world.monotonicReads.onRequest(identity, request);
             host.replica?.request(sink, requestId, request);
           },
         }),
@@ -111,53 +111,53 @@ export class Connections {
 
   /**
    * Opens a watcher's connection. Returns null if the replica is not listening. A `slow` watcher reads more slowly than
-   * events are sent. `lost` is called when the replica goes down.
+   * events are sent. `onLost` is called when the replica goes down.
    */
   watch(
     id: number,
     to: ReplicaId,
     slow: boolean,
     onFrame: (frame: Uint8Array) => void,
-    lost: () => void,
+    onLost: () => void,
   ): WatchLink | null {
     const { world, watchRandom } = this;
-    const host = this.listening(to);
+    const host = this.listeningHost(to);
     if (host === null) return null;
-    const { clock, journal } = world;
-    const { life, identity } = host;
+    const { clock, eventLog } = world;
+    const { processNumber, identity } = host;
     let check: (message: WatchMessage) => void = () => undefined;
-    const open: OpenLink = { hostId: to, lost };
+    const open: OpenLink = { hostId: to, onLost };
     this.watching.add(open);
     const arrivesMs = { up: 0, down: 0 };
     /** Runs `run` after everything sent earlier in the same direction. */
-    const inOrder = (way: 'up' | 'down', delayMs: number, run: () => void): void => {
-      arrivesMs[way] = Math.max(arrivesMs[way], clock.nowMs + delayMs);
-      clock.at(arrivesMs[way], run);
+    const inOrder = (direction: 'up' | 'down', delayMs: number, run: () => void): void => {
+      arrivesMs[direction] = Math.max(arrivesMs[direction], clock.nowMs + delayMs);
+      clock.at(arrivesMs[direction], run);
     };
-    let waiting = 0;
+    let unreadBytes = 0;
     const sink: WatchSink = {
       token: this.token,
       get bufferedBytes() {
-        return waiting;
+        return unreadBytes;
       },
-      tell: (watchId, message) => {
-        if (host.life !== life) return;
+      notify: (watchId, message) => {
+        if (host.processNumber !== processNumber) return;
         world.guard(() => check(message));
         const frame = encodeWatchMessage(watchId, message);
-        journal.markBytes(MARK.client, to * 16 + id, frame);
-        journal.say(to, () => `notifies watcher ${id} ${describeWatchMessage(message)}`);
+        eventLog.markBytes(EVENT_KIND.client, to * 16 + id, frame);
+        eventLog.trace(to, () => `notifies watcher ${id} ${describeWatchMessage(message)}`);
         const bytes = slow ? frame.length * SLOW_WEIGHT : frame.length;
-        waiting += bytes;
+        unreadBytes += bytes;
         const delayMs = this.delay(watchRandom) + (slow ? watchRandom.exponential(SLOW_MS) : 0);
         inOrder('down', delayMs, () => {
-          waiting -= bytes;
+          unreadBytes -= bytes;
           world.guard(() => onFrame(frame));
         });
       },
     };
     const deliver = (run: () => void): void =>
       inOrder('up', this.delay(watchRandom), () => {
-        if (host.life === life) host.deliver(run);
+        if (host.processNumber === processNumber) host.deliver(run);
       });
     return {
       send: (frame) =>
@@ -165,7 +165,7 @@ export class Connections {
           decodeClientFrame(frame, {
             ...IGNORE_CLIENT_FRAMES,
             onWatch: (watchId, request) => {
-              if (identity !== null) check = world.told.watches(identity, request);
+              if (identity !== null) check = world.monotonicReads.onWatch(identity, request);
               host.replica?.watch(sink, watchId, request);
             },
             onUnwatch: (watchId) => host.replica?.unwatch(sink, watchId),
@@ -173,7 +173,7 @@ export class Connections {
         ),
       close: () => {
         this.watching.delete(open);
-        deliver(() => host.replica?.forgetWatches(sink));
+        deliver(() => host.replica?.dropWatches(sink));
       },
     };
   }
@@ -183,17 +183,17 @@ export class Connections {
     for (const open of this.watching) {
       if (open.hostId !== host.id) continue;
       this.watching.delete(open);
-      this.world.clock.after(this.watchRandom.between(1, 5), () => open.lost());
+      this.world.clock.after(this.watchRandom.between(1, 5), () => open.onLost());
     }
   }
 
-  private listening(to: ReplicaId): Host | null {
+  private listeningHost(to: ReplicaId): Host | null {
     const host = this.world.hosts[to - 1];
     return host?.isUp === true ? host : null;
   }
 
   private delay(random: Random): number {
-    const { delayMs, jitterMs } = this.world.network.weather;
+    const { delayMs, jitterMs } = this.world.network.conditions;
     return delayMs + random.exponential(jitterMs);
   }
 }

@@ -6,31 +6,29 @@ import type { ReplicaId } from '@kvd/paxos';
 import type { PeerAddresses } from '@kvd/replica';
 import type { NetworkNode } from './network-node.js';
 
-export class Dialler {
+export class Dialer {
   private peers: ReadonlyMap<ReplicaId, readonly string[]> = new Map();
 
-  constructor(private readonly stations: () => readonly NetworkNode[]) {}
+  constructor(private readonly nodes: () => readonly NetworkNode[]) {}
 
   /** Returns false when the peers are the same as before. */
   set(peers: readonly PeerAddresses[]): boolean {
     const before = this.peers;
-    this.peers = new Map(peers.map(({ id, address, others = [] }) => [id, [address, ...others]]));
+    this.peers = new Map(peers.map(({ id, address, fallbacks = [] }) => [id, [address, ...fallbacks]]));
     return (
       before.size !== peers.length ||
       peers.some(({ id }) => before.get(id)?.join() !== this.peers.get(id)?.join())
     );
   }
 
-  dials(station: NetworkNode): boolean {
-    return this.stationOf(station.id) === station;
+  dials(node: NetworkNode): boolean {
+    return this.nodeOf(node.id) === node;
   }
 
-  stationOf(id: ReplicaId): NetworkNode | undefined {
-    const places = this.peers.get(id) ?? [];
-    const answering = this.stations().filter(
-      (station) => station.id === id && places.includes(station.address),
-    );
-    if (answering.length < 2) return answering[0];
-    return answering.sort((a, b) => places.indexOf(a.address) - places.indexOf(b.address))[0];
+  nodeOf(id: ReplicaId): NetworkNode | undefined {
+    const addresses = this.peers.get(id) ?? [];
+    const candidates = this.nodes().filter((node) => node.id === id && addresses.includes(node.address));
+    if (candidates.length < 2) return candidates[0];
+    return candidates.sort((a, b) => addresses.indexOf(a.address) - addresses.indexOf(b.address))[0];
   }
 }

@@ -7,14 +7,14 @@ export interface NetworkNode {
   readonly id: ReplicaId;
   readonly identity: Identity | null;
   /** The number of the process currently running on the machine. */
-  readonly life: number;
+  readonly processNumber: number;
   readonly address: string;
   /**
    * What its process announces in the handshake: the cluster id ('' if it has none yet), and the cluster version that
    * its release supports.
    */
   readonly clusterId: string;
-  readonly level: number;
+  readonly supportedVersion: number;
   /**
    * True if its process dials the other machine at that machine's address. It can send only to machines that it dials.
    */

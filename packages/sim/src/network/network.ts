@@ -7,10 +7,10 @@
  * frames are ordered separately, as if they used another connection.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
-import { AHEAD_LEVEL } from '@kvd/protocol';
+import { PRIORITY_HEARTBEAT_VERSION } from '@kvd/protocol';
 import type { NetworkNode } from './network-node.js';
 import type { VirtualClock } from '../run/clock.js';
-import { type RunJournal, MARK } from '../run/event-log.js';
+import { type EventLog, EVENT_KIND } from '../run/event-log.js';
 import type { NetworkConditions } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
 
@@ -19,7 +19,7 @@ const SILENCE_MS = 1500;
 const CONNECT_MS = 20;
 const RESET_MS = 3;
 /** If frames can outlast their connection, this fraction of them is delayed by up to `LATE_MS` more. */
-const LATE = 0.02;
+const LATE_FRAME_PROBABILITY = 0.02;
 const LATE_MS = 1500;
 /** The maximum number of bytes in flight on one connection. Above this limit, sends are rejected (backpressure). */
 const QUEUE_BYTES_MAX = 4 * 1024 * 1024;
@@ -27,7 +27,7 @@ const QUEUE_BYTES_MAX = 4 * 1024 * 1024;
 const LONG_BYTES = 1024;
 
 interface LinkEnd {
-  readonly station: NetworkNode;
+  readonly node: NetworkNode;
   /** True when the process at this end believes that the connection is open. */
   open: boolean;
   /** The replica at the other end, as known to the process at this end. */
@@ -36,7 +36,7 @@ interface LinkEnd {
   lastArrivalMs: number;
   /** When the last urgent frame arrives. */
   lastAheadMs: number;
-  bytesUnderWay: number;
+  bytesInFlight: number;
 }
 
 interface Link {
@@ -48,21 +48,21 @@ interface Link {
 }
 
 export class Network {
-  private readonly stations: NetworkNode[] = [];
+  private readonly nodes: NetworkNode[] = [];
   private readonly links: Link[] = [];
   private readonly byPair = new Map<number, Link>();
   private readonly up = new Set<NetworkNode>();
   /** The blocked directed pairs of machines, each with the number of faults that block it. */
   private readonly blocks = new Map<number, number>();
   /** The links with a non-empty outbox, each with the sending machine. */
-  private readonly full: [Link, NetworkNode][] = [];
+  private readonly pendingFlushes: [Link, NetworkNode][] = [];
 
   constructor(
-    stations: readonly NetworkNode[],
-    public weather: NetworkConditions,
+    nodes: readonly NetworkNode[],
+    public conditions: NetworkConditions,
     private readonly clock: VirtualClock,
     private readonly random: Random,
-    private readonly journal: RunJournal,
+    private readonly eventLog: EventLog,
     /** If true, frames sent in the same event loop turn are transmitted together. */
     private readonly coalesce: boolean,
     /**
@@ -70,104 +70,104 @@ export class Network {
      */
     private readonly hasLateFrames: boolean,
   ) {
-    for (const station of stations) this.add(station);
+    for (const node of nodes) this.add(node);
   }
 
   /** Adds a machine. */
-  add(station: NetworkNode): void {
-    for (const other of this.stations) {
-      const link: Link = { ends: [newEnd(other), newEnd(station)], up: false, epoch: 0, connecting: false };
+  add(node: NetworkNode): void {
+    for (const other of this.nodes) {
+      const link: Link = { ends: [newEnd(other), newEnd(node)], up: false, epoch: 0, connecting: false };
       this.links.push(link);
-      this.byPair.set(pair(other.number, station.number), link);
-      this.byPair.set(pair(station.number, other.number), link);
+      this.byPair.set(pair(other.number, node.number), link);
+      this.byPair.set(pair(node.number, other.number), link);
     }
-    this.stations.push(station);
+    this.nodes.push(node);
   }
 
   /**
    * True if a long frame is in flight from one machine to the other, in which case urgent frames may be sent ahead of
    * it.
    */
-  isLate(from: NetworkNode, to: NetworkNode): boolean {
-    if (Math.min(from.level, to.level) < AHEAD_LEVEL) return false;
-    const end = this.byPair.get(pair(from.number, to.number))?.ends.find(({ station }) => station === from);
-    return end !== undefined && end.open && end.bytesUnderWay > LONG_BYTES;
+  isBacklogged(from: NetworkNode, to: NetworkNode): boolean {
+    if (Math.min(from.supportedVersion, to.supportedVersion) < PRIORITY_HEARTBEAT_VERSION) return false;
+    const end = this.byPair.get(pair(from.number, to.number))?.ends.find(({ node }) => node === from);
+    return end !== undefined && end.open && end.bytesInFlight > LONG_BYTES;
   }
 
-  send(from: NetworkNode, to: NetworkNode, bytes: Uint8Array, isAhead = false): boolean {
+  send(from: NetworkNode, to: NetworkNode, bytes: Uint8Array, isUrgent = false): boolean {
     const link = this.byPair.get(pair(from.number, to.number));
     if (link === undefined || !from.dials(to)) return false;
     const [end] = endsOf(link, from);
-    if (!end.open || end.bytesUnderWay > QUEUE_BYTES_MAX) return false;
-    end.bytesUnderWay += bytes.length;
-    if (isAhead || !this.coalesce) {
-      this.transmit(link, from, bytes, isAhead ? 'lastAheadMs' : 'lastArrivalMs');
+    if (!end.open || end.bytesInFlight > QUEUE_BYTES_MAX) return false;
+    end.bytesInFlight += bytes.length;
+    if (isUrgent || !this.coalesce) {
+      this.transmit(link, from, bytes, isUrgent ? 'lastAheadMs' : 'lastArrivalMs');
       return true;
     }
-    if (end.outbox.length === 0) this.full.push([link, from]);
+    if (end.outbox.length === 0) this.pendingFlushes.push([link, from]);
     end.outbox.push(bytes);
     return true;
   }
 
   /** The replicas from which a long frame is in flight to this machine. */
-  arriving(station: NetworkNode): ReplicaId[] {
-    const others = this.linksOf(station).map((link) => endsOf(link, station)[1]);
-    return others.filter(({ bytesUnderWay }) => bytesUnderWay > LONG_BYTES).map((other) => other.station.id);
+  arriving(node: NetworkNode): ReplicaId[] {
+    const others = this.linksOf(node).map((link) => endsOf(link, node)[1]);
+    return others.filter(({ bytesInFlight }) => bytesInFlight > LONG_BYTES).map((other) => other.node.id);
   }
 
   /** Sends what the last event wrote. Called after every event. */
   flush(): void {
-    if (this.full.length === 0) return;
-    for (const [link, from] of this.full.splice(0)) {
-      const [end, { station }] = endsOf(link, from);
+    if (this.pendingFlushes.length === 0) return;
+    for (const [link, from] of this.pendingFlushes.splice(0)) {
+      const [end, { node }] = endsOf(link, from);
       const frames = end.outbox.splice(0);
       if (frames.length === 0) continue;
       const frame = frames.length === 1 ? (frames[0] as Uint8Array) : Buffer.concat(frames);
-      if (frames.length > 1) this.journal.recording?.onJoined(station.number, frames, frame);
+      if (frames.length > 1) this.eventLog.recording?.onCoalesced(node.number, frames, frame);
       this.transmit(link, from, frame);
     }
   }
 
-  stationUp(station: NetworkNode): void {
-    this.up.add(station);
-    for (const link of this.linksOf(station)) this.connect(link);
+  onNodeUp(node: NetworkNode): void {
+    this.up.add(node);
+    for (const link of this.linksOf(node)) this.connect(link);
   }
 
   /** Called when a process has ended. Resets its connections. */
-  stationDown(station: NetworkNode): void {
-    this.up.delete(station);
-    for (const link of this.linksOf(station)) {
-      const [own, other] = endsOf(link, station);
+  onNodeDown(node: NetworkNode): void {
+    this.up.delete(node);
+    for (const link of this.linksOf(node)) {
+      const [local, other] = endsOf(link, node);
       // The dead process is not notified.
-      own.open = false;
-      own.peer = null;
-      dropFrames(own);
-      this.breakLink(link, this.isBlocked(station.number, other.station.number) ? SILENCE_MS : RESET_MS);
+      local.open = false;
+      local.peer = null;
+      dropFrames(local);
+      this.breakLink(link, this.isBlocked(node.number, other.node.number) ? SILENCE_MS : RESET_MS);
     }
   }
 
   /** Called when the set of peers that this machine dials has changed. */
-  redial(station: NetworkNode): void {
-    for (const link of this.linksOf(station)) {
+  redial(node: NetworkNode): void {
+    for (const link of this.linksOf(node)) {
       if (!link.up) {
         this.connect(link);
         continue;
       }
-      const [, end] = endsOf(link, station);
+      const [, end] = endsOf(link, node);
       const { epoch } = link;
       this.clock.after(this.random.between(0, RESET_MS), () =>
-        end.station.deliver(() => {
-          if (link.epoch === epoch && end.open) this.noticeDialler(end, station);
+        end.node.deliver(() => {
+          if (link.epoch === epoch && end.open) this.notifyOfDialer(end, node);
         }),
       );
     }
   }
 
-  block(from: number, to: number, noticed: boolean): void {
+  block(from: number, to: number, isDetected: boolean): void {
     const key = pair(from, to);
     this.blocks.set(key, (this.blocks.get(key) ?? 0) + 1);
     const link = this.byPair.get(key);
-    if (!noticed || link === undefined) return;
+    if (!isDetected || link === undefined) return;
     const { epoch } = link;
     this.clock.after(SILENCE_MS, () => {
       if (link.epoch === epoch && link.up && this.isBlocked(from, to)) this.breakLink(link, 0);
@@ -194,38 +194,39 @@ export class Network {
     bytes: Uint8Array,
     order: 'lastArrivalMs' | 'lastAheadMs' = 'lastArrivalMs',
   ): void {
-    const { random, weather } = this;
+    const { random, conditions } = this;
     const [from, to] = endsOf(link, sender);
-    const receiver = to.station;
-    this.journal.markBytes(MARK.send, sender.number * 16 + receiver.number, bytes);
+    const receiver = to.node;
+    this.eventLog.markBytes(EVENT_KIND.send, sender.number * 16 + receiver.number, bytes);
     const { identity } = sender;
     const lost =
       !link.up ||
       identity === null ||
       this.isBlocked(sender.number, receiver.number) ||
-      random.chance(weather.loss);
-    const copies = lost ? 0 : random.chance(weather.duplication) ? 2 : 1;
+      random.chance(conditions.loss);
+    const copies = lost ? 0 : random.chance(conditions.duplication) ? 2 : 1;
     if (copies === 0) {
-      from.bytesUnderWay -= bytes.length;
-      this.journal.say(sender.id, () => `a frame to replica ${receiver.id} is lost`);
+      from.bytesInFlight -= bytes.length;
+      this.eventLog.trace(sender.id, () => `a frame to replica ${receiver.id} is lost`);
       return;
     }
     const { epoch } = link;
-    const { life } = receiver;
-    const isVoid = (): boolean => link.epoch !== epoch && !(this.hasLateFrames && receiver.life === life);
+    const { processNumber } = receiver;
+    const isDropped = (): boolean =>
+      link.epoch !== epoch && !(this.hasLateFrames && receiver.processNumber === processNumber);
     for (let copy = 0; copy < copies; copy++) {
-      let atMs = this.clock.nowMs + weather.delayMs + random.exponential(weather.jitterMs);
-      if (random.chance(weather.reordering)) atMs += random.between(0, 10 * (weather.jitterMs + 1));
+      let atMs = this.clock.nowMs + conditions.delayMs + random.exponential(conditions.jitterMs);
+      if (random.chance(conditions.reordering)) atMs += random.between(0, 10 * (conditions.jitterMs + 1));
       else atMs = Math.max(atMs, to[order]);
       if (copy === 0) to[order] = Math.max(to[order], atMs);
-      if (this.hasLateFrames && random.chance(LATE)) atMs += random.between(0, LATE_MS);
+      if (this.hasLateFrames && random.chance(LATE_FRAME_PROBABILITY)) atMs += random.between(0, LATE_MS);
       this.clock.at(atMs, () => {
-        if (isVoid()) return;
-        if (copy === 0 && link.epoch === epoch) from.bytesUnderWay -= bytes.length;
+        if (isDropped()) return;
+        if (copy === 0 && link.epoch === epoch) from.bytesInFlight -= bytes.length;
         if (this.isBlocked(sender.number, receiver.number)) return;
         receiver.deliver(() => {
-          if (isVoid()) return;
-          this.journal.markBytes(MARK.deliver, receiver.number * 16 + sender.number, bytes);
+          if (isDropped()) return;
+          this.eventLog.markBytes(EVENT_KIND.deliver, receiver.number * 16 + sender.number, bytes);
           receiver.onFrame(identity as Identity, bytes);
         });
       });
@@ -237,40 +238,40 @@ export class Network {
     link.connecting = true;
     this.clock.after(this.random.between(1, CONNECT_MS), () => {
       link.connecting = false;
-      const [{ station: a }, { station: b }] = link.ends;
+      const [{ node: a }, { node: b }] = link.ends;
       if (link.up || !this.up.has(a) || !this.up.has(b)) return;
       if (this.isBlocked(a.number, b.number) || this.isBlocked(b.number, a.number)) return;
       if (!a.accepts(b) || !b.accepts(a)) return;
       if (!a.dials(b) && !b.dials(a)) return;
       link.up = true;
       link.epoch += 1;
-      this.announce(link, a);
-      this.announce(link, b);
+      this.openEnd(link, a);
+      this.openEnd(link, b);
     });
   }
 
-  private announce(link: Link, station: NetworkNode): void {
-    const [end, { station: other }] = endsOf(link, station);
+  private openEnd(link: Link, node: NetworkNode): void {
+    const [end, { node: other }] = endsOf(link, node);
     const { epoch } = link;
-    end.station.deliver(() => {
+    end.node.deliver(() => {
       if (link.epoch !== epoch || other.identity === null) return;
-      this.forget(end);
+      this.closeEnd(end);
       end.open = true;
-      end.bytesUnderWay = 0;
-      this.noticeDialler(end, other);
+      end.bytesInFlight = 0;
+      this.notifyOfDialer(end, other);
     });
   }
 
   /** Notifies a process when the other side starts or stops dialing it. */
-  private noticeDialler(end: LinkEnd, other: NetworkNode): void {
-    const { peer, station } = end;
-    const wants = other.dials(station);
-    if (wants && peer === null && other.identity !== null) {
+  private notifyOfDialer(end: LinkEnd, other: NetworkNode): void {
+    const { peer, node } = end;
+    const isDialing = other.dials(node);
+    if (isDialing && peer === null && other.identity !== null) {
       end.peer = other.identity;
-      station.onConnected(other.identity, other.address);
-    } else if (!wants && peer !== null) {
+      node.onConnected(other.identity, other.address);
+    } else if (!isDialing && peer !== null) {
       end.peer = null;
-      station.onDisconnected(peer);
+      node.onDisconnected(peer);
     }
   }
 
@@ -283,40 +284,40 @@ export class Network {
     for (const end of link.ends) {
       dropFrames(end);
       this.clock.after(afterMs, () => {
-        end.station.deliver(() => {
-          if (link.epoch === epoch) this.forget(end);
+        end.node.deliver(() => {
+          if (link.epoch === epoch) this.closeEnd(end);
         });
       });
     }
     this.clock.after(afterMs + CONNECT_MS, () => this.connect(link));
   }
 
-  private forget(end: LinkEnd): void {
+  private closeEnd(end: LinkEnd): void {
     const { peer } = end;
     end.open = false;
     end.peer = null;
     dropFrames(end);
-    if (peer !== null) end.station.onDisconnected(peer);
+    if (peer !== null) end.node.onDisconnected(peer);
   }
 
-  private linksOf(station: NetworkNode): Link[] {
-    return this.links.filter(({ ends }) => ends[0].station === station || ends[1].station === station);
+  private linksOf(node: NetworkNode): Link[] {
+    return this.links.filter(({ ends }) => ends[0].node === node || ends[1].node === node);
   }
 }
 
 /** Returns this machine's end of the link, then the other end. */
-function endsOf({ ends: [a, b] }: Link, station: NetworkNode): [LinkEnd, LinkEnd] {
-  return a.station === station ? [a, b] : [b, a];
+function endsOf({ ends: [a, b] }: Link, node: NetworkNode): [LinkEnd, LinkEnd] {
+  return a.node === node ? [a, b] : [b, a];
 }
 
-function newEnd(station: NetworkNode): LinkEnd {
-  return { station, open: false, peer: null, outbox: [], lastArrivalMs: 0, lastAheadMs: 0, bytesUnderWay: 0 };
+function newEnd(node: NetworkNode): LinkEnd {
+  return { node, open: false, peer: null, outbox: [], lastArrivalMs: 0, lastAheadMs: 0, bytesInFlight: 0 };
 }
 
 /** Drops the frames that this end has sent. No more of them arrive, whether or not its process notices. */
 function dropFrames(end: LinkEnd): void {
   end.outbox = [];
-  end.bytesUnderWay = 0;
+  end.bytesInFlight = 0;
 }
 
 function pair(from: number, to: number): number {

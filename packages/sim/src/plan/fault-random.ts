@@ -3,7 +3,14 @@
  * faults.
  */
 import { Random, times } from '../run/random.js';
-import type { Fault, CrashTrigger, PlannedMemberChange, PlanShape, Target, WritesAtCrash } from './plan.js';
+import type {
+  Fault,
+  CrashTrigger,
+  PlannedMemberChange,
+  PlanShape,
+  FaultTarget,
+  WritesAtCrash,
+} from './plan.js';
 
 /** The random number generator for one plan's faults. */
 export class FaultRandom extends Random {
@@ -25,17 +32,17 @@ export class FaultRandom extends Random {
     return this.plan.replicas + 1;
   }
 
-  founder(): number {
+  foundingMember(): number {
     return this.integer(1, this.plan.replicas);
   }
 
   /** The leader, or a random founding member. */
-  anybody(): Target {
-    return this.chance(0.5) ? 'leader' : this.founder();
+  anyReplica(): FaultTarget {
+    return this.chance(0.5) ? 'leader' : this.foundingMember();
   }
 
   /** A duration of `low` to `high` election timeouts, in ms: the time scale on which interesting things happen. */
-  elections(low: number, high: number): number {
+  electionTimeouts(low: number, high: number): number {
     return this.plan.electionTimeoutMs * this.between(low, high);
   }
 
@@ -52,17 +59,17 @@ export class FaultRandom extends Random {
   }
 
   /** Like writes(), but never `all`. */
-  loss(): 'lost' | 'some' {
+  lossyWrites(): 'lost' | 'some' {
     return this.pick(['lost', 'some']);
   }
 
-  fuse(countMax: number, of: readonly CrashTrigger['what'][] = ['send', 'write']): CrashTrigger {
-    return { what: this.pick(of), count: this.integer(1, countMax) };
+  crashTrigger(countMax: number, kinds: readonly CrashTrigger['what'][] = ['send', 'write']): CrashTrigger {
+    return { what: this.pick(kinds), count: this.integer(1, countMax) };
   }
 }
 
 export function crash(
-  replica: Target,
+  replica: FaultTarget,
   downMs: number,
   writes: WritesAtCrash,
   fuse: CrashTrigger | null,
@@ -71,7 +78,7 @@ export function crash(
   return { kind: 'crash', replica, downMs, writes, sideLags: false, fuse, atMs };
 }
 
-export function wipe(replica: Target, downMs: number, atMs: number): Fault {
+export function wipe(replica: FaultTarget, downMs: number, atMs: number): Fault {
   return { kind: 'wipe', replica, downMs, atMs };
 }
 
@@ -79,15 +86,15 @@ export function wipe(replica: Target, downMs: number, atMs: number): Fault {
  * Partitions a replica from all others, in both directions. If `noticed` is false, its connections go silent instead of
  * breaking.
  */
-export function cutOff(replica: Target, forMs: number, atMs: number, noticed = true): Fault {
+export function isolate(replica: FaultTarget, forMs: number, atMs: number, noticed = true): Fault {
   return { kind: 'partition', side: [replica], oneWay: false, noticed, forMs, atMs };
 }
 
-export function ask(atMs: number, what: PlannedMemberChange): Fault {
+export function memberChange(atMs: number, what: PlannedMemberChange): Fault {
   return { kind: 'members', ask: what, atMs };
 }
 
 /** Sorts faults or operations by their times. */
-export function inOrder<T extends { readonly atMs: number }>(list: readonly T[]): T[] {
+export function sortedByTime<T extends { readonly atMs: number }>(list: readonly T[]): T[] {
   return list.toSorted((a, b) => a.atMs - b.atMs);
 }

@@ -3,8 +3,8 @@
  * losses. Two in five seeds have such a part. It uses its own random stream.
  */
 import { type Random, times } from '../run/random.js';
-import { inOrder } from './fault-random.js';
-import type { Fault, FaultAction, PlannedMemberChange, Plan, Target } from './plan.js';
+import { sortedByTime } from './fault-random.js';
+import type { Fault, FaultAction, PlannedMemberChange, Plan, FaultTarget } from './plan.js';
 
 const MEMBERSHIP_PROBABILITY = 0.4;
 const REPLICAS_MAX = 9;
@@ -40,7 +40,7 @@ export function withMembers(random: Random, drawn: Plan): Plan {
   );
   return {
     ...plan,
-    faults: inOrder([...moved, ...times(random.integer(1, 4), () => drawEpisode(random, plan)).flat()]),
+    faults: sortedByTime([...moved, ...times(random.integer(1, 4), () => drawEpisode(random, plan)).flat()]),
   };
 }
 
@@ -59,7 +59,7 @@ function withMachines(random: Random, drawn: Plan): Plan {
     witnesses,
     acceptQuorum: witnesses.length === 0 && random.chance(0.2) ? random.integer(1, replicas) : 0,
     readmit: random.chance(0.15) ? 'manual' : 'auto',
-    drift: [...drawn.drift, ...times(spares, () => 1)],
+    clockRates: [...drawn.clockRates, ...times(spares, () => 1)],
     // A change takes alpha slots.
     alpha: Math.min(drawn.alpha, 32),
   };
@@ -78,22 +78,22 @@ function drawEpisode(random: Random, plan: Plan): Fault[] {
 
 function drawChange(random: Random, { electionTimeoutMs, replicas, spares }: Plan): FaultAction {
   const anyId = (): number => random.integer(1, replicas + spares);
-  const member = (): Target => (random.chance(0.3) ? 'leader' : anyId());
+  const member = (): FaultTarget => (random.chance(0.3) ? 'leader' : anyId());
   const spare = (): number => replicas + random.integer(1, Math.max(1, spares));
-  const drawRequest = (type: PlannedMemberChange['type'], newcomer: number): PlannedMemberChange => {
-    if (type === 'add') return { type, replica: newcomer, promote: random.chance(0.8) };
-    if (type === 'replace') return { type, replica: newcomer, leaves: member() };
+  const drawRequest = (type: PlannedMemberChange['type'], joiner: number): PlannedMemberChange => {
+    if (type === 'add') return { type, replica: joiner, promote: random.chance(0.8) };
+    if (type === 'replace') return { type, replica: joiner, leaves: member() };
     if (type === 'accept-quorum') return { type, size: random.pick([0, 0, 1, 2, 3, 4]) };
     return { type, replica: member() };
   };
-  const dice = random.next();
-  if (dice < 0.3)
+  const roll = random.next();
+  if (roll < 0.3)
     return {
       kind: 'wipe',
       downMs: random.chance(0.5) ? 1 : electionTimeoutMs * random.between(0.3, 4),
       replica: member(),
     };
-  if (dice < 0.36) return { kind: 'join', replica: spare() };
-  if (dice < 0.42) return { kind: 'return', replica: anyId() };
+  if (roll < 0.36) return { kind: 'join', replica: spare() };
+  if (roll < 0.42) return { kind: 'return', replica: anyId() };
   return { kind: 'members', ask: drawRequest(random.pick(CHANGE_TYPES), spare()) };
 }

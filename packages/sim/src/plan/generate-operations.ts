@@ -1,7 +1,7 @@
 /** Generates the client operations of a plan. Most of them are timed to overlap with faults. */
 import { type Random, times } from '../run/random.js';
-import { inOrder } from './fault-random.js';
-import type { Fault, Operation, OperationKind, PlanShape } from './plan.js';
+import { sortedByTime } from './fault-random.js';
+import type { Fault, PlannedOperation, OperationKind, PlanShape } from './plan.js';
 
 /** Builds a weighted list, in which each kind appears as many times as its weight. */
 function weighted(weights: Partial<Record<OperationKind, number>>): OperationKind[] {
@@ -33,8 +33,8 @@ export function drawOperations(
   shape: PlanShape,
   faults: readonly Fault[],
   amount?: number,
-): Operation[] {
-  return inOrder([
+): PlannedOperation[] {
+  return sortedByTime([
     ...drawBasic(random.fork('operations'), shape, faults),
     ...drawData(random.fork('data'), shape, faults, amount ?? random.pick([0, 0, 1, 1, 2])),
   ]);
@@ -44,7 +44,7 @@ function drawBasic(
   random: Random,
   { keys, clients, electionTimeoutMs, calmMs }: PlanShape,
   faults: readonly Fault[],
-): Operation[] {
+): PlannedOperation[] {
   return times(random.pick([60, 120, 160]), () => {
     const key = random.integer(0, keys - 1);
     const atMs =
@@ -67,8 +67,8 @@ function drawData(
   { keys, clients, electionTimeoutMs, calmMs }: PlanShape,
   faults: readonly Fault[],
   amount: number,
-): Operation[] {
-  const any = (kind: OperationKind): Operation => {
+): PlannedOperation[] {
+  const drawOperation = (kind: OperationKind): PlannedOperation => {
     const key = random.integer(0, keys - 1);
     const atMs =
       faults.length > 0 && random.chance(0.6)
@@ -82,36 +82,36 @@ function drawData(
       key: kind === 'hold' || kind === 'txn' || kind === 'add' ? random.integer(0, 3) : key,
       span: 1,
       valueBytes: 0,
-      dice: random.uint32(),
+      seed: random.uint32(),
       ttlMs: Math.max(TTL_MS_MIN, Math.round(electionTimeoutMs * random.pick([0.7, 1.5, 3, 6]))),
     };
   };
   if (amount === 0) return [];
   return [
-    { ...any('watch'), atMs: random.between(0, calmMs / 4) },
-    ...times(amount * PER_AMOUNT, () => any(random.pick(DATA_KINDS))),
+    { ...drawOperation('watch'), atMs: random.between(0, calmMs / 4) },
+    ...times(amount * PER_AMOUNT, () => drawOperation(random.pick(DATA_KINDS))),
   ];
 }
 
 /**
  * Generates `count` long-running clients that start during the fault phase. With tenants, the plan must be `guarded`.
  */
-export function drawWriters(
+export function drawLongRunningClients(
   kind: 'tenant' | 'odd-writer',
   random: Random,
   { clients, calmMs, electionTimeoutMs }: PlanShape,
   count: number,
-): Operation[] {
+): PlannedOperation[] {
   return times(
     count,
-    (): Operation => ({
+    (): PlannedOperation => ({
       atMs: random.between(0, calmMs * 0.7),
       client: random.integer(0, clients.length - 1),
       kind,
       key: 0,
       span: 1,
       valueBytes: 0,
-      dice: random.uint32(),
+      seed: random.uint32(),
       ttlMs: electionTimeoutMs * 4,
     }),
   );

@@ -3,22 +3,22 @@
  * and the client operations. Each seed draws its own mix, so faults occur both alone and in combination.
  */
 import { Random, times } from '../run/random.js';
-import { FaultRandom, inOrder } from './fault-random.js';
+import { FaultRandom, sortedByTime } from './fault-random.js';
 import { drawFaults, drawNetworkConditions } from './generate-faults.js';
 import { withMembers } from './generate-members.js';
-import { drawOperations, drawWriters } from './generate-operations.js';
+import { drawOperations, drawLongRunningClients } from './generate-operations.js';
 import type { Fault, Plan, PlanShape } from './plan.js';
 
 /** Together with the grace period that follows, this makes every run last at least thirty virtual seconds (World). */
 const CALM_MS = 24_000;
 const SIZES = [3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 5, 5, 5, 4, 2, 3, 5, 4, 1, 7, 6, 3, 9, 3, 8, 3, 3];
 /** One in this many runs is in slow motion: hours of cluster time pass, so sessions and idempotency keys expire. */
-const SLOW_MOTION = 24;
-export const SLOWNESS = [60, 240] as const;
+const SLOW_MOTION_EVERY = 24;
+export const SLOW_MOTION_FACTORS = [60, 240] as const;
 /** One run in this many has tokens with quotas. */
-const WITH_TENANTS = 5;
+const TENANTS_EVERY = 5;
 /** One run in this many has malformed values under reserved keys. */
-const WITH_ODD_WRITERS = 9;
+const FUZZERS_EVERY = 9;
 
 /** If `replicas` is null, the seed determines the cluster size. */
 export function randomPlan(seed: number, replicas: number | null): Plan {
@@ -33,23 +33,23 @@ export function randomPlan(seed: number, replicas: number | null): Plan {
     operations: [],
   });
   const plan = { ...drawn, operations: drawOperations(random, drawn, drawn.faults) };
-  return seed % SLOW_MOTION === SLOW_MOTION - 1
-    ? inSlowMotion(plan, random.pick(SLOWNESS))
-    : withOddWriters(withTenants(plan));
+  return seed % SLOW_MOTION_EVERY === SLOW_MOTION_EVERY - 1
+    ? inSlowMotion(plan, random.pick(SLOW_MOTION_FACTORS))
+    : withFuzzers(withTenants(plan));
 }
 
-function withOddWriters(plan: Plan): Plan {
-  if (plan.seed % WITH_ODD_WRITERS !== 0) return plan;
-  const writers = drawWriters('odd-writer', new Random(plan.seed, 'odd writers'), plan, 2);
-  return { ...plan, operations: inOrder([...plan.operations, ...writers]) };
+function withFuzzers(plan: Plan): Plan {
+  if (plan.seed % FUZZERS_EVERY !== 0) return plan;
+  const writers = drawLongRunningClients('odd-writer', new Random(plan.seed, 'odd writers'), plan, 2);
+  return { ...plan, operations: sortedByTime([...plan.operations, ...writers]) };
 }
 
 /** In some runs, tokens with quotas write alongside the other clients. */
 function withTenants(plan: Plan): Plan {
-  if (plan.seed % WITH_TENANTS !== 0) return plan;
+  if (plan.seed % TENANTS_EVERY !== 0) return plan;
   const random = new Random(plan.seed, 'tenants');
-  const tenants = drawWriters('tenant', random, plan, random.integer(1, 3));
-  return { ...plan, guarded: true, operations: inOrder([...plan.operations, ...tenants]) };
+  const tenants = drawLongRunningClients('tenant', random, plan, random.integer(1, 3));
+  return { ...plan, authEnabled: true, operations: sortedByTime([...plan.operations, ...tenants]) };
 }
 
 /**
@@ -76,8 +76,8 @@ export function drawShape(random: Random, replicas: number, limits: Random): Pla
     inFlightSlots: random.pick([1, 2, 8, 8]),
     batchCommands: random.pick([1, 1, 2, 4096]),
     snapshotSlots: random.pick([1, 4, 16, 10_000]),
-    drift: times(replicas, () => (drifting ? random.between(0.6, 1.5) : 1)),
-    weather: drawNetworkConditions(random),
+    clockRates: times(replicas, () => (drifting ? random.between(0.6, 1.5) : 1)),
+    networkConditions: drawNetworkConditions(random),
     syncMs: random.pick([0.5, 2, 8]),
     readMs: 0.3,
     keys: random.pick([1, 3, 8]),
@@ -92,7 +92,7 @@ export function drawShape(random: Random, replicas: number, limits: Random): Pla
       backoffMs: 40,
       hedging: random.chance(0.3) ? 0.2 : 0,
       slowMs: random.chance(0.1) ? random.between(30, 150) : 0,
-      loyalty: random.pick([0.2, 0.9]),
+      stickiness: random.pick([0.2, 0.9]),
     })),
     // These limits are much lower than in production, because runs are short and values are small. However, a
     // membership change fills alpha slots, and a candidate that needs many more round trips than fit into an election
@@ -100,7 +100,7 @@ export function drawShape(random: Random, replicas: number, limits: Random): Pla
     promiseEntries: Math.max(limits.pick([1024, 1024, 1024, 1, 2, 3, 8]), Math.ceil(alpha / 8)),
     digestSlots: limits.pick([1024, 64, 16, 4, 1]),
     lateFrames: limits.chance(0.25),
-    twoQueues: limits.chance(0.25),
+    hasSeparateWriteQueues: limits.chance(0.25),
   };
 }
 
@@ -115,7 +115,7 @@ export function inSlowMotion(plan: Plan, factor: number): Plan {
     calmMs: slow(plan.calmMs),
     graceMs: slow(plan.graceMs),
     endMs: slow(plan.endMs),
-    weather: { ...plan.weather, jitterMs: slow(plan.weather.jitterMs) / 4 },
+    networkConditions: { ...plan.networkConditions, jitterMs: slow(plan.networkConditions.jitterMs) / 4 },
     clients: plan.clients.map((client) => ({
       ...client,
       attemptMs: slow(client.attemptMs),

@@ -6,7 +6,7 @@
 import type { PaxosRole } from '@kvd/replica';
 
 /** A replica id, or whichever replica is the leader when the fault is injected. */
-export type Target = number | 'leader';
+export type FaultTarget = number | 'leader';
 
 /** Delays a crash until its target has sent or written `count` times. */
 export interface CrashTrigger {
@@ -24,7 +24,7 @@ export type FaultAction =
   /** The process dies. None, some or all of its unfinished writes reach the disk; none is acknowledged. */
   | {
       readonly kind: 'crash';
-      readonly replica: Target;
+      readonly replica: FaultTarget;
       readonly downMs: number;
       readonly writes: WritesAtCrash;
       /** The ack file reverts to an older version, as in a power failure. */
@@ -34,22 +34,32 @@ export type FaultAction =
   /** A power failure: all processes die at once. */
   | { readonly kind: 'crash-all'; readonly downMs: number; readonly writes: 'lost' | 'some' }
   /** SIGTERM, then a restart. */
-  | { readonly kind: 'stop'; readonly replica: Target; readonly downMs: number }
+  | { readonly kind: 'stop'; readonly replica: FaultTarget; readonly downMs: number }
   /** A network partition between `side` and the rest. With `oneWay`, only what `side` sends is lost. */
   | {
       readonly kind: 'partition';
-      readonly side: readonly Target[];
+      readonly side: readonly FaultTarget[];
       readonly oneWay: boolean;
       /** If true, the processes detect that their connections are dead. If false, the connections just go silent. */
       readonly noticed: boolean;
       readonly forMs: number;
     }
-  | { readonly kind: 'flap'; readonly replica: Target; readonly periodMs: number; readonly forMs: number }
-  | { readonly kind: 'slow-disk'; readonly replica: Target; readonly factor: number; readonly forMs: number }
-  | { readonly kind: 'stuck-disk'; readonly replica: Target; readonly forMs: number }
+  | {
+      readonly kind: 'flap';
+      readonly replica: FaultTarget;
+      readonly periodMs: number;
+      readonly forMs: number;
+    }
+  | {
+      readonly kind: 'slow-disk';
+      readonly replica: FaultTarget;
+      readonly factor: number;
+      readonly forMs: number;
+    }
+  | { readonly kind: 'stuck-disk'; readonly replica: FaultTarget; readonly forMs: number }
   | {
       readonly kind: 'write-error';
-      readonly replica: Target;
+      readonly replica: FaultTarget;
       readonly part: 'log' | 'state';
       readonly error: 'no-space' | 'io';
       readonly extent: 'once' | 'always';
@@ -57,7 +67,7 @@ export type FaultAction =
     }
   | {
       readonly kind: 'read-error';
-      readonly replica: Target;
+      readonly replica: FaultTarget;
       readonly part: 'log' | 'state';
       readonly forMs: number;
     }
@@ -67,7 +77,7 @@ export type FaultAction =
    */
   | {
       readonly kind: 'flip-bit';
-      readonly replica: Target;
+      readonly replica: FaultTarget;
       readonly part: DamagedPart;
       readonly where: number;
       readonly live: boolean;
@@ -75,7 +85,7 @@ export type FaultAction =
     }
   | {
       readonly kind: 'lose-tail';
-      readonly replica: Target;
+      readonly replica: FaultTarget;
       readonly part: 'log' | 'state';
       readonly batches: number;
       readonly downMs: number;
@@ -86,26 +96,26 @@ export type FaultAction =
    */
   | {
       readonly kind: 'roll-back';
-      readonly replica: Target;
+      readonly replica: FaultTarget;
       readonly ageMs: number;
       readonly downMs: number;
     }
   /** The state diverges from that of the other replicas. Only in scenarios. */
-  | { readonly kind: 'diverge'; readonly replica: Target }
+  | { readonly kind: 'diverge'; readonly replica: FaultTarget }
   /** Two machines start with each other's directory, until the directories are swapped back. */
   | { readonly kind: 'swap-disks'; readonly replica: number; readonly other: number; readonly forMs: number }
-  | { readonly kind: 'wipe'; readonly replica: Target; readonly downMs: number }
+  | { readonly kind: 'wipe'; readonly replica: FaultTarget; readonly downMs: number }
   /** SIGSTOP, then SIGCONT. */
-  | { readonly kind: 'pause'; readonly replica: Target; readonly forMs: number }
-  | { readonly kind: 'clock-jump'; readonly replica: Target; readonly byMs: number }
+  | { readonly kind: 'pause'; readonly replica: FaultTarget; readonly forMs: number }
+  | { readonly kind: 'clock-jump'; readonly replica: FaultTarget; readonly byMs: number }
   | {
       readonly kind: 'kill-role';
-      readonly replica: Target;
+      readonly replica: FaultTarget;
       readonly role: PaxosRole;
       readonly downMs: number;
     }
   /** The replica campaigns immediately, without a probe (Raft: pre-vote). */
-  | { readonly kind: 'campaign'; readonly replica: Target }
+  | { readonly kind: 'campaign'; readonly replica: FaultTarget }
   | { readonly kind: 'storm'; readonly weather: NetworkConditions; readonly forMs: number }
   /** The operator requests a membership change. */
   | { readonly kind: 'members'; readonly ask: PlannedMemberChange }
@@ -125,7 +135,7 @@ export type FaultAction =
    */
   | {
       readonly kind: 'twin';
-      readonly replica: Target;
+      readonly replica: FaultTarget;
       readonly disk: 'empty' | 'old';
       readonly afterMs: number;
       readonly forMs: number;
@@ -138,8 +148,11 @@ export type FaultAction =
 export type PlannedMemberChange =
   | { readonly type: 'add'; readonly replica: number; readonly promote: boolean }
   /** `replica` joins, and `leaves` is removed when `replica` has caught up. */
-  | { readonly type: 'replace'; readonly replica: number; readonly leaves: Target }
-  | { readonly type: 'remove' | 'demote' | 'promote' | 'readmit' | 'move-leader'; readonly replica: Target }
+  | { readonly type: 'replace'; readonly replica: number; readonly leaves: FaultTarget }
+  | {
+      readonly type: 'remove' | 'demote' | 'promote' | 'readmit' | 'move-leader';
+      readonly replica: FaultTarget;
+    }
   | { readonly type: 'accept-quorum'; readonly size: number };
 
 export type Fault = FaultAction & { readonly atMs: number };
@@ -170,7 +183,7 @@ export interface ClientPlan {
   /** The additional delay before a response arrives. */
   readonly slowMs: number;
   /** Probability that the next attempt goes to the same replica. */
-  readonly loyalty: number;
+  readonly stickiness: number;
 }
 
 /**
@@ -202,7 +215,7 @@ export type OperationKind =
   | 'odd-writer'
   | 'tenant';
 
-export interface Operation {
+export interface PlannedOperation {
   /** The earliest time at which the operation starts. */
   readonly atMs: number;
   readonly client: number;
@@ -213,7 +226,7 @@ export interface Operation {
   readonly span: number;
   readonly valueBytes: number;
   /** The seed for the random choices made when the operation is performed. */
-  readonly dice?: number;
+  readonly seed?: number;
   /** Time to live of a lease. */
   readonly ttlMs?: number;
 }
@@ -236,7 +249,7 @@ export interface Plan {
    */
   readonly upgradedMs?: readonly number[];
   /** If true, authentication may be enabled, so all clients present an admin token. Default: false. */
-  readonly guarded?: boolean;
+  readonly authEnabled?: boolean;
   readonly tickMs: number;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
@@ -251,10 +264,10 @@ export interface Plan {
   /** True when frames can arrive after their connection has ended. */
   readonly lateFrames: boolean;
   /** True if log writes and state writes can be reordered relative to each other. */
-  readonly twoQueues: boolean;
+  readonly hasSeparateWriteQueues: boolean;
   /** The rate of each replica's clock, where 1 is accurate. */
-  readonly drift: readonly number[];
-  readonly weather: NetworkConditions;
+  readonly clockRates: readonly number[];
+  readonly networkConditions: NetworkConditions;
   /** Mean time of a synced write, and of a read. */
   readonly syncMs: number;
   readonly readMs: number;
@@ -270,19 +283,19 @@ export interface Plan {
   readonly endMs: number;
   readonly clients: readonly ClientPlan[];
   readonly faults: readonly Fault[];
-  readonly operations: readonly Operation[];
+  readonly operations: readonly PlannedOperation[];
 }
 
 /** A plan before its faults and operations are drawn: the cluster, its timing and its clients. */
 export type PlanShape = Omit<Plan, 'seed' | 'scenario' | 'faults' | 'operations'>;
 
 /** The faults and operations of a seed that are kept, by index. Null keeps all. */
-export interface Selection {
+export interface PlanSelection {
   readonly faults: readonly number[] | null;
   readonly operations: readonly number[] | null;
 }
 
-export function select(plan: Plan, { faults, operations }: Selection): Plan {
+export function select(plan: Plan, { faults, operations }: PlanSelection): Plan {
   return {
     ...plan,
     faults: faults === null ? plan.faults : faults.flatMap((i) => plan.faults[i] ?? []),

@@ -9,79 +9,79 @@ import {
   type Command,
   type ErrorCode,
   hasSecret,
-  IDENTITY_LEVEL,
-  type ExtendedRights,
-  needsOfCommand,
-  NO_EXTENDED_RIGHTS,
+  TOKEN_IDENTITY_VERSION,
+  type ExtendedPermissions,
+  requiredPermissionsOfCommand,
+  NO_EXTENDED_PERMISSIONS,
   NO_QUOTA,
-  OWN_TOKEN,
-  type Owners,
+  INTERNAL_TOKEN,
+  type OwnerLookup,
   type Password,
   type Quota,
   type QuotaUpdate,
   type RangeGrant,
   refusalOf,
-  type RightsCommand,
-  isBuiltIn,
+  type AuthCommand,
+  isBuiltInRole,
   ROOT_ROLE,
   type Token,
   type TokenId,
-  type TokenRights,
+  type TokenPermissions,
 } from '@kvd/protocol';
 
-interface PlainToken extends Token {
-  rights: TokenRights;
+interface ModelToken extends Token {
+  rights: TokenPermissions;
   readonly identity: number;
   endsAtMs: number;
-  more: ExtendedRights;
+  more: ExtendedPermissions;
   password: Password | null;
   quota: Quota;
 }
 
-export interface PlainRightsCall {
+export interface AuthCommandContext {
   readonly position: number;
   readonly createdMs: number;
-  readonly level: number;
-  readonly asker: string;
+  readonly clusterVersion: number;
+  readonly principalName: string;
 }
 
 const ADMIN = { admin: true, grants: [], endsMs: 0, rate: 0 };
 
-export class PlainRights {
+export class AuthModel {
   enabled = false;
   clusterMs = 0;
-  private readonly tokens = new Map<string, PlainToken>();
+  private readonly tokens = new Map<string, ModelToken>();
   private readonly roles = new Map<string, readonly RangeGrant[]>();
 
-  constructor(private readonly owners: Owners) {}
+  constructor(private readonly owners: OwnerLookup) {}
 
-  askerOf(id: TokenId, wallMs: number): Principal | null {
-    if (id === OWN_TOKEN) return principalOf({ name: '', rights: ADMIN });
+  principalOfToken(id: TokenId, wallMs: number): Principal | null {
+    if (id === INTERNAL_TOKEN) return principalOf({ name: '', rights: ADMIN });
     const token = [...this.tokens.values()].find((each) => each.id === id || each.password?.login === id);
     if (token === undefined) return null;
     const { endsMs } = token.rights;
-    const hasEnded = token.endsAtMs > 0 ? token.endsAtMs <= this.clusterMs : endsMs > 0 && endsMs <= wallMs;
-    return hasEnded ? null : this.principalFor(token);
+    const hasExpired = token.endsAtMs > 0 ? token.endsAtMs <= this.clusterMs : endsMs > 0 && endsMs <= wallMs;
+    return hasExpired ? null : this.principalFor(token);
   }
 
   /** The principal for the token with this name, even if the token has expired. */
-  askerNamed(name: string): Principal | null {
+  principalNamed(name: string): Principal | null {
     const token = this.tokens.get(name);
     return token === undefined ? null : this.principalFor(token);
   }
 
-  private principalFor(token: PlainToken): Principal {
+  private principalFor(token: ModelToken): Principal {
     const { ranges, roles } = token.more;
     const all = [...ranges, ...roles.flatMap((role) => this.roles.get(role) ?? [])];
     return principalOf({ ...token, rights: { ...token.rights, admin: isAdmin(token) }, ranges: all });
   }
 
-  /** From IDENTITY_LEVEL on, tokens expire by cluster time. */
-  endByClusterTime(wallMs: number): void {
-    for (const token of this.tokens.values()) if (token.endsAtMs === 0) this.setEnd(token, wallMs);
+  /** From TOKEN_IDENTITY_VERSION on, tokens expire by cluster time. */
+  expireByClusterTime(wallMs: number): void {
+    for (const token of this.tokens.values()) if (token.endsAtMs === 0) this.setExpiry(token, wallMs);
   }
 
-  private setEnd(token: PlainToken, wallMs: number): void {
+  private setExpiry(token: ModelToken, wallMs: number): void {
     const { endsMs } = token.rights;
     token.endsAtMs = endsMs === 0 ? 0 : Math.max(1, this.clusterMs + endsMs - wallMs);
   }
@@ -93,17 +93,18 @@ export class PlainRights {
   }
 
   /** Returns null if the command is authorized. */
-  refusalOf(command: Command, asker: Principal | null, level: number): ErrorCode | null {
+  refusalOf(command: Command, principal: Principal | null, clusterVersion: number): ErrorCode | null {
     return this.enabled
-      ? (refusalOf(needsOfCommand(command), asker, this.owners, level)?.code ?? null)
+      ? (refusalOf(requiredPermissionsOfCommand(command), principal, this.owners, clusterVersion)?.code ??
+          null)
       : null;
   }
 
   /** Returns null on success. */
-  run(command: RightsCommand, call: PlainRightsCall): ErrorCode | null {
-    const { createdMs, asker, level, position } = call;
-    const make = (name: string, id: TokenId, rights: TokenRights): PlainToken => {
-      const identity = level >= IDENTITY_LEVEL ? position : 0;
+  run(command: AuthCommand, call: AuthCommandContext): ErrorCode | null {
+    const { createdMs, principalName: principal, clusterVersion, position } = call;
+    const make = (name: string, id: TokenId, rights: TokenPermissions): ModelToken => {
+      const identity = clusterVersion >= TOKEN_IDENTITY_VERSION ? position : 0;
       const token = {
         name,
         id,
@@ -111,11 +112,11 @@ export class PlainRights {
         createdMs,
         identity,
         endsAtMs: 0,
-        more: NO_EXTENDED_RIGHTS,
+        more: NO_EXTENDED_PERMISSIONS,
         password: null,
         quota: NO_QUOTA,
       };
-      if (level >= IDENTITY_LEVEL) this.setEnd(token, createdMs);
+      if (clusterVersion >= TOKEN_IDENTITY_VERSION) this.setExpiry(token, createdMs);
       return token;
     };
     switch (command.type) {
@@ -124,7 +125,7 @@ export class PlainRights {
         if (this.lacksRole(command.more)) return 'KVD_NOT_FOUND';
         return this.put({
           ...make(command.name, command.token, command.rights),
-          more: command.more ?? NO_EXTENDED_RIGHTS,
+          more: command.more ?? NO_EXTENDED_PERMISSIONS,
           password: command.password ?? null,
           quota: withUpdate(NO_QUOTA, command.quota),
         });
@@ -135,7 +136,7 @@ export class PlainRights {
       case 'token-update': {
         const token = this.tokens.get(command.name);
         if (token === undefined) return 'KVD_NOT_FOUND';
-        const { more = NO_EXTENDED_RIGHTS } = command;
+        const { more = NO_EXTENDED_PERMISSIONS } = command;
         if (this.lacksRole(more)) return 'KVD_NOT_FOUND';
         const { admin, grants, endsMs, rate } = command.rights;
         const rights = {
@@ -148,7 +149,7 @@ export class PlainRights {
         token.rights = rights;
         token.more = more;
         token.quota = withUpdate(token.quota, command.quota);
-        if (endsMs !== null) this.setEnd(token, createdMs);
+        if (endsMs !== null) this.setExpiry(token, createdMs);
         return null;
       }
       case 'token-limit': {
@@ -160,11 +161,11 @@ export class PlainRights {
       case 'token-revoke':
         return this.revoke(command.name);
       case 'auth-enable': {
-        if (this.enabled && asker !== '') return 'KVD_CONDITION_FALSE';
+        if (this.enabled && principal !== '') return 'KVD_CONDITION_FALSE';
         const before = this.tokens.get(command.name);
-        const made = make(command.name, command.token, ADMIN);
-        const { identity, more, password } = before ?? made;
-        const code = this.put({ ...made, identity, more, password });
+        const created = make(command.name, command.token, ADMIN);
+        const { identity, more, password } = before ?? created;
+        const code = this.put({ ...created, identity, more, password });
         this.enabled ||= code === null;
         return code;
       }
@@ -182,7 +183,7 @@ export class PlainRights {
         return this.wouldLockOutAdmins(token, changed) ? 'KVD_CONDITION_FALSE' : this.put(changed);
       }
       case 'token-role':
-        return this.giveRole(command.name, command.role, command.given);
+        return this.setRole(command.name, command.role, command.given);
       case 'role-create':
         if (this.roles.has(command.role)) return 'KVD_CONDITION_FALSE';
         this.roles.set(command.role, []);
@@ -195,39 +196,39 @@ export class PlainRights {
         return null;
       }
       case 'role-grant': {
-        const { role, grant, given } = command;
+        const { role, grant, given: isGranted } = command;
         const ranges = this.roles.get(role);
         const others = ranges?.filter((each) => rangeText(each) !== rangeText(grant));
-        if (others === undefined || (!given && others.length === ranges?.length)) return 'KVD_NOT_FOUND';
-        this.roles.set(role, given ? [...others, grant] : others);
+        if (others === undefined || (!isGranted && others.length === ranges?.length)) return 'KVD_NOT_FOUND';
+        this.roles.set(role, isGranted ? [...others, grant] : others);
         return null;
       }
       // Replicas use login keys to verify the credentials that clients present. The keys play no part in authorizing
       // commands.
       case 'login-key':
-        return this.enabled && asker !== '' ? 'KVD_FORBIDDEN' : null;
+        return this.enabled && principal !== '' ? 'KVD_FORBIDDEN' : null;
     }
   }
 
-  private lacksRole({ roles }: ExtendedRights = NO_EXTENDED_RIGHTS): boolean {
-    return roles.some((role) => !isBuiltIn(role) && !this.roles.has(role));
+  private lacksRole({ roles }: ExtendedPermissions = NO_EXTENDED_PERMISSIONS): boolean {
+    return roles.some((role) => !isBuiltInRole(role) && !this.roles.has(role));
   }
 
-  private giveRole(name: string, role: string, given: boolean): ErrorCode | null {
+  private setRole(name: string, role: string, isGranted: boolean): ErrorCode | null {
     const token = this.tokens.get(name);
-    if (token === undefined || (given && this.lacksRole({ ranges: [], roles: [role] })))
+    if (token === undefined || (isGranted && this.lacksRole({ ranges: [], roles: [role] })))
       return 'KVD_NOT_FOUND';
-    if (!given && !token.more.roles.includes(role)) return 'KVD_NOT_FOUND';
+    if (!isGranted && !token.more.roles.includes(role)) return 'KVD_NOT_FOUND';
     const others = withoutRole(token.more, role);
-    const more = given ? { ...others, roles: [...others.roles, role] } : others;
+    const more = isGranted ? { ...others, roles: [...others.roles, role] } : others;
     if (this.wouldLockOutAdmins(token, { ...token, more })) return 'KVD_CONDITION_FALSE';
     token.more = more;
     return null;
   }
 
-  private put(token: PlainToken): ErrorCode | null {
+  private put(token: ModelToken): ErrorCode | null {
     const isTaken = [...this.tokens.values()].some(({ id, name }) => id === token.id && name !== token.name);
-    if (isTaken || token.id === OWN_TOKEN) return 'KVD_BAD_REQUEST';
+    if (isTaken || token.id === INTERNAL_TOKEN) return 'KVD_BAD_REQUEST';
     this.tokens.set(token.name, token);
     return null;
   }
@@ -241,7 +242,7 @@ export class PlainRights {
   }
 
   /** True if the change would leave no admin token as strong as this one. */
-  private wouldLockOutAdmins(token: PlainToken, after: PlainToken | null): boolean {
+  private wouldLockOutAdmins(token: ModelToken, after: ModelToken | null): boolean {
     const others = [...this.tokens.values()].filter(({ name }) => name !== token.name);
     const left = [...others, ...(after === null ? [] : [after])].map(strengthOf);
     return this.enabled && Math.max(0, ...left) < strengthOf(token);
@@ -249,21 +250,21 @@ export class PlainRights {
 }
 
 function withUpdate(quota: Quota, update: QuotaUpdate | undefined): Quota {
-  const given = Object.entries(update ?? {}).filter(([, limit]) => limit !== null);
-  return { ...quota, ...Object.fromEntries(given) };
+  const isGranted = Object.entries(update ?? {}).filter(([, limit]) => limit !== null);
+  return { ...quota, ...Object.fromEntries(isGranted) };
 }
 
-function isAdmin({ rights, more }: PlainToken): boolean {
+function isAdmin({ rights, more }: ModelToken): boolean {
   return rights.admin || more.roles.includes(ROOT_ROLE);
 }
 
 /** 0: not an admin, or an admin that expires; 1: has only a certificate; 2: has a secret or a password. */
-function strengthOf(token: PlainToken): number {
+function strengthOf(token: ModelToken): number {
   if (!isAdmin(token) || token.rights.endsMs !== 0) return 0;
   return hasSecret(token) || token.password !== null ? 2 : 1;
 }
 
-function withoutRole({ ranges, roles }: ExtendedRights, role: string): ExtendedRights {
+function withoutRole({ ranges, roles }: ExtendedPermissions, role: string): ExtendedPermissions {
   return { ranges, roles: roles.filter((each) => each !== role) };
 }
 

@@ -2,64 +2,64 @@
  * The reference model of the automatic behavior of job queues, as specified in JOBS.md. It scans all keys every time,
  * so it has no index that could become stale.
  */
-import { STRICT_QUEUES_LEVEL } from '@kvd/protocol';
+import { STRICT_QUEUES_VERSION } from '@kvd/protocol';
 import {
   doneRecordIn,
-  type PlainEntry,
-  type PlainEvent,
+  type ModelEntry,
+  type ModelEvent,
   recordIn,
-  type Versions,
-  whole,
+  type MvccModel,
+  nonNegativeInteger,
 } from './versions.js';
 import { digits, putEntry } from './txn-model.js';
 
-export interface PlainMoment {
+export interface ModelTime {
   readonly clusterMs: number;
   readonly wallMs: number;
   /** The cluster version of the slot. */
-  readonly level: number;
+  readonly clusterVersion: number;
 }
 
 const QUEUES = { from: 'kvd/queue/', to: 'kvd/queue0' };
 
 /** A view of the keys with the events applied. */
-export class PlainQueues {
-  private readonly changed: Map<string, PlainEntry | null>;
+export class QueueModel {
+  private readonly changed: Map<string, ModelEntry | null>;
 
   constructor(
-    private readonly versions: Versions,
-    events: readonly PlainEvent[],
-    private readonly moment: PlainMoment,
+    private readonly versions: MvccModel,
+    events: readonly ModelEvent[],
+    private readonly time: ModelTime,
   ) {
     this.changed = new Map(events.map(({ key, after }) => [key, after]));
   }
 
-  get events(): readonly PlainEvent[] {
+  get events(): readonly ModelEvent[] {
     return [...this.changed].map(([key, after]) => ({ key, before: this.versions.get(key), after }));
   }
 
   private get isStrict(): boolean {
-    return this.moment.level >= STRICT_QUEUES_LEVEL;
+    return this.time.clusterVersion >= STRICT_QUEUES_VERSION;
   }
 
   /**
    * `due` lists the queues to process even if unchanged; their due timers are processed too. `added` maps the key of
    * each new job to the key under which the job waits.
    */
-  settle(due: readonly string[] = [], added: ReadonlyMap<string, string> = new Map()): readonly PlainEvent[] {
+  settle(due: readonly string[] = [], added: ReadonlyMap<string, string> = new Map()): readonly ModelEvent[] {
     const changed = [...this.changed];
     const touched = changed.flatMap(([key]) => /^kvd\/queue\/([^/]+)\//.exec(key)?.[1] ?? []);
-    if (this.isStrict) for (const [job, waiting] of added) this.forget(job, waiting);
-    for (const [key, after] of changed) if (after === null) this.forget(key);
+    if (this.isStrict) for (const [job, waiting] of added) this.deleteJobKeys(job, waiting);
+    for (const [key, after] of changed) if (after === null) this.deleteJobKeys(key);
     for (const queue of due) this.processDueTimers(`kvd/queue/${queue}/`);
     for (const queue of new Set([...touched, ...due])) {
-      this.takeBack(`kvd/queue/${queue}/`);
-      this.deal(`kvd/queue/${queue}/`);
+      this.requeueLostJobs(`kvd/queue/${queue}/`);
+      this.dispatch(`kvd/queue/${queue}/`);
     }
     return this.events;
   }
 
-  private forget(key: string, kept = ''): void {
+  private deleteJobKeys(key: string, exceptKey = ''): void {
     const [, queue = '', id] = /^(kvd\/queue\/[^/]+\/)job\/(.+)$/.exec(key) ?? [];
     if (id === undefined) return;
     const worker = recordIn(this.get(`${queue}running/${id}`)?.value)['worker'];
@@ -69,7 +69,7 @@ export class PlainQueues {
     if (this.isStrict) for (const step of this.keys(steps)) this.delete(step);
     this.delete(`${queue}tries/${id}`);
     for (const place of [...this.keys(`${queue}later/`), ...this.keys(`${queue}ready/`)])
-      if (this.get(place)?.value === id && place !== kept) this.delete(place);
+      if (this.get(place)?.value === id && place !== exceptKey) this.delete(place);
     this.delete(`${queue}running/${id}`);
     this.delete(`${queue}failed/${id}`);
     const own = this.get(`${queue}worker/${String(worker)}`);
@@ -78,7 +78,7 @@ export class PlainQueues {
   }
 
   private processDueTimers(queue: string): void {
-    const { wallMs } = this.moment;
+    const { wallMs } = this.time;
     for (const key of this.keys(`${queue}later/`)) {
       const [, time, order = ''] = /later\/(\d{16})-(.*)$/.exec(key) ?? [];
       if (time === undefined || Number(time) > wallMs) continue;
@@ -86,18 +86,18 @@ export class PlainQueues {
       this.delete(key);
       this.put(`${queue}ready/${order}`, id);
     }
-    const over = this.keys(`${queue}done/`)
+    const expired = this.keys(`${queue}done/`)
       .map((key) => ({ key, untilMs: Number(doneRecordIn(this.get(key)?.value)['untilMs']) }))
       .filter(({ untilMs }) => untilMs <= wallMs)
       .sort((a, b) => a.untilMs - b.untilMs || (a.key < b.key ? -1 : 1));
-    for (const { key } of over) {
+    for (const { key } of expired) {
       const job = key.replace('/done/', '/job/');
       this.delete(job);
-      this.forget(job);
+      this.deleteJobKeys(job);
     }
   }
 
-  private takeBack(queue: string): void {
+  private requeueLostJobs(queue: string): void {
     const reported = this.isStrict
       ? [...this.names(`${queue}offline/`), ...this.names(`${queue}started/`)]
       : [];
@@ -106,11 +106,13 @@ export class PlainQueues {
       if ((this.get(`${queue}worker/${name}`)?.lease ?? 0) !== 0) continue;
       const lost = this.running(queue).filter(({ worker }) => worker === name);
       const mark = this.isStrict ? this.get(`${queue}started/${name}`) : null;
-      const started = lost.filter(({ claim }) => mark === null || claim <= whole(Number(mark.value)));
+      const started = lost.filter(
+        ({ claim }) => mark === null || claim <= nonNegativeInteger(Number(mark.value)),
+      );
       for (const job of lost) {
         const attempt = this.triesOf(queue, job.id) + 1;
         const isStarted = started.includes(job);
-        if (isStarted && this.isStrict) this.noteCrash(queue, job.id, attempt, started.length === 1);
+        if (isStarted && this.isStrict) this.recordCrash(queue, job.id, attempt, started.length === 1);
         this.delete(`${queue}running/${job.id}`);
         if (isStarted) this.put(`${queue}tries/${job.id}`, String(attempt));
         this.put(`${queue}ready/${job.order}`, job.id);
@@ -119,13 +121,13 @@ export class PlainQueues {
     }
   }
 
-  private noteCrash(queue: string, id: string, attempt: number, wasAlone: boolean): void {
+  private recordCrash(queue: string, id: string, attempt: number, wasAlone: boolean): void {
     const before = recordIn(this.get(`${queue}crashes/${id}`)?.value);
     const attempts = Number(
       /"attempts":(\d+)[^{}]*\}$/.exec(this.get(`${queue}job/${id}`)?.value ?? '')?.[1] ?? 3,
     );
-    const count = whole(before['count']) + 1;
-    const excused = wasAlone ? 0 : whole(before['excused']) + 1;
+    const count = nonNegativeInteger(before['count']) + 1;
+    const excused = wasAlone ? 0 : nonNegativeInteger(before['excused']) + 1;
     const attemptsLeft = attempts - attempt;
     const isIsolated = (count > 1 || attemptsLeft <= 1) && (attemptsLeft > 0 || !wasAlone);
     this.put(
@@ -135,7 +137,7 @@ export class PlainQueues {
   }
 
   private triesOf(queue: string, id: string): number {
-    return whole(Number(this.get(`${queue}tries/${id}`)?.value));
+    return nonNegativeInteger(Number(this.get(`${queue}tries/${id}`)?.value));
   }
 
   private isIsolated(queue: string, id: string): boolean {
@@ -143,51 +145,51 @@ export class PlainQueues {
     return this.isStrict && isolatedAttempt === this.triesOf(queue, id) + 1;
   }
 
-  private deal(queue: string): void {
+  private dispatch(queue: string): void {
     if (this.get(`${queue}paused`) !== null) return;
-    const { clusterMs, wallMs } = this.moment;
+    const { clusterMs, wallMs } = this.time;
     const limit = recordIn(this.get(`${queue}limit`)?.value);
-    const perMs = whole(limit['perMs']);
-    const hasLimit = perMs > 0 && whole(limit['jobs']) > 0;
-    const jobs = hasLimit ? whole(limit['jobs']) : Number.POSITIVE_INFINITY;
+    const perMs = nonNegativeInteger(limit['perMs']);
+    const hasLimit = perMs > 0 && nonNegativeInteger(limit['jobs']) > 0;
+    const jobs = hasLimit ? nonNegativeInteger(limit['jobs']) : Number.POSITIVE_INFINITY;
     const begun = Object.values(recordIn(this.get(`${queue}begun`)?.value)).filter(
       (mark): mark is [number, number] => Array.isArray(mark) && mark.length === 2,
     );
     const marks = begun.filter(([ms]) => ms <= clusterMs && ms > clusterMs - perMs);
-    const most = marks.reduce((left, [, count]) => left - count, jobs);
-    let given = 0;
+    const allowed = marks.reduce((left, [, count]) => left - count, jobs);
+    let dispatched = 0;
     for (const place of this.keys(`${queue}ready/`).filter((key) => /\d{16}$/.test(key))) {
       const running = this.running(queue);
       const [free] = this.keys(`${queue}worker/`)
         .map((key) => key.slice(`${queue}worker/`.length))
         .map((name) => ({ name, jobs: running.filter(({ worker }) => worker === name).length }))
-        .filter(({ name, jobs: own }) => own < this.roomOf(queue, name))
+        .filter(({ name, jobs: own }) => own < this.concurrencyOf(queue, name))
         .filter(
           ({ name }) => !running.some(({ worker, id }) => worker === name && this.isIsolated(queue, id)),
         )
         .sort((a, b) => a.jobs - b.jobs || (a.name < b.name ? -1 : 1));
-      if (free === undefined || given >= most) break;
+      if (free === undefined || dispatched >= allowed) break;
       const id = this.get(place)?.value ?? '';
       if (free.jobs > 0 && this.isIsolated(queue, id)) break;
       const order = place.slice(`${queue}ready/`.length);
       const own = { worker: free.name, place: Number(order.slice(-16)), ...(order.length > 16 && { order }) };
       this.delete(place);
       this.put(`${queue}running/${id}`, JSON.stringify({ ...own, startMs: wallMs }));
-      given += 1;
+      dispatched += 1;
     }
-    if (!hasLimit || given === 0) return;
+    if (!hasLimit || dispatched === 0) return;
     const last = marks.at(-1);
-    const grain = perMs / 16;
-    if (last !== undefined && Math.floor(last[0] / grain) === Math.floor(clusterMs / grain))
-      marks.splice(-1, 1, [clusterMs, last[1] + given]);
-    else marks.push([clusterMs, given]);
+    const bucketMs = perMs / 16;
+    if (last !== undefined && Math.floor(last[0] / bucketMs) === Math.floor(clusterMs / bucketMs))
+      marks.splice(-1, 1, [clusterMs, last[1] + dispatched]);
+    else marks.push([clusterMs, dispatched]);
     this.put(`${queue}begun`, JSON.stringify(marks));
   }
 
-  private roomOf(queue: string, worker: string): number {
+  private concurrencyOf(queue: string, worker: string): number {
     const { lease = 0, value = '' } = this.get(`${queue}worker/${worker}`) ?? {};
     const isOffline = this.isStrict && this.get(`${queue}offline/${worker}`) !== null;
-    return lease === 0 || isOffline ? 0 : whole(recordIn(value)['room']);
+    return lease === 0 || isOffline ? 0 : nonNegativeInteger(recordIn(value)['room']);
   }
 
   private running(queue: string) {
@@ -214,7 +216,7 @@ export class PlainQueues {
     return [...keys].filter((key) => key.startsWith(prefix) && this.get(key) !== null).sort();
   }
 
-  private get(key: string): PlainEntry | null {
+  private get(key: string): ModelEntry | null {
     return this.changed.has(key) ? (this.changed.get(key) ?? null) : this.versions.get(key);
   }
 

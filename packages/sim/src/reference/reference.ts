@@ -11,51 +11,58 @@ import {
   decodeCommand,
   type ErrorCode,
   IDEMPOTENCY_TTL_MS,
-  ETCD_LEVEL,
-  IDENTITY_LEVEL,
-  JOBS_LEVEL,
-  levelOfCommand,
-  MANY_RANGES_LEVEL,
+  ETCD_COMPAT_VERSION,
+  TOKEN_IDENTITY_VERSION,
+  JOBS_VERSION,
+  clusterVersionOfCommand,
+  MANY_RANGES_VERSION,
   nameOfOwner,
   NO_ORIGIN,
   type OperationOutcome,
   type Origin,
-  OWN_TOKEN,
-  QUOTAS_LEVEL,
+  INTERNAL_TOKEN,
+  QUOTAS_VERSION,
   type RevisionNote,
   type ScheduleTime,
   SESSION_TTL_MS,
   splitToken,
-  STRICT_QUEUES_LEVEL,
+  STRICT_QUEUES_VERSION,
   type TxnOperation,
   type TokenStorageUsage,
 } from '@kvd/protocol';
 import type { Batch } from '@kvd/replica';
-import { PlainRights } from './auth-model.js';
-import { PlainQueues } from './queue-model.js';
-import { type Charge, onlyEndsJobs, PlainQuotas } from './quota-model.js';
+import { AuthModel } from './auth-model.js';
+import { QueueModel } from './queue-model.js';
+import { type Charge, onlyEndsJobs, QuotaModel } from './quota-model.js';
 import { scheduleOperations } from './schedule-model.js';
-import { type PlainTxnContext, type PlainTxn, plainTxn, putEntry, rangeOf, text } from './txn-model.js';
-import { type PlainEvent, type PlainRange, Versions } from './versions.js';
+import {
+  type ModelTxnContext,
+  type ModelTxnResult,
+  evaluateTxn,
+  putEntry,
+  rangeOf,
+  text,
+} from './txn-model.js';
+import { type ModelEvent, type ModelRange, MvccModel } from './versions.js';
 
 /** Session activity is recorded only if the last recorded activity is at least this old. */
 const ACTIVITY_GRAIN_MS = 10_000;
-/** The number of ranges that one slot may read: before MANY_RANGES_LEVEL, and from then on. */
+/** The number of ranges that one slot may read: before MANY_RANGES_VERSION, and from then on. */
 const RANGES_MAX = [16, 1024] as const;
 const POSITIONS_PER_SLOT = 2 ** 16;
 const DONE: CommandResult = { type: 'done' };
 
 type Mutation = Extract<Command, { readonly origin: Origin }>;
-type Plain = Exclude<Command, { type: 'keyed' | 'noted' | 'asked' }>;
+type UnwrappedCommand = Exclude<Command, { type: 'keyed' | 'noted' | 'asked' }>;
 
-interface PlainSession {
+interface ModelSession {
   activeMs: number;
   lowest: number;
   readonly principal: string;
   readonly results: Map<number, CommandResult>;
 }
 
-export interface PlainLease {
+export interface ModelLease {
   readonly ttlMs: number;
   readonly expiresMs: number;
   /** The name of the token that it was granted to. */
@@ -63,46 +70,46 @@ export interface PlainLease {
 }
 
 /** The sender of a command, and its position in the log. */
-interface Caller {
+interface ModelCommandContext {
   readonly position: number;
   readonly wallMs: number;
   readonly key: Uint8Array;
   /** The name of the requesting token. */
-  readonly asker: string;
+  readonly tokenName: string;
   /** The owner id of the requesting token's sessions, leases and keys. */
   readonly owner: string;
   /** The token that is charged for the keys that the command writes, or null for none. */
   readonly writer: Principal | null;
   /** The cluster version of the slot. */
-  readonly level: number;
+  readonly clusterVersion: number;
   readonly isAdmin: boolean;
   readonly principal: string;
   readonly reason: string;
   /** True if the command reads more ranges than its slot allows. */
-  readonly isBeyond: boolean;
+  readonly exceedsRangeLimit: boolean;
 }
 
-export class Reference {
-  readonly versions = new Versions();
-  readonly leases = new Map<number, PlainLease>();
+export class ReferenceModel {
+  readonly versions = new MvccModel();
+  readonly leases = new Map<number, ModelLease>();
   /** The last sequence number of each journal and queue, by key prefix. */
   private readonly numbers = new Map<string, number>();
   clusterMs = 0;
   /** The cluster version of the slot being applied. */
-  private level = 0;
+  private clusterVersion = 0;
   compactRevision = 0;
-  private programsCompactRevision = 0;
+  private systemCompactRevision = 0;
   private authRevision = 1;
-  private readonly sessions = new Map<number, PlainSession>();
-  private readonly kept = new Map<
+  private readonly sessions = new Map<number, ModelSession>();
+  private readonly idempotentResults = new Map<
     string,
     { readonly createdMs: number; readonly command: string | null; readonly result: CommandResult }
   >();
-  private readonly quotas = new PlainQuotas(this.versions);
+  private readonly quotas = new QuotaModel(this.versions);
   private readonly configurations: ConfigurationAt[] = [];
-  private readonly rights = new PlainRights({
-    ofSession: (session) => this.sessions.get(session)?.principal,
-    ofLease: (lease) => this.leases.get(lease)?.owner,
+  private readonly auth = new AuthModel({
+    sessionOwner: (session) => this.sessions.get(session)?.principal,
+    leaseOwner: (lease) => this.leases.get(lease)?.owner,
     keysOfLease: (lease) => this.keysOf(lease).map((key) => Buffer.from(key, 'latin1')),
   });
 
@@ -114,17 +121,17 @@ export class Reference {
   }
 
   /** The compact revision for this range: older revisions of its keys cannot be read. */
-  compactRevisionOf({ from, to }: PlainRange): number {
+  compactRevisionOf({ from, to }: ModelRange): number {
     const includesSystemKeys = from < 'kvd0' && (to === '' || to > 'kvd/');
     return includesSystemKeys
-      ? Math.max(this.compactRevision, this.programsCompactRevision)
+      ? Math.max(this.compactRevision, this.systemCompactRevision)
       : this.compactRevision;
   }
 
   /** The quota usage of the token with this name, or null if there is no such token. */
-  usedBy(name: string): TokenStorageUsage | null {
-    const token = this.rights.askerNamed(name);
-    return token && this.quotas.usedBy(token);
+  usageOf(name: string): TokenStorageUsage | null {
+    const token = this.auth.principalNamed(name);
+    return token && this.quotas.usageOf(token);
   }
 
   /**
@@ -136,7 +143,7 @@ export class Reference {
       this.configurations.push({ slot, configuration });
   }
 
-  private levelAt(slot: number): number {
+  private clusterVersionAt(slot: number): number {
     const [first] = this.configurations;
     const known = this.configurations.filter((each) => each.slot <= slot - each.configuration.alpha);
     return (known.at(-1) ?? first)?.configuration.level ?? 0;
@@ -145,33 +152,33 @@ export class Reference {
   /** Applies the commands of the next slot and returns their results. For errors, only the code is meaningful. */
   apply(slot: number, { clusterMs, wallMs, commands }: Batch): CommandResult[] {
     this.advanceClock(clusterMs);
-    const level = this.levelAt(slot);
-    this.level = level;
-    if (level >= IDENTITY_LEVEL && wallMs > 0) this.rights.endByClusterTime(wallMs);
-    const rangesMax = RANGES_MAX[level >= MANY_RANGES_LEVEL ? 1 : 0];
+    const clusterVersion = this.clusterVersionAt(slot);
+    this.clusterVersion = clusterVersion;
+    if (clusterVersion >= TOKEN_IDENTITY_VERSION && wallMs > 0) this.auth.expireByClusterTime(wallMs);
+    const rangesMax = RANGES_MAX[clusterVersion >= MANY_RANGES_VERSION ? 1 : 0];
     let ranges = 0;
     return commands.map((bytes, index) => {
-      if (levelOfCommand(bytes) > level) return error('KVD_LEVEL_TOO_LOW');
+      if (clusterVersionOfCommand(bytes) > clusterVersion) return error('KVD_LEVEL_TOO_LOW');
       const { token, command: inner } = splitToken(bytes);
       const command = decodeCommand(inner);
       const own = rangesIn(command);
       ranges += own;
-      const asker = this.rights.askerOf(token, wallMs);
-      const refusal = this.rights.refusalOf(command, asker, level);
+      const asker = this.auth.principalOfToken(token, wallMs);
+      const refusal = this.auth.refusalOf(command, asker, clusterVersion);
       if (refusal !== null) return error(refusal);
       const name = asker?.name ?? '';
       return this.run(command, {
         position: slot * POSITIONS_PER_SLOT + index,
         wallMs,
         key: new Uint8Array(0),
-        asker: name,
+        tokenName: name,
         owner: asker?.owner ?? '',
-        writer: level >= QUOTAS_LEVEL && token !== OWN_TOKEN ? asker : null,
-        level,
+        writer: clusterVersion >= QUOTAS_VERSION && token !== INTERNAL_TOKEN ? asker : null,
+        clusterVersion,
         isAdmin: asker?.admin ?? false,
         principal: name,
         reason: '',
-        isBeyond: own > 0 && ranges > rangesMax,
+        exceedsRangeLimit: own > 0 && ranges > rangesMax,
       });
     });
   }
@@ -179,44 +186,48 @@ export class Reference {
   private advanceClock(clusterMs: number): void {
     if (clusterMs <= this.clusterMs) return;
     this.clusterMs = clusterMs;
-    this.rights.clusterMs = clusterMs;
+    this.auth.clusterMs = clusterMs;
     for (const [id, { activeMs }] of this.sessions)
       if (clusterMs - activeMs >= SESSION_TTL_MS + ACTIVITY_GRAIN_MS) this.sessions.delete(id);
-    for (const [key, { createdMs }] of this.kept)
-      if (clusterMs - createdMs >= IDEMPOTENCY_TTL_MS) this.kept.delete(key);
+    for (const [key, { createdMs }] of this.idempotentResults)
+      if (clusterMs - createdMs >= IDEMPOTENCY_TTL_MS) this.idempotentResults.delete(key);
   }
 
-  private run(command: Command, caller: Caller): CommandResult {
-    if (command.type === 'keyed') return this.runKeyed(command, caller);
+  private run(command: Command, context: ModelCommandContext): CommandResult {
+    if (command.type === 'keyed') return this.runKeyed(command, context);
     if (command.type === 'asked') return error('KVD_BAD_REQUEST');
     if (command.type === 'noted') {
       const { reason } = command;
-      const principal = caller.asker || command.principal;
-      return this.run(decodeCommand(command.command), { ...caller, principal, reason });
+      const principal = context.tokenName || command.principal;
+      return this.run(decodeCommand(command.command), { ...context, principal, reason });
     }
-    return this.runPlain(command, caller);
+    return this.runUnwrapped(command, context);
   }
 
-  private runKeyed(command: Extract<Command, { type: 'keyed' }>, caller: Caller): CommandResult {
-    const key = this.ownKey(text(command.idempotencyKey), caller);
+  private runKeyed(
+    command: Extract<Command, { type: 'keyed' }>,
+    context: ModelCommandContext,
+  ): CommandResult {
+    const key = this.scopedKey(text(command.idempotencyKey), context);
     const inner = text(command.command);
-    const kept = this.kept.get(key);
-    if (kept !== undefined)
-      return kept.command === null || kept.command === inner
-        ? kept.result
+    const stored = this.idempotentResults.get(key);
+    if (stored !== undefined)
+      return stored.command === null || stored.command === inner
+        ? stored.result
         : error('KVD_IDEMPOTENCY_CONFLICT');
-    const result = this.run(decodeCommand(command.command), { ...caller, key: command.idempotencyKey });
-    if (result.type !== 'error') this.kept.set(key, { createdMs: this.clusterMs, command: inner, result });
+    const result = this.run(decodeCommand(command.command), { ...context, key: command.idempotencyKey });
+    if (result.type !== 'error')
+      this.idempotentResults.set(key, { createdMs: this.clusterMs, command: inner, result });
     return result;
   }
 
-  private runPlain(command: Plain, caller: Caller): CommandResult {
+  private runUnwrapped(command: UnwrappedCommand, context: ModelCommandContext): CommandResult {
     switch (command.type) {
       case 'open-session': {
-        const principal = caller.owner || (command.principal ?? '');
+        const principal = context.owner || (command.principal ?? '');
         const results = new Map<number, CommandResult>();
-        this.sessions.set(caller.position, { activeMs: this.clusterMs, lowest: 1, principal, results });
-        return { type: 'session', session: caller.position };
+        this.sessions.set(context.position, { activeMs: this.clusterMs, lowest: 1, principal, results });
+        return { type: 'session', session: context.position };
       }
       case 'keep-alive': {
         const session = this.sessions.get(command.session);
@@ -233,34 +244,35 @@ export class Reference {
         return this.renew(command.lease, lease.ttlMs, lease.owner);
       }
       case 'expire-leases':
-        for (const lease of command.leases) this.expire(lease, caller);
+        for (const lease of command.leases) this.expire(lease, context);
         return DONE;
       case 'tend-queues':
-        return this.tendQueues(command, caller);
+        return this.runQueueTimers(command, context);
       case 'compact':
         if (command.revision > this.revision) return error('KVD_FUTURE_REVISION');
         this.compactRevision = Math.max(this.compactRevision, command.revision);
         return DONE;
       case 'compact-programs':
         if (command.revision > this.revision) return error('KVD_FUTURE_REVISION');
-        this.programsCompactRevision = Math.max(this.programsCompactRevision, command.revision);
+        this.systemCompactRevision = Math.max(this.systemCompactRevision, command.revision);
         return DONE;
       case 'outcome':
         return this.outcome(command.session, command.sequence);
       case 'keyed-outcome': {
-        const typed = text(command.idempotencyKey);
-        const key = this.ownKey(typed, caller);
-        const isForeign = this.rights.enabled && caller.asker !== '' && !caller.isAdmin && key === typed;
+        const unscoped = text(command.idempotencyKey);
+        const key = this.scopedKey(unscoped, context);
+        const isForeign =
+          this.auth.enabled && context.tokenName !== '' && !context.isAdmin && key === unscoped;
         return isForeign ? error('KVD_FORBIDDEN') : this.keyedOutcome(key);
       }
       default:
-        return this.runMutation(command, caller);
+        return this.runMutation(command, context);
     }
   }
 
-  private runMutation(command: Mutation, caller: Caller): CommandResult {
+  private runMutation(command: Mutation, context: ModelCommandContext): CommandResult {
     const { session: id, sequence, lowestUnanswered } = command.origin;
-    if (id === 0) return this.mutate(command, caller, '');
+    if (id === 0) return this.mutate(command, context, '');
     const session = this.sessions.get(id);
     if (session === undefined) return error('KVD_SESSION_EXPIRED');
     this.touch(session);
@@ -269,22 +281,22 @@ export class Reference {
     for (const known of session.results.keys()) if (known < session.lowest) session.results.delete(known);
     const known = session.results.get(sequence);
     if (known !== undefined) return known;
-    const result = this.mutate(command, caller, session.principal);
-    if (result.type !== 'error' && changes(command)) session.results.set(sequence, result);
+    const result = this.mutate(command, context, session.principal);
+    if (result.type !== 'error' && mayWrite(command)) session.results.set(sequence, result);
     return result;
   }
 
-  private mutate(command: Mutation, caller: Caller, principal: string): CommandResult {
-    if (caller.isBeyond) return error('KVD_OVERLOADED');
+  private mutate(command: Mutation, context: ModelCommandContext, principal: string): CommandResult {
+    if (context.exceedsRangeLimit) return error('KVD_OVERLOADED');
     const { versions } = this;
-    const note = noteOf(caller, command.origin, principal);
+    const note = noteOf(context, command.origin, principal);
     switch (command.type) {
       case 'put': {
         const key = text(command.key);
         const after = putEntry(versions, key, text(command.value));
         const events = [{ key, before: versions.get(key), after }];
-        if (this.exceedsQuota(events, caller)) return error('KVD_FORBIDDEN');
-        return { type: 'put', revision: this.commit(events, note, caller.writer) };
+        if (this.exceedsQuota(events, context)) return error('KVD_FORBIDDEN');
+        return { type: 'put', revision: this.commit(events, note, context.writer) };
       }
       case 'delete': {
         const key = text(command.key);
@@ -293,21 +305,21 @@ export class Reference {
       case 'delete-range':
         return this.delete(versions.keysIn(rangeOf(command)), note);
       case 'txn': {
-        const done = plainTxn(versions, command, this.txnCall(caller));
+        const done = evaluateTxn(versions, command, this.txnContext(context));
         if (typeof done === 'string') return error(done);
         const { succeeded, events, results, numbers, added } = done;
-        const isExempt = onlyEndsJobs(succeeded ? command.success : command.failure, this.level);
-        if (!isExempt && this.exceedsQuota(events, caller)) return error('KVD_FORBIDDEN');
+        const isExempt = onlyEndsJobs(succeeded ? command.success : command.failure, this.clusterVersion);
+        if (!isExempt && this.exceedsQuota(events, context)) return error('KVD_FORBIDDEN');
         for (const [prefix, last] of numbers) this.numbers.set(prefix, last);
-        const revision = this.commit(events, note, caller.writer, added);
+        const revision = this.commit(events, note, context.writer, added);
         return { type: 'txn', revision, succeeded, results };
       }
       case 'lease-grant': {
         const { id, ttlMs, leftMs = ttlMs } = command;
-        let lease = id === undefined ? caller.position : plainNumber(id);
+        let lease = id === undefined ? context.position : leaseNumberOf(id);
         if (id !== undefined && this.leases.has(lease)) return error('KVD_LEASE_EXISTS');
         while (this.leases.has(lease)) lease += 1;
-        this.leases.set(lease, { ttlMs, expiresMs: this.clusterMs + leftMs, owner: caller.owner });
+        this.leases.set(lease, { ttlMs, expiresMs: this.clusterMs + leftMs, owner: context.owner });
         return { type: 'lease', lease, ttlMs };
       }
       case 'guarded': {
@@ -316,8 +328,8 @@ export class Reference {
         if (authRevision !== 0 && this.authRevision !== authRevision) return error('KVD_CONDITION_FALSE');
         const result =
           inner.type === 'compact'
-            ? this.runPlain(inner, caller)
-            : this.mutate({ ...inner, origin }, caller, principal);
+            ? this.runUnwrapped(inner, context)
+            : this.mutate({ ...inner, origin }, context, principal);
         if (result.type === 'error' || result.type === 'txn') return result;
         return {
           type: 'applied',
@@ -327,7 +339,7 @@ export class Reference {
       }
       case 'lease-revoke':
         if (!this.leases.has(command.lease)) return error('KVD_LEASE_NOT_FOUND');
-        return this.end(command.lease, note);
+        return this.endLease(command.lease, note);
       case 'set-retention':
       case 'keep-journal':
         return DONE;
@@ -345,109 +357,115 @@ export class Reference {
       case 'auth-resume':
       case 'auth-disable':
       case 'login-key': {
-        const { position, wallMs: createdMs, asker, level } = caller;
-        const owner = command.type === 'token-revoke' ? this.rights.ownerNamed(command.name) : undefined;
-        const code = this.rights.run(command, { position, createdMs, asker, level });
+        const { position, wallMs: createdMs, tokenName: principalName, clusterVersion } = context;
+        const owner = command.type === 'token-revoke' ? this.auth.ownerNamed(command.name) : undefined;
+        const code = this.auth.run(command, { position, createdMs, principalName, clusterVersion });
         if (code !== null) return error(code);
-        if (level >= ETCD_LEVEL && command.type !== 'login-key') this.authRevision += 1;
+        if (clusterVersion >= ETCD_COMPAT_VERSION && command.type !== 'login-key') this.authRevision += 1;
         if (owner !== undefined) this.quotas.forgetOwner(owner);
-        if (level >= IDENTITY_LEVEL)
+        if (clusterVersion >= TOKEN_IDENTITY_VERSION)
           for (const [id, { principal }] of this.sessions) if (principal === owner) this.sessions.delete(id);
         return DONE;
       }
     }
   }
 
-  private txnCall({ position, wallMs, level }: Caller): PlainTxnContext {
+  private txnContext({ position, wallMs, clusterVersion }: ModelCommandContext): ModelTxnContext {
     return {
       isLease: (lease) => this.leases.has(lease),
       lastNumber: (prefix) => this.numbers.get(prefix) ?? 0,
       position,
       wallMs,
-      level,
+      clusterVersion,
     };
   }
 
-  private touch(session: PlainSession): void {
+  private touch(session: ModelSession): void {
     if (this.clusterMs - session.activeMs >= ACTIVITY_GRAIN_MS) session.activeMs = this.clusterMs;
   }
 
-  private exceedsQuota(events: readonly PlainEvent[], { writer }: Caller): boolean {
-    return writer !== null && this.rights.enabled && this.quotas.exceeds(writer, events, this.level);
+  private exceedsQuota(events: readonly ModelEvent[], { writer }: ModelCommandContext): boolean {
+    return writer !== null && this.auth.enabled && this.quotas.exceeds(writer, events, this.clusterVersion);
   }
 
   private commit(
-    events: readonly PlainEvent[],
+    events: readonly ModelEvent[],
     note: RevisionNote,
     writer: Principal | null = null,
-    added?: PlainTxn['added'],
+    added?: ModelTxnResult['added'],
   ): number {
     if (events.length === 0) return this.revision;
     this.quotas.charge(events, writer);
     this.versions.commit(
-      this.level < JOBS_LEVEL ? events : this.queues(events, note).settle([], added),
+      this.clusterVersion < JOBS_VERSION ? events : this.queues(events, note).settle([], added),
       note,
     );
     this.quotas.forgetDeleted();
     return this.revision;
   }
 
-  private queues(events: readonly PlainEvent[], { wallMs }: RevisionNote): PlainQueues {
-    return new PlainQueues(this.versions, events, { clusterMs: this.clusterMs, wallMs, level: this.level });
+  private queues(events: readonly ModelEvent[], { wallMs }: RevisionNote): QueueModel {
+    return new QueueModel(this.versions, events, {
+      clusterMs: this.clusterMs,
+      wallMs,
+      clusterVersion: this.clusterVersion,
+    });
   }
 
-  private tendQueues(
-    { queues, times }: Extract<Plain, { type: 'tend-queues' }>,
-    caller: Caller,
+  private runQueueTimers(
+    { queues, times }: Extract<UnwrappedCommand, { type: 'tend-queues' }>,
+    context: ModelCommandContext,
   ): CommandResult {
     const { versions } = this;
-    const note = noteOf({ ...caller, principal: '', reason: 'time has come for jobs' }, null, '');
-    const commit = (done: PlainTxn, due: readonly string[]): void => {
+    const note = noteOf({ ...context, principal: '', reason: 'time has come for jobs' }, null, '');
+    const commit = (done: ModelTxnResult, due: readonly string[]): void => {
       for (const [prefix, last] of done.numbers) this.numbers.set(prefix, last);
       const events = this.queues(done.events, note).settle(due, done.added);
       if (events.length > 0) versions.commit(events, note);
       this.quotas.forgetDeleted();
     };
-    const isStrict = this.level >= STRICT_QUEUES_LEVEL;
-    if (isStrict) for (const time of times) commit(this.runSchedule(time, caller), []);
+    const isStrict = this.clusterVersion >= STRICT_QUEUES_VERSION;
+    if (isStrict) for (const time of times) commit(this.runSchedule(time, context), []);
     const together = isStrict
       ? []
-      : times.flatMap((time) => scheduleOperations(versions, time, caller.wallMs));
-    const done = this.transact(together, caller);
+      : times.flatMap((time) => scheduleOperations(versions, time, context.wallMs));
+    const done = this.transact(together, context);
     if (typeof done === 'string') return error(done);
-    this.quotas.charge(done.events, caller.writer);
+    this.quotas.charge(done.events, context.writer);
     commit(done, queues);
     return DONE;
   }
 
   /** Charges the job to the token that wrote the schedule, or skips the job if that token's quota is used up. */
-  private runSchedule(time: ScheduleTime, caller: Caller): PlainTxn {
+  private runSchedule(time: ScheduleTime, context: ModelCommandContext): ModelTxnResult {
     const { versions, quotas } = this;
     const [schedule = '', data = ''] = ['schedule', 'scheduled'].map(
       (kind) => `kvd/queue/${time.queue}/${kind}/${time.id}`,
     );
     const charges = [quotas.chargeOf(schedule), quotas.chargeOf(data)].filter((each) => each !== undefined);
-    const tokenOf = ({ owner }: Charge): Principal | null => this.rights.askerNamed(nameOfOwner(owner));
+    const tokenOf = ({ owner }: Charge): Principal | null => this.auth.principalNamed(nameOfOwner(owner));
     const hasQuota = (token: Principal | null): boolean =>
       token !== null && token.quota.maxKeys + token.quota.maxBytes > 0;
     const charge = charges.find((each) => hasQuota(tokenOf(each))) ?? charges[0];
     const chargeOf = (key: string): Charge | undefined => (key === schedule ? quotas.chargeOf(key) : charge);
-    const operations = scheduleOperations(versions, time, caller.wallMs);
-    const done = this.transact(operations, caller) as PlainTxn;
-    const payer =
-      charge !== undefined && operations.length > 1 && this.rights.enabled ? tokenOf(charge) : null;
-    if (payer !== null && quotas.exceeds(payer, done.events, this.level, chargeOf))
+    const operations = scheduleOperations(versions, time, context.wallMs);
+    const done = this.transact(operations, context) as ModelTxnResult;
+    const payer = charge !== undefined && operations.length > 1 && this.auth.enabled ? tokenOf(charge) : null;
+    if (payer !== null && quotas.exceeds(payer, done.events, this.clusterVersion, chargeOf))
       return this.transact(
-        scheduleOperations(versions, time, caller.wallMs, 'quota-exceeded'),
-        caller,
-      ) as PlainTxn;
+        scheduleOperations(versions, time, context.wallMs, 'quota-exceeded'),
+        context,
+      ) as ModelTxnResult;
     for (const { key } of done.events) quotas.setCharge(key, chargeOf(key));
     return done;
   }
 
-  private transact(success: readonly TxnOperation[], caller: Caller): PlainTxn | ErrorCode {
+  private transact(
+    success: readonly TxnOperation[],
+    context: ModelCommandContext,
+  ): ModelTxnResult | ErrorCode {
     const txn = { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] } as const;
-    return plainTxn(this.versions, txn, this.txnCall(caller));
+    return evaluateTxn(this.versions, txn, this.txnContext(context));
   }
 
   private delete(keys: readonly string[], note: RevisionNote): CommandResult {
@@ -461,14 +479,14 @@ export class Reference {
   }
 
   /** Expires a lease if it is due. The leader that proposed the expiry may have been wrong. */
-  private expire(lease: number, caller: Caller): void {
+  private expire(lease: number, context: ModelCommandContext): void {
     const { expiresMs } = this.leases.get(lease) ?? {};
     if (expiresMs === undefined || expiresMs > this.clusterMs) return;
-    this.end(lease, noteOf({ ...caller, principal: '', reason: `lease ${lease} expired` }, null, ''));
+    this.endLease(lease, noteOf({ ...context, principal: '', reason: `lease ${lease} expired` }, null, ''));
     this.onExpired(lease);
   }
 
-  private end(lease: number, note: RevisionNote): CommandResult {
+  private endLease(lease: number, note: RevisionNote): CommandResult {
     const keys = this.keysOf(lease);
     this.leases.delete(lease);
     return this.delete(keys, note);
@@ -483,10 +501,12 @@ export class Reference {
    * While authentication is enabled, each token has its own namespace of idempotency keys, in addition to the keys
    * recorded before.
    */
-  private ownKey(key: string, { owner }: Caller): string {
+  private scopedKey(key: string, { owner }: ModelCommandContext): string {
     if (owner === '') return key;
     const own = `${Buffer.from(owner).toString('latin1')}\0${key}`;
-    return !this.kept.has(own) && (this.kept.has(key) || !this.rights.enabled) ? key : own;
+    return !this.idempotentResults.has(own) && (this.idempotentResults.has(key) || !this.auth.enabled)
+      ? key
+      : own;
   }
 
   private outcome(id: number, sequence: number): CommandResult {
@@ -500,9 +520,13 @@ export class Reference {
   }
 
   private keyedOutcome(key: string): CommandResult {
-    const kept = this.kept.get(key);
-    if (kept !== undefined) return outcomeOfResult(kept.result);
-    this.kept.set(key, { createdMs: this.clusterMs, command: null, result: error('KVD_FENCED') });
+    const stored = this.idempotentResults.get(key);
+    if (stored !== undefined) return outcomeOfResult(stored.result);
+    this.idempotentResults.set(key, {
+      createdMs: this.clusterMs,
+      command: null,
+      result: error('KVD_FENCED'),
+    });
     return outcomeResult({ status: 'never' });
   }
 }
@@ -517,26 +541,26 @@ function rangesIn(command: Command): number {
 }
 
 /** The number by which kvd's clients refer to a lease whose id has more than 53 bits. */
-function plainNumber(id: bigint): number {
+function leaseNumberOf(id: bigint): number {
   return Number(id < 2n ** 53n ? id : 2n ** 52n + (id % 2n ** 52n));
 }
 
 /** False for a transaction that only reads. Its result is not kept, so a retry reads again. */
-function changes(command: Command): boolean {
-  if (command.type === 'guarded') return changes(command.command);
+function mayWrite(command: Command): boolean {
+  if (command.type === 'guarded') return mayWrite(command.command);
   return (
     command.type !== 'txn' || [...command.success, ...command.failure].some(({ type }) => type !== 'get')
   );
 }
 
-function noteOf(caller: Caller, origin: Origin | null, principal: string): RevisionNote {
+function noteOf(context: ModelCommandContext, origin: Origin | null, principal: string): RevisionNote {
   return {
-    wallMs: caller.wallMs,
+    wallMs: context.wallMs,
     session: origin?.session ?? 0,
     sequence: origin?.sequence ?? 0,
-    idempotencyKey: caller.key,
-    principal: caller.principal === '' ? nameOfOwner(principal) : caller.principal,
-    reason: caller.reason,
+    idempotencyKey: context.key,
+    principal: context.principal === '' ? nameOfOwner(principal) : context.principal,
+    reason: context.reason,
   };
 }
 

@@ -1,13 +1,13 @@
 /** The reference model of what a schedule does when it fires, as specified in JOBS.md. */
 import { op, type ScheduleTime, type SkipReason, type TxnOperation } from '@kvd/protocol';
-import { recordIn, type Versions, whole } from './versions.js';
+import { recordIn, type MvccModel, nonNegativeInteger } from './versions.js';
 
 /**
  * Returns the put that stores the schedule's next run time, and the enqueue of its job if it adds one. `skipped` is the
  * reason why it must not add one.
  */
 export function scheduleOperations(
-  versions: Versions,
+  versions: MvccModel,
   { queue, id, atMs, nextMs }: ScheduleTime,
   wallMs: number,
   skipped?: SkipReason,
@@ -15,15 +15,15 @@ export function scheduleOperations(
   const prefix = `kvd/queue/${queue}/`;
   const key = `${prefix}schedule/${id}`;
   const record = recordIn(versions.get(key)?.value);
-  const isSchedule = whole(record['everyMs']) > 0 || typeof record['cron'] === 'string';
-  if (!isSchedule || whole(record['nextMs']) !== atMs || atMs > wallMs) return [];
+  const isSchedule = nonNegativeInteger(record['everyMs']) > 0 || typeof record['cron'] === 'string';
+  if (!isSchedule || nonNegativeInteger(record['nextMs']) !== atMs || atMs > wallMs) return [];
   const data = Buffer.from(versions.get(`${prefix}scheduled/${id}`)?.value ?? 'null', 'latin1');
   const job = op.enqueue(queue, null, { id: `${id}@${new Date(atMs).toISOString()}` });
   const last = `${id}@${new Date(Number(record['lastMs'] ?? 0)).toISOString()}`;
   const waiting = versions.keysIn({ from: `${prefix}ready/`, to: `${prefix}ready0` });
-  const isHeldUp =
+  const isBlocked =
     versions.get(`${prefix}paused`) !== null && waiting.some((place) => versions.get(place)?.value === last);
-  const isRun = atMs > 0 && !isHeldUp && skipped === undefined;
+  const isRun = atMs > 0 && !isBlocked && skipped === undefined;
   const next = {
     ...record,
     ...(isRun && { lastMs: atMs }),

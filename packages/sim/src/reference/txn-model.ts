@@ -2,11 +2,11 @@
 import {
   type Compare,
   type ErrorCode,
-  JOBS_LEVEL,
+  JOBS_VERSION,
   type RangeCompare,
   rangeOfKey,
   type Request,
-  STRICT_QUEUES_LEVEL,
+  STRICT_QUEUES_VERSION,
   type TxnCommand,
   type TxnOperation,
   type TxnOperationResult,
@@ -14,17 +14,17 @@ import {
 } from '@kvd/protocol';
 import {
   doneRecordIn,
-  type PlainEntry,
-  type PlainEvent,
-  type PlainRange,
+  type ModelEntry,
+  type ModelEvent,
+  type ModelRange,
   recordIn,
-  type Versions,
-  whole,
+  type MvccModel,
+  nonNegativeInteger,
 } from './versions.js';
 
-export interface PlainTxn {
+export interface ModelTxnResult {
   readonly succeeded: boolean;
-  readonly events: readonly PlainEvent[];
+  readonly events: readonly ModelEvent[];
   readonly results: readonly TxnOperationResult[];
   /** The last sequence number of each journal and queue that has new keys, by key prefix. */
   readonly numbers: ReadonlyMap<string, number>;
@@ -33,34 +33,41 @@ export interface PlainTxn {
 }
 
 /** The context that a transaction needs besides the keys. */
-export interface PlainTxnContext {
+export interface ModelTxnContext {
   readonly isLease: (lease: number) => boolean;
   readonly lastNumber: (prefix: string) => number;
   readonly position: number;
   readonly wallMs: number;
   /** The cluster version of the slot. */
-  readonly level: number;
+  readonly clusterVersion: number;
 }
 
-interface Branch {
-  readonly versions: Versions;
-  readonly call: PlainTxnContext;
-  readonly changed: Map<string, PlainEntry | null>;
+interface TxnBranchState {
+  readonly versions: MvccModel;
+  readonly context: ModelTxnContext;
+  readonly changed: Map<string, ModelEntry | null>;
   readonly numbers: Map<string, number>;
   readonly added: Map<string, string>;
   /** The number of job ids generated so far. */
   ids: number;
 }
 
-export function plainTxn(
-  versions: Versions,
+export function evaluateTxn(
+  versions: MvccModel,
   { compares, ranges = [], success, failure }: TxnCommand,
-  call: PlainTxnContext,
-): PlainTxn | ErrorCode {
+  context: ModelTxnContext,
+): ModelTxnResult | ErrorCode {
   const succeeded =
-    compares.every((compare) => isTrue(versions.get(text(compare.key)), compare)) &&
-    ranges.every((compare) => isTrueOfAll(versions, compare));
-  const branch: Branch = { versions, call, changed: new Map(), numbers: new Map(), added: new Map(), ids: 0 };
+    compares.every((compare) => compareHolds(versions.get(text(compare.key)), compare)) &&
+    ranges.every((compare) => rangeCompareHolds(versions, compare));
+  const branch: TxnBranchState = {
+    versions,
+    context,
+    changed: new Map(),
+    numbers: new Map(),
+    added: new Map(),
+    ids: 0,
+  };
   const results: TxnOperationResult[] = [];
   for (const operation of succeeded ? success : failure) {
     const result = run(branch, operation);
@@ -72,7 +79,7 @@ export function plainTxn(
 }
 
 /** The entry that a put would create in the next revision. */
-export function putEntry(versions: Versions, key: string, value: string, lease = 0): PlainEntry {
+export function putEntry(versions: MvccModel, key: string, value: string, lease = 0): ModelEntry {
   const before = versions.get(key);
   const modRevision = versions.revision + 1;
   const { createRevision = modRevision, version = 0 } = before ?? {};
@@ -84,22 +91,22 @@ export function text(bytes: Uint8Array): string {
 }
 
 /** The key range that a read or a watch requests, or null if it requests no keys. */
-export function requestedRange(request: Request | WatchRequest): PlainRange | null {
+export function requestedRange(request: Request | WatchRequest): ModelRange | null {
   if ('key' in request) return rangeOf(rangeOfKey(request.key));
   return 'to' in request ? rangeOf(request) : null;
 }
 
-export function rangeOf({ from, to }: { readonly from: Uint8Array; readonly to: Uint8Array }): PlainRange {
+export function rangeOf({ from, to }: { readonly from: Uint8Array; readonly to: Uint8Array }): ModelRange {
   return { from: text(from), to: text(to) };
 }
 
-function run(branch: Branch, operation: TxnOperation): TxnOperationResult | ErrorCode {
-  const { versions, changed, call } = branch;
+function run(branch: TxnBranchState, operation: TxnOperation): TxnOperationResult | ErrorCode {
+  const { versions, changed, context } = branch;
   // The keys that a branch names are all distinct, but one of them may be the key of a new journal entry.
   const isTaken = 'key' in operation && operation.type !== 'get' && changed.has(text(operation.key));
   switch (operation.type) {
     case 'get': {
-      const entry = present(branch, text(operation.key));
+      const entry = currentEntry(branch, text(operation.key));
       return { type: 'entry', entry: entry && bytesOf(entry) };
     }
     case 'put': {
@@ -107,7 +114,7 @@ function run(branch: Branch, operation: TxnOperation): TxnOperationResult | Erro
       const key = text(operation.key);
       const before = versions.get(key);
       if (keeps && before === null) return 'KVD_NOT_FOUND';
-      if (operation.lease !== 0 && !call.isLease(operation.lease)) return 'KVD_LEASE_NOT_FOUND';
+      if (operation.lease !== 0 && !context.isLease(operation.lease)) return 'KVD_LEASE_NOT_FOUND';
       if (isTaken) return 'KVD_BAD_REQUEST';
       const value = keeps?.value && before !== null ? before.value : text(operation.value);
       changed.set(key, putEntry(versions, key, value, keepLease ? (before?.lease ?? 0) : operation.lease));
@@ -126,9 +133,9 @@ function run(branch: Branch, operation: TxnOperation): TxnOperationResult | Erro
     case 'delete': {
       if (isTaken) return 'KVD_BAD_REQUEST';
       const key = text(operation.key);
-      const there = versions.get(key) !== null;
-      if (there) changed.set(key, null);
-      return { type: 'deleted', deleted: there ? 1 : 0 };
+      const exists = versions.get(key) !== null;
+      if (exists) changed.set(key, null);
+      return { type: 'deleted', deleted: exists ? 1 : 0 };
     }
     case 'delete-range': {
       const keys = versions.keysIn(rangeOf(operation));
@@ -151,50 +158,56 @@ function run(branch: Branch, operation: TxnOperation): TxnOperationResult | Erro
 }
 
 function enqueue(
-  branch: Branch,
+  branch: TxnBranchState,
   { queue, data, id, delayMs, attempts, backoffMs, terms }: Extract<TxnOperation, { type: 'enqueue' }>,
 ): TxnOperationResult | ErrorCode {
-  const { versions, changed, call } = branch;
+  const { versions, changed, context } = branch;
   const prefix = `kvd/queue/${utf8(queue)}/`;
   const jobOf = (name: string): string => `${prefix}job/${utf8(name)}`;
   const first =
-    call.level < JOBS_LEVEL
-      ? String(call.position)
-      : ['auto', call.wallMs.toString(36), call.position.toString(36)].join('-');
+    context.clusterVersion < JOBS_VERSION
+      ? String(context.position)
+      : ['auto', context.wallMs.toString(36), context.position.toString(36)].join('-');
   let name = id;
   while (name === '') {
     branch.ids += 1;
-    const made = branch.ids === 1 ? first : `${first}.${branch.ids}`;
-    if (present(branch, jobOf(made)) === null) name = made;
+    const generated = branch.ids === 1 ? first : `${first}.${branch.ids}`;
+    if (currentEntry(branch, jobOf(generated)) === null) name = generated;
   }
-  const isStrict = call.level >= STRICT_QUEUES_LEVEL;
+  const isStrict = context.clusterVersion >= STRICT_QUEUES_VERSION;
   if (isStrict && branch.added.has(jobOf(name))) return { type: 'enqueued', id: name, added: false };
   const doneKey = `${prefix}done/${utf8(name)}`;
   const done = (isStrict ? changed.get(doneKey) : null) ?? versions.get(doneKey);
   const { keepMs: keptMs, endMs } = doneRecordIn(done?.value);
-  const isOver = call.level >= JOBS_LEVEL && (keptMs === 0 || Number(endMs) + Number(keptMs) <= call.wallMs);
-  if (present(branch, jobOf(name)) !== null && !isOver) return { type: 'enqueued', id: name, added: false };
+  const isRetentionExpired =
+    context.clusterVersion >= JOBS_VERSION &&
+    (keptMs === 0 || Number(endMs) + Number(keptMs) <= context.wallMs);
+  if (currentEntry(branch, jobOf(name)) !== null && !isRetentionExpired)
+    return { type: 'enqueued', id: name, added: false };
   const { priority = 0, startMs = 0, attemptTimeoutMs = 0, keepMs = 0 } = terms ?? {};
   const rank =
     priority === 0
       ? ''
       : `${priority > 0 ? '+' : ':'}${String(priority > 0 ? 999_999 - priority : -priority).padStart(6, '0')}-`;
-  const dueMs = Math.max(delayMs === 0 ? 0 : call.wallMs + delayMs, startMs > call.wallMs ? startMs : 0);
-  const placeOf = (number: number): string =>
+  const dueMs = Math.max(
+    delayMs === 0 ? 0 : context.wallMs + delayMs,
+    startMs > context.wallMs ? startMs : 0,
+  );
+  const keySuffixOf = (number: number): string =>
     dueMs === 0 ? `ready/${rank}${digits(number)}` : `later/${digits(dueMs)}-${rank}${digits(number)}`;
-  const place = placeOf(nextNumber(branch, prefix, placeOf));
+  const place = keySuffixOf(nextNumber(branch, prefix, keySuffixOf));
   if (changed.has(prefix + place)) return 'KVD_BAD_REQUEST';
-  const more = [
+  const optionalFields = [
     attemptTimeoutMs > 0 ? `,"attemptTimeoutMs":${attemptTimeoutMs}` : '',
     keepMs > 0 ? `,"keepMs":${keepMs}` : '',
-    call.level >= JOBS_LEVEL ? `,"addedMs":${call.wallMs}` : '',
+    context.clusterVersion >= JOBS_VERSION ? `,"addedMs":${context.wallMs}` : '',
   ].join('');
-  const record = `{"data":${text(data)},"attempts":${attempts},"backoffMs":${backoffMs}${more}}`;
+  const record = `{"data":${text(data)},"attempts":${attempts},"backoffMs":${backoffMs}${optionalFields}}`;
   changed.delete(jobOf(name));
   changed.set(jobOf(name), putEntry(versions, jobOf(name), record));
   changed.set(prefix + place, putEntry(versions, prefix + place, utf8(name)));
   branch.added.set(jobOf(name), prefix + place);
-  if (isOver && !isStrict)
+  if (isRetentionExpired && !isStrict)
     for (const kind of ['done', 'error', 'notes', 'tries'])
       if (versions.get(`${prefix}${kind}/${utf8(name)}`) !== null)
         changed.set(`${prefix}${kind}/${utf8(name)}`, null);
@@ -202,12 +215,12 @@ function enqueue(
 }
 
 function moveJob(
-  { versions, changed, call, added }: Branch,
+  { versions, changed, context, added }: TxnBranchState,
   { queue, id: name, to, claim, delayMs, keepMs, value }: Extract<TxnOperation, { type: 'move-job' }>,
 ): TxnOperationResult | ErrorCode {
   const prefix = `kvd/queue/${utf8(queue)}/`;
   const id = utf8(name);
-  const isStrict = call.level >= STRICT_QUEUES_LEVEL;
+  const isStrict = context.clusterVersion >= STRICT_QUEUES_VERSION;
   if (isStrict && added.has(`${prefix}job/${id}`)) return { type: 'job-moved', moved: false };
   const places = ['ready/', 'later/'].flatMap((kind) =>
     versions
@@ -236,23 +249,23 @@ function moveJob(
     if (left === failed?.key) set(`tries/${id}`, null);
     if (left === failed?.key && isStrict) set(`crashes/${id}`, null);
     set(
-      delayMs === 0 || !isStrict ? `ready/${order}` : `later/${digits(call.wallMs + delayMs)}-${order}`,
+      delayMs === 0 || !isStrict ? `ready/${order}` : `later/${digits(context.wallMs + delayMs)}-${order}`,
       id,
     );
   } else if (to === 'delayed') {
-    set(`tries/${id}`, String(whole(Number(versions.get(`${prefix}tries/${id}`)?.value)) + 1));
+    set(`tries/${id}`, String(nonNegativeInteger(Number(versions.get(`${prefix}tries/${id}`)?.value)) + 1));
     set(`error/${id}`, json);
-    set(delayMs === 0 ? `ready/${order}` : `later/${digits(call.wallMs + delayMs)}-${order}`, id);
+    set(delayMs === 0 ? `ready/${order}` : `later/${digits(context.wallMs + delayMs)}-${order}`, id);
   } else if (to === 'failed')
     set(
       `failed/${id}`,
-      `{"error":${json || 'null'},"failedMs":${call.wallMs},${JSON.stringify(place).slice(1, -1)}${start}}`,
+      `{"error":${json || 'null'},"failedMs":${context.wallMs},${JSON.stringify(place).slice(1, -1)}${start}}`,
     );
   else if (keys.length > 1) set(`job/${id}`, null);
   else {
-    const untilMs = call.wallMs + Math.max(keepMs, 60_000);
+    const untilMs = context.wallMs + Math.max(keepMs, 60_000);
     const result = json === '' ? '' : `,"result":${json}`;
-    set(`done/${id}`, `{"untilMs":${untilMs},"keepMs":${keepMs},"endMs":${call.wallMs}${start}${result}}`);
+    set(`done/${id}`, `{"untilMs":${untilMs},"keepMs":${keepMs},"endMs":${context.wallMs}${start}${result}}`);
   }
   return { type: 'job-moved', moved: true };
 }
@@ -262,18 +275,18 @@ function orderIn({ order, place }: Readonly<Record<string, unknown>>): string {
 }
 
 /** The entry after the branch's preceding operations. */
-function present({ versions, changed }: Branch, key: string): PlainEntry | null {
+function currentEntry({ versions, changed }: TxnBranchState, key: string): ModelEntry | null {
   return changed.has(key) ? (changed.get(key) ?? null) : versions.get(key);
 }
 
 /** Skips any number whose key already exists. */
 function nextNumber(
-  { numbers, call, versions }: Branch,
+  { numbers, context, versions }: TxnBranchState,
   prefix: string,
-  placeOf: (number: number) => string,
+  keySuffixOf: (number: number) => string,
 ): number {
-  let number = (numbers.get(prefix) ?? call.lastNumber(prefix)) + 1;
-  while (versions.get(prefix + placeOf(number)) !== null) number += 1;
+  let number = (numbers.get(prefix) ?? context.lastNumber(prefix)) + 1;
+  while (versions.get(prefix + keySuffixOf(number)) !== null) number += 1;
   numbers.set(prefix, number);
   return number;
 }
@@ -287,7 +300,7 @@ function utf8(name: string): string {
   return Buffer.from(name, 'utf8').toString('latin1');
 }
 
-export function bytesOf(entry: PlainEntry) {
+export function bytesOf(entry: ModelEntry) {
   return {
     ...entry,
     key: Buffer.from(entry.key, 'latin1'),
@@ -302,7 +315,7 @@ function integer(value: string): bigint | null {
   return BigInt.asIntN(64, number) === number ? number : null;
 }
 
-function isTrue(entry: PlainEntry | null, compare: Compare): boolean {
+function compareHolds(entry: ModelEntry | null, compare: Compare): boolean {
   if (compare.target === 'exists') return (entry !== null) === compare.exists;
   if (compare.target === 'value') {
     if (entry === null) return compare.comparison === '!=';
@@ -318,14 +331,14 @@ function isTrue(entry: PlainEntry | null, compare: Compare): boolean {
   return ordered((numbers[compare.target] ?? 0) - compare.number, compare.comparison);
 }
 
-function isTrueOfAll(versions: Versions, compare: RangeCompare): boolean {
+function rangeCompareHolds(versions: MvccModel, compare: RangeCompare): boolean {
   const keys = versions.keysIn(rangeOf(compare));
   const { from: key } = compare;
   if (compare.target === 'value')
-    return keys.every((each) => isTrue(versions.get(each), { ...compare, key }));
+    return keys.every((each) => compareHolds(versions.get(each), { ...compare, key }));
   const { target, comparison, number } = compare;
   if (target === 'count') return ordered(keys.length - number, comparison);
-  return keys.every((each) => isTrue(versions.get(each), { key, target, comparison, number }));
+  return keys.every((each) => compareHolds(versions.get(each), { key, target, comparison, number }));
 }
 
 function ordered(order: number, comparison: '=' | '!=' | '<' | '>'): boolean {

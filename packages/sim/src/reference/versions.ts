@@ -5,7 +5,7 @@
 import type { RevisionNote } from '@kvd/protocol';
 
 /** An entry. Keys and values are latin1 strings, with one character per byte. */
-export interface PlainEntry {
+export interface ModelEntry {
   readonly key: string;
   readonly value: string;
   readonly createRevision: number;
@@ -31,52 +31,52 @@ export function doneRecordIn(value: string | undefined): Readonly<Record<string,
 }
 
 /** Returns the field if it is a non-negative integer, otherwise 0. */
-export function whole(field: unknown): number {
+export function nonNegativeInteger(field: unknown): number {
   return typeof field === 'number' && Number.isSafeInteger(field) && field > 0 ? field : 0;
 }
 
 /** A change of one key. `after` is null when the key was deleted. */
-export interface PlainEvent {
+export interface ModelEvent {
   readonly key: string;
-  readonly before: PlainEntry | null;
-  readonly after: PlainEntry | null;
+  readonly before: ModelEntry | null;
+  readonly after: ModelEntry | null;
 }
 
-export interface PlainRevision {
+export interface ModelRevision {
   readonly revision: number;
   readonly note: RevisionNote;
-  readonly events: readonly PlainEvent[];
+  readonly events: readonly ModelEvent[];
 }
 
 /** Keys k with from <= k < to. An empty `to` means no upper bound. */
-export interface PlainRange {
+export interface ModelRange {
   readonly from: string;
   readonly to: string;
 }
 
-export function holds({ from, to }: PlainRange, key: string): boolean {
+export function rangeContains({ from, to }: ModelRange, key: string): boolean {
   return key >= from && (to === '' || key < to);
 }
 
-export class Versions {
+export class MvccModel {
   /** Revision r is at index r - 1. */
-  readonly revisions: PlainRevision[] = [];
+  readonly revisions: ModelRevision[] = [];
   /**
    * The versions of each key in ascending order. A null entry means that the key is absent from that revision
    * on.
    */
   private readonly byKey = new Map<
     string,
-    { readonly revision: number; readonly entry: PlainEntry | null }[]
+    { readonly revision: number; readonly entry: ModelEntry | null }[]
   >();
-  private readonly present = new Map<string, PlainEntry>();
+  private readonly current = new Map<string, ModelEntry>();
 
   get revision(): number {
     return this.revisions.length;
   }
 
-  get(key: string): PlainEntry | null {
-    return this.present.get(key) ?? null;
+  get(key: string): ModelEntry | null {
+    return this.current.get(key) ?? null;
   }
 
   /** All keys that ever existed. */
@@ -84,16 +84,16 @@ export class Versions {
     return this.byKey.keys();
   }
 
-  keysIn(range: PlainRange): string[] {
-    return [...this.present.keys()].filter((key) => holds(range, key)).sort();
+  keysIn(range: ModelRange): string[] {
+    return [...this.current.keys()].filter((key) => rangeContains(range, key)).sort();
   }
 
-  commit(events: readonly PlainEvent[], note: RevisionNote): number {
+  commit(events: readonly ModelEvent[], note: RevisionNote): number {
     const revision = this.revision + 1;
     this.revisions.push({ revision, note, events });
     for (const { key, after } of events) {
-      if (after === null) this.present.delete(key);
-      else this.present.set(key, after);
+      if (after === null) this.current.delete(key);
+      else this.current.set(key, after);
       const versions = this.byKey.get(key) ?? [];
       versions.push({ revision, entry: after });
       this.byKey.set(key, versions);
@@ -102,7 +102,7 @@ export class Versions {
   }
 
   /** The key's entry as of this revision. */
-  at(key: string, revision: number): PlainEntry | null {
+  at(key: string, revision: number): ModelEntry | null {
     const versions = this.byKey.get(key) ?? [];
     for (let i = versions.length - 1; i >= 0; i--) {
       const version = versions[i];
@@ -112,19 +112,19 @@ export class Versions {
   }
 
   /** All entries in the range as of this revision, in key order. */
-  scan(range: PlainRange, revision: number): PlainEntry[] {
-    const entries: PlainEntry[] = [];
+  scan(range: ModelRange, revision: number): ModelEntry[] {
+    const entries: ModelEntry[] = [];
     for (const key of this.byKey.keys()) {
-      const entry = holds(range, key) ? this.at(key, revision) : null;
+      const entry = rangeContains(range, key) ? this.at(key, revision) : null;
       if (entry !== null) entries.push(entry);
     }
     return entries.sort((a, b) => (a.key < b.key ? -1 : 1));
   }
 
   /** The events of revisions `from` through `through` that concern the range. */
-  events(range: PlainRange, from: number, through: number): PlainRevision[] {
+  events(range: ModelRange, from: number, through: number): ModelRevision[] {
     return this.revisions.slice(Math.max(0, from - 1), through).flatMap((done) => {
-      const events = done.events.filter(({ key }) => holds(range, key));
+      const events = done.events.filter(({ key }) => rangeContains(range, key));
       return events.length === 0 ? [] : [{ ...done, events }];
     });
   }

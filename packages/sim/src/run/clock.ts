@@ -3,7 +3,7 @@
  * order. Nothing sleeps, so a second of virtual time costs only the time needed to run its events.
  */
 
-interface Event {
+interface ScheduledEvent {
   readonly atMs: number;
   readonly order: number;
   readonly run: () => void;
@@ -11,7 +11,7 @@ interface Event {
 
 export class VirtualClock {
   nowMs = 0;
-  private readonly heap: Event[] = [];
+  private readonly heap: ScheduledEvent[] = [];
   private count = 0;
 
   after(delayMs: number, run: () => void): void {
@@ -42,13 +42,13 @@ export class VirtualClock {
     return this.count;
   }
 
-  private push(event: Event): void {
+  private push(event: ScheduledEvent): void {
     const { heap } = this;
     let at = heap.length;
     heap.push(event);
     while (at > 0) {
       const parent = (at - 1) >> 1;
-      const other = heap[parent] as Event;
+      const other = heap[parent] as ScheduledEvent;
       if (isBefore(other, event)) break;
       heap[at] = other;
       at = parent;
@@ -58,15 +58,16 @@ export class VirtualClock {
 
   private pop(): void {
     const { heap } = this;
-    const last = heap.pop() as Event;
+    const last = heap.pop() as ScheduledEvent;
     const length = heap.length;
     if (length === 0) return;
     let at = 0;
     for (;;) {
       let child = 2 * at + 1;
       if (child >= length) break;
-      if (child + 1 < length && isBefore(heap[child + 1] as Event, heap[child] as Event)) child += 1;
-      const other = heap[child] as Event;
+      if (child + 1 < length && isBefore(heap[child + 1] as ScheduledEvent, heap[child] as ScheduledEvent))
+        child += 1;
+      const other = heap[child] as ScheduledEvent;
       if (isBefore(last, other)) break;
       heap[at] = other;
       at = child;
@@ -75,6 +76,6 @@ export class VirtualClock {
   }
 }
 
-function isBefore(a: Event, b: Event): boolean {
+function isBefore(a: ScheduledEvent, b: ScheduledEvent): boolean {
   return a.atMs !== b.atMs ? a.atMs < b.atMs : a.order < b.order;
 }

@@ -3,30 +3,30 @@ import type { ReplicaId } from '@kvd/paxos';
 import type { MonotonicReadChecker } from '../checkers/monotonic-reads.js';
 import type { Host } from '../machine/host.js';
 import type { MachineContext } from '../machine/machine-context.js';
-import type { Target } from '../plan/plan.js';
-import type { Reference } from '../reference/reference.js';
+import type { FaultTarget } from '../plan/plan.js';
+import type { ReferenceModel } from '../reference/reference.js';
 
-export interface Cluster extends MachineContext {
+export interface SimCluster extends MachineContext {
   /** The machines that the plan refers to by id. Replica N is at index N - 1; spares come last. */
   readonly hosts: readonly Host[];
-  readonly founders: readonly Host[];
+  readonly foundingHosts: readonly Host[];
   /** The hosts, followed by their duplicate incarnations. */
   readonly machines: readonly Host[];
-  readonly reference: Reference;
-  readonly told: MonotonicReadChecker;
+  readonly reference: ReferenceModel;
+  readonly monotonicReads: MonotonicReadChecker;
   /** Each time a replica became leader, in order. */
   readonly leaderships: readonly { readonly atMs: number; readonly id: ReplicaId }[];
   /** True if the scenario loses more disks than the membership tolerates. */
-  readonly isHopeless: boolean;
+  readonly isUnrecoverable: boolean;
   /** Adds a second machine for the same replica. */
-  addTwin(host: Host): Host;
+  addDuplicate(host: Host): Host;
 }
 
 /**
  * Resolves a plan's target to a machine. `leader` is the leader with the highest ballot, or the first machine if there
  * is no leader.
  */
-export function findTarget({ hosts }: Cluster, target: Target): Host {
+export function findTarget({ hosts }: SimCluster, target: FaultTarget): Host {
   if (target !== 'leader') return hosts[(target - 1) % hosts.length] as Host;
   return hosts.reduce((leader, host) => (counterOf(host) > counterOf(leader) ? host : leader));
 }

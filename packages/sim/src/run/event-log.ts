@@ -8,14 +8,14 @@ import type { Recording } from './recording.js';
 
 const LINES_MAX = 2_000_000;
 
-export class RunJournal {
+export class EventLog {
   readonly lines: string[] = [];
   private low = 0;
   private high = 0;
 
   constructor(
     private readonly clock: VirtualClock,
-    readonly wanted: boolean,
+    readonly isTraceEnabled: boolean,
     /** Null if no recording was requested. */
     readonly recording: Recording | null = null,
   ) {}
@@ -35,9 +35,9 @@ export class RunJournal {
   }
 
   /** Adds a line to the human-readable trace. The text is built only if the trace is enabled. */
-  say(who: number | string, text: () => string): void {
+  trace(who: number | string, text: () => string): void {
     if (who === 'fault') this.recording?.onFault(text());
-    if (!this.wanted || this.lines.length >= LINES_MAX) return;
+    if (!this.isTraceEnabled || this.lines.length >= LINES_MAX) return;
     const time = this.clock.nowMs.toFixed(2).padStart(10);
     const name = typeof who === 'number' ? `replica ${who}` : who;
     this.lines.push(`${time} ms  ${name.padEnd(10)} ${text()}`);
@@ -56,4 +56,4 @@ export class RunJournal {
   }
 }
 
-export const MARK = { send: 1, deliver: 2, disk: 3, fault: 4, start: 5, client: 6, apply: 7 } as const;
+export const EVENT_KIND = { send: 1, deliver: 2, disk: 3, fault: 4, start: 5, client: 6, apply: 7 } as const;

@@ -3,7 +3,7 @@ import type { JsonFields } from '@kvd/protocol';
 import type { Violation } from '../checkers/violation.js';
 import type { Plan } from '../plan/plan.js';
 
-export interface Outcome {
+export interface RunOutcome {
   readonly plan: Plan;
   /** Null if no invariant was violated. */
   readonly violation: Violation | null;

@@ -29,17 +29,17 @@ export class Recording {
 
   constructor(private readonly clock: VirtualClock) {}
 
-  /** @param isGone returns true once the process has died, even if its code is still running in the same event */
-  recorderOf(replica: number, isGone: () => boolean): Recorder {
+  /** @param isDead returns true once the process has died, even if its code is still running in the same event */
+  recorderOf(replica: number, isDead: () => boolean): Recorder {
     return {
-      isOn: true,
-      wantsRequest: () => true,
+      isRecording: true,
+      shouldSampleRequest: () => true,
       mark: () => undefined,
-      decided: () => undefined,
+      recordVotes: () => undefined,
       nowMs: () => this.clock.nowMs,
       // A process that dies reports nothing itself. onEnd() records that it stopped.
       step: (step) => {
-        if (!isGone() && step.type !== 'stopped') this.#add(stepJson(replica, this.clock.nowMs, step));
+        if (!isDead() && step.type !== 'stopped') this.#add(stepJson(replica, this.clock.nowMs, step));
       },
     };
   }
@@ -66,7 +66,7 @@ export class Recording {
   }
 
   /** Called when several frames to one machine are coalesced into one. */
-  onJoined(machine: number, frames: readonly Uint8Array[], joined: Uint8Array): void {
+  onCoalesced(machine: number, frames: readonly Uint8Array[], joined: Uint8Array): void {
     this.#put(
       joined,
       machine,

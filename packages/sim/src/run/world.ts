@@ -2,16 +2,22 @@
  * A simulated world: clock, network, machines, clients and invariant checkers, built from a plan and run to completion.
  * The same plan produces the same run, event by event. The first violation ends the run; nothing is retried.
  */
-import { NO_TOKEN, OWN_TOKEN, PROMPT_LEVEL, type Revision, type TokenId } from '@kvd/protocol';
-import { levelOf, type ReplicaId } from '@kvd/paxos';
+import {
+  NO_TOKEN,
+  INTERNAL_TOKEN,
+  CHOSEN_NOTIFICATION_VERSION,
+  type Revision,
+  type TokenId,
+} from '@kvd/protocol';
+import { clusterVersionOf, type ReplicaId } from '@kvd/paxos';
 import { DirectoryError, StoreError } from '@kvd/storage';
 import { DiskBudget } from '../faults/disk-budget.js';
 import { FaultInjector } from '../faults/injector.js';
 import { PlantError } from '../bugs/patch.js';
 import { checkBounds } from '../checkers/bounds.js';
 import { ConvergenceCheck } from '../checkers/convergence.js';
-import { History } from '../checkers/history.js';
-import { Ledger } from '../checkers/client-guarantees.js';
+import { HistoryChecker } from '../checkers/history.js';
+import { GuaranteeChecker } from '../checkers/client-guarantees.js';
 import { RollbackChecker } from '../checkers/rollbacks.js';
 import { StateChecker } from '../checkers/state-machines.js';
 import { MonotonicReadChecker } from '../checkers/monotonic-reads.js';
@@ -24,17 +30,17 @@ import { Connections } from '../network/connections.js';
 import { Network } from '../network/network.js';
 import type { NetworkNode } from '../network/network-node.js';
 import type { ReplicaOverrides } from '../overrides.js';
-import type { ClientPlan, Operation, Plan } from '../plan/plan.js';
-import { Reference } from '../reference/reference.js';
+import type { ClientPlan, PlannedOperation, Plan } from '../plan/plan.js';
+import { ReferenceModel } from '../reference/reference.js';
 import { scenarioNamed } from '../scenarios/index.js';
 import type { Scenario } from '../scenarios/scenario.js';
 import { SimClient } from '../workload/client.js';
 import { Operator } from '../workload/operator.js';
-import { PROBE_CLIENT, probeClient, probeOf } from '../workload/liveness-probe.js';
-import { createWatchers, type SimWatcher, watchForAWhile } from '../workload/watcher.js';
+import { PROBE_CLIENT, probeClient, probeOperations } from '../workload/liveness-probe.js';
+import { createWatchers, type SimWatcher, startShortWatch } from '../workload/watcher.js';
 import { VirtualClock } from './clock.js';
-import { RunJournal } from './event-log.js';
-import type { Outcome } from './outcome.js';
+import { EventLog } from './event-log.js';
+import type { RunOutcome } from './outcome.js';
 import { Random, times } from './random.js';
 import { Recording } from './recording.js';
 
@@ -45,7 +51,7 @@ const BOUNDS_EVERY_MS = 500;
  */
 const PROBE_WAIT_FRACTION = 0.4;
 const PROBE_POLL_MS = 200;
-const TWIN_NUMBERS = 100;
+const DUPLICATE_NUMBER_BASE = 100;
 /** The minimum duration of a run, however early the clients finish. */
 const RUN_MS_MIN = 30_000;
 /** Several times the number of events in the busiest runs. A run that exceeds this is in an endless loop. */
@@ -56,36 +62,36 @@ export interface RunOptions {
   /** Also collect the human-readable trace. */
   readonly trace?: boolean;
   /** Record the run for playback in the console. */
-  readonly records?: boolean;
+  readonly record?: boolean;
 }
 
 /** Runs one plan. */
-export function simulate(plan: Plan, options: RunOptions = {}): Promise<Outcome> {
+export function simulate(plan: Plan, options: RunOptions = {}): Promise<RunOutcome> {
   return new World(plan, options).run();
 }
 
 export class World {
-  readonly parts: ReplicaOverrides;
+  readonly overrides: ReplicaOverrides;
   readonly clock = new VirtualClock();
   readonly random: Random;
-  readonly journal: RunJournal;
+  readonly eventLog: EventLog;
   readonly network: Network;
   /** The machines that the plan refers to by id. Replica N is at index N - 1; spares come last. */
   readonly hosts: readonly Host[];
   /** All machines, including duplicate incarnations. */
   readonly machines: Host[];
-  readonly votes: ProtocolChecker;
+  readonly protocol: ProtocolChecker;
   readonly states: StateChecker;
-  readonly told: MonotonicReadChecker;
+  readonly monotonicReads: MonotonicReadChecker;
   readonly rollbacks: RollbackChecker;
-  readonly history: History;
-  readonly reference: Reference;
-  readonly ledger: Ledger;
+  readonly history: HistoryChecker;
+  readonly reference: ReferenceModel;
+  readonly guarantees: GuaranteeChecker;
   readonly founding: Founding;
   readonly scenario: Scenario | undefined;
   readonly faults: FaultInjector;
   readonly budget = new DiskBudget(this);
-  readonly census = new ConvergenceCheck(this);
+  readonly convergence = new ConvergenceCheck(this);
   readonly operator: Operator;
   readonly connections: Connections;
   /** Each time a replica became leader, in order. */
@@ -96,46 +102,46 @@ export class World {
   readonly watchers: readonly SimWatcher[];
   private readonly probes: SimClient[] = [];
   violation: Violation | null = null;
-  private unsettled = false;
+  private hasAsyncWork = false;
 
   constructor(
     readonly plan: Plan,
-    { parts = {}, trace = false, records = false }: RunOptions,
+    { parts = {}, trace = false, record = false }: RunOptions,
   ) {
-    this.parts = parts;
+    this.overrides = parts;
     const { clock } = this;
     this.random = new Random(plan.seed, 'world');
-    this.votes = new ProtocolChecker(plan.witnesses);
+    this.protocol = new ProtocolChecker(plan.witnesses);
     this.rollbacks = new RollbackChecker(plan.faults.some(({ kind }) => kind === 'roll-back'));
-    this.journal = new RunJournal(clock, trace, records ? new Recording(clock) : null);
-    const fastest = Math.max(...plan.drift, plan.spares > 0 ? 1 : 0);
-    this.reference = new Reference((lease) => this.ledger.onExpired(lease));
-    this.states = new StateChecker(() => clock.nowMs, fastest, this.reference);
-    const time = { nowMs: () => clock.nowMs, fastest, tickMs: plan.tickMs };
-    const weathers = [
-      plan.weather,
+    this.eventLog = new EventLog(clock, trace, record ? new Recording(clock) : null);
+    const fastestClockRate = Math.max(...plan.clockRates, plan.spares > 0 ? 1 : 0);
+    this.reference = new ReferenceModel((lease) => this.guarantees.onLeaseExpired(lease));
+    this.states = new StateChecker(() => clock.nowMs, fastestClockRate, this.reference);
+    const time = { nowMs: () => clock.nowMs, fastestClockRate, tickMs: plan.tickMs };
+    const allConditions = [
+      plan.networkConditions,
       ...plan.faults.flatMap((fault) => (fault.kind === 'storm' ? fault.weather : [])),
     ];
-    this.told = new MonotonicReadChecker(this.states, {
+    this.monotonicReads = new MonotonicReadChecker(this.states, {
       ...time,
-      isOld: () => this.lowestLevel < PROMPT_LEVEL,
-      isInOrder: !plan.lateFrames && weathers.every(({ reordering }) => reordering === 0),
+      runsOldRelease: () => this.lowestClusterVersion < CHOSEN_NOTIFICATION_VERSION,
+      isInOrder: !plan.lateFrames && allConditions.every(({ reordering }) => reordering === 0),
     });
-    this.ledger = new Ledger(this.reference, this.states, {
+    this.guarantees = new GuaranteeChecker(this.reference, this.states, {
       ...time,
       leadersSince: (sinceMs) => this.leaderships.filter(({ atMs }) => atMs >= sinceMs).length,
     });
-    this.history = new History(() => clock.nowMs);
+    this.history = new HistoryChecker(() => clock.nowMs);
     this.founding = foundingOf(plan);
     this.scenario = scenarioNamed(plan.scenario);
     this.hosts = times(plan.replicas + plan.spares, (i) => new Host(i + 1, this));
     this.machines = [...this.hosts];
     this.network = new Network(
       this.hosts,
-      plan.weather,
+      plan.networkConditions,
       clock,
       this.random.fork('network'),
-      this.journal,
+      this.eventLog,
       this.random.chance(0.7),
       plan.lateFrames,
     );
@@ -143,7 +149,7 @@ export class World {
       this,
       this.random.fork('connections'),
       this.random.fork('watches'),
-      plan.guarded === true ? OWN_TOKEN : NO_TOKEN,
+      plan.authEnabled === true ? INTERNAL_TOKEN : NO_TOKEN,
     );
     this.clients = this.createClients();
     this.watchers = createWatchers(this);
@@ -151,22 +157,22 @@ export class World {
     this.operator = new Operator(this, new Random(plan.seed, 'operator'));
   }
 
-  async run(): Promise<Outcome> {
+  async run(): Promise<RunOutcome> {
     const { clock, plan } = this;
     for (const host of this.hosts) clock.after(this.random.between(0, 100), () => host.start());
     for (const client of this.clients) client.start();
     this.faults.schedule();
     if (plan.readmit === 'manual') this.operator.readmitLost();
-    this.operator.returnRemoved();
+    this.operator.reinstallRemoved();
     clock.at(plan.calmMs + plan.graceMs, () => this.probe());
     clock.after(BOUNDS_EVERY_MS, () => this.checkBounds());
-    while (this.runUntilUnsettled()) {
+    while (this.runUntilAsyncWork()) {
       // Let asynchronous work, such as opening a directory, finish before the next event.
       await new Promise((resolve) => setImmediate(resolve));
       this.network.flush();
     }
     if (this.violation === null) this.guard(() => checkRun(this));
-    this.parts.restore?.();
+    this.overrides.restore?.();
     // A bug that could not be planted has not been found.
     if (this.violation?.cause instanceof PlantError) throw this.violation.cause;
     return this.outcome();
@@ -174,37 +180,37 @@ export class World {
 
   /** The addresses that a joining replica may contact: those of the members. */
   get contacts(): readonly { readonly id: ReplicaId; readonly address: string }[] {
-    const { members } = this.census;
-    return (members.length > 0 ? members : this.founders).map(({ id, address }) => ({ id, address }));
+    const { members } = this.convergence;
+    return (members.length > 0 ? members : this.foundingHosts).map(({ id, address }) => ({ id, address }));
   }
 
-  get founders(): readonly Host[] {
+  get foundingHosts(): readonly Host[] {
     return this.hosts.slice(0, this.plan.replicas);
   }
 
-  get isHopeless(): boolean {
-    return this.scenario?.isHopeless === true;
+  get isUnrecoverable(): boolean {
+    return this.scenario?.isUnrecoverable === true;
   }
 
   /** The minimum of the cluster version in force and the versions that the machines' releases support. */
-  private get lowestLevel(): number {
-    const configuration = this.votes.chain.governing(this.states.appliedThrough + 1);
+  private get lowestClusterVersion(): number {
+    const configuration = this.protocol.chain.governing(this.states.appliedThrough + 1);
     return Math.min(
-      configuration === null ? 0 : levelOf(configuration),
-      ...this.machines.map(({ level }) => level),
+      configuration === null ? 0 : clusterVersionOf(configuration),
+      ...this.machines.map(({ supportedVersion }) => supportedVersion),
     );
   }
 
-  addTwin(host: Host): Host {
-    const twin = new Host(host.id, this, TWIN_NUMBERS + this.machines.length);
-    this.machines.push(twin);
-    this.network.add(twin);
-    return twin;
+  addDuplicate(host: Host): Host {
+    const duplicate = new Host(host.id, this, DUPLICATE_NUMBER_BASE + this.machines.length);
+    this.machines.push(duplicate);
+    this.network.add(duplicate);
+    return duplicate;
   }
 
   /** Signals that asynchronous work has started, which must finish before the next event. */
-  settle(): void {
-    this.unsettled = true;
+  awaitAsyncWork(): void {
+    this.hasAsyncWork = true;
   }
 
   /** Runs a callback. An exception ends the run with a violation. */
@@ -221,7 +227,7 @@ export class World {
   }
 
   onDown(host: NetworkNode): void {
-    this.network.stationDown(host);
+    this.network.onNodeDown(host);
     this.connections.onDown(host);
     for (const client of [...this.clients, ...this.probes])
       this.clock.after(this.random.between(1, 5), () => client.onConnectionLost(host.id));
@@ -239,22 +245,22 @@ export class World {
   }
 
   /** Runs events until one of them starts asynchronous work. Returns false when the run is over. */
-  private runUntilUnsettled(): boolean {
+  private runUntilAsyncWork(): boolean {
     const { clock, network, plan } = this;
-    while (this.violation === null && !this.isOver) {
-      let more = true;
-      this.unsettled = false;
+    while (this.violation === null && !this.isFinished) {
+      let hasStepped = true;
+      this.hasAsyncWork = false;
       this.guard(() => {
-        more = clock.step(plan.endMs);
+        hasStepped = clock.step(plan.endMs);
       });
       network.flush();
-      if (!more) return false;
+      if (!hasStepped) return false;
       if (clock.events > EVENTS_MAX)
         this.violation ??= liveness(
           'busy',
           `${clock.events} events in ${(clock.nowMs / 1000).toFixed(0)} virtual seconds`,
         );
-      if (this.unsettled) return true;
+      if (this.hasAsyncWork) return true;
     }
     return false;
   }
@@ -264,19 +270,19 @@ export class World {
    * whether it has caught up.
    */
   private probe(): void {
-    const { census, clock, plan } = this;
+    const { convergence, clock, plan } = this;
     const { nowMs: atMs } = clock;
     const waitUntilMs =
       plan.calmMs + plan.graceMs + PROBE_WAIT_FRACTION * (plan.endMs - plan.calmMs - plan.graceMs);
-    if (census.unsettled !== '' && atMs < waitUntilMs) {
+    if (convergence.pendingChange !== '' && atMs < waitUntilMs) {
       clock.after(PROBE_POLL_MS, () => this.probe());
       return;
     }
-    this.journal.say('probe', () => 'sends a write and a read to every member');
+    this.eventLog.trace('probe', () => 'sends a write and a read to every member');
     for (const client of this.clients) client.retire();
-    const { members } = census;
-    for (const [place, { id }] of members.entries()) {
-      const queue = probeOf(plan, id, { place, of: members.length }, atMs);
+    const { members } = convergence;
+    for (const [position, { id }] of members.entries()) {
+      const queue = probeOperations(plan, id, { position, count: members.length }, atMs);
       const client = this.createClient(PROBE_CLIENT + id, probeClient(plan), queue, [id]);
       this.probes.push(client);
       client.start();
@@ -286,7 +292,7 @@ export class World {
   /**
    * True when all clients have their responses, all replicas have caught up, and no membership change is in progress.
    */
-  private get isOver(): boolean {
+  private get isFinished(): boolean {
     if (
       this.clock.nowMs < RUN_MS_MIN ||
       this.probes.length === 0 ||
@@ -294,40 +300,40 @@ export class World {
     )
       return false;
     if (!this.clients.every((client) => client.isDone) || !this.hasCaughtUp) return false;
-    if (this.census.unsettled !== '') return false;
+    if (this.convergence.pendingChange !== '') return false;
     return this.reference.leases.size === 0 && this.watchers.every((watcher) => watcher.hasCaughtUp);
   }
 
   get hasCaughtUp(): boolean {
     const through = this.states.appliedThrough;
-    return this.census.members.every(
+    return this.convergence.members.every(
       (host) => host.isUp && (host.state?.appliedThrough ?? 0) >= through && through > 0,
     );
   }
 
   private createClients(): SimClient[] {
     const { plan } = this;
-    const everybody = this.hosts.map(({ id }) => id);
+    const allReplicaIds = this.hosts.map(({ id }) => id);
     return plan.clients.map((clientPlan, id) => {
       const queue = plan.operations
         .map((operation, index) => ({ index, operation }))
         .filter(({ operation }) => operation.client === id);
-      return this.createClient(id, clientPlan, queue, everybody);
+      return this.createClient(id, clientPlan, queue, allReplicaIds);
     });
   }
 
   private createClient(
     id: number,
     plan: ClientPlan,
-    queue: { readonly index: number; readonly operation: Operation }[],
+    queue: { readonly index: number; readonly operation: PlannedOperation }[],
     replicaIds: readonly ReplicaId[],
   ): SimClient {
     const network = {
       replicaIds,
       send: (client: SimClient, to: ReplicaId, frame: Uint8Array, token?: TokenId) =>
         this.connections.request(client, to, frame, token),
-      watch: (client: SimClient, at: ReplicaId, fromRevision: Revision, dice: Random) =>
-        watchForAWhile(this, client.id, at, fromRevision, dice),
+      watch: (client: SimClient, at: ReplicaId, fromRevision: Revision, random: Random) =>
+        startShortWatch(this, client.id, at, fromRevision, random),
     };
     return new SimClient(
       id,
@@ -335,7 +341,7 @@ export class World {
       queue,
       network,
       this.history,
-      this.ledger,
+      this.guarantees,
       this.clock,
       this.random.fork(`client ${id}`),
     );
@@ -346,19 +352,19 @@ export class World {
     this.clock.after(BOUNDS_EVERY_MS, () => this.checkBounds());
   }
 
-  private outcome(): Outcome {
-    const { recording } = this.journal;
+  private outcome(): RunOutcome {
+    const { recording } = this.eventLog;
     const count = (outcome: string): number =>
       this.history.operations.filter((operation) => operation.outcome === outcome).length;
     return {
       plan: this.plan,
       violation: this.violation,
       atMs: this.clock.nowMs,
-      digest: this.journal.digest,
+      digest: this.eventLog.digest,
       events: this.clock.events,
       slots: this.states.appliedThrough,
       operations: { ok: count('ok'), failed: count('failed'), unknown: count('unknown') },
-      trace: this.journal.lines,
+      trace: this.eventLog.lines,
       ...(recording !== null && { recording: recording.lines(this.plan, this.violation) }),
     };
   }

@@ -1,7 +1,7 @@
 /** Scenarios with clock jumps, client retries, and killed Paxos roles. */
-import { inSlowMotion, SLOWNESS } from '../plan/generate.js';
-import { lateFollower } from '../plan/generate-faults.js';
-import { drawWriters } from '../plan/generate-operations.js';
+import { inSlowMotion, SLOW_MOTION_FACTORS } from '../plan/generate.js';
+import { laggingFollowerReturns } from '../plan/generate-faults.js';
+import { drawLongRunningClients } from '../plan/generate-operations.js';
 import type { Fault } from '../plan/plan.js';
 import { Random, times } from '../run/random.js';
 import {
@@ -9,9 +9,9 @@ import {
   crashes,
   type FaultGenerator,
   firstThree,
-  often,
+  atRandomTimes,
   type Scenario,
-  together,
+  combine,
 } from './scenario.js';
 
 const TOKEN_LIFECYCLES = 20;
@@ -19,19 +19,22 @@ const TOKEN_LIFECYCLES = 20;
 /** In `leaders-take-turns`: nothing is written before this time. */
 const IDLE_UNTIL_MS = 13_000;
 
-const laggingFollower: FaultGenerator = (dice) => lateFollower(dice, dice.between(3000, 9000));
+const laggingFollower: FaultGenerator = (random) =>
+  laggingFollowerReturns(random, random.between(3000, 9000));
 
 export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
   {
     name: 'clock-jumps',
     title: 'clocks jump by an hour and run slow: no session or lease expires early, no read is stale',
     replicasMin: 1,
-    shape: ({ drift }) => ({ drift: drift.map((_, i) => [0.6, 1.5, 1, 0.8, 1.2][i % 5] ?? 1) }),
-    faults: often(4, 12, (dice) => {
-      const replica = dice.anybody();
-      return dice.chance(0.7)
-        ? { kind: 'clock-jump', replica, byMs: dice.pick([3_600_000, -3_600_000]) }
-        : { kind: 'pause', replica, forMs: dice.elections(0.5, 3) };
+    shape: ({ clockRates }) => ({
+      clockRates: clockRates.map((_, i) => [0.6, 1.5, 1, 0.8, 1.2][i % 5] ?? 1),
+    }),
+    faults: atRandomTimes(4, 12, (random) => {
+      const replica = random.anyReplica();
+      return random.chance(0.7)
+        ? { kind: 'clock-jump', replica, byMs: random.pick([3_600_000, -3_600_000]) }
+        : { kind: 'pause', replica, forMs: random.electionTimeouts(0.5, 3) };
     }),
   },
   {
@@ -44,27 +47,31 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
         attemptMs: Math.round(plan.electionTimeoutMs / 3),
         deadlineMs: plan.electionTimeoutMs * 12,
         hedging: 0.4,
-        loyalty: 0,
+        stickiness: 0,
       }),
-    faults: together(
+    faults: combine(
       crashes('some', 'send'),
-      often(1, 4, ({ plan }) => ({ kind: 'pause', replica: 'leader', forMs: plan.electionTimeoutMs })),
+      atRandomTimes(1, 4, ({ plan }) => ({
+        kind: 'pause',
+        replica: 'leader',
+        forMs: plan.electionTimeoutMs,
+      })),
     ),
   },
   {
     name: 'expired-session',
     title: 'clients retry after their session has expired: they get an explicit error',
     replicasMin: 1,
-    shape: (plan) => inSlowMotion(plan, SLOWNESS[0]),
+    shape: (plan) => inSlowMotion(plan, SLOW_MOTION_FACTORS[0]),
     faults: firstThree(crashes('some', null)),
     // Starting a quarter into the run, no requests are sent for longer than the session TTL.
-    moves: (atMs, { calmMs }) => (atMs > calmMs * 0.25 && atMs < calmMs * 0.85 ? atMs / 4 : atMs),
+    retime: (atMs, { calmMs }) => (atMs > calmMs * 0.25 && atMs < calmMs * 0.85 ? atMs / 4 : atMs),
   },
   {
     name: 'rights',
     title: 'tokens are created, used and revoked while leaders crash: a revoked token is rejected',
     shape: ({ clients, calmMs }) => ({
-      guarded: true,
+      authEnabled: true,
       operations: times(TOKEN_LIFECYCLES, (i) => ({
         atMs: (calmMs * (i + 1)) / (TOKEN_LIFECYCLES + 1),
         client: i % clients.length,
@@ -74,13 +81,13 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
         valueBytes: 0,
       })),
     }),
-    faults: together(
+    faults: combine(
       crashes('some', 'send'),
       laggingFollower,
-      often(2, 6, (dice) =>
-        dice.pick([
-          { kind: 'pause', replica: 'leader', forMs: dice.elections(0.5, 3) },
-          { kind: 'campaign', replica: dice.founder() },
+      atRandomTimes(2, 6, (random) =>
+        random.pick([
+          { kind: 'pause', replica: 'leader', forMs: random.electionTimeouts(0.5, 3) },
+          { kind: 'campaign', replica: random.foundingMember() },
         ]),
       ),
     ),
@@ -89,40 +96,40 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     name: 'quotas',
     title:
       'tokens write up to their quotas while replicas restart and lag: all agree on usage and rejections',
-    data: 1,
+    dataOperationScale: 1,
     shape: (plan) => ({
-      guarded: true,
+      authEnabled: true,
       alpha: 2,
       snapshotSlots: 4,
-      operations: drawWriters('tenant', new Random(plan.seed, 'tenants'), plan, 6),
+      operations: drawLongRunningClients('tenant', new Random(plan.seed, 'tenants'), plan, 6),
     }),
-    faults: together(firstThree(crashes('some', 'send')), laggingFollower),
+    faults: combine(firstThree(crashes('some', 'send')), laggingFollower),
   },
   {
     name: 'odd-values',
     title:
       'malformed, deep and large values under reserved keys, with restarts and snapshots: apply never throws',
-    data: 1,
+    dataOperationScale: 1,
     shape: (plan) => ({
       alpha: 2,
       snapshotSlots: 4,
-      operations: drawWriters('odd-writer', new Random(plan.seed, 'odd writers'), plan, 6),
+      operations: drawLongRunningClients('odd-writer', new Random(plan.seed, 'odd writers'), plan, 6),
     }),
-    faults: together(firstThree(crashes('some', 'send')), laggingFollower),
+    faults: combine(firstThree(crashes('some', 'send')), laggingFollower),
   },
   {
     name: 'data-model',
     title: 'watches, leases, transactions and history, with restarts, lagging followers and jumping clocks',
-    data: 4,
+    dataOperationScale: 4,
     // Snapshots are frequent, and there are few retries to mask the operations.
     shape: () => ({ alpha: 2, snapshotSlots: 4 }),
-    faults: together(
+    faults: combine(
       firstThree(crashes('some', 'send')),
       laggingFollower,
-      often(2, 6, (dice) => {
-        const replica = dice.anybody();
-        const forMs = dice.elections(0.3, 3);
-        return dice.pick([
+      atRandomTimes(2, 6, (random) => {
+        const replica = random.anyReplica();
+        const forMs = random.electionTimeouts(0.3, 3);
+        return random.pick([
           { kind: 'clock-jump', replica, byMs: 3_600_000 },
           { kind: 'pause', replica, forMs },
           { kind: 'campaign', replica },
@@ -135,18 +142,20 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     name: 'leaders-take-turns',
     title: 'a replica that led through an idle period is reelected: no lease expires early',
     replicasMin: 2,
-    data: 3,
+    dataOperationScale: 3,
     // The first leader leads through a long idle period, during which its clock keeps running. Then others become
     // leader and grant leases.
-    faults: (dice) => {
-      const first = dice.founder();
-      const second = (first % dice.plan.replicas) + 1;
-      const later = [1500, 3000, 4500, 6000].map((laterMs) => IDLE_UNTIL_MS + laterMs + dice.between(0, 500));
+    faults: (random) => {
+      const first = random.foundingMember();
+      const second = (first % random.plan.replicas) + 1;
+      const later = [1500, 3000, 4500, 6000].map(
+        (laterMs) => IDLE_UNTIL_MS + laterMs + random.between(0, 500),
+      );
       return [1500, IDLE_UNTIL_MS, ...later].map(
         (atMs, i): Fault => ({ kind: 'campaign', replica: i % 2 === 0 ? first : second, atMs }),
       );
     },
-    moves: (atMs, { calmMs }) =>
+    retime: (atMs, { calmMs }) =>
       atMs < 1000 || atMs > IDLE_UNTIL_MS
         ? atMs
         : IDLE_UNTIL_MS + 200 + atMs * ((calmMs - IDLE_UNTIL_MS) / calmMs) * 0.7,
@@ -155,11 +164,11 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     name: 'role-kills',
     title: 'roles are killed and restored',
     replicasMin: 1,
-    faults: often(4, 14, (dice) => ({
+    faults: atRandomTimes(4, 14, (random) => ({
       kind: 'kill-role',
-      replica: dice.anybody(),
-      role: dice.role(),
-      downMs: dice.elections(0.1, 3),
+      replica: random.anyReplica(),
+      role: random.role(),
+      downMs: random.electionTimeouts(0.1, 3),
     })),
   },
 ];

@@ -1,15 +1,15 @@
 /** Scenarios with disks that are full, slow, damaged, swapped or wiped. */
 import { safety } from '../checkers/violation.js';
-import { crash, cutOff, wipe } from '../plan/fault-random.js';
+import { crash, isolate, wipe } from '../plan/fault-random.js';
 import type { Fault } from '../plan/plan.js';
 import {
-  apart,
-  at,
+  spacedOut,
+  atTimes,
   clientsWith,
   type EndedRun,
   expectReadmitted,
-  kvdTiming,
-  often,
+  defaultTiming,
+  atRandomTimes,
   type Scenario,
   shortLogs,
 } from './scenario.js';
@@ -17,34 +17,34 @@ import {
 /** Fails unless the replica whose directory was rolled back has given up its identity, and votes with a new one. */
 function expectRollbackDetected(run: EndedRun): void {
   expectReadmitted(run);
-  run.rollbacks.judge(run.machines.map(({ identity }) => identity));
+  run.rollbacks.checkAtEnd(run.machines.map(({ identity }) => identity));
 }
 
 export const DISKS: readonly Scenario[] = [
   {
     name: 'flipped-bits',
     title: 'bits flip in the log, the state, the ack file or the identity file',
-    faults: often(2, 6, (dice) => ({
+    faults: atRandomTimes(2, 6, (random) => ({
       kind: 'flip-bit',
-      replica: dice.anybody(),
-      part: dice.pick(['log', 'state', 'side', 'identity']),
-      where: dice.next(),
-      live: dice.chance(0.3),
-      downMs: dice.elections(0.1, 3),
+      replica: random.anyReplica(),
+      part: random.pick(['log', 'state', 'side', 'identity']),
+      where: random.next(),
+      live: random.chance(0.3),
+      downMs: random.electionTimeouts(0.1, 3),
     })),
   },
   {
     name: 'late-disks',
     title: 'after a power failure the disks are slow to respond: startup waits, and nothing is quarantined',
     replicasMin: 1,
-    faults: at([2000, 11_000], (dice, atMs) => [
+    faults: atTimes([2000, 11_000], (random, atMs) => [
       { kind: 'crash-all', downMs: 1, writes: 'some', atMs },
-      ...dice.ids.map(
+      ...random.ids.map(
         (replica): Fault => ({
           kind: 'stuck-disk',
           replica,
-          forMs: dice.between(200, 5000),
-          atMs: atMs + dice.between(0, 3),
+          forMs: random.between(200, 5000),
+          atMs: atMs + random.between(0, 3),
         }),
       ),
     ]),
@@ -56,27 +56,27 @@ export const DISKS: readonly Scenario[] = [
     // With even seeds, the leader has truncated the slots from its log, so the new replica needs a snapshot. With odd
     // seeds, the log is never truncated.
     shape: ({ seed }) => ({ ...shortLogs(), snapshotSlots: seed % 2 === 0 ? 1 : 10_000 }),
-    faults: (dice, { seed }) => [
+    faults: (random, { seed }) => [
       {
         kind: 'flip-bit',
         replica: 'leader',
         part: seed % 2 === 0 ? 'state' : 'log',
-        where: dice.next(),
+        where: random.next(),
         live: true,
         downMs: 1,
-        atMs: dice.between(5000, 8000),
+        atMs: random.between(5000, 8000),
       },
-      wipe(dice.founder(), 1, dice.between(8000, 14_000)),
+      wipe(random.foundingMember(), 1, random.between(8000, 14_000)),
     ],
   },
   {
     name: 'damaged-record',
     title: 'bits flip in a state that is then reloaded: the damage is noticed when it is read',
     shape: () => ({ keys: 8 }),
-    faults: (dice) => {
-      const replica = dice.founder();
+    faults: (random) => {
+      const replica = random.foundingMember();
       return [3000, 7000, 11_000].flatMap((atMs) => [
-        { kind: 'flip-bit', replica, part: 'state', where: dice.next(), live: true, downMs: 1, atMs },
+        { kind: 'flip-bit', replica, part: 'state', where: random.next(), live: true, downMs: 1, atMs },
         { kind: 'kill-role', replica, role: 'learner', downMs: 50, atMs: atMs + 20 },
       ]);
     },
@@ -84,61 +84,61 @@ export const DISKS: readonly Scenario[] = [
   {
     name: 'lost-tail',
     title: 'the log or the state loses its last writes, as on a disk that lied about syncs',
-    faults: often(1, 4, (dice) => ({
+    faults: atRandomTimes(1, 4, (random) => ({
       kind: 'lose-tail',
-      replica: dice.anybody(),
-      part: dice.part(),
-      batches: dice.integer(1, 30),
-      downMs: dice.elections(0.1, 3),
+      replica: random.anyReplica(),
+      part: random.part(),
+      batches: random.integer(1, 30),
+      downMs: random.electionTimeouts(0.1, 3),
     })),
   },
   {
     name: 'wiped-directory',
     title: 'data directories are wiped: their replicas are readmitted as new incarnations',
-    faults: often(1, 4, (dice) => ({
+    faults: atRandomTimes(1, 4, (random) => ({
       kind: 'wipe',
-      replica: dice.anybody(),
-      downMs: dice.elections(0.1, 3),
+      replica: random.anyReplica(),
+      downMs: random.electionTimeouts(0.1, 3),
     })),
     expect: expectReadmitted,
   },
   {
     name: 'rolled-back-directory',
     title: 'a directory is replaced by an older copy: peers notice it, and the disk counts as lost',
-    shape: kvdTiming,
-    faults: (dice) => ({
+    shape: defaultTiming,
+    faults: (random) => ({
       kind: 'roll-back',
       replica: 'leader',
-      ageMs: dice.between(500, 4000),
-      downMs: dice.elections(0.1, 3),
-      atMs: dice.between(4000, 12_000),
+      ageMs: random.between(500, 4000),
+      downMs: random.electionTimeouts(0.1, 3),
+      atMs: random.between(4000, 12_000),
     }),
     expect: expectRollbackDetected,
   },
   {
     name: 'rolled-back-without-leader',
     title: 'the leader dies while a directory is replaced by an older copy: a follower notices it',
-    shape: kvdTiming,
-    faults: (dice) => {
-      const replica = dice.founder();
-      const atMs = dice.between(4000, 8000);
-      const ageMs = dice.between(2000, 4000);
+    shape: defaultTiming,
+    faults: (random) => {
+      const replica = random.foundingMember();
+      const atMs = random.between(4000, 8000);
+      const ageMs = random.between(2000, 4000);
       return [
-        { kind: 'roll-back', replica, ageMs, downMs: dice.elections(0.1, 1), atMs },
-        crash('leader', dice.elections(5, 10), 'all', null, atMs + ageMs),
+        { kind: 'roll-back', replica, ageMs, downMs: random.electionTimeouts(0.1, 1), atMs },
+        crash('leader', random.electionTimeouts(5, 10), 'all', null, atMs + ageMs),
       ];
     },
     expect: (run) => {
       expectRollbackDetected(run);
-      if (!run.rollbacks.wasNoticeable)
+      if (!run.rollbacks.wasDetectable)
         throw safety('S5', 'no follower had seen a write that the restored directory lacks');
     },
   },
   {
     name: 'state-diverges',
     title: 'the state of a replica diverges: the replica distrusts it and rebuilds it (S12)',
-    shape: (plan) => ({ ...kvdTiming(plan), digestSlots: 2 ** (plan.seed % 3) }),
-    faults: apart((dice) => ({ kind: 'diverge', replica: dice.anybody() })),
+    shape: (plan) => ({ ...defaultTiming(plan), digestSlots: 2 ** (plan.seed % 3) }),
+    faults: spacedOut((random) => ({ kind: 'diverge', replica: random.anyReplica() })),
     expect: ({ states }) => {
       const [replica] = states.unrepaired;
       if (replica !== undefined) throw safety('S12', `replica ${replica} continues with a diverged state`);
@@ -147,9 +147,9 @@ export const DISKS: readonly Scenario[] = [
   {
     name: 'foreign-directory',
     title: 'a replica refuses to start with the directory of another one',
-    faults: (dice) => {
-      const [replica = 1, other = 2] = dice.sample(dice.ids, 2);
-      return { kind: 'swap-disks', replica, other, forMs: 3000, atMs: dice.between(2000, 12_000) };
+    faults: (random) => {
+      const [replica = 1, other = 2] = random.sample(random.ids, 2);
+      return { kind: 'swap-disks', replica, other, forMs: 3000, atMs: random.between(2000, 12_000) };
     },
     expect: ({ refusals }) => {
       if (!refusals.some((message) => message.includes('belongs to replica')))
@@ -160,46 +160,46 @@ export const DISKS: readonly Scenario[] = [
     name: 'disk-full',
     title: 'disks are full: nothing is lost, and replicas recover when there is space',
     replicasMin: 1,
-    faults: often(2, 6, (dice) => ({
+    faults: atRandomTimes(2, 6, (random) => ({
       kind: 'write-error',
-      replica: dice.anybody(),
-      part: dice.part(),
+      replica: random.anyReplica(),
+      part: random.part(),
       error: 'no-space',
       extent: 'always',
-      forMs: dice.elections(0.5, 6),
+      forMs: random.electionTimeouts(0.5, 6),
     })),
   },
   {
     name: 'write-error-once',
     title: 'single writes fail',
     replicasMin: 1,
-    faults: often(3, 8, (dice) => ({
+    faults: atRandomTimes(3, 8, (random) => ({
       kind: 'write-error',
-      replica: dice.anybody(),
-      part: dice.part(),
-      error: dice.pick(['no-space', 'io']),
+      replica: random.anyReplica(),
+      part: random.part(),
+      error: random.pick(['no-space', 'io']),
       extent: 'once',
-      forMs: dice.elections(0.5, 3),
+      forMs: random.electionTimeouts(0.5, 3),
     })),
   },
   {
     name: 'snapshot-write-errors',
     title: 'a write of the state fails while a follower installs a snapshot',
     shape: shortLogs,
-    faults: at([2000, 7000, 12_000], (dice, atMs) => {
-      const replica = dice.founder();
+    faults: atTimes([2000, 7000, 12_000], (random, atMs) => {
+      const replica = random.foundingMember();
       return [
-        cutOff(replica, 3500, atMs),
+        isolate(replica, 3500, atMs),
         // The disk is slow, so the error can occur at any step of the installation, even the last.
         { kind: 'slow-disk', replica, factor: 50, forMs: 2500, atMs: atMs + 3400 },
         {
           kind: 'write-error',
           replica,
           part: 'state',
-          error: dice.pick(['no-space', 'io']),
+          error: random.pick(['no-space', 'io']),
           extent: 'once',
           forMs: 2500,
-          atMs: atMs + dice.between(3400, 4400),
+          atMs: atMs + random.between(3400, 4400),
         },
       ];
     }),
@@ -208,20 +208,20 @@ export const DISKS: readonly Scenario[] = [
     name: 'read-error',
     title: 'reads fail',
     replicasMin: 1,
-    faults: often(2, 6, (dice) => ({
+    faults: atRandomTimes(2, 6, (random) => ({
       kind: 'read-error',
-      replica: dice.anybody(),
-      part: dice.part(),
-      forMs: dice.elections(0.5, 4),
+      replica: random.anyReplica(),
+      part: random.part(),
+      forMs: random.electionTimeouts(0.5, 4),
     })),
   },
   {
     name: 'snapshots-given-up',
     title: 'two followers with full disks abandon their snapshots, then a new member needs one',
     replicasMin: 4,
-    shape: (plan) => ({ ...kvdTiming(plan), ...shortLogs() }),
-    faults: (dice, { calmMs }) =>
-      dice.sample(dice.ids, 3).map((replica, i) =>
+    shape: (plan) => ({ ...defaultTiming(plan), ...shortLogs() }),
+    faults: (random, { calmMs }) =>
+      random.sample(random.ids, 3).map((replica, i) =>
         i === 0
           ? wipe(replica, 1, calmMs - 500)
           : {
@@ -235,14 +235,14 @@ export const DISKS: readonly Scenario[] = [
             },
       ),
     // Some operations must arrive while the disks are full.
-    moves: (atMs, { calmMs }, i) => (i % 2 === 0 ? atMs : calmMs - 8000 + i * 50),
+    retime: (atMs, { calmMs }, i) => (i % 2 === 0 ? atMs : calmMs - 8000 + i * 50),
   },
   {
     name: 'read-error-and-laggard',
     title: 'a leader cannot read its state while a follower needs a snapshot',
     shape: shortLogs,
-    faults: at([2000, 8000, 14_000], (dice, atMs) => {
-      const side = dice.sample(dice.ids, Math.floor((dice.plan.replicas - 1) / 2));
+    faults: atTimes([2000, 8000, 14_000], (random, atMs) => {
+      const side = random.sample(random.ids, Math.floor((random.plan.replicas - 1) / 2));
       return [
         { kind: 'partition', side, oneWay: false, noticed: true, forMs: 3500, atMs },
         { kind: 'read-error', replica: 'leader', part: 'state', forMs: 3000, atMs: atMs + 3400 },
@@ -253,11 +253,11 @@ export const DISKS: readonly Scenario[] = [
     name: 'slow-everything',
     title: 'disks are slow or stuck, processes are paused and clients are slow: the others make progress',
     shape: (plan) => clientsWith(plan, { slowMs: 100 }),
-    faults: often(3, 8, (dice) => {
-      const replica = dice.anybody();
-      const kind = dice.pick(['slow-disk', 'stuck-disk', 'pause'] as const);
-      if (kind === 'slow-disk') return { kind, replica, factor: dice.pick([20, 200]), forMs: 3000 };
-      return { kind, replica, forMs: kind === 'pause' ? 2000 : dice.between(500, 3000) };
+    faults: atRandomTimes(3, 8, (random) => {
+      const replica = random.anyReplica();
+      const kind = random.pick(['slow-disk', 'stuck-disk', 'pause'] as const);
+      if (kind === 'slow-disk') return { kind, replica, factor: random.pick([20, 200]), forMs: 3000 };
+      return { kind, replica, forMs: kind === 'pause' ? 2000 : random.between(500, 3000) };
     }),
   },
 ];

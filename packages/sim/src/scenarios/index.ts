@@ -3,7 +3,7 @@
  * specifies the faults to inject, with times and targets drawn from the seed, and what must hold at the end in addition
  * to the invariants of every run. The cluster and the clients are generated as for any other seed.
  */
-import { FaultRandom, inOrder } from '../plan/fault-random.js';
+import { FaultRandom, sortedByTime } from '../plan/fault-random.js';
 import { drawShape, randomPlan } from '../plan/generate.js';
 import { drawOperations } from '../plan/generate-operations.js';
 import type { Plan } from '../plan/plan.js';
@@ -40,7 +40,7 @@ export function planOf(seed: number, replicas: number | null, name: string | nul
   if (name === null) return randomPlan(seed, replicas);
   const scenario = scenarioNamed(name);
   if (scenario === undefined) throw new Error(`unknown scenario "${name}"`);
-  const { replicasMin = 3, shape, data, moves = (atMs) => atMs } = scenario;
+  const { replicasMin = 3, shape, dataOperationScale, retime = (atMs) => atMs } = scenario;
   const random = new Random(seed, `scenario ${name}`);
   const size = replicas ?? Math.max(replicasMin, random.pick([3, 3, 3, 5, 4, 2, 1, 7]));
   const drawn = {
@@ -51,11 +51,14 @@ export function planOf(seed: number, replicas: number | null, name: string | nul
     operations: [],
   };
   const plan = { ...drawn, ...shape?.(drawn) };
-  const faults = inOrder([scenario.faults(new FaultRandom(random.seed(), 'faults', plan), plan)].flat());
-  const operations = inOrder([...drawOperations(random, plan, faults, data), ...plan.operations]);
+  const faults = sortedByTime([scenario.faults(new FaultRandom(random.seed(), 'faults', plan), plan)].flat());
+  const operations = sortedByTime([
+    ...drawOperations(random, plan, faults, dataOperationScale),
+    ...plan.operations,
+  ]);
   return {
     ...plan,
     faults,
-    operations: operations.map((operation, i) => ({ ...operation, atMs: moves(operation.atMs, plan, i) })),
+    operations: operations.map((operation, i) => ({ ...operation, atMs: retime(operation.atMs, plan, i) })),
   };
 }

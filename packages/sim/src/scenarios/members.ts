@@ -1,30 +1,30 @@
 /** Scenarios with membership changes: members that join, leave, lose their disks and return. */
 import { liveness, safety } from '../checkers/violation.js';
-import { ask, crash, cutOff, type FaultRandom, wipe } from '../plan/fault-random.js';
+import { memberChange, crash, isolate, type FaultRandom, wipe } from '../plan/fault-random.js';
 import type { Fault, PlannedMemberChange, Plan } from '../plan/plan.js';
 import { times } from '../run/random.js';
 import {
   add,
-  at,
+  atTimes,
   type FaultGenerator,
   type TimedFaultGenerator,
   type EndedRun,
   every,
   expectReadmitted,
-  kvdTiming,
+  defaultTiming,
   replace,
   type Scenario,
-  together,
+  combine,
 } from './scenario.js';
 
 /** Fails unless a change of each of these types was completed, if the plan requests one. */
-function expectDone(...types: readonly PlannedMemberChange['type'][]): (run: EndedRun) => void {
+function expectCompleted(...types: readonly PlannedMemberChange['type'][]): (run: EndedRun) => void {
   return ({ operator, plan }) => {
     for (const type of types) {
-      const wanted = plan.faults.some((fault) => fault.kind === 'members' && fault.ask.type === type);
+      const isPlanned = plan.faults.some((fault) => fault.kind === 'members' && fault.ask.type === type);
       const name = type === 'replace' ? 'add' : type;
       const done = operator.finished.some(({ change, refused }) => change.type === name && refused === '');
-      if (wanted && !done) throw liveness('members', `no ${type} change was completed`);
+      if (isPlanned && !done) throw liveness('members', `no ${type} change was completed`);
     }
   };
 }
@@ -35,13 +35,19 @@ function withSpares(spares: number): (plan: Plan) => Partial<Plan> {
 }
 
 /** Generates faults at three points in time, early in each third of the fault phase. */
-function thrice(draw: TimedFaultGenerator): FaultGenerator {
-  return at([2500, 9000, 15_500], (dice, atMs, i) => draw(dice, atMs + dice.between(0, 500), i));
+function atThreeTimes(draw: TimedFaultGenerator): FaultGenerator {
+  return atTimes([2500, 9000, 15_500], (random, atMs, i) => draw(random, atMs + random.between(0, 500), i));
 }
 
 /** The leader dies soon after `atMs`, in the middle of its work. */
-function crashOfLeader(dice: FaultRandom, atMs: number): Fault {
-  return crash('leader', dice.elections(0.2, 4), dice.writes(), dice.fuse(30), atMs + dice.elections(0, 1));
+function crashOfLeader(random: FaultRandom, atMs: number): Fault {
+  return crash(
+    'leader',
+    random.electionTimeouts(0.2, 4),
+    random.writes(),
+    random.crashTrigger(30),
+    atMs + random.electionTimeouts(0, 1),
+  );
 }
 
 export const MEMBERS: readonly Scenario[] = [
@@ -49,42 +55,42 @@ export const MEMBERS: readonly Scenario[] = [
     name: 'members-come-and-go',
     title: 'members join and leave under load, with crashes and elections in between',
     shape: ({ alpha }) => ({ spares: 2, inFlightSlots: 8, alpha: Math.max(8, Math.min(alpha, 32)) }),
-    faults: together(
+    faults: combine(
       // In any order, one at a time or several at once.
-      (dice, { replicas, spares, calmMs }) => {
+      (random, { replicas, spares, calmMs }) => {
         let atMs = 1500;
         return times(10, (i) => {
-          atMs = Math.min(atMs + dice.pick([5, 600, 2500]), calmMs - 2500);
-          const replica = dice.integer(1, replicas + spares);
+          atMs = Math.min(atMs + random.pick([5, 600, 2500]), calmMs - 2500);
+          const replica = random.integer(1, replicas + spares);
           return i % 2 === 0
             ? add(atMs, replica)
-            : ask(atMs, { type: 'remove', replica: dice.pick(['leader', replica]) });
+            : memberChange(atMs, { type: 'remove', replica: random.pick(['leader', replica]) });
         });
       },
-      (dice, { calmMs }) =>
-        times(dice.integer(0, 4), () => {
-          const atMs = dice.between(2000, calmMs - 2000);
-          return dice.chance(0.3)
-            ? { kind: 'campaign', replica: dice.founder(), atMs }
-            : { ...crashOfLeader(dice, atMs), atMs };
+      (random, { calmMs }) =>
+        times(random.integer(0, 4), () => {
+          const atMs = random.between(2000, calmMs - 2000);
+          return random.chance(0.3)
+            ? { kind: 'campaign', replica: random.foundingMember(), atMs }
+            : { ...crashOfLeader(random, atMs), atMs };
         }),
     ),
   },
   {
     name: 'leader-wiped',
     title: 'one leader after the other loses its disk: each is readmitted automatically',
-    faults: thrice((dice, atMs) => wipe('leader', dice.elections(0, 3), atMs)),
+    faults: atThreeTimes((random, atMs) => wipe('leader', random.electionTimeouts(0, 3), atMs)),
     expect: expectReadmitted,
   },
   {
     name: 'wiped-again',
     title: 'one replica loses its disk again and again, even while it is being readmitted',
     shape: ({ seed }) => (seed % 2 === 0 ? { alpha: 2, snapshotSlots: 4 } : {}),
-    faults: (dice, { calmMs }) => {
-      const replica = dice.founder();
+    faults: (random, { calmMs }) => {
+      const replica = random.foundingMember();
       let atMs = 2000;
       return times(12, () => {
-        atMs += dice.elections(0.2, 5);
+        atMs += random.electionTimeouts(0.2, 5);
         return wipe(replica, 1, Math.min(atMs, calmMs - 1000));
       });
     },
@@ -93,13 +99,13 @@ export const MEMBERS: readonly Scenario[] = [
   {
     name: 'slow-newcomer',
     title: 'a replica gets a new disk that hardly writes: it votes only after it has caught up',
-    faults: thrice((dice, atMs) => {
-      const replica = dice.founder();
-      const forMs = dice.elections(3, 6);
+    faults: atThreeTimes((random, atMs) => {
+      const replica = random.foundingMember();
+      const forMs = random.electionTimeouts(3, 6);
       return [
         wipe(replica, 1, atMs),
-        { kind: 'stuck-disk', replica, forMs, atMs: atMs + dice.between(60, 250) },
-        { kind: 'slow-disk', replica, factor: dice.pick([10, 50]), forMs, atMs: atMs + forMs },
+        { kind: 'stuck-disk', replica, forMs, atMs: atMs + random.between(60, 250) },
+        { kind: 'slow-disk', replica, factor: random.pick([10, 50]), forMs, atMs: atMs + forMs },
       ];
     }),
     expect: expectReadmitted,
@@ -109,64 +115,67 @@ export const MEMBERS: readonly Scenario[] = [
     title: 'the leader is removed while its proposals are in flight; a spare replaces it',
     replicasMin: 4,
     shape: withSpares(1),
-    faults: (dice, plan) => {
-      const dies = dice.chance(0.5);
-      return thrice((_, atMs) => [
-        ask(atMs, { type: 'remove', replica: 'leader' }),
-        ...(dies ? [crashOfLeader(dice, atMs)] : []),
-        add(atMs + 3000, dice.spare),
-      ])(dice, plan);
+    faults: (random, plan) => {
+      const dies = random.chance(0.5);
+      return atThreeTimes((_, atMs) => [
+        memberChange(atMs, { type: 'remove', replica: 'leader' }),
+        ...(dies ? [crashOfLeader(random, atMs)] : []),
+        add(atMs + 3000, random.spare),
+      ])(random, plan);
     },
-    expect: expectDone('remove', 'add'),
+    expect: expectCompleted('remove', 'add'),
   },
   {
     name: 'two-changes',
     title: 'two membership changes are requested at once and applied in sequence',
     shape: withSpares(2),
-    faults: thrice((dice, atMs) => [
-      add(atMs, dice.spare),
-      dice.pick([add(atMs, dice.spare + 1), ask(atMs, { type: 'remove', replica: dice.integer(1, 3) })]),
-      ask(atMs + 1, { type: 'move-leader', replica: dice.founder() }),
+    faults: atThreeTimes((random, atMs) => [
+      add(atMs, random.spare),
+      random.pick([
+        add(atMs, random.spare + 1),
+        memberChange(atMs, { type: 'remove', replica: random.integer(1, 3) }),
+      ]),
+      memberChange(atMs + 1, { type: 'move-leader', replica: random.foundingMember() }),
     ]),
-    expect: expectDone('add'),
+    expect: expectCompleted('add'),
   },
   {
     name: 'joiner-crashes',
     title: 'a joining replica dies again and again, and is a voter at the end',
     shape: ({ seed }) => ({ spares: 1, alpha: 2, snapshotSlots: seed % 2 === 0 ? 1 : 10_000 }),
-    faults: (dice) => {
-      const beginMs = dice.between(2000, 5000);
+    faults: (random) => {
+      const beginMs = random.between(2000, 5000);
       return [
-        add(beginMs, dice.spare),
+        add(beginMs, random.spare),
         ...times(
           6,
           (): Fault => ({
             kind: 'crash',
-            replica: dice.spare,
-            downMs: dice.elections(0, 2),
-            writes: dice.writes(),
-            sideLags: dice.chance(0.3),
-            fuse: dice.chance(0.7) ? dice.fuse(8, ['write', 'send']) : null,
-            atMs: beginMs + dice.elections(0, 8),
+            replica: random.spare,
+            downMs: random.electionTimeouts(0, 2),
+            writes: random.writes(),
+            sideLags: random.chance(0.3),
+            fuse: random.chance(0.7) ? random.crashTrigger(8, ['write', 'send']) : null,
+            atMs: beginMs + random.electionTimeouts(0, 8),
           }),
         ),
       ];
     },
-    expect: expectDone('add'),
+    expect: expectCompleted('add'),
   },
   {
     name: 'quorums-change',
     title: 'the accept quorum changes again and again while leaders are cut off, die and lose disks',
     shape: ({ seed, replicas }) => ({ acceptQuorum: seed % (replicas + 1), inFlightSlots: 8 }),
-    faults: every(3000, 6, (dice, atMs) => {
-      const later = (): number => atMs + dice.elections(-1, 4);
-      const forMs = dice.elections(0.5, 4);
-      const noticed = dice.chance(0.5);
+    faults: every(3000, 6, (random, atMs) => {
+      const later = (): number => atMs + random.electionTimeouts(-1, 4);
+      const forMs = random.electionTimeouts(0.5, 4);
+      const noticed = random.chance(0.5);
       return [
-        ask(atMs, { type: 'accept-quorum', size: dice.integer(0, dice.plan.replicas) }),
-        cutOff('leader', forMs, later(), noticed),
-        { ...crashOfLeader(dice, atMs), atMs: later() },
-        wipe('leader', dice.elections(0, 2), later() + 800),
+        memberChange(atMs, { type: 'accept-quorum', size: random.integer(0, random.plan.replicas) }),
+        isolate('leader', forMs, later(), noticed),
+        { ...crashOfLeader(random, atMs), atMs: later() },
+        wipe('leader', random.electionTimeouts(0, 2), later() + 800),
       ];
     }),
   },
@@ -174,24 +183,24 @@ export const MEMBERS: readonly Scenario[] = [
     name: 'all-replaced',
     title: 'every founding member is replaced, one after the other, while leaders die',
     shape: (plan) => withSpares(Math.min(3, 9 - plan.replicas))(plan),
-    faults: (dice, { replicas }) =>
-      dice.ids.slice(0, 4).flatMap((leaves) => {
+    faults: (random, { replicas }) =>
+      random.ids.slice(0, 4).flatMap((leaves) => {
         const atMs = 1000 + leaves * 3800;
-        const dies = { ...crashOfLeader(dice, atMs), atMs: atMs + dice.elections(0, 5) };
-        return [replace(atMs, leaves, replicas + leaves), ...(dice.chance(0.6) ? [dies] : [])];
+        const dies = { ...crashOfLeader(random, atMs), atMs: atMs + random.electionTimeouts(0, 5) };
+        return [replace(atMs, leaves, replicas + leaves), ...(random.chance(0.6) ? [dies] : [])];
       }),
-    expect: expectDone('replace'),
+    expect: expectCompleted('replace'),
   },
   {
     name: 'moved',
     title: 'members change, and then all machines restart with swapped addresses: they find each other',
     shape: withSpares(1),
-    faults: (dice) => {
-      const move = (atMs: number): Fault => ({ kind: 'move', downMs: dice.elections(0, 4), atMs });
+    faults: (random) => {
+      const move = (atMs: number): Fault => ({ kind: 'move', downMs: random.electionTimeouts(0, 4), atMs });
       return [
-        replace(1500, 1, dice.spare),
-        move(dice.between(3000, 7000)),
-        move(dice.between(10_000, 15_000)),
+        replace(1500, 1, random.spare),
+        move(random.between(3000, 7000)),
+        move(random.between(10_000, 15_000)),
       ];
     },
   },
@@ -199,17 +208,20 @@ export const MEMBERS: readonly Scenario[] = [
     name: 'replaced-in-a-partition',
     title: 'a member is replaced while partitions come and go',
     shape: withSpares(1),
-    faults: thrice((dice, atMs) => [
-      replace(atMs, dice.founder(), dice.spare),
+    faults: atThreeTimes((random, atMs) => [
+      replace(atMs, random.foundingMember(), random.spare),
       ...times(
         3,
         (): Fault => ({
           kind: 'partition',
-          side: dice.sample([...dice.ids, dice.spare], dice.integer(1, Math.ceil(dice.plan.replicas / 2))),
-          forMs: dice.elections(0.5, 4),
-          atMs: atMs + dice.elections(-0.5, 6),
-          oneWay: dice.chance(0.3),
-          noticed: dice.chance(0.5),
+          side: random.sample(
+            [...random.ids, random.spare],
+            random.integer(1, Math.ceil(random.plan.replicas / 2)),
+          ),
+          forMs: random.electionTimeouts(0.5, 4),
+          atMs: atMs + random.electionTimeouts(-0.5, 6),
+          oneWay: random.chance(0.3),
+          noticed: random.chance(0.5),
         }),
       ),
     ]),
@@ -218,13 +230,21 @@ export const MEMBERS: readonly Scenario[] = [
     name: 'old-disk-returns',
     title: 'a replaced disk returns beside its successor and then in its place: its votes do not count',
     shape: withSpares(0),
-    faults: (dice) => {
-      const replica = dice.founder();
-      const atMs = dice.between(3000, 5000);
-      const afterMs = dice.chance(0.3) ? dice.elections(0, 3) : dice.elections(6, 9) + 1500;
+    faults: (random) => {
+      const replica = random.foundingMember();
+      const atMs = random.between(3000, 5000);
+      const afterMs = random.chance(0.3)
+        ? random.electionTimeouts(0, 3)
+        : random.electionTimeouts(6, 9) + 1500;
       return [
         { kind: 'twin', replica, disk: 'old', afterMs, forMs: 6000, atMs },
-        crash(replica, dice.elections(2, 6), 'some', null, atMs + afterMs + dice.elections(-0.5, 0.5)),
+        crash(
+          replica,
+          random.electionTimeouts(2, 6),
+          'some',
+          null,
+          atMs + afterMs + random.electionTimeouts(-0.5, 0.5),
+        ),
       ];
     },
     expect: expectReadmitted,
@@ -232,18 +252,18 @@ export const MEMBERS: readonly Scenario[] = [
   {
     name: 'second-process',
     title: 'a second process with the id of a running replica is not admitted',
-    faults: (dice) => ({
+    faults: (random) => ({
       kind: 'twin',
-      replica: dice.pick(['leader', dice.founder()]),
+      replica: random.pick(['leader', random.foundingMember()]),
       disk: 'empty',
       afterMs: 0,
       forMs: 10_000,
-      atMs: dice.between(2000, 9000),
+      atMs: random.between(2000, 9000),
     }),
-    expect: ({ votes, machines, hosts }) => {
+    expect: ({ protocol, machines, hosts }) => {
       for (const { id, identity } of machines.slice(hosts.length)) {
         if (identity === null) throw liveness('members', 'the second process never started');
-        if (votes.chain.everNamed(identity))
+        if (protocol.chain.everIncluded(identity))
           throw safety('S5', `a second process of replica ${id} was admitted`);
       }
     },
@@ -251,17 +271,17 @@ export const MEMBERS: readonly Scenario[] = [
   {
     name: 'majority-lost',
     title: 'a majority loses its disks: no replica is readmitted, and nothing more is chosen',
-    isHopeless: true,
-    shape: kvdTiming,
-    faults: (dice, { replicas }) => {
-      const lost = dice.sample(dice.ids, Math.floor(replicas / 2) + 1);
-      const atMs = dice.between(17_000, 21_000);
-      return lost.map((replica) => wipe(replica, dice.between(1, 2000), atMs + dice.between(0, 5)));
+    isUnrecoverable: true,
+    shape: defaultTiming,
+    faults: (random, { replicas }) => {
+      const lost = random.sample(random.ids, Math.floor(replicas / 2) + 1);
+      const atMs = random.between(17_000, 21_000);
+      return lost.map((replica) => wipe(replica, random.between(1, 2000), atMs + random.between(0, 5)));
     },
     // The cluster must make some progress before the disks are lost.
-    moves: (atMs) => atMs * 0.6,
-    expect: ({ votes }) => {
-      if (votes.chain.all.length > 1) throw safety('S5', 'a minority admitted a replica');
+    retime: (atMs) => atMs * 0.6,
+    expect: ({ protocol }) => {
+      if (protocol.chain.all.length > 1) throw safety('S5', 'a minority admitted a replica');
     },
   },
 ];

@@ -1,11 +1,11 @@
 /** Scenarios in which Paxos roles are killed and restored while other faults affect the same machines. */
-import { ask, crash, cutOff, type FaultRandom } from '../plan/fault-random.js';
-import type { Fault, Target } from '../plan/plan.js';
+import { memberChange, crash, isolate, type FaultRandom } from '../plan/fault-random.js';
+import type { Fault, FaultTarget } from '../plan/plan.js';
 import { add, every, type Scenario } from './scenario.js';
 
 /** Generates a disk-full write error that ends before anything times out. */
 function noSpace(
-  dice: FaultRandom,
+  random: FaultRandom,
   replica: number,
   parts: readonly ('log' | 'state')[],
   atMs: number,
@@ -13,10 +13,10 @@ function noSpace(
   return {
     kind: 'write-error',
     replica,
-    part: dice.pick(parts),
+    part: random.pick(parts),
     error: 'no-space',
-    extent: dice.pick(['once', 'always']),
-    forMs: dice.between(10, 500),
+    extent: random.pick(['once', 'always']),
+    forMs: random.between(10, 500),
     atMs,
   };
 }
@@ -25,12 +25,18 @@ export const ROLE_KILLS: readonly Scenario[] = [
   {
     name: 'roles-on-a-full-disk',
     title: 'roles are killed and restored while their log has no space',
-    faults: every(2000, 10, (dice, atMs) => {
-      const replica = dice.founder();
+    faults: every(2000, 10, (random, atMs) => {
+      const replica = random.foundingMember();
       return [
-        { kind: 'kill-role', replica, downMs: dice.elections(0.1, 3), role: dice.role(), atMs },
-        noSpace(dice, replica, ['log'], atMs + dice.between(-200, 500)),
-        crash('leader', dice.elections(0.5, 3), dice.writes(), null, atMs + dice.between(200, 1500)),
+        { kind: 'kill-role', replica, downMs: random.electionTimeouts(0.1, 3), role: random.role(), atMs },
+        noSpace(random, replica, ['log'], atMs + random.between(-200, 500)),
+        crash(
+          'leader',
+          random.electionTimeouts(0.5, 3),
+          random.writes(),
+          null,
+          atMs + random.between(200, 1500),
+        ),
       ];
     }),
   },
@@ -38,29 +44,29 @@ export const ROLE_KILLS: readonly Scenario[] = [
     name: 'snapshots-and-roles',
     title:
       'roles are killed, states fail, leaders stop and messages are duplicated during snapshot transfers',
-    shape: ({ weather }) => ({
+    shape: ({ networkConditions }) => ({
       alpha: 2,
       inFlightSlots: 2,
       snapshotSlots: 1,
-      weather: { ...weather, duplication: 0.3, reordering: 0.3, jitterMs: 20 },
+      networkConditions: { ...networkConditions, duplication: 0.3, reordering: 0.3, jitterMs: 20 },
     }),
-    faults: every(3000, 7, (dice, atMs) => {
-      const replica = dice.founder();
+    faults: every(3000, 7, (random, atMs) => {
+      const replica = random.foundingMember();
       const backMs = atMs + 1200;
-      const laterMs = backMs + dice.between(0, 600);
+      const laterMs = backMs + random.between(0, 600);
       return [
-        cutOff(replica, backMs - atMs, atMs, dice.chance(0.5)),
-        { kind: 'slow-disk', replica, factor: dice.pick([10, 50, 300]), forMs: 600, atMs: backMs },
+        isolate(replica, backMs - atMs, atMs, random.chance(0.5)),
+        { kind: 'slow-disk', replica, factor: random.pick([10, 50, 300]), forMs: 600, atMs: backMs },
         {
           kind: 'kill-role',
-          replica: dice.chance(0.7) ? 'leader' : dice.founder(),
-          role: dice.pick(['learner', 'learner', 'acceptor']),
-          downMs: dice.elections(0.05, 1),
-          atMs: backMs + dice.between(0, 400),
+          replica: random.chance(0.7) ? 'leader' : random.foundingMember(),
+          role: random.pick(['learner', 'learner', 'acceptor']),
+          downMs: random.electionTimeouts(0.05, 1),
+          atMs: backMs + random.between(0, 400),
         },
-        dice.chance(0.5)
-          ? { kind: 'stop', replica: 'leader', downMs: dice.plan.electionTimeoutMs, atMs: laterMs }
-          : noSpace(dice, dice.founder(), ['state'], laterMs),
+        random.chance(0.5)
+          ? { kind: 'stop', replica: 'leader', downMs: random.plan.electionTimeoutMs, atMs: laterMs }
+          : noSpace(random, random.foundingMember(), ['state'], laterMs),
       ];
     }),
   },
@@ -68,22 +74,24 @@ export const ROLE_KILLS: readonly Scenario[] = [
     name: 'members-and-roles',
     title: 'members change while roles are killed, leadership moves and disks are full',
     shape: ({ seed }) => ({ spares: 1, alpha: seed % 3 === 0 ? 8 : 2, inFlightSlots: 2, snapshotSlots: 4 }),
-    faults: every(2600, 8, (dice, atMs, i) => {
-      const founder = dice.founder();
+    faults: every(2600, 8, (random, atMs, i) => {
+      const founder = random.foundingMember();
       const type = ([null, 'remove', 'move-leader', 'demote', 'promote'] as const)[i % 5];
-      const kill = (replica: Target): Fault => ({
+      const kill = (replica: FaultTarget): Fault => ({
         kind: 'kill-role',
         replica,
-        role: dice.role(),
-        downMs: dice.elections(0.01, 2),
-        atMs: atMs + dice.between(0, 1500),
+        role: random.role(),
+        downMs: random.electionTimeouts(0.01, 2),
+        atMs: atMs + random.between(0, 1500),
       });
       return [
         // The spare joins and leaves. Then a founding member is made leader, demoted and promoted.
-        type ? ask(atMs, { type, replica: type === 'remove' ? dice.spare : founder }) : add(atMs, dice.spare),
-        kill(dice.founder()),
+        type
+          ? memberChange(atMs, { type, replica: type === 'remove' ? random.spare : founder })
+          : add(atMs, random.spare),
+        kill(random.foundingMember()),
         kill('leader'),
-        noSpace(dice, dice.founder(), ['log', 'state'], atMs + dice.between(0, 1000)),
+        noSpace(random, random.foundingMember(), ['log', 'state'], atMs + random.between(0, 1000)),
       ];
     }),
   },

@@ -2,10 +2,10 @@
  * Scenarios with witnesses. Two data replicas and a third replica that only votes survive the loss of any one of the
  * three.
  */
-import { crash, cutOff, type FaultRandom, wipe } from '../plan/fault-random.js';
+import { crash, isolate, type FaultRandom, wipe } from '../plan/fault-random.js';
 import type { Plan } from '../plan/plan.js';
 import { times } from '../run/random.js';
-import { add, at, expectReadmitted, replace, type Scenario, shortLogs, together } from './scenario.js';
+import { add, atTimes, expectReadmitted, replace, type Scenario, shortLogs, combine } from './scenario.js';
 
 /** Makes the last replicas witnesses: as many as possible without the witnesses alone forming a quorum. */
 function withWitnesses({ replicas, seed }: Plan): Partial<Plan> {
@@ -13,8 +13,8 @@ function withWitnesses({ replicas, seed }: Plan): Partial<Plan> {
   return { witnesses, ...shortLogs(), snapshotSlots: seed % 4 === 0 ? 16 : 1 };
 }
 
-function dataReplica(dice: FaultRandom): number {
-  return dice.integer(1, dice.plan.replicas - dice.plan.witnesses.length);
+function dataReplica(random: FaultRandom): number {
+  return random.integer(1, random.plan.replicas - random.plan.witnesses.length);
 }
 
 export const WITNESSES: readonly Scenario[] = [
@@ -22,10 +22,12 @@ export const WITNESSES: readonly Scenario[] = [
     name: 'witness-each-in-turn',
     title: 'two data replicas and a witness lose their disks in turn',
     shape: withWitnesses,
-    faults: (dice) =>
-      dice
-        .sample(dice.ids, 4)
-        .map((replica, i) => wipe(replica, dice.elections(0, 2), 2500 + i * 5000 + dice.between(0, 1000))),
+    faults: (random) =>
+      random
+        .sample(random.ids, 4)
+        .map((replica, i) =>
+          wipe(replica, random.electionTimeouts(0, 2), 2500 + i * 5000 + random.between(0, 1000)),
+        ),
     expect: expectReadmitted,
   },
   {
@@ -33,11 +35,11 @@ export const WITNESSES: readonly Scenario[] = [
     title:
       'a data replica is away while the other one writes and then loses its disk: the witness has the rest',
     shape: withWitnesses,
-    faults: at([2000, 9000, 15_000], (dice, atMs) => {
-      const replica = dataReplica(dice);
-      const forMs = dice.between(1500, 3500);
-      const backMs = atMs + forMs + dice.elections(-0.3, 1);
-      return [cutOff(replica, forMs, atMs), wipe('leader', dice.elections(0.5, 4), backMs)];
+    faults: atTimes([2000, 9000, 15_000], (random, atMs) => {
+      const replica = dataReplica(random);
+      const forMs = random.between(1500, 3500);
+      const backMs = atMs + forMs + random.electionTimeouts(-0.3, 1);
+      return [isolate(replica, forMs, atMs), wipe('leader', random.electionTimeouts(0.5, 4), backMs)];
     }),
     expect: expectReadmitted,
   },
@@ -46,18 +48,18 @@ export const WITNESSES: readonly Scenario[] = [
     title:
       'a witness is away until the logs are truncated past it, while data replicas return and lose disks',
     shape: withWitnesses,
-    faults: at([2000, 9000, 15_000], (dice, atMs) => {
-      const witness = dice.plan.replicas;
-      const other = dataReplica(dice);
-      const forMs = dice.between(1800, 2500);
+    faults: atTimes([2000, 9000, 15_000], (random, atMs) => {
+      const witness = random.plan.replicas;
+      const other = dataReplica(random);
+      const forMs = random.between(1800, 2500);
       return [
-        cutOff(witness, forMs, atMs),
+        isolate(witness, forMs, atMs),
         // The logs are truncated beyond what the witness has, but not beyond what this replica has.
-        cutOff(other, dice.between(1500, 3000), atMs + dice.between(700, 1500)),
+        isolate(other, random.between(1500, 3000), atMs + random.between(700, 1500)),
         wipe(
-          dice.pick([witness, dataReplica(dice), dataReplica(dice)]),
-          dice.elections(0, 2),
-          atMs + forMs + (dice.chance(0.5) ? -dice.between(300, 900) : dice.between(0, 1500)),
+          random.pick([witness, dataReplica(random), dataReplica(random)]),
+          random.electionTimeouts(0, 2),
+          atMs + forMs + (random.chance(0.5) ? -random.between(300, 900) : random.between(0, 1500)),
         ),
       ];
     }),
@@ -67,17 +69,23 @@ export const WITNESSES: readonly Scenario[] = [
     name: 'witness-and-snapshots',
     title: 'a data replica dies while it sends a snapshot, and the other one and the witness lag',
     shape: (plan) => ({ ...withWitnesses(plan), spares: 1, snapshotSlots: plan.seed % 3 === 0 ? 4 : 1 }),
-    faults: together(
+    faults: combine(
       // The spare stays a learner.
       ({ spare }) => add(1500, spare, false),
-      at([4000, 10_000, 16_000], (dice, atMs) => {
-        const witness = dice.plan.replicas;
+      atTimes([4000, 10_000, 16_000], (random, atMs) => {
+        const witness = random.plan.replicas;
         return [
-          cutOff(dataReplica(dice), dice.between(1500, 3000), atMs),
-          cutOff(witness, dice.between(200, 900), atMs + dice.between(100, 900)),
-          wipe(dice.spare, 1, atMs + dice.between(0, 1500)),
-          crash('leader', 1, 'some', dice.fuse(9, ['write', 'send']), atMs + dice.between(300, 1800)),
-          wipe('leader', dice.elections(0, 3), atMs + dice.between(2500, 4500)),
+          isolate(dataReplica(random), random.between(1500, 3000), atMs),
+          isolate(witness, random.between(200, 900), atMs + random.between(100, 900)),
+          wipe(random.spare, 1, atMs + random.between(0, 1500)),
+          crash(
+            'leader',
+            1,
+            'some',
+            random.crashTrigger(9, ['write', 'send']),
+            atMs + random.between(300, 1800),
+          ),
+          wipe('leader', random.electionTimeouts(0, 3), atMs + random.between(2500, 4500)),
         ];
       }),
     ),
@@ -86,15 +94,15 @@ export const WITNESSES: readonly Scenario[] = [
     name: 'witness-joins',
     title: 'a witness joins, or replaces a data replica, while another one lags and the logs are truncated',
     shape: ({ replicas }) => ({ spares: 1, witnesses: [replicas + 1], ...shortLogs() }),
-    faults: (dice) => {
-      const beginMs = dice.between(5000, 7000);
-      const { spare: witness } = dice;
-      const leaves = dice.founder();
+    faults: (random) => {
+      const beginMs = random.between(5000, 7000);
+      const { spare: witness } = random;
+      const leaves = random.foundingMember();
       return [
-        cutOff(dice.founder(), dice.elections(3, 8), beginMs - 1500),
-        dice.chance(0.5) ? add(beginMs, witness) : replace(beginMs, leaves, witness),
+        isolate(random.foundingMember(), random.electionTimeouts(3, 8), beginMs - 1500),
+        random.chance(0.5) ? add(beginMs, witness) : replace(beginMs, leaves, witness),
         ...[5000, 9000].map((laterMs) =>
-          wipe(dice.pick(['leader', witness]), dice.elections(0, 3), beginMs + laterMs),
+          wipe(random.pick(['leader', witness]), random.electionTimeouts(0, 3), beginMs + laterMs),
         ),
       ];
     },
@@ -106,15 +114,15 @@ export const WITNESSES: readonly Scenario[] = [
       ...withWitnesses(plan),
       spares: Math.min(Math.floor(plan.replicas / 2) + 1, 9 - plan.replicas),
     }),
-    faults: (dice, { witnesses, spares }) => {
-      const leavers = dice.sample(
-        dice.ids.filter((id) => !witnesses.includes(id)),
+    faults: (random, { witnesses, spares }) => {
+      const replaced = random.sample(
+        random.ids.filter((id) => !witnesses.includes(id)),
         spares,
       );
       return [
-        cutOff(leavers[0] ?? 1, dice.between(14_000, 17_000), 3500),
-        ...leavers.map((leaves, i) =>
-          replace(4000 + i * 4000 + dice.between(0, 500), leaves, dice.spare + i),
+        isolate(replaced[0] ?? 1, random.between(14_000, 17_000), 3500),
+        ...replaced.map((leaves, i) =>
+          replace(4000 + i * 4000 + random.between(0, 500), leaves, random.spare + i),
         ),
       ];
     },

@@ -1,8 +1,8 @@
 /** The client interface through which workload operations send their requests. */
 import type { Command, ErrorCode, Origin, Request, Response, TokenId } from '@kvd/protocol';
 import type { VirtualClock } from '../run/clock.js';
-import type { History } from '../checkers/history.js';
-import type { Ledger } from '../checkers/client-guarantees.js';
+import type { HistoryChecker } from '../checkers/history.js';
+import type { GuaranteeChecker } from '../checkers/client-guarantees.js';
 import type { ClientPlan } from '../plan/plan.js';
 
 /**
@@ -19,34 +19,34 @@ export type CallCallback = (
 export interface SequenceReservation {
   readonly origin: Origin;
   /** Signals that the response is no longer awaited. */
-  readonly settle: () => void;
+  readonly release: () => void;
 }
 
-export interface Caller {
+export interface WorkloadClient {
   readonly id: number;
   readonly plan: ClientPlan;
   readonly clock: VirtualClock;
-  readonly history: History;
-  readonly ledger: Ledger;
+  readonly history: HistoryChecker;
+  readonly guarantees: GuaranteeChecker;
   /** True if the client starts no new operations. */
   readonly isRetired: boolean;
-  number(): SequenceReservation;
+  reserveSequence(): SequenceReservation;
   /** @param token a token to use instead of the client's own */
   read(
     request: Exclude<Request, { type: 'mutate' }>,
-    end: CallCallback,
+    callback: CallCallback,
     accepts?: readonly ErrorCode[],
     token?: TokenId,
   ): void;
   mutate(
     command: Command,
-    how: {
+    options: {
       /** True if it is safe to retry even though an earlier attempt may have been applied. */
       readonly retrySafe: boolean;
       readonly forMs?: number;
       readonly accepts?: readonly ErrorCode[];
       readonly token?: TokenId;
     },
-    end: CallCallback,
+    callback: CallCallback,
   ): void;
 }

@@ -35,13 +35,13 @@ import {
   type Task,
 } from '@kvd/client/core';
 import type { VirtualClock } from '../run/clock.js';
-import type { History } from '../checkers/history.js';
+import type { HistoryChecker } from '../checkers/history.js';
 import { isCheckedRead } from '../checkers/responses.js';
-import type { Ledger } from '../checkers/client-guarantees.js';
-import type { ClientPlan, Operation } from '../plan/plan.js';
+import type { GuaranteeChecker } from '../checkers/client-guarantees.js';
+import type { ClientPlan, PlannedOperation } from '../plan/plan.js';
 import type { Random } from '../run/random.js';
 import { safety } from '../checkers/violation.js';
-import type { Caller, CallCallback, SequenceReservation } from './caller.js';
+import type { WorkloadClient, CallCallback, SequenceReservation } from './caller.js';
 import { drawFollowUp } from './follow-up.js';
 import { REFUSALS } from './historical-reads.js';
 import { perform } from './perform.js';
@@ -55,7 +55,7 @@ export interface ClientNetwork {
    * Opens a watch at the replica; revision 0 means from the current revision. The watch ends automatically after a
    * while.
    */
-  watch(client: SimClient, at: ReplicaId, fromRevision: Revision, dice: Random): void;
+  watch(client: SimClient, at: ReplicaId, fromRevision: Revision, random: Random): void;
 }
 
 /** A connection to one replica. */
@@ -64,7 +64,7 @@ interface SimConnection extends SenderLink {
 }
 
 /** The workload's options and bookkeeping for a request. The Sender's internal requests have none. */
-interface Call {
+interface CallOptions {
   readonly token?: TokenId | undefined;
   /** The only replica to which the request may be sent. */
   readonly only?: ReplicaId;
@@ -73,7 +73,7 @@ interface Call {
   /** The errors that complete the call as refused. Other errors are retried or are violations. */
   readonly accepts?: readonly ErrorCode[];
   /** The highest revision that any client had seen when the call began. */
-  floor?: number;
+  minRevision?: number;
   /** The last response, and the send time of its attempt. */
   answered?: { readonly response: Response; readonly sentMs: number };
 }
@@ -82,40 +82,43 @@ interface Call {
 const SWITCH_PROBABILITY = 0.03;
 /** Limits so high that they never hold back an operation. */
 const BOUNDS = { inFlightMax: 1e6, inFlightBytesMax: 1e12, queueMax: 1e6, queueBytesMax: 1e12 };
-const NOBODY_LISTENS = errorResponse('KVD_UNAVAILABLE', 'the replica is not listening');
+const NOT_LISTENING = errorResponse('KVD_UNAVAILABLE', 'the replica is not listening');
 const SESSION_DEADLINE_MS = 600_000;
 /**
  * The options for the Sender's internal requests. A session keep-alive may arrive late. It shares its sequence number
  * with the next mutation, which may have been fenced by then.
  */
-const OWN_CALL: Call = { accepts: ['KVD_SEQUENCE_FORGOTTEN', 'KVD_FENCED'] };
+const INTERNAL_CALL: CallOptions = { accepts: ['KVD_SEQUENCE_FORGOTTEN', 'KVD_FENCED'] };
 
-export class SimClient implements Caller, SenderHost<SimConnection> {
+export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
   isRetired = false;
   current: SimConnection | null = null;
   private readonly sender: Sender<SimConnection>;
-  private readonly calls = new WeakMap<Sent, Call>();
+  private readonly calls = new WeakMap<Sent, CallOptions>();
   /** The sequence numbers that the workload holds, by session and sequence. */
-  private readonly places = new Map<string, SequenceNumber>();
+  private readonly reservations = new Map<string, SequenceNumber>();
   /** The attempts awaiting a response, by the request id in their frame. */
-  private readonly attempts = new Map<number, { line: SimConnection; onAnswer(response: Response): void }>();
+  private readonly attempts = new Map<
+    number,
+    { connection: SimConnection; onAnswer(response: Response): void }
+  >();
   private lastId = 0;
-  private under = 0;
+  private inFlight = 0;
   /**
    * If false, the client behaves like a machine that is suspended without noticing: its idle session expires, and it
    * then uses that session.
    */
   private maintainsSession = false;
-  private waitsForSession: (() => void)[] = [];
+  private waitingForSession: (() => void)[] = [];
   private nextWakeMs = Number.POSITIVE_INFINITY;
 
   constructor(
     readonly id: number,
     readonly plan: ClientPlan,
-    private readonly queue: { readonly index: number; readonly operation: Operation }[],
+    private readonly queue: { readonly index: number; readonly operation: PlannedOperation }[],
     private readonly network: ClientNetwork,
-    readonly history: History,
-    readonly ledger: Ledger,
+    readonly history: HistoryChecker,
+    readonly guarantees: GuaranteeChecker,
     readonly clock: VirtualClock,
     private readonly random: Random,
   ) {
@@ -139,12 +142,12 @@ export class SimClient implements Caller, SenderHost<SimConnection> {
   retire(): void {
     this.isRetired = true;
     this.queue.length = 0;
-    this.waitsForSession = [];
+    this.waitingForSession = [];
   }
 
   /** True if no operations are in flight or queued. */
   get isDone(): boolean {
-    return this.under === 0 && this.queue.length === 0;
+    return this.inFlight === 0 && this.queue.length === 0;
   }
 
   get slowMs(): number {
@@ -157,71 +160,79 @@ export class SimClient implements Caller, SenderHost<SimConnection> {
     const item = this.queue.shift();
     if (item === undefined) return;
     this.clock.at(item.operation.atMs, () => {
-      this.waitsForSession.push(() => {
-        this.under += 1;
+      this.waitingForSession.push(() => {
+        this.inFlight += 1;
         perform(this, item.index, item.operation, () => {
-          this.under -= 1;
+          this.inFlight -= 1;
           this.next();
         });
       });
-      this.goOn();
+      this.startWaiting();
     });
   }
 
   /** Starts the operations that are waiting for a session, or opens a session first. */
-  private goOn(): void {
-    const { sender, clock, waitsForSession } = this;
-    if (waitsForSession.length === 0) return;
-    const hasSession = this.maintainsSession ? sender.mayNumber(clock.nowMs) : sender.session !== null;
+  private startWaiting(): void {
+    const { sender, clock, waitingForSession } = this;
+    if (waitingForSession.length === 0) return;
+    const hasSession = this.maintainsSession
+      ? sender.canAssignSequence(clock.nowMs)
+      : sender.session !== null;
     if (this.plan.session && !hasSession) sender.openSession(clock.nowMs);
-    else for (const begin of waitsForSession.splice(0)) begin();
+    else for (const begin of waitingForSession.splice(0)) begin();
   }
 
   /** Reserves the session's next sequence number. Without a session, the mutation is not numbered. */
-  number(): SequenceReservation {
-    const place = this.sender.session?.number();
-    if (place === undefined) return { origin: NO_ORIGIN, settle: () => undefined };
-    const name = operationId(place.session, place.sequence);
-    this.places.set(name, place);
-    const settle = (): void => {
-      place.state = 'known';
-      this.places.delete(name);
+  reserveSequence(): SequenceReservation {
+    const sequenceNumber = this.sender.session?.nextSequenceNumber();
+    if (sequenceNumber === undefined) return { origin: NO_ORIGIN, release: () => undefined };
+    const name = operationId(sequenceNumber.session, sequenceNumber.sequence);
+    this.reservations.set(name, sequenceNumber);
+    const release = (): void => {
+      sequenceNumber.state = 'known';
+      this.reservations.delete(name);
     };
-    return { origin: place, settle };
+    return { origin: sequenceNumber, release };
   }
 
   read(
     request: Exclude<Request, { type: 'mutate' }>,
-    end: CallCallback,
+    callback: CallCallback,
     accepts: readonly ErrorCode[] = [],
     token?: TokenId,
   ): void {
-    this.begin(request, this.plan.deadlineMs, { accepts, token }, end);
+    this.begin(request, this.plan.deadlineMs, { accepts, token }, callback);
   }
 
-  mutate(command: Command, how: Parameters<Caller['mutate']>[1], end: CallCallback): void {
+  mutate(command: Command, options: Parameters<WorkloadClient['mutate']>[1], callback: CallCallback): void {
     const bytes = encodeCommand(command);
     const { session, sequence } = peekCommand(bytes);
-    const place = this.places.get(operationId(session, sequence));
-    this.begin({ type: 'repeatable', command: bytes }, how.forMs ?? this.plan.deadlineMs, how, end, place);
+    const sequenceNumber = this.reservations.get(operationId(session, sequence));
+    this.begin(
+      { type: 'repeatable', command: bytes },
+      options.forMs ?? this.plan.deadlineMs,
+      options,
+      callback,
+      sequenceNumber,
+    );
   }
 
   private begin(
     task: Task,
     forMs: number,
-    how: Call,
-    end: CallCallback,
-    place: SequenceNumber | null = null,
+    options: CallOptions,
+    callback: CallCallback,
+    sequenceNumber: SequenceNumber | null = null,
   ): void {
-    const call: Call = { ...how, floor: this.ledger.floor };
+    const call: CallOptions = { ...options, minRevision: this.guarantees.highestSeenRevision };
     const onError = ({ code, outcome }: KvdError): void => {
       const { response = null, sentMs = 0 } = call.answered ?? {};
-      if (outcome === 'not-done' && call.accepts?.includes(code)) end('refused', response, sentMs);
-      else end(outcome === 'unknown' && task.type === 'repeatable' ? 'unknown' : 'failed', null, 0);
+      if (outcome === 'not-done' && call.accepts?.includes(code)) callback('refused', response, sentMs);
+      else callback(outcome === 'unknown' && task.type === 'repeatable' ? 'unknown' : 'failed', null, 0);
     };
-    const onAnswer = (response: Response): void => end('ok', response, call.answered?.sentMs ?? 0);
+    const onAnswer = (response: Response): void => callback('ok', response, call.answered?.sentMs ?? 0);
     const operation = new Sent(task, forMs, this.clock.nowMs + forMs, onAnswer, onError);
-    operation.place = place;
+    operation.sequenceNumber = sequenceNumber;
     this.calls.set(operation, call);
     this.sender.begin(operation);
     // Hedging: resend all unanswered requests to another replica, as a client does when the first one is too slow.
@@ -230,8 +241,8 @@ export class SimClient implements Caller, SenderHost<SimConnection> {
   }
 
   private followUp(answered: Request, answeredBy: ReplicaId): void {
-    const { random, network, ledger, plan } = this;
-    const { compactRevision } = ledger.reference;
+    const { random, network, guarantees, plan } = this;
+    const { compactRevision } = guarantees.reference;
     const next = this.isRetired ? null : drawFollowUp(random, answered, plan.attemptMs, compactRevision);
     if (next?.type === 'watch') {
       const at = random.chance(0.5) ? answeredBy : random.pick(network.replicaIds);
@@ -247,12 +258,12 @@ export class SimClient implements Caller, SenderHost<SimConnection> {
     return ++this.lastId;
   }
 
-  useful(): void {
+  onProgress(): void {
     if (this.random.chance(SWITCH_PROBABILITY)) this.maybeSwitchReplica(0);
   }
 
-  refused(_: SimConnection, code: ErrorCode): boolean {
-    if (ERRORS[code].retry) this.maybeSwitchReplica(this.plan.loyalty);
+  onRefused(_: SimConnection, code: ErrorCode): boolean {
+    if (ERRORS[code].retry) this.maybeSwitchReplica(this.plan.stickiness);
     return false;
   }
 
@@ -263,36 +274,36 @@ export class SimClient implements Caller, SenderHost<SimConnection> {
   }
 
   private connect(to: ReplicaId, overtake = false): void {
-    const line: SimConnection = {
+    const connection: SimConnection = {
       to,
       outstanding: new Map(),
-      send: (operation) => this.attempt(line, operation),
+      send: (operation) => this.attempt(connection, operation),
     };
-    this.current = line;
-    this.sender.onLineReady(line, overtake, this.clock.nowMs);
-    this.goOn();
+    this.current = connection;
+    this.sender.onLinkReady(connection, overtake, this.clock.nowMs);
+    this.startWaiting();
   }
 
-  private attempt(line: SimConnection, operation: Sent): void {
-    const { clock, plan, ledger } = this;
-    const call = this.calls.get(operation) ?? OWN_CALL;
+  private attempt(connection: SimConnection, operation: Sent): void {
+    const { clock, plan, guarantees } = this;
+    const call = this.calls.get(operation) ?? INTERNAL_CALL;
     if (call.retrySafe === false && (operation.uncertain || operation.outstanding > 1))
       throw new KvdError('KVD_OUTCOME_UNKNOWN', 'the request has no sequence number and must not be retried');
     const request = { ...operation.request(clock.nowMs), timeoutMs: plan.attemptMs };
-    const to = call.only ?? line.to;
+    const to = call.only ?? connection.to;
     const sentMs = clock.nowMs;
     const deliver = (response: Response): void => {
-      this.sender.onAnswer(line, operation.requestId, response, clock.nowMs);
-      this.goOn();
+      this.sender.onResponse(connection, operation.requestId, response, clock.nowMs);
+      this.startWaiting();
     };
     const id = this.nextRequestId();
     if (!this.network.send(this, to, encodeRequest(id, request), call.token)) {
-      clock.after(1, () => deliver(NOBODY_LISTENS));
+      clock.after(1, () => deliver(NOT_LISTENING));
       return;
     }
     const onAnswer = (response: Response): void => {
-      if (request.type === 'mutate') ledger.judgeResult(request.command, response);
-      else if (isCheckedRead(request)) ledger.judgeRead(request, response, call.floor ?? 0);
+      if (request.type === 'mutate') guarantees.checkResult(request.command, response);
+      else if (isCheckedRead(request)) guarantees.checkRead(request, response, call.minRevision ?? 0);
       const error = errorIn(response);
       const isExpected = (code: ErrorCode): boolean =>
         ERRORS[code].retry || code === 'KVD_SESSION_EXPIRED' || (call.accepts?.includes(code) ?? false);
@@ -302,10 +313,10 @@ export class SimClient implements Caller, SenderHost<SimConnection> {
       if (call.only === undefined) this.followUp(request, to);
       deliver(response);
     };
-    const isAwaited = (): boolean => line.outstanding.has(operation.requestId);
-    this.attempts.set(id, { line, onAnswer: (response) => isAwaited() && onAnswer(response) });
+    const isAwaited = (): boolean => connection.outstanding.has(operation.requestId);
+    this.attempts.set(id, { connection, onAnswer: (response) => isAwaited() && onAnswer(response) });
     clock.after(plan.attemptMs * this.random.between(0.7, 1.5), () => {
-      if (this.attempts.delete(id) && isAwaited()) this.lose(line);
+      if (this.attempts.delete(id) && isAwaited()) this.dropConnection(connection);
     });
   }
 
@@ -323,18 +334,18 @@ export class SimClient implements Caller, SenderHost<SimConnection> {
 
   /** The connections to a replica broke. */
   onConnectionLost(to: ReplicaId): void {
-    const lost = [...this.attempts.values()].filter(({ line }) => line.to === to);
-    for (const { line } of lost) this.lose(line);
+    const lost = [...this.attempts.values()].filter(({ connection }) => connection.to === to);
+    for (const { connection } of lost) this.dropConnection(connection);
   }
 
-  private lose(line: SimConnection): void {
+  private dropConnection(connection: SimConnection): void {
     const { random, plan } = this;
-    if (line === this.current) {
+    if (connection === this.current) {
       this.current = null;
-      const to = random.chance(plan.loyalty) ? line.to : random.pick(this.network.replicaIds);
+      const to = random.chance(plan.stickiness) ? connection.to : random.pick(this.network.replicaIds);
       this.clock.after(random.exponential(plan.backoffMs), () => this.connect(to));
     }
-    this.sender.onLineLost(line, this.clock.nowMs);
+    this.sender.onLinkLost(connection, this.clock.nowMs);
   }
 
   // Time
@@ -346,7 +357,7 @@ export class SimClient implements Caller, SenderHost<SimConnection> {
       if (this.nextWakeMs !== atMs) return;
       this.nextWakeMs = Number.POSITIVE_INFINITY;
       this.sender.wake(this.clock.nowMs, 'not connected');
-      this.goOn();
+      this.startWaiting();
     });
   }
 

@@ -4,28 +4,28 @@ import { times } from '../run/random.js';
 import type { CallCallback } from './caller.js';
 import { ACCOUNTS, accountAt, bytes, counterAt, FUNDS } from './keys.js';
 import { readBank } from './historical-reads.js';
-import { keyed, mutateOnce, type Performers, recorded, resultOf, type Task } from './requests.js';
-import { always, drawParts, type TxnParts } from './transactions.js';
+import { keyed, mutateOnce, type Performers, recorded, resultOf, type WorkloadTask } from './requests.js';
+import { unconditional, drawParts, type TxnParts } from './transactions.js';
 
 /** An idempotency key expires an hour after its first use. Retries must have finished by then. */
-const KEY_SURELY_KEPT_MS = 1_200_000;
+const IDEMPOTENCY_SAFE_MS = 1_200_000;
 
 const ACCEPTED = ['KVD_NOT_AN_INTEGER', 'KVD_LEASE_NOT_FOUND', 'KVD_FENCED', 'KVD_LEVEL_TOO_LOW'] as const;
-const SAFELY = { retrySafe: true, accepts: ACCEPTED };
+const RETRY_SAFE = { retrySafe: true, accepts: ACCEPTED };
 
-export const DATA = {
+export const DATA_OPERATIONS = {
   txn: (task) => send(task, drawParts(task)),
   add: (task) => {
     const counter = counterAt(task.key);
-    send(task, always(op.add(counter, 1)), (outcome) => {
-      task.caller.ledger.counted(counter, outcome);
+    send(task, unconditional(op.add(counter, 1)), (outcome) => {
+      task.caller.guarantees.onIncrement(counter, outcome);
       task.done();
     });
   },
   'fenced-add': fencedAdd,
   transfer,
   compact: ({ caller, random, stream, done }) => {
-    const revision = Math.max(0, caller.ledger.floor - random.integer(0, 40));
+    const revision = Math.max(0, caller.guarantees.highestSeenRevision - random.integer(0, 40));
     if (stream('guards').chance(0.3)) {
       const command = { type: 'compact', revision } as const;
       return mutateOnce(
@@ -56,17 +56,17 @@ export const DATA = {
 } satisfies Performers;
 
 /** Sends a transaction, sometimes wrapped in an idempotency key or a note, and records its revision. */
-function send(task: Task, parts: TxnParts, then?: CallCallback): void {
+function send(task: WorkloadTask, parts: TxnParts, then?: CallCallback): void {
   const { caller, index, random } = task;
   const end = recorded(task, { kind: 'txn', keys: [] }, then);
-  const isKeyed = random.chance(0.2) && caller.plan.deadlineMs < KEY_SURELY_KEPT_MS;
+  const isKeyed = random.chance(0.2) && caller.plan.deadlineMs < IDEMPOTENCY_SAFE_MS;
   const commandOf = (origin: Origin): Command => {
     const txn: Command = { type: 'txn', origin, ...parts };
     return random.chance(0.3)
       ? { type: 'noted', principal: `p${caller.id}`, reason: `#${index}`, command: encodeCommand(txn) }
       : txn;
   };
-  if (isKeyed) caller.mutate(keyed(`txn-${index}`, commandOf(NO_ORIGIN)), SAFELY, end);
+  if (isKeyed) caller.mutate(keyed(`txn-${index}`, commandOf(NO_ORIGIN)), RETRY_SAFE, end);
   else mutateOnce(caller, commandOf, end, ACCEPTED);
 }
 
@@ -74,44 +74,48 @@ function send(task: Task, parts: TxnParts, then?: CallCallback): void {
  * Sends an increment and abandons it almost immediately. Then queries its outcome, which fences it. Sometimes resends
  * it afterward, as a late duplicate.
  */
-function fencedAdd({ caller, index, key, random, done }: Task): void {
+function fencedAdd({ caller, index, key, random, done }: WorkloadTask): void {
   const counter = counterAt(key);
-  const { origin, settle } = caller.number();
-  const numbered: Command = { type: 'txn', origin, ...always(op.add(counter, 1)) };
+  const { origin, release } = caller.reserveSequence();
+  const numbered: Command = { type: 'txn', origin, ...unconditional(op.add(counter, 1)) };
   const isKeyed = origin.session === 0 || random.chance(0.3);
   const name = `fate-${index}`;
   const command = isKeyed ? keyed(name, { ...numbered, origin: NO_ORIGIN }) : numbered;
-  const question: Command = isKeyed
+  const outcomeQuery: Command = isKeyed
     ? { type: 'keyed-outcome', idempotencyKey: bytes(name) }
     : { type: 'outcome', session: origin.session, sequence: origin.sequence };
-  const { ledger, plan } = caller;
-  const over = (): void => {
-    settle();
+  const { guarantees, plan } = caller;
+  const finish = (): void => {
+    release();
     done();
   };
   const onOutcome: CallCallback = (_, response) => {
     const status = resultOf(response, 'outcome')?.outcome.status;
-    if (status !== 'applied' && status !== 'never') return over();
-    ledger.fateOf(command, `increment #${index} of ${counter}`, status);
-    ledger.recounted(counter, status === 'applied');
-    if (random.chance(0.4) || plan.deadlineMs >= KEY_SURELY_KEPT_MS) return over();
-    caller.mutate(command, SAFELY, over);
+    if (status !== 'applied' && status !== 'never') return finish();
+    guarantees.onOutcomeReported(command, `increment #${index} of ${counter}`, status);
+    guarantees.onIncrementResolved(counter, status === 'applied');
+    if (random.chance(0.4) || plan.deadlineMs >= IDEMPOTENCY_SAFE_MS) return finish();
+    caller.mutate(command, RETRY_SAFE, finish);
   };
-  caller.mutate(command, { ...SAFELY, forMs: plan.attemptMs * random.pick([0.02, 0.2, 0.6]) }, (outcome) => {
-    ledger.counted(counter, outcome);
-    if (outcome === 'unknown') caller.mutate(question, { retrySafe: true }, onOutcome);
-    else over();
-  });
+  caller.mutate(
+    command,
+    { ...RETRY_SAFE, forMs: plan.attemptMs * random.pick([0.02, 0.2, 0.6]) },
+    (outcome) => {
+      guarantees.onIncrement(counter, outcome);
+      if (outcome === 'unknown') caller.mutate(outcomeQuery, { retrySafe: true }, onOutcome);
+      else finish();
+    },
+  );
 }
 
 /** Reads the balances of the bank at one revision, and moves money unless they have changed since. */
-function transfer(task: Task): void {
+function transfer(task: WorkloadTask): void {
   const { caller, random } = task;
   readBank(caller, 0, (balances) => {
     if (balances === null) return task.done();
     if (balances.length === 0)
       return send(task, {
-        ...always(...times(ACCOUNTS, (i) => op.put(accountAt(i), String(FUNDS)))),
+        ...unconditional(...times(ACCOUNTS, (i) => op.put(accountAt(i), String(FUNDS)))),
         compares: [{ key: bytes(accountAt(0)), target: 'exists', exists: false }],
       });
     const both = random

@@ -5,11 +5,11 @@
  */
 import { op, QUEUE_RECORD_BYTES_MAX, type TxnOperation } from '@kvd/protocol';
 import { type Random, times } from '../run/random.js';
-import { bytes, ODD_QUEUE } from './keys.js';
-import { mutateOnce, resultOf, type Task } from './requests.js';
-import { always } from './transactions.js';
+import { bytes, FUZZ_QUEUE } from './keys.js';
+import { mutateOnce, resultOf, type WorkloadTask } from './requests.js';
+import { unconditional } from './transactions.js';
 
-const PREFIX = `kvd/queue/${ODD_QUEUE}/`;
+const PREFIX = `kvd/queue/${FUZZ_QUEUE}/`;
 const REFUSALS = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_BAD_REQUEST'] as const;
 const READ_REFUSALS = ['KVD_LEVEL_TOO_LOW', 'KVD_TIMEOUT', 'KVD_UNAVAILABLE', 'KVD_STATE_DIVERGED'] as const;
 const FIELDS = ['room', 'jobs', 'perMs', 'everyMs', 'cron', 'nextMs', 'worker', 'place', 'count', 'keepMs'];
@@ -29,7 +29,7 @@ const MALFORMED = [
 ];
 const LARGE = `"${'x'.repeat(QUEUE_RECORD_BYTES_MAX)}"`;
 
-export function performOddWriter({ caller, random, ttlMs = 0, done }: Task): void {
+export function performFuzzer({ caller, random, ttlMs = 0, done }: WorkloadTask): void {
   // This takes a long time, so let the client start its next operation now.
   done();
   mutateOnce(
@@ -44,7 +44,7 @@ export function performOddWriter({ caller, random, ttlMs = 0, done }: Task): voi
   function step(lease: number, left: number): void {
     if (caller.isRetired) return;
     if (left === 0) return list();
-    const parts = always(drawOperation(random, lease));
+    const parts = unconditional(drawOperation(random, lease));
     const next = (): void => caller.clock.after(random.between(0, ttlMs / 20), () => step(lease, left - 1));
     mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...parts }), next, REFUSALS);
   }
@@ -55,7 +55,7 @@ export function performOddWriter({ caller, random, ttlMs = 0, done }: Task): voi
       type: 'jobs',
       timeoutMs: caller.plan.attemptMs,
       consistency: 'stale',
-      queue: ODD_QUEUE,
+      queue: FUZZ_QUEUE,
     } as const;
     for (const of of ['waiting', 'delayed', 'running', 'failed', 'done'] as const)
       caller.read({ ...read, of, name: '', after: 0, limit: 0 }, () => undefined, READ_REFUSALS);
@@ -80,9 +80,9 @@ function drawOperation(random: Random, lease: number): TxnOperation {
   const operations: readonly TxnOperation[] = [
     put(`${PREFIX}worker/${worker}`, '{"room":2}'),
     put(`${PREFIX}worker/${worker}`, `{"room":1,"more":${nested(8_000)}}`),
-    { ...op.enqueue(ODD_QUEUE, null, { id }), data: value },
-    { ...op.enqueue(ODD_QUEUE, null, { delayMs: 100 }), data: value },
-    { ...op.moveJob(ODD_QUEUE, id, to), value },
+    { ...op.enqueue(FUZZ_QUEUE, null, { id }), data: value },
+    { ...op.enqueue(FUZZ_QUEUE, null, { delayMs: 100 }), data: value },
+    { ...op.moveJob(FUZZ_QUEUE, id, to), value },
     put(
       inQueue('limit', 'begun', 'schedule/s', 'scheduled/t', 'ready/x', 'later/1-2', 'unknown/\xff'),
       value,

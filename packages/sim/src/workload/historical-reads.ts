@@ -10,10 +10,10 @@ import {
   type ScanRequest,
 } from '@kvd/protocol';
 import { text } from '../reference/txn-model.js';
-import type { PlainRange } from '../reference/versions.js';
-import type { Caller } from './caller.js';
+import type { ModelRange } from '../reference/versions.js';
+import type { WorkloadClient } from './caller.js';
 import { BANK, bytes, bytesOf, ENTIRE_KEYSPACE, keyAt } from './keys.js';
-import { type Performers, scanOf, type Task } from './requests.js';
+import { type Performers, scanOf, type WorkloadTask } from './requests.js';
 
 /** The errors that are legitimate responses to a historical read. */
 export const REFUSALS: readonly ErrorCode[] = ['KVD_COMPACTED', 'KVD_FUTURE_REVISION'];
@@ -23,14 +23,18 @@ const LOCAL_READ = { consistency: 'stale', limit: 0 } as const;
 
 export const HISTORICAL_READS = {
   'get-past': (task) =>
-    task.caller.read({ type: 'get', ...drawPast(task), key: bytes(keyAt(task.key)) }, task.done, REFUSALS),
+    task.caller.read(
+      { type: 'get', ...drawReadOptions(task), key: bytes(keyAt(task.key)) },
+      task.done,
+      REFUSALS,
+    ),
   'bank-past': (task) => {
-    const { revision } = drawPast(task);
+    const { revision } = drawReadOptions(task);
     readBank(task.caller, task.random.chance(0.5) ? revision : 0, task.done);
   },
   'scan-past': (task) => {
     const { caller, random, key, done } = task;
-    const { revision, consistency } = drawPast(task);
+    const { revision, consistency } = drawReadOptions(task);
     const range = random.pick([ENTIRE_KEYSPACE, { from: 'k', to: 'l' }, { from: keyAt(key), to: '' }]);
     const shape = {
       consistency,
@@ -39,12 +43,12 @@ export const HISTORICAL_READS = {
       countOnly: random.chance(0.1),
       reverse: random.chance(0.4),
     };
-    scanOn(caller, range, shape, random.chance(0.3) ? 0 : revision, done);
+    scanPages(caller, range, shape, random.chance(0.3) ? 0 : revision, done);
   },
   history: (task) => {
     const { caller, random, done } = task;
-    const { revision, consistency } = drawPast(task);
-    historyOn(
+    const { revision, consistency } = drawReadOptions(task);
+    readHistoryPages(
       caller,
       random.pick([ENTIRE_KEYSPACE, BANK]),
       { consistency, limit: random.pick([0, 1, 4]) },
@@ -53,22 +57,22 @@ export const HISTORICAL_READS = {
     );
   },
   leases: (task) => {
-    const { timeoutMs, consistency } = drawPast(task);
+    const { timeoutMs, consistency } = drawReadOptions(task);
     task.caller.read({ type: 'leases', timeoutMs, consistency, lease: 0, after: 0 }, task.done);
   },
   // Reads everything that one replica has, both current and historical.
   audit: ({ caller, done }) => {
-    const { reference, floor } = caller.ledger;
+    const { reference, highestSeenRevision: highestSeen } = caller.guarantees;
     const all = ENTIRE_KEYSPACE;
     const oldest = reference.compactRevisionOf(all);
-    historyOn(caller, all, LOCAL_READ, 0, () =>
-      scanOn(caller, all, LOCAL_READ, oldest, () =>
-        scanOn(caller, all, LOCAL_READ, Math.floor((oldest + floor) / 2), () => {
+    readHistoryPages(caller, all, LOCAL_READ, 0, () =>
+      scanPages(caller, all, LOCAL_READ, oldest, () =>
+        scanPages(caller, all, LOCAL_READ, Math.floor((oldest + highestSeen) / 2), () => {
           // The keys that sort after the system keyspace may retain a longer history.
           const [, others] = NON_SYSTEM_RANGES;
           const { compactRevision } = reference;
-          historyOn(caller, others, LOCAL_READ, 0, () =>
-            scanOn(caller, others, LOCAL_READ, compactRevision, done),
+          readHistoryPages(caller, others, LOCAL_READ, 0, () =>
+            scanPages(caller, others, LOCAL_READ, compactRevision, done),
           );
         }),
       ),
@@ -77,15 +81,15 @@ export const HISTORICAL_READS = {
 } satisfies Performers;
 
 /** Picks a revision, occasionally a future one, and a consistency level. */
-function drawPast({ caller, random }: Task): {
+function drawReadOptions({ caller, random }: WorkloadTask): {
   readonly revision: number;
   readonly consistency: Consistency;
   readonly timeoutMs: number;
 } {
-  const { floor } = caller.ledger;
-  const near = Math.max(1, floor - random.pick([0, 1, 2, 5, 20, 100]));
+  const { highestSeenRevision: highestSeen } = caller.guarantees;
+  const near = Math.max(1, highestSeen - random.pick([0, 1, 2, 5, 20, 100]));
   return {
-    revision: random.chance(0.05) ? floor + 1000 : near,
+    revision: random.chance(0.05) ? highestSeen + 1000 : near,
     consistency: random.chance(0.3) ? 'stale' : 'linearizable',
     timeoutMs: caller.plan.attemptMs,
   };
@@ -93,7 +97,7 @@ function drawPast({ caller, random }: Task): {
 
 /** Reads and checks the balances at a revision; 0 means the current one. Passes null if they could not be read. */
 export function readBank(
-  caller: Caller,
+  caller: WorkloadClient,
   revision: number,
   then: (balances: readonly number[] | null) => void,
 ): void {
@@ -102,7 +106,7 @@ export function readBank(
     (_, response) => {
       if (response?.type !== 'page') return then(null);
       const balances = response.entries.map(({ value }) => Number(text(value)));
-      caller.ledger.judgeBank(balances, response.revision);
+      caller.guarantees.checkBalances(balances, response.revision);
       then(balances);
     },
     REFUSALS,
@@ -110,9 +114,9 @@ export function readBank(
 }
 
 /** Reads page after page, all at the revision of the first. */
-function scanOn(
-  caller: Caller,
-  range: PlainRange,
+function scanPages(
+  caller: WorkloadClient,
+  range: ModelRange,
   shape: Partial<ScanRequest>,
   revision: number,
   done: () => void,
@@ -122,7 +126,7 @@ function scanOn(
     (_, response) => {
       if (response?.type !== 'page' || response.next === null || caller.isRetired) return done();
       // Each page may come from another replica, which may be behind.
-      scanOn(
+      scanPages(
         caller,
         { ...range, [shape.reverse ? 'to' : 'from']: text(response.next) },
         shape,
@@ -134,9 +138,9 @@ function scanOn(
   );
 }
 
-function historyOn(
-  caller: Caller,
-  range: PlainRange,
+function readHistoryPages(
+  caller: WorkloadClient,
+  range: ModelRange,
   shape: Pick<HistoryRequest, 'consistency' | 'limit'>,
   revision: number,
   done: () => void,

@@ -1,13 +1,13 @@
 /** The keys that the workload uses. `ENTIRE_KEYSPACE` covers all of them. */
 import type { KeyRange } from '@kvd/protocol';
-import type { PlainRange } from '../reference/versions.js';
+import type { ModelRange } from '../reference/versions.js';
 
 /** Converts a latin1 string, with one character per byte, to bytes. */
 export function bytes(text: string): Buffer {
   return Buffer.from(text, 'latin1');
 }
 
-export function bytesOf({ from, to }: PlainRange): KeyRange {
+export function bytesOf({ from, to }: ModelRange): KeyRange {
   return { from: bytes(from), to: bytes(to) };
 }
 
@@ -43,11 +43,11 @@ export function lockAt(index: number): string {
 }
 
 /** The key that only the holder of the lock may write. */
-export function guardedBy(lock: string): string {
+export function fencedKeyOf(lock: string): string {
   return `guarded-${lock}`;
 }
 
 /** The queue whose keys are written directly, bypassing the queue API (fuzzer.ts). */
-export const ODD_QUEUE = 'odd';
+export const FUZZ_QUEUE = 'odd';
 
 export const ENTIRE_KEYSPACE = { from: '', to: '' } as const;

@@ -1,6 +1,6 @@
 /** The liveness probe at the end of a run: one client for each member, with its own keys and operation indices. */
 import type { ReplicaId } from '@kvd/paxos';
-import type { ClientPlan, Operation, OperationKind, Plan } from '../plan/plan.js';
+import type { ClientPlan, PlannedOperation, OperationKind, Plan } from '../plan/plan.js';
 
 export const PROBE_CLIENT = 1000;
 const PROBE_KEY = 9000;
@@ -17,7 +17,7 @@ export function probeClient({ electionTimeoutMs, endMs }: Plan): ClientPlan {
     backoffMs: 40,
     hedging: 0,
     slowMs: 0,
-    loyalty: 1,
+    stickiness: 1,
   };
 }
 
@@ -25,13 +25,13 @@ export function probeClient({ electionTimeoutMs, endMs }: Plan): ClientPlan {
  * Generates a write, a read, and writes to a subset of the keys. Together the probes write every key, which forces
  * every replica to read its stored record of each. A witness is not audited, because it holds no data.
  */
-export function probeOf(
+export function probeOperations(
   plan: Plan,
   id: ReplicaId,
-  share: { readonly place: number; readonly of: number },
+  share: { readonly position: number; readonly count: number },
   atMs: number,
-): { readonly index: number; readonly operation: Operation }[] {
-  const ask = (kind: OperationKind, key: number): Operation => ({
+): { readonly index: number; readonly operation: PlannedOperation }[] {
+  const operationOf = (kind: OperationKind, key: number): PlannedOperation => ({
     atMs,
     client: PROBE_CLIENT + id,
     kind,
@@ -41,10 +41,10 @@ export function probeOf(
   });
   const keys = Array.from({ length: plan.keys }, (_, key) => key);
   const operations = [
-    ask('put', PROBE_KEY + id),
-    ask('get', PROBE_KEY + id),
-    ...keys.filter((key) => key % share.of === share.place).map((key) => ask('put', key)),
-    ...(plan.witnesses.includes(id) ? [] : [ask('audit', 0)]),
+    operationOf('put', PROBE_KEY + id),
+    operationOf('get', PROBE_KEY + id),
+    ...keys.filter((key) => key % share.count === share.position).map((key) => operationOf('put', key)),
+    ...(plan.witnesses.includes(id) ? [] : [operationOf('audit', 0)]),
   ];
   return operations.map((operation, i) => ({ index: PROBE_INDEX + 100 * id + i, operation }));
 }

@@ -4,15 +4,15 @@
  * lease has expired and then writes once more, as a paused process would.
  */
 import { op } from '@kvd/protocol';
-import { work } from './queue-worker.js';
-import { bytes, guardedBy, lockAt } from './keys.js';
-import { mutateOnce, resultOf, type Task } from './requests.js';
+import { runWorker } from './queue-worker.js';
+import { bytes, fencedKeyOf, lockAt } from './keys.js';
+import { mutateOnce, resultOf, type WorkloadTask } from './requests.js';
 import type { TxnParts } from './transactions.js';
 
-const TRIES = 4;
-const GONE = ['KVD_LEASE_NOT_FOUND'] as const;
+const ACQUIRE_ATTEMPTS = 4;
+const LEASE_NOT_FOUND = ['KVD_LEASE_NOT_FOUND'] as const;
 
-export function hold(task: Task): void {
+export function holdLock(task: WorkloadTask): void {
   const { caller, stream, ttlMs = 0 } = task;
   // Holding a lock takes a long time, so let the client start its next operation now.
   task.done();
@@ -26,22 +26,26 @@ export function hold(task: Task): void {
     (_, response) => {
       const lease = resultOf(response, 'lease')?.lease;
       if (lease === undefined) return;
-      caller.ledger.granted(lease, ttlMs, beganMs);
-      const dice = stream('worker');
-      if (dice.chance(0.5)) work(caller, lease, ttlMs * 0.3, dice);
+      caller.guarantees.onLeaseGranted(lease, ttlMs, beganMs);
+      const workerRandom = stream('worker');
+      if (workerRandom.chance(0.5)) runWorker(caller, lease, ttlMs * 0.3, workerRandom);
       holdWith(task, lease, ttlMs);
     },
     ['KVD_LEASE_EXISTS', 'KVD_LEVEL_TOO_LOW'],
   );
 }
 
-function holdWith({ caller, index, random, key: lockIndex }: Task, lease: number, ttlMs: number): void {
-  const { clock, ledger } = caller;
+function holdWith(
+  { caller, index, random, key: lockIndex }: WorkloadTask,
+  lease: number,
+  ttlMs: number,
+): void {
+  const { clock, guarantees } = caller;
   const lock = lockAt(lockIndex);
   const key = bytes(lock);
   /** The create revision of its key, or 0 if it does not hold the lock. */
   let token = 0;
-  let isOver = false;
+  let isFinished = false;
   const rounds = random.integer(1, 5);
   // Some holders send their keep-alive at the last moment or a little later.
   const everyMs = ttlMs * random.pick([0.3, 0.5, 0.9, 1, 1.05]);
@@ -50,13 +54,13 @@ function holdWith({ caller, index, random, key: lockIndex }: Task, lease: number
 
   function keepAlive(): void {
     clock.after(everyMs, () => {
-      if (isOver || caller.isRetired) return;
+      if (isFinished || caller.isRetired) return;
       caller.mutate(
         { type: 'lease-keep-alive', lease },
-        { retrySafe: true, forMs: ttlMs, accepts: GONE },
+        { retrySafe: true, forMs: ttlMs, accepts: LEASE_NOT_FOUND },
         (outcome, _, sentMs) => {
-          if (outcome === 'ok') ledger.keptAlive(lease, sentMs);
-          if (outcome === 'refused') isOver = true;
+          if (outcome === 'ok') guarantees.onLeaseKeptAlive(lease, sentMs);
+          if (outcome === 'refused') isFinished = true;
         },
       );
       keepAlive();
@@ -70,9 +74,9 @@ function holdWith({ caller, index, random, key: lockIndex }: Task, lease: number
       (succeeded, revision) => {
         if (succeeded) {
           token = revision;
-          ledger.tookLock(lock, token);
+          guarantees.onLockAcquired(lock, token);
           write(1);
-        } else if (succeeded === null || tries >= TRIES) end();
+        } else if (succeeded === null || tries >= ACQUIRE_ATTEMPTS) end();
         else later(0.2, 0.8, () => acquire(tries + 1));
       },
     );
@@ -80,15 +84,15 @@ function holdWith({ caller, index, random, key: lockIndex }: Task, lease: number
 
   /** Writes with its fencing token for as long as the writes are accepted. */
   function write(round: number): void {
-    guarded((accepted) => {
-      if (!accepted) isOver = true;
+    writeFenced((accepted) => {
+      if (!accepted) isFinished = true;
       else if (round < rounds) later(0.1, 0.5, () => write(round + 1));
       else end();
     });
   }
 
-  function guarded(then?: (accepted: boolean | null) => void): void {
-    const success = [op.put(guardedBy(lock), String(token))];
+  function writeFenced(then?: (accepted: boolean | null) => void): void {
+    const success = [op.put(fencedKeyOf(lock), String(token))];
     send(
       {
         compares: [{ key, target: 'create-revision', comparison: '=', number: token }],
@@ -96,7 +100,7 @@ function holdWith({ caller, index, random, key: lockIndex }: Task, lease: number
         failure: [],
       },
       (succeeded, revision) => {
-        if (succeeded) ledger.wroteGuarded(lock, token, revision);
+        if (succeeded) guarantees.onFencedWrite(lock, token, revision);
         then?.(succeeded);
       },
     );
@@ -104,14 +108,14 @@ function holdWith({ caller, index, random, key: lockIndex }: Task, lease: number
 
   function end(): void {
     const how = random.pick(['revoke', 'abandon', 'sleep']);
-    isOver = true;
-    if (how === 'sleep' && token > 0) later(0.9, 2.5, guarded);
+    isFinished = true;
+    if (how === 'sleep' && token > 0) later(0.9, 2.5, writeFenced);
     else if (how !== 'abandon')
       mutateOnce(
         caller,
         (origin) => ({ type: 'lease-revoke', origin, lease }),
         () => undefined,
-        GONE,
+        LEASE_NOT_FOUND,
       );
   }
 
@@ -129,10 +133,10 @@ function holdWith({ caller, index, random, key: lockIndex }: Task, lease: number
       (origin) => ({ type: 'txn', origin, ...parts }),
       (_, response) => {
         const { succeeded = null, revision = 0 } = resultOf(response, 'txn') ?? {};
-        ledger.saw(revision);
+        guarantees.onRevisionSeen(revision);
         then(succeeded, revision);
       },
-      GONE,
+      LEASE_NOT_FOUND,
     );
   }
 }

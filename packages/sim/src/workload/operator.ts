@@ -3,7 +3,7 @@
  * they complete or cannot succeed. If the cluster does not automatically readmit replicas with a new disk, the operator
  * does so. It knows the current membership and sends the same requests as kvctl.
  *
- * A requested change may still take effect later. `prospects` returns the configurations that could result, so that no
+ * A requested change may still take effect later. `possibleConfigurations` returns the configurations that could result, so that no
  * disk that one of them needs is destroyed.
  */
 import type { Configuration, Member, ReplicaId } from '@kvd/paxos';
@@ -20,11 +20,11 @@ import { safety } from '../checkers/violation.js';
 import type { Host } from '../machine/host.js';
 import { type Connections, IGNORE_SERVER_FRAMES } from '../network/connections.js';
 import type { PlannedMemberChange, Plan } from '../plan/plan.js';
-import { type Cluster, findTarget } from '../run/cluster.js';
+import { type SimCluster, findTarget } from '../run/cluster.js';
 import type { Random } from '../run/random.js';
 
 /** The parts of the simulated world that the operator uses. */
-interface OperatorWorld extends Cluster {
+interface OperatorWorld extends SimCluster {
   readonly connections: Connections;
   readonly budget: DiskBudget;
 }
@@ -39,9 +39,9 @@ interface RequestedChange {
   readonly deadlineMs: number;
   refusals: number;
   /** The change may take effect until this time, even if the response indicated otherwise. */
-  lingersMs: number;
-  lastAsked: ReplicaId;
-  over: boolean;
+  mayApplyUntilMs: number;
+  lastReplica: ReplicaId;
+  isFinished: boolean;
 }
 
 export class Operator {
@@ -49,7 +49,7 @@ export class Operator {
   readonly slowMs = 0;
   /** The changes that completed, and those that were rejected on every retry. */
   readonly finished: { readonly change: MemberChange; readonly refused: string }[] = [];
-  private readonly asked: RequestedChange[] = [];
+  private readonly requested: RequestedChange[] = [];
   private readonly waiting = new Map<number, RequestedChange>();
   private nextRequestId = 1;
 
@@ -59,11 +59,11 @@ export class Operator {
   ) {}
 
   get isIdle(): boolean {
-    return this.asked.every(({ over }) => over);
+    return this.requested.every(({ isFinished }) => isFinished);
   }
 
-  ask(ask: PlannedMemberChange): void {
-    const change = this.changeFor(ask);
+  request(planned: PlannedMemberChange): void {
+    const change = this.changeFor(planned);
     // No new change is requested once the calm phase has begun.
     if (change !== null) this.begin(change, this.world.plan.calmMs);
   }
@@ -71,11 +71,12 @@ export class Operator {
   /** Periodically readmits replicas that have a new disk, for clusters that do not do so automatically. */
   readmitLost(): void {
     const { world } = this;
-    for (const { replicaId } of world.votes.chain.members) {
-      const isAsked = this.asked.some(
-        ({ change, over }) => !over && change.type === 'readmit' && change.replicaId === replicaId,
+    for (const { replicaId } of world.protocol.chain.members) {
+      const isRequested = this.requested.some(
+        ({ change, isFinished }) =>
+          !isFinished && change.type === 'readmit' && change.replicaId === replicaId,
       );
-      if (this.hasOtherDisk(replicaId) && !isAsked)
+      if (this.hasNewIncarnation(replicaId) && !isRequested)
         this.begin({ type: 'readmit', replicaId }, Number.POSITIVE_INFINITY);
     }
     world.clock.after(world.plan.electionTimeoutMs * 2, () => this.readmitLost());
@@ -85,9 +86,9 @@ export class Operator {
    * Gives a new disk to replicas that were notified of their removal just as they were being added again. Such a
    * replica has stopped permanently, but the configuration lists it as a learner.
    */
-  returnRemoved(): void {
-    const { votes, hosts, clock, plan } = this.world;
-    for (const { replicaId, incarnation, role } of votes.chain.members) {
+  reinstallRemoved(): void {
+    const { protocol, hosts, clock, plan } = this.world;
+    for (const { replicaId, incarnation, role } of protocol.chain.members) {
       const host = hosts[replicaId - 1];
       if (host?.isRemoved !== true || role !== 'learner' || host.identity?.incarnation !== incarnation)
         continue;
@@ -95,14 +96,14 @@ export class Operator {
       host.replaceDisk();
       host.install();
     }
-    clock.after(plan.electionTimeoutMs * 2, () => this.returnRemoved());
+    clock.after(plan.electionTimeoutMs * 2, () => this.reinstallRemoved());
   }
 
   /** True if the replica is a member and runs with a different disk (incarnation) than the configuration lists. */
-  private hasOtherDisk(id: ReplicaId): boolean {
-    const { votes, hosts } = this.world;
+  private hasNewIncarnation(id: ReplicaId): boolean {
+    const { protocol, hosts } = this.world;
     const host = hosts[id - 1];
-    const member = votes.chain.members.find(({ replicaId }) => replicaId === id);
+    const member = protocol.chain.members.find(({ replicaId }) => replicaId === id);
     return member !== undefined && host?.isUp === true && host.identity?.incarnation !== member.incarnation;
   }
 
@@ -120,70 +121,80 @@ export class Operator {
   }
 
   /** The configurations that may soon follow the latest one. */
-  prospects(latest: Configuration): Configuration[] {
+  possibleConfigurations(latest: Configuration): Configuration[] {
     const { nowMs } = this.world.clock;
-    const open = this.asked.filter(({ over, lingersMs }) => !over || lingersMs > nowMs);
-    const each = open.map(({ change }) => this.after(latest, change));
-    return [...each, open.reduce((before, { change }) => this.after(before, change), latest)];
+    const open = this.requested.filter(
+      ({ isFinished, mayApplyUntilMs }) => !isFinished || mayApplyUntilMs > nowMs,
+    );
+    const each = open.map(({ change }) => this.configurationAfter(latest, change));
+    return [...each, open.reduce((before, { change }) => this.configurationAfter(before, change), latest)];
   }
 
   onFrame(frame: Uint8Array): void {
     decodeServerFrame(frame, {
       ...IGNORE_SERVER_FRAMES,
       onResponse: (requestId, response) => {
-        const asked = this.waiting.get(requestId);
+        const requested = this.waiting.get(requestId);
         this.waiting.delete(requestId);
-        if (asked !== undefined && !asked.over) this.onResponse(asked, response);
+        if (requested !== undefined && !requested.isFinished) this.onResponse(requested, response);
       },
     });
   }
 
   private begin(change: MemberChange, latestMs: number): void {
-    const { clock, plan, journal } = this.world;
-    journal.say('operator', () => `requests ${JSON.stringify(change)}`);
+    const { clock, plan, eventLog } = this.world;
+    eventLog.trace('operator', () => `requests ${JSON.stringify(change)}`);
     const deadlineMs = Math.min(latestMs, clock.nowMs + plan.electionTimeoutMs * 40);
-    const asked = { change, deadlineMs, refusals: 0, lingersMs: 0, lastAsked: 0, over: false };
-    this.asked.push(asked);
-    this.attempt(asked);
+    const requested = {
+      change,
+      deadlineMs,
+      refusals: 0,
+      mayApplyUntilMs: 0,
+      lastReplica: 0,
+      isFinished: false,
+    };
+    this.requested.push(requested);
+    this.attempt(requested);
   }
 
-  private attempt(asked: RequestedChange): void {
+  private attempt(requested: RequestedChange): void {
     const { world, random } = this;
     const { clock, plan } = world;
-    if (asked.over) return;
-    const { change } = asked;
+    if (requested.isFinished) return;
+    const { change } = requested;
     const isLate = clock.nowMs > plan.calmMs;
-    const isMoot = isLate && change.type === 'readmit' && !this.hasOtherDisk(change.replicaId);
-    if (clock.nowMs > asked.deadlineMs || isMoot) {
-      asked.over = true;
+    const isObsolete = isLate && change.type === 'readmit' && !this.hasNewIncarnation(change.replicaId);
+    if (clock.nowMs > requested.deadlineMs || isObsolete) {
+      requested.isFinished = true;
       return;
     }
-    const again = (): void => {
-      clock.after(plan.electionTimeoutMs * random.between(0.3, 1.5), () => this.attempt(asked));
+    const retry = (): void => {
+      clock.after(plan.electionTimeoutMs * random.between(0.3, 1.5), () => this.attempt(requested));
     };
     const drawn = random.pick(world.hosts);
     // Never send to the same replica twice in a row: a joining replica may have no leader for a long time.
-    const host = drawn.id === asked.lastAsked ? (world.hosts[drawn.id % world.hosts.length] ?? drawn) : drawn;
+    const host =
+      drawn.id === requested.lastReplica ? (world.hosts[drawn.id % world.hosts.length] ?? drawn) : drawn;
     // A careful operator checks first, and does not remove a voter right after a disk was lost.
-    if (!host.isUp || clock.nowMs < world.budget.lastLossMs + FAILURE_DETECTION_MS) return again();
-    asked.lastAsked = host.id;
+    if (!host.isUp || clock.nowMs < world.budget.lastLossMs + FAILURE_DETECTION_MS) return retry();
+    requested.lastReplica = host.id;
     const timeoutMs = plan.electionTimeoutMs * 4;
     const request = { type: 'members', timeoutMs, change, plan: false, force: false } as const;
     const requestId = this.nextRequestId++;
-    asked.lingersMs = clock.nowMs + timeoutMs * 4 + FAILURE_DETECTION_MS + longestStallMs(plan) * 2;
-    this.waiting.set(requestId, asked);
+    requested.mayApplyUntilMs = clock.nowMs + timeoutMs * 4 + FAILURE_DETECTION_MS + longestStallMs(plan) * 2;
+    this.waiting.set(requestId, requested);
     world.connections.request(this, host.id, encodeRequest(requestId, request));
     clock.after(timeoutMs * 1.5, () => {
-      if (this.waiting.delete(requestId)) again();
+      if (this.waiting.delete(requestId)) retry();
     });
   }
 
-  private onResponse(asked: RequestedChange, response: Response): void {
+  private onResponse(requested: RequestedChange, response: Response): void {
     const { world, random } = this;
-    const { change } = asked;
+    const { change } = requested;
     if (response.type === 'members') {
-      asked.over = true;
-      this.judge(response.report);
+      requested.isFinished = true;
+      this.checkReport(response.report);
       this.finished.push({ change, refused: '' });
       return;
     }
@@ -195,29 +206,32 @@ export class Operator {
         'answers',
         `${JSON.stringify(change)} got the unexpected error ${response.code}: ${response.message}`,
       );
-    if (isRefusal) asked.refusals += 1;
-    if (asked.refusals > REFUSALS_MAX) {
-      asked.over = true;
+    if (isRefusal) requested.refusals += 1;
+    if (requested.refusals > REFUSALS_MAX) {
+      requested.isFinished = true;
       this.finished.push({ change, refused: response.message });
       return;
     }
-    world.clock.after(world.plan.electionTimeoutMs * random.between(0.5, 2), () => this.attempt(asked));
+    world.clock.after(world.plan.electionTimeoutMs * random.between(0.5, 2), () => this.attempt(requested));
   }
 
   /**
    * Compares a membership report with the chosen configuration, and verifies that a change reported as complete really
    * is.
    */
-  private judge({ slot, done, members }: MembersReport): void {
-    const { chain, members: rules } = this.world.votes;
+  private checkReport({ slot, done, members }: MembersReport): void {
+    const { chain, members: rules } = this.world.protocol;
     const entry = chain.all.find((one) => one.slot === slot);
-    const shown = members.map(({ id, role, incarnation }) => `${id} ${role} ${incarnation}`).join(', ');
-    const right = entry?.configuration.members
+    const reported = members.map(({ id, role, incarnation }) => `${id} ${role} ${incarnation}`).join(', ');
+    const expected = entry?.configuration.members
       .map(({ replicaId, role, incarnation }) => `${replicaId} ${role} ${incarnation}`)
       .join(', ');
-    if (entry === undefined || shown !== right)
-      throw safety('answers', `as of slot ${slot} the members are ${right}, but a report says ${shown}`);
-    if (done && !rules.isKnown(entry))
+    if (entry === undefined || reported !== expected)
+      throw safety(
+        'answers',
+        `as of slot ${slot} the members are ${expected}, but a report says ${reported}`,
+      );
+    if (done && !rules.isKnownToQuorum(entry))
       throw safety(
         'done',
         `a report says that the change of slot ${slot} is done, but no prepare quorum has it on disk`,
@@ -226,41 +240,41 @@ export class Operator {
 
   // Choosing a change that makes sense now
 
-  private changeFor(ask: PlannedMemberChange): MemberChange | null {
-    if (ask.type === 'accept-quorum') return ask;
-    if (ask.type === 'add') {
-      const host = this.newcomer(ask.replica);
-      return host && { type: 'add', replicaId: host.id, promote: ask.promote, replaces: 0 };
+  private changeFor(planned: PlannedMemberChange): MemberChange | null {
+    if (planned.type === 'accept-quorum') return planned;
+    if (planned.type === 'add') {
+      const host = this.pickJoiner(planned.replica);
+      return host && { type: 'add', replicaId: host.id, promote: planned.promote, replaces: 0 };
     }
-    if (ask.type === 'replace') {
-      const host = this.newcomer(ask.replica);
-      const { id: replaces } = findTarget(this.world, ask.leaves);
+    if (planned.type === 'replace') {
+      const host = this.pickJoiner(planned.replica);
+      const { id: replaces } = findTarget(this.world, planned.leaves);
       return host && { type: 'add', replicaId: host.id, promote: true, replaces };
     }
-    const { id } = findTarget(this.world, ask.replica);
-    if (ask.type === 'promote') return { type: 'promote', replicaId: this.learner(id) };
-    return { type: ask.type, replicaId: id };
+    const { id } = findTarget(this.world, planned.replica);
+    if (planned.type === 'promote') return { type: 'promote', replicaId: this.pickLearner(id) };
+    return { type: planned.type, replicaId: id };
   }
 
-  private newcomer(preferred: ReplicaId): Host | null {
+  private pickJoiner(preferred: ReplicaId): Host | null {
     const { world } = this;
-    const { chain } = world.votes;
+    const { chain } = world.protocol;
     const free = world.hosts.filter((host) => {
       if (chain.members.some(({ replicaId }) => replicaId === host.id)) return false;
       // A removed replica that has not yet learned of its removal may still be needed.
-      return !host.isInstalled || host.isRemoved || !chain.everNamed(host.identity);
+      return !host.isInstalled || host.isRemoved || !chain.everIncluded(host.identity);
     });
     const host = free.find(({ id }) => id === preferred) ?? free[0];
     return host === undefined ? null : this.start(host);
   }
 
-  private learner(preferred: ReplicaId): ReplicaId {
-    const learners = this.world.votes.chain.members.filter(({ role }) => role === 'learner');
+  private pickLearner(preferred: ReplicaId): ReplicaId {
+    const learners = this.world.protocol.chain.members.filter(({ role }) => role === 'learner');
     const chosen = learners.find(({ replicaId }) => replicaId === preferred) ?? learners[0];
     return chosen?.replicaId ?? preferred;
   }
 
-  private after(configuration: Configuration, change: MemberChange): Configuration {
+  private configurationAfter(configuration: Configuration, change: MemberChange): Configuration {
     const { members } = configuration;
     const without = (...ids: ReplicaId[]): Member[] =>
       members.filter(({ replicaId }) => !ids.includes(replicaId));

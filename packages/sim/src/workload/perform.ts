@@ -3,20 +3,20 @@
  * here. No value is written twice.
  */
 import { NO_ORIGIN } from '@kvd/protocol';
-import type { Operation, OperationKind } from '../plan/plan.js';
-import type { PlainRange } from '../reference/versions.js';
+import type { PlannedOperation, OperationKind } from '../plan/plan.js';
+import type { ModelRange } from '../reference/versions.js';
 import { Random, times } from '../run/random.js';
-import type { Caller } from './caller.js';
-import { DATA } from './data.js';
-import { hold } from './lock-holder.js';
+import type { WorkloadClient } from './caller.js';
+import { DATA_OPERATIONS } from './data.js';
+import { holdLock } from './lock-holder.js';
 import { bytes, bytesOf, keyAt } from './keys.js';
-import { performOddWriter } from './fuzzer.js';
+import { performFuzzer } from './fuzzer.js';
 import { HISTORICAL_READS } from './historical-reads.js';
-import { keyed, mutateOnce, recorded, scanOf, type Task } from './requests.js';
-import { performRights } from './token-lifecycle.js';
+import { keyed, mutateOnce, recorded, scanOf, type WorkloadTask } from './requests.js';
+import { performTokenLifecycle } from './token-lifecycle.js';
 import { performTenant } from './tenant.js';
 
-const PERFORMERS: Record<OperationKind, (task: Task) => void> = {
+const PERFORMERS: Record<OperationKind, (task: WorkloadTask) => void> = {
   put,
   'keyed-put': put,
   get: (task) => {
@@ -50,24 +50,29 @@ const PERFORMERS: Record<OperationKind, (task: Task) => void> = {
       (origin) => ({ type: 'delete-range', origin, ...bytesOf(rangeOf(task)) }),
       recorded(task, { kind: 'delete-range', keys: keysOf(task) }),
     ),
-  hold,
-  rights: performRights,
+  hold: holdLock,
+  rights: performTokenLifecycle,
   tenant: performTenant,
-  'odd-writer': performOddWriter,
+  'odd-writer': performFuzzer,
   // Watchers are not part of the clients (watcher.ts).
   watch: ({ done }) => done(),
-  ...DATA,
+  ...DATA_OPERATIONS,
   ...HISTORICAL_READS,
 };
 
 /** Calls `done` when the client may begin its next operation. */
-export function perform(caller: Caller, index: number, operation: Operation, done: () => void): void {
-  const { kind, dice = 0 } = operation;
-  const stream = (name: string): Random => new Random(dice, name);
+export function perform(
+  caller: WorkloadClient,
+  index: number,
+  operation: PlannedOperation,
+  done: () => void,
+): void {
+  const { kind, seed = 0 } = operation;
+  const stream = (name: string): Random => new Random(seed, name);
   PERFORMERS[kind]({ ...operation, caller, index, random: stream(kind), stream, done });
 }
 
-function put(task: Task): void {
+function put(task: WorkloadTask): void {
   const { caller, index, kind, valueBytes } = task;
   const key = keyAt(task.key);
   const value = `${caller.id}.${index}${'.'.repeat(valueBytes)}`;
@@ -77,10 +82,10 @@ function put(task: Task): void {
   else caller.mutate(keyed(`once-${index}`, command), { retrySafe: true }, end);
 }
 
-function rangeOf({ key, span }: Task): PlainRange {
+function rangeOf({ key, span }: WorkloadTask): ModelRange {
   return { from: keyAt(key), to: keyAt(key + span) };
 }
 
-function keysOf({ key, span }: Task): string[] {
+function keysOf({ key, span }: WorkloadTask): string[] {
   return times(span, (i) => keyAt(key + i));
 }

@@ -4,30 +4,30 @@
  */
 import { op, QueueKeys, type StoredJob, type TxnOperation } from '@kvd/protocol';
 import type { Random } from '../run/random.js';
-import type { Caller } from './caller.js';
+import type { WorkloadClient } from './caller.js';
 import { mutateOnce } from './requests.js';
-import { always } from './transactions.js';
+import { unconditional } from './transactions.js';
 
 const QUEUE = 'a';
 const KEYS = new QueueKeys(QUEUE);
 const ACCEPTED = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_BAD_REQUEST'] as const;
 const REFUSED = ['KVD_LEVEL_TOO_LOW', 'KVD_TIMEOUT', 'KVD_UNAVAILABLE', 'KVD_STATE_DIVERGED'] as const;
 
-export function work(caller: Caller, lease: number, pauseMs: number, random: Random): void {
+export function runWorker(caller: WorkloadClient, lease: number, pauseMs: number, random: Random): void {
   const name = lease.toString(16);
   let rounds = random.integer(2, 8);
-  const offline = KEYS.of('offline', name);
+  const offline = KEYS.keyOf('offline', name);
   const limit = op.put(`kvd/queue/${QUEUE}/limit`, `{"jobs":2,"perMs":400}`);
   const schedule = op.put(`kvd/queue/${QUEUE}/schedule/s`, '{"everyMs":900}', { lease });
   const worker = op.put(`kvd/queue/${QUEUE}/worker/${name}`, `{"room":${random.integer(1, 3)}}`, { lease });
   // Version 0.4.0 workers and HTTP workers do not report which jobs they have started.
   const reportsStarts = random.chance(0.6);
-  const startedThrough = (claim: number): TxnOperation => op.put(KEYS.of('started', name), String(claim));
+  const startedThrough = (claim: number): TxnOperation => op.put(KEYS.keyOf('started', name), String(claim));
   const reports = reportsStarts ? [startedThrough(0)] : [];
-  send([worker, ...reports, ...random.pick([[], [], [limit], [schedule]])], () => take(0));
+  send([worker, ...reports, ...random.pick([[], [], [limit], [schedule]])], () => poll(0));
 
   /** Polls for the jobs dispatched to this worker after this claim. */
-  function take(after: number): void {
+  function poll(after: number): void {
     if (rounds-- === 0 || caller.isRetired) return;
     caller.read(
       {
@@ -46,28 +46,33 @@ export function work(caller: Caller, lease: number, pauseMs: number, random: Ran
         if (reportsStarts && fresh.length > 0)
           send([startedThrough(Math.max(...fresh.map(({ claim }) => claim)))]);
         if (random.chance(0.1)) send([random.pick([op.put(offline, ''), op.delete(offline)])]);
-        for (const job of fresh) end(job);
-        caller.clock.after(pauseMs, () => take(Math.max(after, ...jobs.map(({ claim }) => claim))));
+        for (const job of fresh) finishJob(job);
+        caller.clock.after(pauseMs, () => poll(Math.max(after, ...jobs.map(({ claim }) => claim))));
       },
       REFUSED,
     );
   }
 
-  function end({ id, claim }: StoredJob): void {
+  function finishJob({ id, claim }: StoredJob): void {
     const to = random.pick(['done', 'done', 'done', 'delayed', 'failed', 'waiting', 'forgotten']);
     if (random.chance(0.3)) send([op.put(KEYS.step(id, random.integer(1, 2)), '{"name":"s","result":1}')]);
     if (to === 'forgotten') return;
     const result = to === 'done' && random.chance(0.3) ? claim : undefined;
     const delayMs = to === 'delayed' || (to === 'waiting' && random.chance(0.5)) ? 300 : 0;
     // The data is unique, because checkSequenceNumbers takes two equal job records for one that was added twice.
-    const again =
+    const reenqueue =
       to === 'done' && random.chance(0.3)
         ? [op.enqueue(QUEUE, `${id} after ${claim}`, { id, attempts: 2 })]
         : [];
-    send([op.moveJob(QUEUE, id, to, { claim, value: result, delayMs }), ...again]);
+    send([op.moveJob(QUEUE, id, to, { claim, value: result, delayMs }), ...reenqueue]);
   }
 
   function send(operations: readonly TxnOperation[], then: () => void = () => undefined): void {
-    mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...always(...operations) }), then, ACCEPTED);
+    mutateOnce(
+      caller,
+      (origin) => ({ type: 'txn', origin, ...unconditional(...operations) }),
+      then,
+      ACCEPTED,
+    );
   }
 }

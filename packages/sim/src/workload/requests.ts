@@ -9,15 +9,15 @@ import {
   type ScanRequest,
 } from '@kvd/protocol';
 import type { InvokedOperation } from '../checkers/history.js';
-import type { Operation } from '../plan/plan.js';
-import type { PlainRange } from '../reference/versions.js';
+import type { PlannedOperation } from '../plan/plan.js';
+import type { ModelRange } from '../reference/versions.js';
 import type { Random } from '../run/random.js';
-import type { Caller, CallCallback } from './caller.js';
+import type { WorkloadClient, CallCallback } from './caller.js';
 import { bytes, bytesOf } from './keys.js';
 
 /** An operation of the plan that a client performs. */
-export interface Task extends Operation {
-  readonly caller: Caller;
+export interface WorkloadTask extends PlannedOperation {
+  readonly caller: WorkloadClient;
   /** Its index in the plan. */
   readonly index: number;
   readonly random: Random;
@@ -27,20 +27,20 @@ export interface Task extends Operation {
   readonly done: () => void;
 }
 
-export type Performers = Record<string, (task: Task) => void>;
+export type Performers = Record<string, (task: WorkloadTask) => void>;
 
 /**
  * Sends a mutation with the next sequence number of the client's session. Without a session, it is never sent twice.
  */
 export function mutateOnce(
-  caller: Caller,
+  caller: WorkloadClient,
   command: (origin: Origin) => Command,
   end: CallCallback,
   accepts: readonly ErrorCode[] = [],
 ): void {
-  const { origin, settle } = caller.number();
+  const { origin, release } = caller.reserveSequence();
   caller.mutate(command(origin), { retrySafe: origin.session > 0, accepts }, (...ended) => {
-    settle();
+    release();
     end(...ended);
   });
 }
@@ -55,13 +55,13 @@ export function keyed(key: string, command: Command): Command {
  * `end`.
  */
 export function recorded(
-  { caller, index, done }: Task,
+  { caller, index, done }: WorkloadTask,
   invoked: InvokedOperation,
   end: CallCallback = done,
 ): CallCallback {
   const ended = caller.history.begin(index, caller.id, invoked);
   return (outcome, response, sentMs) => {
-    caller.ledger.saw(ended(outcome === 'refused' ? 'failed' : outcome, response));
+    caller.guarantees.onRevisionSeen(ended(outcome === 'refused' ? 'failed' : outcome, response));
     end(outcome, response, sentMs);
   };
 }
@@ -78,10 +78,10 @@ export function resultOf<Type extends CommandResult['type']>(
 
 /** Builds a scan of a whole range at a revision; 0 means the current one. */
 export function scanOf(
-  range: PlainRange,
+  range: ModelRange,
   revision: number,
   timeoutMs: number,
-  more: Partial<ScanRequest> = {},
+  overrides: Partial<ScanRequest> = {},
 ): ScanRequest {
   return {
     type: 'scan',
@@ -93,6 +93,6 @@ export function scanOf(
     keysOnly: false,
     countOnly: false,
     reverse: false,
-    ...more,
+    ...overrides,
   };
 }

@@ -8,8 +8,8 @@ import { type Command, type Grant, NO_ORIGIN, op, tokenIdOf, type TxnOperation }
 import type { Random } from '../run/random.js';
 import type { CallCallback } from './caller.js';
 import { bytes } from './keys.js';
-import { keyed, resultOf, type Task } from './requests.js';
-import { always } from './transactions.js';
+import { keyed, resultOf, type WorkloadTask } from './requests.js';
+import { unconditional } from './transactions.js';
 
 const QUEUE = 'tenants';
 const QUEUE_PREFIX = `kvd/queue/${QUEUE}/`;
@@ -23,7 +23,7 @@ const REFUSALS = [
   'KVD_BAD_REQUEST',
 ] as const;
 
-export function performTenant({ caller, index, random, ttlMs = 0, done }: Task): void {
+export function performTenant({ caller, index, random, ttlMs = 0, done }: WorkloadTask): void {
   // A tenant runs for a long time, so let the client start its next operation now.
   done();
   const origin = NO_ORIGIN;
@@ -83,7 +83,11 @@ function drawWrite(random: Random, unique: string, lease: number): Command {
   const origin = NO_ORIGIN;
   const key = `${random.pick(['own', 'shared', 'shared'])}/${random.integer(0, 4)}`;
   const value = unique + '.'.repeat(random.pick([0, 10, 60, 200]));
-  const txn = (...operations: TxnOperation[]): Command => ({ type: 'txn', origin, ...always(...operations) });
+  const txn = (...operations: TxnOperation[]): Command => ({
+    type: 'txn',
+    origin,
+    ...unconditional(...operations),
+  });
   const job = `job-${random.integer(0, 2)}`;
   const writes: readonly (() => Command)[] = [
     () => ({ type: 'put', origin, key: bytes(key), value: bytes(value) }),

@@ -7,13 +7,13 @@ import { type Command, NO_ORIGIN, tokenIdOf } from '@kvd/protocol';
 import { safety } from '../checkers/violation.js';
 import type { CallCallback } from './caller.js';
 import { bytes } from './keys.js';
-import { keyed, recorded, type Task } from './requests.js';
+import { keyed, recorded, type WorkloadTask } from './requests.js';
 
 const PREFIX = 'guest/';
-const WRITES_MEANWHILE = 4;
+const CONCURRENT_WRITES = 4;
 const REFUSALS = ['KVD_FORBIDDEN', 'KVD_UNAUTHENTICATED', 'KVD_LEVEL_TOO_LOW'] as const;
 
-export function performRights(task: Task): void {
+export function performTokenLifecycle(task: WorkloadTask): void {
   const { caller, index, done } = task;
   const name = `guest-${index}`;
   const token = tokenIdOf(name);
@@ -63,7 +63,7 @@ export function performRights(task: Task): void {
    * Some of the writes follow the revocation in the log, where the reference model checks whether they are authorized.
    */
   const revokeWhileUsed = (): void => {
-    let open = WRITES_MEANWHILE;
+    let open = CONCURRENT_WRITES;
     let next = done;
     const ended = (): void => {
       open -= 1;
@@ -75,9 +75,9 @@ export function performRights(task: Task): void {
       if (outcome === 'ok') next = writeAfter;
       ended();
     });
-    for (let i = 1; i < WRITES_MEANWHILE; i++) write();
+    for (let i = 1; i < CONCURRENT_WRITES; i++) write();
   };
-  const useIt: CallCallback = (outcome, response) => {
+  const onFirstWrite: CallCallback = (outcome, response) => {
     if (outcome === 'refused')
       throw safety('rights', `${name} was denied a permitted write: ${JSON.stringify(response)}`);
     put('other', mustFail('wrote a key without permission', revokeWhileUsed));
@@ -87,7 +87,7 @@ export function performRights(task: Task): void {
     then(() =>
       send(
         enable,
-        then(() => put(`${PREFIX}a`, useIt)),
+        then(() => put(`${PREFIX}a`, onFirstWrite)),
       ),
     ),
   );

@@ -5,18 +5,18 @@
 import { type Compare, op, type RangeCompare, type TxnCommand, type TxnOperation } from '@kvd/protocol';
 import { type Random, times } from '../run/random.js';
 import { txnKeyAt, bytes, bytesOf, RANGE_KEYS, rangeKeyAt } from './keys.js';
-import type { Task } from './requests.js';
+import type { WorkloadTask } from './requests.js';
 
 export type TxnParts = Omit<TxnCommand, 'type' | 'origin'>;
 
 const COMPARISONS = ['=', '!=', '<', '>'] as const;
 
 /** An unconditional transaction, without compares. */
-export function always(...success: readonly TxnOperation[]): TxnParts {
+export function unconditional(...success: readonly TxnOperation[]): TxnParts {
   return { compares: [], success, failure: [] };
 }
 
-export function drawParts({ random, stream, key, index }: Task): TxnParts {
+export function drawParts({ random, stream, key, index }: WorkloadTask): TxnParts {
   const parts = {
     compares: times(random.integer(0, 2), () => drawCompare(random, key)),
     success: drawBranch(random),
@@ -102,7 +102,7 @@ function withEntries(random: Random, parts: TxnParts, index: number): TxnParts {
     ? [op.deleteRange({ prefix: 'kvd/' })]
     : times(random.integer(1, 3), (i) => drawEntry(random, `${index}.${i}`));
   // The other operations are often rejected, which would reject these too.
-  if (random.chance(0.5)) return always(...entries);
+  if (random.chance(0.5)) return unconditional(...entries);
   return { ...parts, success: [...parts.success, ...entries], failure: [...parts.failure, ...entries] };
 }
 

@@ -13,16 +13,16 @@ import {
   type Revision,
   type WatchMessage,
 } from '@kvd/protocol';
-import { showEvent, showPlainEvent } from '../checkers/responses.js';
+import { showEvent, showModelEvent } from '../checkers/responses.js';
 import { safety } from '../checkers/violation.js';
 import { type Connections, IGNORE_SERVER_FRAMES, type WatchLink } from '../network/connections.js';
-import type { PlainRange } from '../reference/versions.js';
-import type { Cluster } from '../run/cluster.js';
+import type { ModelRange } from '../reference/versions.js';
+import type { SimCluster } from '../run/cluster.js';
 import { Random } from '../run/random.js';
 import { BANK, bytesOf, ENTIRE_KEYSPACE, keyAt } from './keys.js';
 
 /** The parts of the simulated world that watchers use. */
-interface WatcherWorld extends Cluster {
+interface WatcherWorld extends SimCluster {
   readonly connections: Connections;
 }
 
@@ -35,10 +35,15 @@ const CLIENT_WATCH_ID_BASE = 100;
 export function createWatchers(world: WatcherWorld): SimWatcher[] {
   return world.plan.operations
     .filter(({ kind }) => kind === 'watch')
-    .map(({ dice = 0, key, atMs }, id) => {
-      const own = new Random(dice, 'watch');
-      const range = own.pick([ENTIRE_KEYSPACE, { from: keyAt(key), to: '' }, { from: 'k', to: 'l' }, BANK]);
-      const random = own.fork('dice');
+    .map(({ seed = 0, key, atMs }, id) => {
+      const rangeRandom = new Random(seed, 'watch');
+      const range = rangeRandom.pick([
+        ENTIRE_KEYSPACE,
+        { from: keyAt(key), to: '' },
+        { from: 'k', to: 'l' },
+        BANK,
+      ]);
+      const random = rangeRandom.fork('dice');
       const watcher = new SimWatcher(id, range, world, random);
       world.clock.at(atMs, () => {
         // Start at the current revision, at the first one, or at one that may not exist yet.
@@ -50,7 +55,7 @@ export function createWatchers(world: WatcherWorld): SimWatcher[] {
 }
 
 /** Watches all keys from this revision (0: the current one), initially at this replica, and stops after a while. */
-export function watchForAWhile(
+export function startShortWatch(
   world: WatcherWorld,
   client: number,
   at: ReplicaId,
@@ -66,7 +71,7 @@ export class SimWatcher {
   /** The first revision that it has not received yet. 0 means that the first replica determines the start revision. */
   next = 0;
   private readonly withPrevious: boolean;
-  private readonly movesMs: number;
+  private readonly switchIntervalMs: number;
   private readonly reconnectMs: number;
   private link: WatchLink | null = null;
   private watchId = 0;
@@ -74,17 +79,17 @@ export class SimWatcher {
   private previous: number | null = null;
   /** If the last batch ended in the middle of revision `next`, the number of that revision's events received so far. */
   private partial = 0;
-  private isOver = false;
+  private isStopped = false;
 
   constructor(
     readonly id: number,
-    private readonly range: PlainRange,
+    private readonly range: ModelRange,
     private readonly world: WatcherWorld,
     private readonly random: Random,
   ) {
     const { electionTimeoutMs } = world.plan;
     this.withPrevious = random.chance(0.6);
-    this.movesMs = electionTimeoutMs * random.pick([2, 8, 80]);
+    this.switchIntervalMs = electionTimeoutMs * random.pick([2, 8, 80]);
     this.reconnectMs = electionTimeoutMs / 8;
   }
 
@@ -92,13 +97,13 @@ export class SimWatcher {
   start(revision: Revision, first?: ReplicaId): void {
     this.next = revision;
     this.connect(first);
-    this.moveLater();
+    this.scheduleSwitch();
   }
 
   /** Stops watching. */
   end(): void {
-    this.isOver = true;
-    this.drop();
+    this.isStopped = true;
+    this.disconnect();
   }
 
   /** True if it has received every event that the reference model has for it. */
@@ -110,16 +115,16 @@ export class SimWatcher {
     return `watcher ${this.id} of ${this.range.from || 'everything'} is at revision ${this.next}`;
   }
 
-  private moveLater(): void {
-    this.world.clock.after(this.random.exponential(this.movesMs), () => {
-      if (this.isOver) return;
-      this.drop();
+  private scheduleSwitch(): void {
+    this.world.clock.after(this.random.exponential(this.switchIntervalMs), () => {
+      if (this.isStopped) return;
+      this.disconnect();
       this.connectLater(4);
-      this.moveLater();
+      this.scheduleSwitch();
     });
   }
 
-  private drop(): void {
+  private disconnect(): void {
     const { link } = this;
     this.link = null;
     if (link === null) return;
@@ -132,7 +137,7 @@ export class SimWatcher {
   }
 
   private connect(to?: ReplicaId): void {
-    if (this.isOver || this.link !== null) return;
+    if (this.isStopped || this.link !== null) return;
     const { world, random } = this;
     const randomReplica = random.pick(world.hosts).id;
     const link = world.connections.watch(
@@ -144,7 +149,7 @@ export class SimWatcher {
         decodeServerFrame(frame, {
           ...IGNORE_SERVER_FRAMES,
           onWatchMessage: (watchId, message) => {
-            if (watchId === this.watchId) this.take(message);
+            if (watchId === this.watchId) this.onMessage(message);
           },
         });
       },
@@ -168,40 +173,44 @@ export class SimWatcher {
     );
   }
 
-  private take(message: WatchMessage): void {
+  private onMessage(message: WatchMessage): void {
     switch (message.type) {
       case 'created':
         if (this.next === 0) this.next = message.revision + 1;
         if (message.revision !== this.next - 1)
-          throw this.wrong(
+          throw this.violation(
             `requested events from revision ${this.next}, but the watch starts after ${message.revision}`,
           );
         this.previous = message.revision;
         return;
       case 'events':
-        return this.takeEvents(message);
+        return this.onEvents(message);
       case 'progress': {
         const missed = this.expected(message.revision)[this.partial];
         if (missed !== undefined)
-          throw this.wrong(`received progress through revision ${message.revision}, but missed ${missed}`);
+          throw this.violation(
+            `received progress through revision ${message.revision}, but missed ${missed}`,
+          );
         if (message.revision >= this.next) this.partial = 0;
         this.next = Math.max(this.next, message.revision + 1);
         return;
       }
       case 'ended':
-        this.takeEnd(message);
+        this.onEnded(message);
     }
   }
 
-  private takeEvents({ previous, revision, more, events }: Extract<WatchMessage, { type: 'events' }>): void {
+  private onEvents({ previous, revision, more, events }: Extract<WatchMessage, { type: 'events' }>): void {
     if (previous !== this.previous)
-      throw this.wrong(`a batch names ${previous} as its predecessor, expected ${this.previous}`);
+      throw this.violation(`a batch names ${previous} as its predecessor, expected ${this.previous}`);
     this.previous = revision;
     const expected = this.expected(revision).slice(this.partial);
-    const shown = events.map((event) => showEvent(revisionOf(event), event));
-    for (const [i, event] of shown.entries())
-      if (event !== expected[i]) throw this.wrong(`received ${event}, expected ${expected[i] ?? 'nothing'}`);
-    if (!more && shown.length < expected.length) throw this.wrong(`missed ${expected[shown.length]}`);
+    const received = events.map((event) => showEvent(revisionOf(event), event));
+    for (const [i, event] of received.entries())
+      if (event !== expected[i])
+        throw this.violation(`received ${event}, expected ${expected[i] ?? 'nothing'}`);
+    if (!more && received.length < expected.length)
+      throw this.violation(`missed ${expected[received.length]}`);
     if (more) {
       const before = revision > this.next ? 0 : this.partial;
       this.partial = before + events.filter((event) => revisionOf(event) === revision).length;
@@ -212,17 +221,20 @@ export class SimWatcher {
     this.next = revision + 1;
   }
 
-  private takeEnd({ code, message, resumeRevision }: Extract<WatchMessage, { type: 'ended' }>): void {
+  private onEnded({ code, message, resumeRevision }: Extract<WatchMessage, { type: 'ended' }>): void {
     const compactRevision = this.world.reference.compactRevisionOf(this.range);
-    if (code === 'KVD_BAD_REQUEST') throw this.wrong(`was ended: ${message}`);
+    if (code === 'KVD_BAD_REQUEST') throw this.violation(`was ended: ${message}`);
     if (code === 'KVD_COMPACTED') {
-      if (this.next > compactRevision) throw this.wrong(`was wrongly ended as compacted: ${message}`);
+      if (this.next > compactRevision) throw this.violation(`was wrongly ended as compacted: ${message}`);
       if (resumeRevision > compactRevision + 1)
-        throw this.wrong(`must resume at ${resumeRevision}, but the compact revision is ${compactRevision}`);
+        throw this.violation(
+          `must resume at ${resumeRevision}, but the compact revision is ${compactRevision}`,
+        );
       this.next = Math.max(this.next, resumeRevision);
     } else if (this.next > 0) {
       const missed = this.expected(resumeRevision - 1)[this.partial];
-      if (missed !== undefined) throw this.wrong(`must resume at ${resumeRevision}, which skips ${missed}`);
+      if (missed !== undefined)
+        throw this.violation(`must resume at ${resumeRevision}, which skips ${missed}`);
     }
     this.link?.close();
     this.link = null;
@@ -234,11 +246,11 @@ export class SimWatcher {
     return this.world.reference.versions
       .events(this.range, this.next, through)
       .flatMap(({ revision, events }) =>
-        events.map((event) => showPlainEvent(revision, event, this.withPrevious)),
+        events.map((event) => showModelEvent(revision, event, this.withPrevious)),
       );
   }
 
-  private wrong(what: string): Error {
+  private violation(what: string): Error {
     return safety('watch', `watcher ${this.id} of ${this.range.from || 'everything'}: ${what}`);
   }
 }

@@ -1,9 +1,9 @@
 /** Distinguishes bugs in apply from disk failures, and describes them for operators (APPLY-FAILURES, "Detection"). */
 import type { Slot, Value } from '@kvd/paxos';
-import { commandSummary, decodeCommand, type JsonFields, OWN_TOKEN, splitToken } from '@kvd/protocol';
-import { ApplyError, decodeBatch, type Rights } from '@kvd/replica';
+import { commandSummary, decodeCommand, type JsonFields, INTERNAL_TOKEN, splitToken } from '@kvd/protocol';
+import { ApplyError, decodeBatch, type AuthState } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
-import { QUEUES } from '../queue/queue-keys.js';
+import { QUEUES_PREFIX } from '../queue/queue-keys.js';
 
 const MESSAGE_LENGTH_MAX = 300;
 const STACK_FRAMES_MAX = 5;
@@ -21,13 +21,13 @@ export interface ApplyPosition {
 export function asApplyError(
   thrown: unknown,
   { slot, value, index }: ApplyPosition,
-  rights: Pick<Rights, 'nameOf'>,
+  auth: Pick<AuthState, 'nameOf'>,
 ): StoreError | ApplyError {
   if (thrown instanceof StoreError) return thrown;
   const error = thrown instanceof Error ? thrown : new Error(String(thrown));
   const bytes =
     index === null || value.type !== 'batch' ? undefined : decodeBatch(value.bytes).commands[index];
-  const command = bytes === undefined ? null : describeLoggedCommand(bytes, rights);
+  const command = bytes === undefined ? null : describeLoggedCommand(bytes, auth);
   return new ApplyError({
     slot,
     index,
@@ -40,11 +40,11 @@ export function asApplyError(
 /** Returns the type, keys and author of a logged command, without its values. Tolerates undecodable bytes. */
 export function describeLoggedCommand(
   bytes: Uint8Array,
-  rights: Pick<Rights, 'nameOf'>,
+  auth: Pick<AuthState, 'nameOf'>,
 ): JsonFields & { readonly type: string } {
   const { token, command } = splitToken(bytes);
   const { kind, reason: _freeText, ...summary } = commandSummary(command);
-  const name = token === OWN_TOKEN ? '' : rights.nameOf(token);
+  const name = token === INTERNAL_TOKEN ? '' : auth.nameOf(token);
   return {
     type: String(kind),
     ...summary,
@@ -64,7 +64,7 @@ function subjectsOfLeaderCommand(bytes: Uint8Array): JsonFields {
   const schedules = command.times.slice(0, NAMES_MAX);
   return {
     queues: command.queues.slice(0, NAMES_MAX),
-    keys: schedules.map(({ queue, id }) => ({ key: `${QUEUES}${queue}/schedule/${id}` })),
+    keys: schedules.map(({ queue, id }) => ({ key: `${QUEUES_PREFIX}${queue}/schedule/${id}` })),
   };
 }
 

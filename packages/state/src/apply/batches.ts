@@ -4,19 +4,19 @@ import {
   type CommandResult,
   decodeLoggedCommand,
   KvdError,
-  levelOfCommand,
+  clusterVersionOfCommand,
   NO_TOKEN,
   peekCommand,
   type RangeCompare,
   splitToken,
   type TokenId,
-  TOKENS_LEVEL,
+  TOKENS_VERSION,
   type TxnOperation,
 } from '@kvd/protocol';
 import { decodeBatch, type LeaderBallot, NO_LEADER } from '@kvd/replica';
 
 /** A decoded command: a plain command, a command with an Idempotency-Key, or the error that replaces it. */
-export type Decoded =
+export type DecodedCommand =
   | {
       readonly type: 'plain';
       readonly command: PlainCommand;
@@ -24,24 +24,24 @@ export type Decoded =
       readonly principal: string;
       readonly reason: string;
       /** The cluster version that the command requires. */
-      readonly level: number;
+      readonly requiredVersion: number;
     }
   | {
       readonly type: 'keyed';
       readonly idempotencyKey: Uint8Array;
       readonly bytes: Uint8Array;
-      readonly inner: Decoded;
+      readonly inner: DecodedCommand;
     }
-  | { readonly type: 'error'; readonly result: Failure };
+  | { readonly type: 'error'; readonly result: ErrorResult };
 
 export type PlainCommand = Exclude<Command, { type: 'keyed' | 'noted' | 'asked' }>;
-export type Failure = Extract<CommandResult, { type: 'error' }>;
+export type ErrorResult = Extract<CommandResult, { type: 'error' }>;
 
 export interface DecodedBatch {
   readonly ballot: LeaderBallot;
   readonly clusterMs: number;
   readonly wallMs: number;
-  readonly commands: readonly Decoded[];
+  readonly commands: readonly DecodedCommand[];
   /** For each command, the token that submitted it. */
   readonly tokens: readonly TokenId[];
 }
@@ -68,13 +68,13 @@ export const NO_BATCH: DecodedBatch = {
 export function decodeSlot(bytes: Uint8Array): DecodedBatch {
   try {
     const { ballot, clusterMs, wallMs, commands } = decodeBatch(bytes);
-    const asked = commands.map(splitToken);
+    const submitted = commands.map(splitToken);
     return {
       ballot,
       clusterMs,
       wallMs,
-      commands: asked.map(({ command }) => decode(command)),
-      tokens: asked.map(({ token }) => token),
+      commands: submitted.map(({ command }) => decodeSlotCommand(command)),
+      tokens: submitted.map(({ token }) => token),
     };
   } catch (error) {
     if (error instanceof KvdError) return NO_BATCH;
@@ -86,7 +86,7 @@ export function decodeSlot(bytes: Uint8Array): DecodedBatch {
  * Returns a command's ranges in groups: the compares of a transaction, and the deletions of each branch. Apply
  * processes the ranges of a group in order, until one is rejected.
  */
-export function groupsOf(command: PlainCommand | undefined): readonly RangeGroup[] {
+export function rangeGroupsOf(command: PlainCommand | undefined): readonly RangeGroup[] {
   if (command?.type === 'delete-range') return [[command]];
   if (command?.type !== 'txn') return [];
   const { ranges = [], success, failure } = command;
@@ -95,8 +95,8 @@ export function groupsOf(command: PlainCommand | undefined): readonly RangeGroup
 }
 
 /** Returns the command without its Idempotency-Key or guard, or undefined if it could not be decoded. */
-export function plainOf(decoded: Decoded): PlainCommand | undefined {
-  if (decoded.type === 'keyed') return plainOf(decoded.inner);
+export function plainCommandOf(decoded: DecodedCommand): PlainCommand | undefined {
+  if (decoded.type === 'keyed') return plainCommandOf(decoded.inner);
   if (decoded.type !== 'plain') return undefined;
   return decoded.command.type === 'guarded' ? decoded.command.command : decoded.command;
 }
@@ -106,20 +106,23 @@ export function isCompare(range: RangeRead): range is RangeCompare {
 }
 
 /** Returns the cluster version that a command in a batch requires, or 0 for an error. */
-export function levelNeeded({ commands, tokens }: DecodedBatch, index: number): number {
+export function requiredVersionAt({ commands, tokens }: DecodedBatch, index: number): number {
   const token = tokens[index] ?? NO_TOKEN;
-  return Math.max(levelOf(commands[index]), token === NO_TOKEN ? 0 : TOKENS_LEVEL);
+  return Math.max(requiredVersionOf(commands[index]), token === NO_TOKEN ? 0 : TOKENS_VERSION);
 }
 
-function levelOf(decoded: Decoded | undefined): number {
-  if (decoded?.type === 'keyed') return levelOf(decoded.inner);
-  return decoded?.type === 'plain' ? decoded.level : 0;
+function requiredVersionOf(decoded: DecodedCommand | undefined): number {
+  if (decoded?.type === 'keyed') return requiredVersionOf(decoded.inner);
+  return decoded?.type === 'plain' ? decoded.requiredVersion : 0;
 }
 
 /** True if the command reads a range. This is called for every command, so it is cheap for most of them. */
 export function readsRanges(command: Uint8Array): boolean {
   try {
-    return MAY_HOLD_RANGES.has(peekCommand(command).type) && groupsOf(plainOf(decode(command))).length > 0;
+    return (
+      MAY_HOLD_RANGES.has(peekCommand(command).type) &&
+      rangeGroupsOf(plainCommandOf(decodeSlotCommand(command))).length > 0
+    );
   } catch {
     return false;
   }
@@ -136,22 +139,23 @@ const MAY_HOLD_RANGES: ReadonlySet<Command['type']> = new Set([
 export const DONE: CommandResult = { type: 'done' };
 
 /** Results are replicated: old and new replicas must produce the same `message`, byte for byte. Never reword one. */
-export function errorResult(code: KvdError['code'], message: string): Failure {
+export function errorResult(code: KvdError['code'], message: string): ErrorResult {
   return { type: 'error', code, message };
 }
 
 /** Decodes one command, discarding the token that submitted it. */
-export function decode(bytes: Uint8Array, principal = '', reason = ''): Decoded {
+export function decodeSlotCommand(bytes: Uint8Array, principal = '', reason = ''): DecodedCommand {
   try {
     const command = decodeLoggedCommand(bytes);
     // The decoder limits nesting to this order: `asked`, `keyed`, `noted`, plain command.
-    if (command.type === 'asked') return decode(command.command);
+    if (command.type === 'asked') return decodeSlotCommand(command.command);
     if (command.type === 'keyed') {
       const { idempotencyKey, command: inner } = command;
-      return { type: 'keyed', idempotencyKey, bytes: inner, inner: decode(inner) };
+      return { type: 'keyed', idempotencyKey, bytes: inner, inner: decodeSlotCommand(inner) };
     }
-    if (command.type === 'noted') return decode(command.command, command.principal, command.reason);
-    return { type: 'plain', command, principal, reason, level: levelOfCommand(bytes) };
+    if (command.type === 'noted')
+      return decodeSlotCommand(command.command, command.principal, command.reason);
+    return { type: 'plain', command, principal, reason, requiredVersion: clusterVersionOfCommand(bytes) };
   } catch (error) {
     if (error instanceof KvdError) return { type: 'error', result: errorResult(error.code, error.message) };
     throw error;

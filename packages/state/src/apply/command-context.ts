@@ -21,18 +21,18 @@ export interface CommandContext {
   /** The key ranges that were prefetched for the slot. */
   readonly ranges: PreparedRanges;
   /** Totals that all commands of the slot share. */
-  readonly inSlot: SlotTally;
+  readonly slotTally: SlotTally;
   /** Empty if the request had none. */
   readonly idempotencyKey: Uint8Array;
   /** The name of the requesting token. Empty if the request had no token. */
-  readonly asker: string;
+  readonly tokenName: string;
   readonly isAdmin: boolean;
   /** The token whose quota is charged for the keys written, or null if there is none. */
-  readonly writer: Principal | null;
+  readonly chargedPrincipal: Principal | null;
   /** The owner of the requesting token, used to decide whether it may acquire more resources. */
-  readonly taker: QuotaOwner;
+  readonly quotaOwner: QuotaOwner;
   /** The author to record in the history: the token's name, or else the name that the client claims. */
-  readonly principal: string;
+  readonly author: string;
   /** The reason that the client gave for the change, to record in the history. */
   readonly reason: string;
 }
@@ -41,16 +41,16 @@ export interface CommandContext {
 export function clientNote(
   model: StateModel,
   origin: Origin,
-  call: CommandContext,
+  context: CommandContext,
   session: Session | null,
 ): RevisionNote {
   return {
-    wallMs: call.wallMs,
+    wallMs: context.wallMs,
     session: origin.session,
     sequence: origin.sequence,
-    idempotencyKey: call.idempotencyKey,
-    principal: call.principal === '' && session !== null ? nameOfOwner(session.principal) : call.principal,
-    reason: call.reason,
+    idempotencyKey: context.idempotencyKey,
+    principal: context.author === '' && session !== null ? nameOfOwner(session.principal) : context.author,
+    reason: context.reason,
     clusterMs: model.historyClusterMs,
   };
 }

@@ -9,13 +9,13 @@ import { LeaseCommands } from '../lease/apply-lease.js';
 import { QueueTimerCommands } from '../queue/apply-queue-timers.js';
 import { ExactlyOnce, type Mutation } from '../session/exactly-once.js';
 import type { Session } from '../session/session-table.js';
-import { type Decoded, DONE, errorResult, groupsOf, type PlainCommand } from './batches.js';
+import { type DecodedCommand, DONE, errorResult, rangeGroupsOf, type PlainCommand } from './batches.js';
 import { clientNote, type CommandContext, type CommandOf, COMMANDS_PER_SLOT } from './command-context.js';
 import { RevisionCommitter } from './revision-committer.js';
 import type { StateModel } from './state-model.js';
 
 export class CommandDispatcher {
-  readonly once: ExactlyOnce;
+  readonly exactlyOnce: ExactlyOnce;
   readonly committer: RevisionCommitter;
   readonly kv: KvCommands;
   readonly leases: LeaseCommands;
@@ -25,92 +25,96 @@ export class CommandDispatcher {
     readonly model: StateModel,
     options: KvStateOptions,
   ) {
-    this.once = new ExactlyOnce(model.tables, {
+    this.exactlyOnce = new ExactlyOnce(model.tables, {
       nowMs: () => model.clusterMs,
-      run: (decoded, call) => this.run(decoded, call),
-      mutate: (command, call, session) => this.mutate(command, call, session),
+      run: (decoded, context) => this.run(decoded, context),
+      mutate: (command, context, session) => this.mutate(command, context, session),
       isSkipped: (position) =>
         options.isSkipped?.(Math.floor(position / COMMANDS_PER_SLOT), position % COMMANDS_PER_SLOT) ?? false,
     });
     this.committer = new RevisionCommitter(model);
-    this.kv = new KvCommands(model, this.committer, this.once);
+    this.kv = new KvCommands(model, this.committer, this.exactlyOnce);
     this.leases = new LeaseCommands(model, this.committer);
     this.queueTimers = new QueueTimerCommands(model, this.committer, this.kv);
   }
 
   /** Runs a command that has been authorized. */
-  run(decoded: Decoded, call: CommandContext): CommandResult {
+  run(decoded: DecodedCommand, context: CommandContext): CommandResult {
     switch (decoded.type) {
       case 'error':
         return decoded.result;
       case 'keyed':
-        return this.once.runKeyed(decoded, call);
+        return this.exactlyOnce.runKeyed(decoded, context);
       case 'plain': {
         const { reason } = decoded;
         // The identity proven by a token takes precedence over the one that the client claims.
-        const principal = call.asker || decoded.principal;
+        const author = context.tokenName || decoded.principal;
         return this.runPlain(
           decoded.command,
-          principal + reason === '' ? call : { ...call, principal, reason },
+          author + reason === '' ? context : { ...context, author, reason },
         );
       }
     }
   }
 
-  runPlain(command: PlainCommand, call: CommandContext): CommandResult {
+  runPlain(command: PlainCommand, context: CommandContext): CommandResult {
     switch (command.type) {
       case 'open-session':
-        return this.once.openSession(call, command.principal ?? '');
+        return this.exactlyOnce.openSession(context, command.principal ?? '');
       case 'keep-alive':
-        return this.once.keepAlive(command.session);
+        return this.exactlyOnce.keepAlive(command.session);
       case 'close-session':
-        return this.once.closeSession(command.session);
+        return this.exactlyOnce.closeSession(command.session);
       case 'lease-keep-alive':
         return this.leases.keepAlive(command.lease);
       case 'expire-leases':
-        for (const lease of command.leases) this.leases.expire(lease, call);
+        for (const lease of command.leases) this.leases.expire(lease, context);
         return DONE;
       case 'tend-queues':
-        return this.queueTimers.run(command, call);
+        return this.queueTimers.run(command, context);
       case 'compact':
       case 'compact-programs':
         return compact(this.model, command);
       case 'outcome':
-        return this.once.outcome(command.session, command.sequence, call);
+        return this.exactlyOnce.outcome(command.session, command.sequence, context);
       case 'keyed-outcome':
-        return this.once.keyedOutcome(command.idempotencyKey, call);
+        return this.exactlyOnce.keyedOutcome(command.idempotencyKey, context);
       default:
         return command.origin.session === 0
-          ? this.mutate(command, call, null)
-          : this.once.mutateOnce(command, call);
+          ? this.mutate(command, context, null)
+          : this.exactlyOnce.mutateOnce(command, context);
     }
   }
 
   /** Runs a mutation that is not a retry: exactly-once.ts has found no stored result for it. */
-  mutate(command: Mutation, call: CommandContext, session: Session | null): CommandResult {
+  mutate(command: Mutation, context: CommandContext, session: Session | null): CommandResult {
     const { model } = this;
     // Checked after the stored results, so that a retry always gets its original response.
-    if (groupsOf(command).some((group) => group.some((range) => call.ranges.refused.has(range))))
+    if (rangeGroupsOf(command).some((group) => group.some((range) => context.ranges.refused.has(range))))
       return errorResult('KVD_OVERLOADED', 'too many ranges are deleted or compared at once');
     switch (command.type) {
       case 'put':
-        return this.kv.put(command, call, session);
+        return this.kv.put(command, context, session);
       case 'delete':
-        return this.kv.delete(command, call, session);
+        return this.kv.delete(command, context, session);
       case 'delete-range':
-        return this.kv.deleteRange(command, call, session);
+        return this.kv.deleteRange(command, context, session);
       case 'txn':
-        return this.kv.txn(command, call, session);
+        return this.kv.txn(command, context, session);
       case 'guarded':
-        return this.runGuarded(command, call, session);
+        return this.runGuarded(command, context, session);
       case 'lease-grant':
-        return this.leases.grant(command, call);
+        return this.leases.grant(command, context);
       case 'lease-revoke':
-        return this.leases.revoke(command.lease, call, clientNote(model, command.origin, call, session));
+        return this.leases.revoke(
+          command.lease,
+          context,
+          clientNote(model, command.origin, context, session),
+        );
       case 'set-retention':
         return setRetention(model, command);
       case 'keep-journal':
-        return setJournalRetention(model, command, call);
+        return setJournalRetention(model, command, context);
       case 'token-create':
       case 'token-rotate':
       case 'token-update':
@@ -124,9 +128,9 @@ export class CommandDispatcher {
       case 'auth-resume':
       case 'auth-disable':
       case 'login-key':
-        return applyAuthCommand(model, command, call);
+        return applyAuthCommand(model, command, context);
       case 'token-revoke':
-        return revokeToken(model, command, call);
+        return revokeToken(model, command, context);
     }
   }
 
@@ -136,7 +140,7 @@ export class CommandDispatcher {
    */
   private runGuarded(
     guard: CommandOf<'guarded'>,
-    call: CommandContext,
+    context: CommandContext,
     session: Session | null,
   ): CommandResult {
     const { model } = this;
@@ -146,12 +150,12 @@ export class CommandDispatcher {
         'KVD_COMPACTED',
         `the history is compacted through revision ${model.compactRevision}`,
       );
-    if (authRevision > 0 && authRevision !== 1 + model.rights.changes)
+    if (authRevision > 0 && authRevision !== 1 + model.auth.changeCount)
       return errorResult('KVD_CONDITION_FALSE', 'users or roles have changed since they were read');
     const result =
       command.type === 'compact'
         ? compact(model, command)
-        : this.mutate({ ...command, origin }, call, session);
+        : this.mutate({ ...command, origin }, context, session);
     if (result.type !== 'done' && result.type !== 'lease') return result;
     return { type: 'applied', revision: model.revision, lease: result.type === 'lease' ? result.lease : 0 };
   }

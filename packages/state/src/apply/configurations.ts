@@ -1,5 +1,5 @@
 /** The membership configurations that a state retains (S9): the one in effect for the next slot, and all later ones. */
-import { type Configuration, type ConfigurationAt, levelOf, type Slot } from '@kvd/paxos';
+import { type Configuration, type ConfigurationAt, clusterVersionOf, type Slot } from '@kvd/paxos';
 
 /** Adds the configuration chosen in `slot`. One that does not replace the latest is a no-op (S11). */
 export function addConfiguration(
@@ -12,10 +12,10 @@ export function addConfiguration(
 }
 
 /** Returns the cluster version in effect at `slot`. The list may be from before or after that slot was applied. */
-export function levelAt(list: readonly ConfigurationAt[], slot: Slot): number {
+export function clusterVersionAt(list: readonly ConfigurationAt[], slot: Slot): number {
   const alpha = list[0]?.configuration.alpha ?? 1;
-  const inForce = list.findLast((each) => each.slot <= slot - alpha) ?? list[0];
-  return levelOf(inForce?.configuration);
+  const inEffect = list.findLast((each) => each.slot <= slot - alpha) ?? list[0];
+  return clusterVersionOf(inEffect?.configuration);
 }
 
 /** Removes configurations that no slot after `appliedThrough` needs. */
@@ -26,6 +26,6 @@ export function trimConfigurations(
   if (list.length < 2) return list;
   const alpha = list[0]?.configuration.alpha ?? 1;
   // The configuration in effect for slot s is the last one chosen at or below s - alpha.
-  const inForce = list.findLastIndex(({ slot }) => slot <= appliedThrough + 1 - alpha);
-  return inForce > 0 ? list.slice(inForce) : list;
+  const inEffect = list.findLastIndex(({ slot }) => slot <= appliedThrough + 1 - alpha);
+  return inEffect > 0 ? list.slice(inEffect) : list;
 }

@@ -35,8 +35,8 @@ export class BackgroundFlush {
    */
   async onApplied(keys: number, bytes: number): Promise<void> {
     const { state } = this;
-    const times = this.#isBusy ? 2 : 1;
-    if (state.dirtyKeys >= times * keys || state.dirtyBytes >= bytes) {
+    const thresholdFactor = this.#isBusy ? 2 : 1;
+    if (state.dirtyKeys >= thresholdFactor * keys || state.dirtyBytes >= bytes) {
       await this.#writing;
       state.freeze();
       this.#isBusy = true;

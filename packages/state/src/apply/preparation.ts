@@ -5,21 +5,21 @@
 import type { Value } from '@kvd/paxos';
 import { type CommandResult, splitToken } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
-import { run, type Steps } from '@kvd/storage';
+import { run, type Coroutine } from '@kvd/storage';
 import { asApplyError } from './apply-errors.js';
 import {
-  decode,
+  decodeSlotCommand,
   type DecodedBatch,
   decodeSlot,
-  groupsOf,
-  levelNeeded,
+  rangeGroupsOf,
+  requiredVersionAt,
   NO_BATCH,
-  plainOf,
+  plainCommandOf,
 } from './batches.js';
 import {
   changesMax,
   largeLeasesOf,
-  loadLeased,
+  loadLeasedKeys,
   loadRanges,
   NO_RANGES,
   type PreparedRanges,
@@ -29,16 +29,16 @@ import type { CommandDispatcher } from './command-dispatcher.js';
 import type { StateModel } from './state-model.js';
 import { RangePrefetcher } from '../kv/prefetch.js';
 
-interface Prepared {
+interface PreparedSlot {
   readonly value: Value;
   readonly batch: DecodedBatch;
   ranges: PreparedRanges;
 }
 
 export class SlotPreparer {
-  readonly foresight = new RangePrefetcher();
+  readonly prefetcher = new RangePrefetcher();
   /** The data prefetched for the next slot to be applied. */
-  private prepared: Prepared | null = null;
+  private prepared: PreparedSlot | null = null;
 
   /**
    * Returns true if nothing has to be read. Otherwise `done` is called once apply may begin.
@@ -54,31 +54,31 @@ export class SlotPreparer {
 
   private begin(model: StateModel, value: Value, done: Done<void>): boolean {
     const batch = batchIn(value);
-    const prepared: Prepared = { value, batch, ranges: NO_RANGES };
+    const prepared: PreparedSlot = { value, batch, ranges: NO_RANGES };
     this.prepared = prepared;
-    const level = model.levelAt(model.appliedThrough + 1);
+    const clusterVersion = model.clusterVersionAt(model.appliedThrough + 1);
     // A command above the slot's cluster version is a no-op. Members on that version cannot even tell that it has
     // ranges, so its ranges are left out.
-    const supported = batch.commands.filter((_, index) => levelNeeded(batch, index) <= level);
-    const groups = supported.map(plainOf).flatMap(groupsOf);
+    const supported = batch.commands.filter((_, index) => requiredVersionAt(batch, index) <= clusterVersion);
+    const groups = supported.map(plainCommandOf).flatMap(rangeGroupsOf);
     const all = groups.flat();
-    const ending = largeLeasesOf(batch, model.leases, model.space.togetherKeys);
-    if (all.length === 0 && ending.length === 0) return true;
-    const rangesMax = rangesPerSlotMax(level);
+    const endingLeases = largeLeasesOf(batch, model.leases, model.keySpace.bulkDeleteKeysMin);
+    if (all.length === 0 && endingLeases.length === 0) return true;
+    const rangesMax = rangesPerSlotMax(clusterVersion);
     const ranges = all.slice(0, rangesMax);
     const refused = new Set(all.slice(rangesMax));
     const changes = changesMax(batch, ranges, model.leases);
-    const prefetched = this.foresight.take(ranges, changes);
+    const prefetched = this.prefetcher.take(ranges, changes);
     prepared.ranges = { ...NO_RANGES, disk: prefetched, refused };
     const missing = groups
       .map((group) => group.filter((range) => !prefetched.has(range) && !refused.has(range)))
       .filter(({ length }) => length > 0);
-    if (missing.length === 0 && ending.length === 0) return true;
-    function* load(): Steps {
+    if (missing.length === 0 && endingLeases.length === 0) return true;
+    function* load(): Coroutine {
       try {
-        const layers = model.space.writeBack.layers();
+        const layers = model.keySpace.writeBack.layers();
         const disk = new Map([...prefetched, ...(yield* loadRanges(model, layers, missing, changes))]);
-        prepared.ranges = { disk, refused, leases: yield* loadLeased(model, layers, ending) };
+        prepared.ranges = { disk, refused, leases: yield* loadLeasedKeys(model, layers, endingLeases) };
       } catch (error) {
         throw preparationError(error, model, value);
       }
@@ -88,7 +88,7 @@ export class SlotPreparer {
   }
 
   /** Returns the data prefetched for the value that is about to be applied. */
-  take(value: Value): Omit<Prepared, 'value'> {
+  take(value: Value): Omit<PreparedSlot, 'value'> {
     const { prepared } = this;
     this.prepared = null;
     return prepared?.value === value ? prepared : { batch: batchIn(value), ranges: NO_RANGES };
@@ -98,16 +98,16 @@ export class SlotPreparer {
    * Prefetches the ranges of a command before it is proposed. `done` receives the error that the command would
    * currently get, or null if there is none.
    */
-  foresee(
+  prefetch(
     commands: CommandDispatcher,
     command: Uint8Array,
     done: (refusal: CommandResult | null) => void,
   ): void {
     const { model } = commands;
-    const decoded = decode(command);
-    const owner = model.rights.ownerOf(splitToken(command).token);
-    if (commands.once.isAnswered(decoded, owner)) return model.store.defer(() => done(null));
-    this.foresight.read(model, groupsOf(plainOf(decoded)), (error, disk) => {
+    const decoded = decodeSlotCommand(command);
+    const owner = model.auth.ownerOf(splitToken(command).token);
+    if (commands.exactlyOnce.hasFixedResult(decoded, owner)) return model.store.defer(() => done(null));
+    this.prefetcher.read(model, rangeGroupsOf(plainCommandOf(decoded)), (error, disk) => {
       try {
         done(error !== null || disk === null ? null : commands.kv.dryRun(decoded, { ...NO_RANGES, disk }));
       } catch {
@@ -119,13 +119,13 @@ export class SlotPreparer {
 
   /** Called when the state is replaced by another one. */
   clear(): void {
-    this.foresight.clear();
+    this.prefetcher.clear();
     this.prepared = null;
   }
 }
 
 function preparationError(thrown: unknown, model: StateModel, value: Value): Error {
-  return asApplyError(thrown, { slot: model.appliedThrough + 1, value, index: null }, model.rights);
+  return asApplyError(thrown, { slot: model.appliedThrough + 1, value, index: null }, model.auth);
 }
 
 function batchIn(value: Value): DecodedBatch {

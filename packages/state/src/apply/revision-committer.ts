@@ -5,14 +5,14 @@
 import {
   type CommandResult,
   DELETED_STEPS_MAX,
-  JOBS_LEVEL,
+  JOBS_VERSION,
   type Revision,
   type RevisionNote,
 } from '@kvd/protocol';
 import { DeleteSet } from '../kv/delete-set.js';
-import type { Change } from '../kv/kv-record.js';
+import type { KeyRecordChange } from '../kv/kv-record.js';
 import { type DispatchTriggers, JobDispatcher, type ReplacedJobs } from '../queue/job-dispatcher.js';
-import { containsQueueKeys, QUEUES } from '../queue/queue-keys.js';
+import { containsQueueKeys, QUEUES_PREFIX } from '../queue/queue-keys.js';
 import { errorResult } from './batches.js';
 import type { StateModel } from './state-model.js';
 
@@ -20,24 +20,24 @@ export class RevisionCommitter {
   readonly jobDispatcher: JobDispatcher;
 
   constructor(readonly model: StateModel) {
-    this.jobDispatcher = new JobDispatcher(model.space, model.journals, model.queues);
+    this.jobDispatcher = new JobDispatcher(model.keySpace, model.journals, model.queues);
   }
 
   commit(
-    changes: readonly (Change | DeleteSet)[],
+    changes: readonly (KeyRecordChange | DeleteSet)[],
     note: RevisionNote,
     triggers: DispatchTriggers = {},
   ): Revision {
     if (!changes.every(isSingle)) return this.commitLarge(changes, note, triggers);
-    const isOfQueue = changes.some(({ key }) => key.startsWith(QUEUES));
-    return this.model.space.commit(
+    const isOfQueue = changes.some(({ key }) => key.startsWith(QUEUES_PREFIX));
+    return this.model.keySpace.commit(
       isOfQueue ? this.withQueueChanges(changes, note, triggers) : changes,
       note,
     );
   }
 
   /** Commits deletions, unless there are none, and returns the result of the command. */
-  deleteAll(changes: readonly (Change | DeleteSet)[], note: RevisionNote): CommandResult {
+  deleteAll(changes: readonly (KeyRecordChange | DeleteSet)[], note: RevisionNote): CommandResult {
     let deleted = 0;
     for (const change of changes) deleted += change instanceof DeleteSet ? change.length : 1;
     const revision = deleted === 0 ? this.model.revision : this.commit(changes, note);
@@ -48,7 +48,10 @@ export class RevisionCommitter {
    * Returns an error if the jobs that these changes delete or replace have too many steps. Deleting a job also deletes
    * its steps, so without a limit a small command could create an arbitrarily large revision.
    */
-  checkDeletedSteps(changes: readonly (Change | DeleteSet)[], replaced?: ReplacedJobs): CommandResult | null {
+  checkDeletedSteps(
+    changes: readonly (KeyRecordChange | DeleteSet)[],
+    replaced?: ReplacedJobs,
+  ): CommandResult | null {
     if (this.jobDispatcher.countDeletedSteps(changes.filter(isSingle), replaced) <= DELETED_STEPS_MAX)
       return null;
     const message = `these jobs have more than ${DELETED_STEPS_MAX} steps together: delete them in parts`;
@@ -60,7 +63,7 @@ export class RevisionCommitter {
    * follow up.
    */
   private commitLarge(
-    changes: readonly (Change | DeleteSet)[],
+    changes: readonly (KeyRecordChange | DeleteSet)[],
     note: RevisionNote,
     triggers: DispatchTriggers,
   ): Revision {
@@ -69,32 +72,32 @@ export class RevisionCommitter {
     );
     if (this.model.queues.isStrict && !bulkDeletesJobs) {
       const settled = this.withQueueChanges(changes.filter(isSingle), note, triggers);
-      return this.model.space.commitLarge(inOriginalOrder(changes, settled), note);
+      return this.model.keySpace.commitLarge(inOriginalOrder(changes, settled), note);
     }
     for (const change of changes)
-      if (change instanceof DeleteSet) this.model.queues.noteVictims(change);
-      else this.model.queues.note(change.key, change.after);
-    return this.model.space.commitLarge(changes, note);
+      if (change instanceof DeleteSet) this.model.queues.updateForBulkDeletion(change);
+      else this.model.queues.update(change.key, change.after);
+    return this.model.keySpace.commitLarge(changes, note);
   }
 
   /** Appends the changes that queues make automatically as a result of these changes. */
   withQueueChanges(
-    changes: readonly Change[],
+    changes: readonly KeyRecordChange[],
     { wallMs }: RevisionNote,
     triggers: DispatchTriggers,
-  ): readonly Change[] {
-    if (this.model.slotLevel >= JOBS_LEVEL)
+  ): readonly KeyRecordChange[] {
+    if (this.model.slotClusterVersion >= JOBS_VERSION)
       return this.jobDispatcher.completeRevision(
         changes,
         { clusterMs: this.model.clusterMs, wallMs },
         triggers,
       );
-    for (const { key, after } of changes) this.model.queues.note(key, after);
+    for (const { key, after } of changes) this.model.queues.update(key, after);
     return changes;
   }
 }
 
-function isSingle(change: Change | DeleteSet): change is Change {
+function isSingle(change: KeyRecordChange | DeleteSet): change is KeyRecordChange {
   return !(change instanceof DeleteSet);
 }
 
@@ -103,11 +106,11 @@ function isSingle(change: Change | DeleteSet): change is Change {
  * come last.
  */
 function inOriginalOrder(
-  changes: readonly (Change | DeleteSet)[],
-  settled: readonly Change[],
-): readonly (Change | DeleteSet)[] {
+  changes: readonly (KeyRecordChange | DeleteSet)[],
+  settled: readonly KeyRecordChange[],
+): readonly (KeyRecordChange | DeleteSet)[] {
   const remaining = new Map(settled.map((change) => [change.key, change]));
-  const ordered = changes.flatMap((change): Change | DeleteSet | [] => {
+  const ordered = changes.flatMap((change): KeyRecordChange | DeleteSet | [] => {
     if (change instanceof DeleteSet) return change;
     const replacement = remaining.get(change.key);
     remaining.delete(change.key);

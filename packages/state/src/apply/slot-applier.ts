@@ -9,15 +9,15 @@ import type { Slot, Value } from '@kvd/paxos';
 import {
   type ClusterMs,
   type CommandResult,
-  IDENTITY_LEVEL,
+  TOKEN_IDENTITY_VERSION,
   NO_TOKEN,
-  OWN_TOKEN,
-  QUOTAS_LEVEL,
+  INTERNAL_TOKEN,
+  QUOTAS_VERSION,
 } from '@kvd/protocol';
 import { compareLeaders, type LeaderBallot } from '@kvd/replica';
 import type { PreparedRanges } from '../kv/delete-ranges.js';
 import type { KvStateOptions } from '../kv-state-options.js';
-import { type DecodedBatch, DONE, errorResult, levelNeeded, NO_BATCH } from './batches.js';
+import { type DecodedBatch, DONE, errorResult, requiredVersionAt, NO_BATCH } from './batches.js';
 import { COMMANDS_PER_SLOT, NO_IDEMPOTENCY_KEY } from './command-context.js';
 import { CommandDispatcher } from './command-dispatcher.js';
 import { addConfiguration, trimConfigurations } from './configurations.js';
@@ -27,7 +27,7 @@ import type { StateModel } from './state-model.js';
  * The result of a command that requires more than the cluster version in effect. Members that support only a lower
  * version also treat it as a no-op. A leader does not propose such a command.
  */
-const LEVEL_TOO_LOW = errorResult('KVD_LEVEL_TOO_LOW', 'not every member understands this command');
+const CLUSTER_VERSION_TOO_LOW = errorResult('KVD_LEVEL_TOO_LOW', 'not every member understands this command');
 
 export class SlotApplier {
   readonly commands: CommandDispatcher;
@@ -56,18 +56,19 @@ export class SlotApplier {
     if (value.type === 'configuration') {
       model.configurations = addConfiguration(model.configurations, slot, value.configuration);
     }
-    model.journals.enter(model.configurations.at(-1)?.configuration.clusterId ?? '', slot);
-    const batch = this.isOvertaken(decoded.ballot) ? NO_BATCH : decoded;
+    model.journals.beginSlot(model.configurations.at(-1)?.configuration.clusterId ?? '', slot);
+    const batch = this.isSuperseded(decoded.ballot) ? NO_BATCH : decoded;
     if (batch.ballot.counter > 0) model.leader = batch.ballot;
     this.advanceClock(batch.clusterMs);
-    model.slotLevel = model.levelAt(slot);
-    model.queues.enterLevel(model.slotLevel, model.space);
-    if (model.slotLevel >= IDENTITY_LEVEL && batch.wallMs > 0) model.rights.endByClusterTime(batch.wallMs);
+    model.slotClusterVersion = model.clusterVersionAt(slot);
+    model.queues.setClusterVersion(model.slotClusterVersion, model.keySpace);
+    if (model.slotClusterVersion >= TOKEN_IDENTITY_VERSION && batch.wallMs > 0)
+      model.auth.convertExpiryToClusterTime(batch.wallMs);
 
     const results = this.runCommands(slot, batch, ranges, lastRevision);
 
-    model.rights.accounts.settle();
-    for (const meter of Object.values(model.space.meters)) meter.mark(model.clusterMs);
+    model.auth.accounts.writeChanged();
+    for (const meter of Object.values(model.keySpace.meters)) meter.mark(model.clusterMs);
     model.appliedThrough = slot;
     model.configurations = trimConfigurations(model.configurations, slot);
     this.updateRunningHash(slot);
@@ -82,28 +83,28 @@ export class SlotApplier {
   ): readonly CommandResult[] {
     const { model } = this;
     const { wallMs } = batch;
-    const level = model.slotLevel;
-    const inSlot = { deleted: 0 };
+    const clusterVersion = model.slotClusterVersion;
+    const slotTally = { deleted: 0 };
     const results = batch.commands.map((command, index) => {
       this.commandIndex = index;
       if (model.revision >= lastRevision) return DONE;
-      if (levelNeeded(batch, index) > level) return LEVEL_TOO_LOW;
+      if (requiredVersionAt(batch, index) > clusterVersion) return CLUSTER_VERSION_TOO_LOW;
       const token = batch.tokens[index] ?? NO_TOKEN;
-      const asker = model.rights.askerOf(token, wallMs);
-      const refusal = model.judge.refusalOfCommand(command, asker, level);
+      const principal = model.auth.principalOf(token, wallMs);
+      const refusal = model.permissionChecker.authorizeCommand(command, principal, clusterVersion);
       if (refusal !== null) return errorResult(refusal.code, refusal.message);
       const position = slot * COMMANDS_PER_SLOT + index;
       return this.commands.run(command, {
         position,
         wallMs,
         ranges,
-        inSlot,
+        slotTally,
         idempotencyKey: NO_IDEMPOTENCY_KEY,
-        asker: asker?.name ?? '',
-        isAdmin: asker?.admin ?? false,
-        writer: level >= QUOTAS_LEVEL && token !== OWN_TOKEN ? asker : null,
-        taker: { owner: asker?.owner ?? '', isReplica: token === OWN_TOKEN, level },
-        principal: asker?.name ?? '',
+        tokenName: principal?.name ?? '',
+        isAdmin: principal?.admin ?? false,
+        chargedPrincipal: clusterVersion >= QUOTAS_VERSION && token !== INTERNAL_TOKEN ? principal : null,
+        quotaOwner: { owner: principal?.owner ?? '', isReplica: token === INTERNAL_TOKEN, clusterVersion },
+        author: principal?.name ?? '',
         reason: '',
       });
     });
@@ -120,7 +121,7 @@ export class SlotApplier {
    * Why safe: no client has received its results. Its leader would respond when it applies the slot, and the batch is a
    *   no-op there too.
    */
-  isOvertaken(ballot: LeaderBallot): boolean {
+  isSuperseded(ballot: LeaderBallot): boolean {
     return ballot.counter > 0 && compareLeaders(ballot, this.model.leader) < 0;
   }
 
@@ -132,7 +133,7 @@ export class SlotApplier {
     const { model } = this;
     if (clusterMs <= model.clusterMs) return;
     model.clusterMs = clusterMs;
-    model.rights.clusterMs = clusterMs;
+    model.auth.clusterMs = clusterMs;
     model.sessions.expire(clusterMs);
     model.idempotency.expire(clusterMs);
   }
@@ -147,7 +148,7 @@ export class SlotApplier {
     for (const value of [slot, revision, clusterMs, content.a, content.b, latest])
       model.runningHash.mix(value);
     for (const value of [compactRevision, keepRevisions, keepMs]) model.runningHash.mix(value);
-    // Below HISTORY_LEVEL this is always 0, and members on a lower cluster version do not have it.
-    if (model.programsCompactRevision > 0) model.runningHash.mix(model.programsCompactRevision);
+    // Below SYSTEM_HISTORY_VERSION this is always 0, and members on a lower cluster version do not have it.
+    if (model.systemCompactRevision > 0) model.runningHash.mix(model.systemCompactRevision);
   }
 }

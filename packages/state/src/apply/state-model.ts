@@ -5,16 +5,16 @@
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import {
   type ClusterMs,
-  HISTORY_LEVEL,
+  SYSTEM_HISTORY_VERSION,
   KvdError,
-  LEVEL,
+  CLUSTER_VERSION,
   overlapsSystemKeys,
   type Revision,
-  TIMES_LEVEL,
+  TIME_INDEX_VERSION,
 } from '@kvd/protocol';
 import type { LeaderBallot } from '@kvd/replica';
-import type { Hash64, OrderedStore, Steps } from '@kvd/storage';
-import type { RightsTable } from '../auth/auth-table.js';
+import type { Hash64, OrderedStore, Coroutine } from '@kvd/storage';
+import type { AuthTable } from '../auth/auth-table.js';
 import { PermissionChecker } from '../auth/permission-checker.js';
 import { CompactedRevision } from '../history/compacted-revision.js';
 import { VersionSpans } from '../history/version-spans.js';
@@ -28,35 +28,35 @@ import { type Retention, type StateHead, stateKey } from '../persistence/state-r
 import type { QueueTable } from '../queue/queue-table.js';
 import type { IdempotencyTable } from '../session/idempotency-table.js';
 import type { SessionTable } from '../session/session-table.js';
-import { levelAt } from './configurations.js';
+import { clusterVersionAt } from './configurations.js';
 
 export class StateModel {
   readonly generation: number;
-  readonly space: KeySpace;
+  readonly keySpace: KeySpace;
   /** Where earlier versions are stored on disk. */
   readonly spans: VersionSpans;
   readonly compactedRevision = new CompactedRevision();
   readonly sessions: SessionTable;
   readonly idempotency: IdempotencyTable;
   readonly leases: LeaseTable;
-  readonly rights: RightsTable;
+  readonly auth: AuthTable;
   readonly journals: JournalTable;
   readonly queues: QueueTable;
-  readonly judge: PermissionChecker;
+  readonly permissionChecker: PermissionChecker;
   appliedThrough: Slot;
   clusterMs: ClusterMs;
   compactRevision: Revision;
   /** The compact revision of the system keyspace. It applies if it is higher than `compactRevision`. */
-  programsCompactRevision: Revision;
+  systemCompactRevision: Revision;
   retention: Retention;
   configurations: readonly ConfigurationAt[];
   /** The highest ballot of any applied batch. */
   leader: LeaderBallot;
   readonly runningHash: Hash64;
   /** The highest cluster version that this build supports. */
-  readonly level: number;
+  readonly supportedVersion: number;
   /** The cluster version at the slot being applied. */
-  slotLevel = 0;
+  slotClusterVersion = 0;
 
   /** Everything in the state except the keys. */
   readonly tables: Tables;
@@ -66,41 +66,41 @@ export class StateModel {
     { head, tables, queues }: LoadedState,
     options: KvStateOptions,
   ) {
-    const { sessions, idempotency, leases, rights, journals } = tables;
+    const { sessions, idempotency, leases, auth, journals } = tables;
     this.tables = tables;
     this.generation = head.generation;
     this.sessions = sessions;
     this.idempotency = idempotency;
     this.leases = leases;
-    this.rights = rights;
+    this.auth = auth;
     this.journals = journals;
-    this.judge = new PermissionChecker(rights, sessions, leases);
-    this.space = new KeySpace(store, head, leases, rights.accounts, options);
+    this.permissionChecker = new PermissionChecker(auth, sessions, leases);
+    this.keySpace = new KeySpace(store, head, leases, auth.accounts, options);
     this.queues = queues;
-    this.spans = new VersionSpans(options.spanRevisions, options.versions);
-    for (const { hash } of tables.all) this.space.hash.subtract(hash);
+    this.spans = new VersionSpans(options.spanRevisions, options.versionLayout);
+    for (const { hash } of tables.all) this.keySpace.hash.subtract(hash);
     this.appliedThrough = head.appliedThrough;
     this.clusterMs = head.clusterMs;
-    this.rights.clusterMs = head.clusterMs;
+    this.auth.clusterMs = head.clusterMs;
     this.compactRevision = head.compactRevision;
-    this.programsCompactRevision = head.programsCompactRevision;
+    this.systemCompactRevision = head.systemCompactRevision;
     this.retention = head.retention;
     this.configurations = head.configurations;
     this.leader = head.leader;
     this.runningHash = head.runningHash.clone();
-    this.level = options.level ?? LEVEL;
+    this.supportedVersion = options.supportedVersion ?? CLUSTER_VERSION;
   }
 
   get revision(): Revision {
-    return this.space.revision;
+    return this.keySpace.revision;
   }
 
   contentHash(): Hash64 {
-    return this.tables.hashWith(this.space.hash);
+    return this.tables.hashWith(this.keySpace.hash);
   }
 
   /** Reads the on-disk record under a logical key. */
-  readonly onDisk = (logical: Buffer): Buffer | undefined =>
+  readonly readFromDisk = (logical: Buffer): Buffer | undefined =>
     this.store.get(stateKey(this.generation, logical));
 
   /** @throws KvdError KVD_FUTURE_REVISION, KVD_COMPACTED: the range cannot be read as of this revision */
@@ -110,7 +110,7 @@ export class StateModel {
       throw new KvdError('KVD_FUTURE_REVISION', message);
     }
     const oldest = this.compactRevisionOf(range);
-    if (revision < oldest) throw compacted(revision, oldest);
+    if (revision < oldest) throw compactedError(revision, oldest);
   }
 
   /**
@@ -118,7 +118,7 @@ export class StateModel {
    * explains them.
    * @throws as checkRevision()
    */
-  *asOf<T>(revision: Revision, range: KeyStringRange, read: Steps<T>): Steps<T> {
+  *asOf<T>(revision: Revision, range: KeyStringRange, read: Coroutine<T>): Coroutine<T> {
     this.checkRevision(revision, range);
     try {
       return yield* read;
@@ -129,61 +129,61 @@ export class StateModel {
 
   /** Reads of this range below the returned revision are rejected, because their results could be incomplete. */
   compactRevisionOf(range: KeyStringRange): Revision {
-    const { compactRevision, programsCompactRevision } = this;
-    return overlapsSystemKeys(range) ? Math.max(compactRevision, programsCompactRevision) : compactRevision;
+    const { compactRevision, systemCompactRevision } = this;
+    return overlapsSystemKeys(range) ? Math.max(compactRevision, systemCompactRevision) : compactRevision;
   }
 
   /** True if this revision's changes to system keys may have been compacted, even though its other changes were not. */
-  mayLack(revision: Revision): boolean {
-    return revision <= this.programsCompactRevision;
+  mayLackSystemEvents(revision: Revision): boolean {
+    return revision <= this.systemCompactRevision;
   }
 
   /**
    * Returns the current head of the state. The fields that describe the on-disk history are taken from the existing
    * head.
    */
-  head({ kept, programsFrom }: StateHead): StateHead {
+  head({ retainedHistory, systemHistoryFrom }: StateHead): StateHead {
     const { generation, appliedThrough, revision, clusterMs, configurations, compactRevision, retention } =
       this;
-    const { others, programs } = this.space.meters;
+    const { user, system } = this.keySpace.meters;
     // Members on a lower cluster version would not understand the marks.
-    const hasMarks = this.levelAt(appliedThrough + 1) >= HISTORY_LEVEL;
+    const hasMarks = this.clusterVersionAt(appliedThrough + 1) >= SYSTEM_HISTORY_VERSION;
     const marks = {
-      others: hasMarks ? [...others.marks] : [],
-      programs: hasMarks ? [...programs.marks] : [],
+      user: hasMarks ? [...user.marks] : [],
+      system: hasMarks ? [...system.marks] : [],
     };
     return {
       generation,
       appliedThrough,
       revision,
-      programsCompactRevision: this.programsCompactRevision,
-      programsFrom,
+      systemCompactRevision: this.systemCompactRevision,
+      systemHistoryFrom,
       marks,
       clusterMs,
       runningHash: this.runningHash.clone(),
       contentHash: this.contentHash(),
-      keys: this.space.keys,
+      keys: this.keySpace.keyCount,
       configurations,
       compactRevision,
       retention,
-      kept,
+      retainedHistory,
       leader: this.leader,
     };
   }
 
   /** The cluster version that determines which commands take effect in a slot. */
-  levelAt(slot: Slot): number {
-    return Math.min(this.level, levelAt(this.configurations, slot));
+  clusterVersionAt(slot: Slot): number {
+    return Math.min(this.supportedVersion, clusterVersionAt(this.configurations, slot));
   }
 
   /** The cluster time to record in the history. 0 if members running earlier releases could not read it. */
   get historyClusterMs(): ClusterMs {
-    return this.slotLevel >= TIMES_LEVEL ? this.clusterMs : 0;
+    return this.slotClusterVersion >= TIME_INDEX_VERSION ? this.clusterMs : 0;
   }
 }
 
 /** The error for a read below the compact revision. */
-export function compacted(revision: Revision, oldest: Revision): KvdError {
+export function compactedError(revision: Revision, oldest: Revision): KvdError {
   const message = `revision ${revision} is compacted, the oldest that can be read is ${oldest}`;
   return new KvdError('KVD_COMPACTED', message);
 }

@@ -21,7 +21,7 @@ export class Table {
   takeChanges(flush: number): Iterable<StoreOp> {
     const { dirty } = this;
     this.dirty = new Map();
-    return sealed(dirty, flush);
+    return sealedOps(dirty, flush);
   }
 
   /**
@@ -35,7 +35,7 @@ export class Table {
   }
 }
 
-function* sealed(bodies: Table['dirty'], flush: number): Generator<StoreOp> {
+function* sealedOps(bodies: Table['dirty'], flush: number): Generator<StoreOp> {
   for (const [text, body] of bodies) {
     const key = keyBytes(text);
     yield { key, value: body === null ? null : seal(key, flush, body) };

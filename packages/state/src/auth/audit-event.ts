@@ -1,20 +1,16 @@
 /** Describes a change to tokens or roles for the audit log event `rights-changed`. */
-import type { RangeGrant, RightsChange, RightsCommand } from '@kvd/protocol';
+import type { RangeGrant, AuthChange, AuthCommand } from '@kvd/protocol';
 import type { TokenEntry } from './token-entry.js';
 
 /** `entry` is the token that the command names, as it is after the change. `by` is the name of the requesting token. */
-export function auditEventOf(
-  command: RightsCommand,
-  entry: TokenEntry | undefined,
-  by: string,
-): RightsChange {
+export function auditEventOf(command: AuthCommand, entry: TokenEntry | undefined, by: string): AuthChange {
   return {
     what: command.type,
     name: 'name' in command ? command.name : '',
     role: 'role' in command ? command.role : '',
     ...('given' in command && { given: command.given }),
     ...('grant' in command && { rights: rangeText(command.grant) }),
-    ...(('rights' in command || 'limits' in command) && { rights: rightsText(entry as TokenEntry) }),
+    ...(('rights' in command || 'limits' in command) && { rights: permissionsText(entry as TokenEntry) }),
     by,
   };
 }
@@ -22,7 +18,7 @@ export function auditEventOf(
 const quoted = (key: Uint8Array): string => JSON.stringify(Buffer.from(key).toString());
 const rangeText = ({ access, from, to }: RangeGrant): string => `${access} ${quoted(from)} to ${quoted(to)}`;
 
-function rightsText({ token: { rights, more, quota } }: TokenEntry): string {
+function permissionsText({ token: { rights, more, quota } }: TokenEntry): string {
   return [
     ...(rights.admin ? ['admin'] : []),
     ...rights.grants.map(({ access, prefix }) => `${access} ${quoted(prefix)}`),

@@ -8,9 +8,9 @@ import {
   type ClusterMs,
   LOGIN_KEY_BYTES,
   LOGIN_KEYS_MAX,
-  extendedRights,
-  type ExtendedRights,
-  NO_EXTENDED_RIGHTS,
+  extendedPermissionsCodec,
+  type ExtendedPermissions,
+  NO_EXTENDED_PERMISSIONS,
   NO_QUOTA,
   optional,
   password,
@@ -24,7 +24,7 @@ import {
 } from '@kvd/protocol';
 import { extendedRecord } from '@kvd/storage';
 
-/** A token as stored in the state. The fields added at IDENTITY_LEVEL are 0 in older tokens. */
+/** A token as stored in the state. The fields added at TOKEN_IDENTITY_VERSION are 0 in older tokens. */
 export interface StoredToken extends Token {
   /** A number assigned to each new token. It is preserved when the token's secret or permissions change. */
   readonly identity: number;
@@ -36,7 +36,7 @@ export interface StoredToken extends Token {
    */
   readonly certificatesFromMs: number;
   /** Its roles, and its permissions on key ranges. */
-  readonly more: ExtendedRights;
+  readonly more: ExtendedPermissions;
   readonly password: Password | null;
   readonly quota: Quota;
 }
@@ -47,12 +47,12 @@ export const SETTINGS_KEY = '';
 /** The key prefix for revoked names. Names cannot contain control characters. */
 export const REVOKED_PREFIX = '\x01';
 export const ROLE_PREFIX = '\x02';
-export const LOGIN_KEYS = '\x03';
-export const CHANGES_KEY = '\x04';
+export const LOGIN_KEYS_KEY = '\x03';
+export const CHANGE_COUNT_KEY = '\x04';
 export const ACCOUNT_PREFIX = '\x05';
-export const CHANGES = uint('changes of rights');
+export const CHANGE_COUNT = uint('changes of rights');
 /** The concatenated login keys, newest last. */
-export const KEYS = record<{ keys: Uint8Array }>('login keys', {
+export const LOGIN_KEYS_RECORD = record<{ keys: Uint8Array }>('login keys', {
   keys: bin('login keys', LOGIN_KEYS_MAX * LOGIN_KEY_BYTES),
 });
 /**
@@ -81,23 +81,24 @@ export const TOKEN = extendedRecord<
     identity: uint('identity'),
     endsAtMs: uint('end on the cluster clock'),
     certificatesFromMs: uint('first certificate'),
-    more: extendedRights,
+    more: extendedPermissionsCodec,
     password: optional(password),
   },
   () => LEGACY_TOKEN_DEFAULTS,
-  ({ identity, endsAtMs, certificatesFromMs, more, password: kept }) =>
-    identity + endsAtMs + certificatesFromMs + more.ranges.length + more.roles.length === 0 && kept === null,
+  ({ identity, endsAtMs, certificatesFromMs, more, password: storedPassword }) =>
+    identity + endsAtMs + certificatesFromMs + more.ranges.length + more.roles.length === 0 &&
+    storedPassword === null,
   {
     added: { quota: quotaCodec },
-    older: () => ({ quota: NO_QUOTA }),
-    isOlder: ({ quota }) => quota.maxKeys + quota.maxBytes + quota.rateBytes === 0,
+    defaults: () => ({ quota: NO_QUOTA }),
+    omitsFields: ({ quota }) => quota.maxKeys + quota.maxBytes + quota.rateBytes === 0,
   },
 );
 export const LEGACY_TOKEN_DEFAULTS = {
   identity: 0,
   endsAtMs: 0,
   certificatesFromMs: 0,
-  more: NO_EXTENDED_RIGHTS,
+  more: NO_EXTENDED_PERMISSIONS,
   password: null,
   quota: NO_QUOTA,
 } as const;

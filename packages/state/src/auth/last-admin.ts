@@ -1,5 +1,5 @@
 /** Prevents lockout: while authentication is enabled, the last admin can be neither revoked nor demoted. */
-import { type CommandResult, hasSecret, ROLES_LEVEL } from '@kvd/protocol';
+import { type CommandResult, hasSecret, ROLES_VERSION } from '@kvd/protocol';
 import { errorResult } from '../apply/batches.js';
 import type { StoredToken } from './auth-records.js';
 import { isAdmin } from './token-entry.js';
@@ -13,12 +13,12 @@ function adminKindOf(token: StoredToken): AdminKind {
   return hasSecret(token) || token.password !== null ? 'by secret or password' : 'by certificate';
 }
 
-function better(a: AdminKind, b: AdminKind): AdminKind {
+function moreDependable(a: AdminKind, b: AdminKind): AdminKind {
   return ADMIN_KINDS.indexOf(a) >= ADMIN_KINDS.indexOf(b) ? a : b;
 }
 
 function bestAdminOf(tokens: readonly StoredToken[]): AdminKind {
-  return tokens.map(adminKindOf).reduce(better, 'none');
+  return tokens.map(adminKindOf).reduce(moreDependable, 'none');
 }
 
 /** True if any of the tokens is an admin's and does not expire. */
@@ -34,15 +34,18 @@ export function hasPermanentAdmin(tokens: readonly StoredToken[]): boolean {
 export function checkLastAdmin(
   token: StoredToken,
   remaining: readonly StoredToken[],
-  level: number,
+  clusterVersion: number,
 ): CommandResult | null {
-  const left = bestAdminOf(remaining);
-  const isReplaced = level < ROLES_LEVEL ? left !== 'none' : better(left, adminKindOf(token)) === left;
+  const bestRemaining = bestAdminOf(remaining);
+  const isReplaced =
+    clusterVersion < ROLES_VERSION
+      ? bestRemaining !== 'none'
+      : moreDependable(bestRemaining, adminKindOf(token)) === bestRemaining;
   if (isReplaced || adminKindOf(token) === 'none') return null;
   // These texts are replicated, so they must never change.
   return errorResult(
     'KVD_CONDITION_FALSE',
-    left === 'none'
+    bestRemaining === 'none'
       ? `${token.name} is the last token of an admin that does not end; without it nobody could change rights`
       : `${token.name} is the last admin with a secret or a password; kvctl token rotate gives another one a secret`,
   );

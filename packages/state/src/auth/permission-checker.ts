@@ -5,29 +5,29 @@
 import {
   type Principal,
   type RequiredPermission,
-  needsOfCommand,
-  type Owners,
+  requiredPermissionsOfCommand,
+  type OwnerLookup,
   refusalOf,
   type Refusal,
   type TokenId,
 } from '@kvd/protocol';
 import { keyBytes } from '@kvd/storage';
-import type { Decoded } from '../apply/batches.js';
+import type { DecodedCommand } from '../apply/batches.js';
 import type { LeaseTable } from '../lease/lease-table.js';
-import type { RightsTable } from './auth-table.js';
+import type { AuthTable } from './auth-table.js';
 import type { SessionTable } from '../session/session-table.js';
 
 export class PermissionChecker {
-  private readonly owners: Owners;
+  private readonly owners: OwnerLookup;
 
   constructor(
-    private readonly rights: RightsTable,
+    private readonly auth: AuthTable,
     sessions: SessionTable,
     leases: LeaseTable,
   ) {
     this.owners = {
-      ofSession: (session) => sessions.get(session)?.principal,
-      ofLease: (lease) => leases.get(lease)?.owner,
+      sessionOwner: (session) => sessions.get(session)?.principal,
+      leaseOwner: (lease) => leases.get(lease)?.owner,
       *keysOfLease(lease) {
         for (const key of leases.get(lease)?.keys ?? []) yield keyBytes(key);
       },
@@ -35,22 +35,30 @@ export class PermissionChecker {
   }
 
   /** Returns the reason for denying the request, or null if it is allowed. */
-  refusalOf(needs: () => readonly RequiredPermission[], token: TokenId, wallMs: number): Refusal | null {
-    if (!this.rights.enabled) return null;
-    const principal = this.rights.askerOf(token, wallMs);
-    return principal?.admin ? null : refusalOf(needs(), principal, this.owners);
+  authorize(
+    requiredPermissions: () => readonly RequiredPermission[],
+    token: TokenId,
+    wallMs: number,
+  ): Refusal | null {
+    if (!this.auth.enabled) return null;
+    const principal = this.auth.principalOf(token, wallMs);
+    return principal?.admin ? null : refusalOf(requiredPermissions(), principal, this.owners);
   }
 
   /** Returns the reason for denying a decoded command, or null if it is allowed. */
-  refusalOfCommand(decoded: Decoded, principal: Principal | null, level: number): Refusal | null {
+  authorizeCommand(
+    decoded: DecodedCommand,
+    principal: Principal | null,
+    clusterVersion: number,
+  ): Refusal | null {
     // An admin is allowed everything, so skip the cost of computing the required permissions.
-    if (!this.rights.enabled || principal?.admin) return null;
-    return refusalOf(needsOf(decoded), principal, this.owners, level);
+    if (!this.auth.enabled || principal?.admin) return null;
+    return refusalOf(requiredPermissionsOf(decoded), principal, this.owners, clusterVersion);
   }
 }
 
-function needsOf(decoded: Decoded): readonly RequiredPermission[] {
+function requiredPermissionsOf(decoded: DecodedCommand): readonly RequiredPermission[] {
   if (decoded.type === 'error') return [];
-  if (decoded.type === 'plain') return needsOfCommand(decoded.command);
-  return [{ type: 'token' }, ...needsOf(decoded.inner)];
+  if (decoded.type === 'plain') return requiredPermissionsOfCommand(decoded.command);
+  return [{ type: 'token' }, ...requiredPermissionsOf(decoded.inner)];
 }

@@ -22,8 +22,8 @@ import {
 } from '@kvd/protocol';
 import { decodeRecord } from '@kvd/storage';
 import { isWorkerWrittenKey } from '../queue/job-changes.js';
-import { type Change, accountOf, type KvRecord, valueLengthOf } from '../kv/kv-record.js';
-import { errorResult, type Failure } from '../apply/batches.js';
+import { type KeyRecordChange, accountOf, type KvRecord, valueLengthOf } from '../kv/kv-record.js';
+import { errorResult, type ErrorResult } from '../apply/batches.js';
 import { DeleteSet } from '../kv/delete-set.js';
 
 const ACCOUNT = record('account', {
@@ -37,9 +37,9 @@ const ACCOUNT = record('account', {
 type Account = Omit<Decoded<typeof ACCOUNT>, keyof TokenStorageUsage> & { keys: number; bytes: number };
 
 /** The record with the empty name holds the most recently allocated account number. */
-const LAST = uint('last account');
+const LAST_ACCOUNT_NUMBER = uint('last account');
 /** Workers may use this multiple of a quota, because they have to write in order to drain a queue. */
-const WORK_FACTOR = 2;
+const WORKER_QUOTA_FACTOR = 2;
 
 export class QuotaAccounts {
   private readonly byNumber = new Map<number, Account>();
@@ -48,9 +48,9 @@ export class QuotaAccounts {
    * Caches the accounts whose ranges a token may still write to. A token gets a new principal object whenever its
    * permissions change.
    */
-  private readonly counted = new WeakMap<Principal, Account[]>();
+  private readonly activeAccounts = new WeakMap<Principal, Account[]>();
   private readonly changed = new Set<Account>();
-  private last = 0;
+  private lastNumber = 0;
 
   /** @param write stores a record under a name, or deletes the record if the body is null */
   constructor(private readonly write: (name: string, body: Uint8Array | null) => void) {}
@@ -63,17 +63,23 @@ export class QuotaAccounts {
    * Returns the account number for a key that the token writes, or 0 if there is no token or it has no write permission
    * for the key.
    */
-  numberFor(principal: Principal | null, key: Uint8Array): number {
-    const range = principal?.writable.rangeWith(key);
+  accountNumberFor(principal: Principal | null, key: Uint8Array): number {
+    const range = principal?.writable.rangeContaining(key);
     if (principal === null || range === undefined) return 0;
-    const own = this.countedFor(principal);
-    const known = own.find(
+    const accounts = this.activeAccountsOf(principal);
+    const known = accounts.find(
       ({ from, to }) => Buffer.compare(from, range.from) === 0 && Buffer.compare(to, range.to) === 0,
     );
     if (known !== undefined) return known.number;
-    this.allocateThrough(this.last + 1);
-    const account = this.keep({ ...range, number: this.last, owner: principal.owner, keys: 0, bytes: 0 });
-    own.push(account);
+    this.allocateThrough(this.lastNumber + 1);
+    const account = this.addToIndex({
+      ...range,
+      number: this.lastNumber,
+      owner: principal.owner,
+      keys: 0,
+      bytes: 0,
+    });
+    accounts.push(account);
     this.changed.add(account);
     return account.number;
   }
@@ -92,7 +98,7 @@ export class QuotaAccounts {
   }
 
   /** Writes the modified accounts. Must be called at the end of each slot. */
-  settle(): void {
+  writeChanged(): void {
     if (this.changed.size === 0) return;
     for (const account of this.changed) this.write(String(account.number), encodeAs(ACCOUNT, account));
     this.changed.clear();
@@ -100,7 +106,7 @@ export class QuotaAccounts {
 
   usedBy(principal: Principal): TokenStorageUsage {
     const used = { keys: 0, bytes: 0 };
-    for (const { keys, bytes } of this.countedFor(principal)) {
+    for (const { keys, bytes } of this.activeAccountsOf(principal)) {
       used.keys += keys;
       used.bytes += bytes;
     }
@@ -111,42 +117,56 @@ export class QuotaAccounts {
    * Returns an error if these changes would exceed the token's quota, otherwise null. Changes that do not increase its
    * keys or bytes are never rejected.
    */
-  refusalOf(principal: Principal, changes: readonly (Change | DeleteSet)[], level: number): Failure | null {
+  checkQuota(
+    principal: Principal,
+    changes: readonly (KeyRecordChange | DeleteSet)[],
+    clusterVersion: number,
+  ): ErrorResult | null {
     const { maxKeys, maxBytes } = principal.quota;
     if (maxKeys === 0 && maxBytes === 0) return null;
     const growth = this.growthOf(principal, changes);
     const used = this.usedBy(principal);
-    const isWork = changes.every(
+    const isWorkerWrite = changes.every(
       (change) =>
-        change instanceof DeleteSet || change.after === null || isWorkerWrittenKey(change.key, level),
+        change instanceof DeleteSet ||
+        change.after === null ||
+        isWorkerWrittenKey(change.key, clusterVersion),
     );
     for (const [unit, max] of [
       ['keys', maxKeys],
       ['bytes', maxBytes],
     ] as const) {
-      const more = growth[unit];
-      if (max === 0 || more <= 0 || used[unit] + more <= max * (isWork ? WORK_FACTOR : 1)) continue;
+      const increase = growth[unit];
+      if (
+        max === 0 ||
+        increase <= 0 ||
+        used[unit] + increase <= max * (isWorkerWrite ? WORKER_QUOTA_FACTOR : 1)
+      )
+        continue;
       return errorResult(
         'KVD_FORBIDDEN',
-        `${QUOTA_EXCEEDED}: the token ${principal.name} has ${used[unit]} ${unit}, this adds ${more}, and --max-${unit} is ${max}. ` +
+        `${QUOTA_EXCEEDED}: the token ${principal.name} has ${used[unit]} ${unit}, this adds ${increase}, and --max-${unit} is ${max}. ` +
           'Nothing was changed. Delete keys, or let an admin raise the quota',
       );
     }
     return null;
   }
 
-  private growthOf(principal: Principal, changes: readonly (Change | DeleteSet)[]): TokenStorageUsage {
-    const own = new Set(this.countedFor(principal).map(({ number }) => number));
+  private growthOf(
+    principal: Principal,
+    changes: readonly (KeyRecordChange | DeleteSet)[],
+  ): TokenStorageUsage {
+    const accounts = new Set(this.activeAccountsOf(principal).map(({ number }) => number));
     const growth = { keys: 0, bytes: 0 };
-    const note = (key: string, kvRecord: KvRecord | null, sign: 1 | -1): void => {
-      if (kvRecord !== null && own.has(accountOf(kvRecord))) add(growth, key, kvRecord, sign);
+    const countRecord = (key: string, kvRecord: KvRecord | null, sign: 1 | -1): void => {
+      if (kvRecord !== null && accounts.has(accountOf(kvRecord))) add(growth, key, kvRecord, sign);
     };
     for (const change of changes) {
       if (change instanceof DeleteSet)
-        for (const [i, key] of change.keys.entries()) note(key, change.recordAt(i), -1);
+        for (const [i, key] of change.keys.entries()) countRecord(key, change.recordAt(i), -1);
       else {
-        note(change.key, change.before, -1);
-        note(change.key, change.after, 1);
+        countRecord(change.key, change.recordToSupersede, -1);
+        countRecord(change.key, change.after, 1);
       }
     }
     return growth;
@@ -164,31 +184,31 @@ export class QuotaAccounts {
 
   /** Loads one record. @throws StoreError damaged */
   load(name: string, logical: Buffer, body: Buffer): void {
-    if (name === '') this.last = decodeRecord(logical, body, LAST);
-    else this.keep(decodeRecord(logical, body, ACCOUNT));
+    if (name === '') this.lastNumber = decodeRecord(logical, body, LAST_ACCOUNT_NUMBER);
+    else this.addToIndex(decodeRecord(logical, body, ACCOUNT));
   }
 
   /**
    * Resets all accounts to zero, for a state that has lost records. Returns a function to call for each remaining key.
    */
-  countAnew(): (key: string, kvRecord: KvRecord) => void {
+  startRecount(): (key: string, kvRecord: KvRecord) => void {
     for (const account of this.byNumber.values())
       this.changed.add(Object.assign(account, { keys: 0, bytes: 0 }));
-    const highest = [...this.byNumber.keys()].reduce((a, b) => Math.max(a, b), this.last);
+    const highest = [...this.byNumber.keys()].reduce((a, b) => Math.max(a, b), this.lastNumber);
     if (highest > 0) this.allocateThrough(highest);
     return (key, kvRecord) => {
-      if (accountOf(kvRecord) > this.last) this.allocateThrough(accountOf(kvRecord));
+      if (accountOf(kvRecord) > this.lastNumber) this.allocateThrough(accountOf(kvRecord));
       this.count(key, kvRecord, 1);
     };
   }
 
   private allocateThrough(last: number): void {
-    this.last = last;
-    this.write('', encodeAs(LAST, last));
+    this.lastNumber = last;
+    this.write('', encodeAs(LAST_ACCOUNT_NUMBER, last));
   }
 
   /** Copies the range, which may be a view into a large buffer. */
-  private keep({ from, to, ...rest }: Account): Account {
+  private addToIndex({ from, to, ...rest }: Account): Account {
     const account = { ...rest, from: Uint8Array.from(from), to: Uint8Array.from(to) };
     this.byNumber.set(account.number, account);
     this.byOwner.set(account.owner, [...this.ownedBy(account.owner), account]);
@@ -199,12 +219,12 @@ export class QuotaAccounts {
     return this.byOwner.get(owner) ?? [];
   }
 
-  private countedFor(principal: Principal): Account[] {
-    const known = this.counted.get(principal);
+  private activeAccountsOf(principal: Principal): Account[] {
+    const known = this.activeAccounts.get(principal);
     if (known !== undefined) return known;
-    const own = this.ownedBy(principal.owner).filter((each) => principal.writable.meets(each));
-    this.counted.set(principal, own);
-    return own;
+    const accounts = this.ownedBy(principal.owner).filter((each) => principal.writable.overlaps(each));
+    this.activeAccounts.set(principal, accounts);
+    return accounts;
   }
 }
 

@@ -79,8 +79,8 @@ export class RoleTable {
       return errorResult('KVD_OVERLOADED', `the role ${role} has ${ROLE_GRANTS_MAX} rights`);
     // The command's bytes are a view into a whole batch.
     const { access, from, to } = grant;
-    const own = { access, from: Uint8Array.from(from), to: Uint8Array.from(to) };
-    this.byName.set(role, given ? [...others, own].toSorted(byRange) : others);
+    const copy = { access, from: Uint8Array.from(from), to: Uint8Array.from(to) };
+    this.byName.set(role, given ? [...others, copy].toSorted(byRange) : others);
     return DONE;
   }
 }

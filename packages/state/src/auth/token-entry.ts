@@ -4,11 +4,11 @@ import {
   principalOf,
   certificateIdOf,
   datedCertificateIdOf,
-  IDENTITY_LEVEL,
-  type ExtendedRights,
-  NO_EXTENDED_RIGHTS,
+  TOKEN_IDENTITY_VERSION,
+  type ExtendedPermissions,
+  NO_EXTENDED_PERMISSIONS,
   ROOT_ROLE,
-  sentIdOf,
+  wireIdOf,
   type TokenId,
 } from '@kvd/protocol';
 import type { RoleTable } from './roles.js';
@@ -19,26 +19,26 @@ import type { StoredToken } from './auth-records.js';
  * tokens.
  */
 export class TokenEntry {
-  private known: Principal | null = null;
+  private cachedPrincipal: Principal | null = null;
 
   constructor(
     readonly token: StoredToken,
     private readonly roles: RoleTable,
   ) {}
 
-  get asker(): Principal {
-    if (this.known === null) {
+  get principal(): Principal {
+    if (this.cachedPrincipal === null) {
       const { roles, ranges } = this.token.more;
       const rights = { ...this.token.rights, admin: isAdmin(this.token) };
       const all = [...ranges, ...this.roles.rangesOf(roles)];
-      this.known = principalOf({ ...this.token, rights, roles, ranges: all });
+      this.cachedPrincipal = principalOf({ ...this.token, rights, roles, ranges: all });
     }
-    return this.known;
+    return this.cachedPrincipal;
   }
 
   /** Invalidates the cached principal after one of the token's roles has changed. */
-  forgetAsker(): void {
-    this.known = null;
+  invalidatePrincipal(): void {
+    this.cachedPrincipal = null;
   }
 }
 
@@ -46,16 +46,24 @@ export class TokenEntry {
  * Returns the ids under which the token is indexed: those of its secret, of its logins, and of a certificate for its
  * name, with and without a date.
  */
-export function idsOf({ name, id, password: kept }: StoredToken): readonly TokenId[] {
-  const logins = kept === null ? [] : [kept.login];
-  return [id, ...logins, certificateIdOf(name), sentIdOf(datedCertificateIdOf(name, 0), IDENTITY_LEVEL)];
+export function idsOf({ name, id, password: storedPassword }: StoredToken): readonly TokenId[] {
+  const logins = storedPassword === null ? [] : [storedPassword.login];
+  return [
+    id,
+    ...logins,
+    certificateIdOf(name),
+    wireIdOf(datedCertificateIdOf(name, 0), TOKEN_IDENTITY_VERSION),
+  ];
 }
 
 /**
  * Copies the permissions so that the state can retain them. Those in a command are views into the buffer of a whole
  * batch.
  */
-export function copyMoreRights({ ranges, roles }: ExtendedRights = NO_EXTENDED_RIGHTS): ExtendedRights {
+export function copyExtendedPermissions({
+  ranges,
+  roles,
+}: ExtendedPermissions = NO_EXTENDED_PERMISSIONS): ExtendedPermissions {
   return {
     ranges: ranges.map(({ access, from, to }) => ({
       access,
@@ -66,9 +74,9 @@ export function copyMoreRights({ ranges, roles }: ExtendedRights = NO_EXTENDED_R
   };
 }
 
-export function withRole(token: StoredToken, role: string, given: boolean): StoredToken {
+export function withRole(token: StoredToken, role: string, isGranted: boolean): StoredToken {
   const others = token.more.roles.filter((each) => each !== role);
-  return { ...token, more: { ...token.more, roles: given ? [...others, role].toSorted() : others } };
+  return { ...token, more: { ...token.more, roles: isGranted ? [...others, role].toSorted() : others } };
 }
 
 export function isAdmin({ rights, more }: StoredToken): boolean {

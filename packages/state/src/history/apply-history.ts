@@ -15,12 +15,12 @@ export function compact(
   if (revision > model.revision) {
     return errorResult('KVD_FUTURE_REVISION', `the cluster is at revision ${model.revision}`);
   }
-  const { others, programs } = model.space.meters;
-  programs.forget(revision);
+  const { user, system } = model.keySpace.meters;
+  system.dropMarksBefore(revision);
   if (type === 'compact') {
-    others.forget(revision);
+    user.dropMarksBefore(revision);
     model.compactRevision = Math.max(model.compactRevision, revision);
-  } else model.programsCompactRevision = Math.max(model.programsCompactRevision, revision);
+  } else model.systemCompactRevision = Math.max(model.systemCompactRevision, revision);
   return DONE;
 }
 

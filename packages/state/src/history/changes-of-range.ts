@@ -4,10 +4,10 @@
  * that created it and the one that superseded it.
  */
 import type { Revision, ScanRequest } from '@kvd/protocol';
-import { nextPairs, type Steps } from '@kvd/storage';
+import { nextPairs, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
-import { isIn, PLAIN_SCAN, keyStringRangeOf } from '../kv/key-range.js';
-import { opened, revisionOfVersion, supersededBy } from './history-records.js';
+import { isInRange, PLAIN_SCAN, keyStringRangeOf } from '../kv/key-range.js';
+import { unsealPair, revisionOfVersion, supersededBy } from './history-records.js';
 import { scanState } from '../kv/scan.js';
 
 /** With more versions than this, scanning all revisions is about as fast. */
@@ -22,15 +22,15 @@ export interface RangeChanges {
 }
 
 /** Finds the changes before a revision. Returns null if the range has too many keys or versions. */
-export function* changesOf(
+export function* findRangeChanges(
   model: StateModel,
   request: Pick<ScanRequest, 'from' | 'to'>,
   before: Revision,
-): Steps<RangeChanges | null> {
+): Coroutine<RangeChanges | null> {
   const range = keyStringRangeOf(request);
   const { store, generation, spans, revision } = model;
   const compactRevision = model.compactRevisionOf(range);
-  const found = new Set(model.space.history.changesOf((key) => isIn(key, range)));
+  const found = new Set(model.keySpace.history.changesOf((key) => isInRange(key, range)));
   const foundSince = (since: Revision): RangeChanges => ({
     revisions: [...found].filter((each) => each < before).sort((a, b) => b - a),
     since,
@@ -54,7 +54,7 @@ export function* changesOf(
       const pairs = yield* nextPairs(versions, DISK_PAGE);
       const last = pairs.at(-1);
       if (last === undefined) return foundSince(0);
-      for (const [logical, body] of pairs.map(opened))
+      for (const [logical, body] of pairs.map(unsealPair))
         found.add(revisionOfVersion(logical)).add(supersededBy(body));
       count += pairs.length;
       // The versions of a single key are read newest first.

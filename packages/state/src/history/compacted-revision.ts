@@ -10,7 +10,7 @@ export class CompactedRevision {
   private readonly byIndex = new Map<number, RevisionPart>();
 
   /** Must be called before the part is removed, so that a reader finds it in at least one of the two places. */
-  keep(part: RevisionPart): void {
+  retain(part: RevisionPart): void {
     if (part.revision !== this.revision) this.byIndex.clear();
     this.revision = part.revision;
     if (part.index < EVENTS_MAX) this.byIndex.set(part.index, part);

@@ -13,7 +13,7 @@ import {
   firstPairs,
   keyBytes,
   seal,
-  type Steps,
+  type Coroutine,
   type StoreOp,
   subtractSealed,
 } from '@kvd/storage';
@@ -23,7 +23,7 @@ import { type StateHead, stateKey, valueKey } from '../persistence/state-records
 import {
   decodeRevisions,
   encodePart,
-  opened,
+  unsealPair,
   recordBody,
   revisionKey,
   type RevisionPart,
@@ -38,7 +38,7 @@ interface CompactedPage {
   /** Empty if there is nothing to remove here. */
   readonly ops: StoreOp[];
   /** How far the on-disk history is compacted after this page. */
-  readonly head: Pick<StateHead, 'kept' | 'programsFrom'>;
+  readonly head: Pick<StateHead, 'retainedHistory' | 'systemHistoryFrom'>;
   /** False if there may be more to remove. */
   readonly isLast: boolean;
 }
@@ -47,13 +47,13 @@ interface CompactedPage {
 interface CompactionPass {
   readonly from: HistoryPosition;
   readonly through: Revision;
-  readonly isGone: (key: string) => boolean;
+  readonly isRemoved: (key: string) => boolean;
 }
 
 /** The revision through which the system keyspace is compacted. */
 export const systemCompactedThrough = (
-  head: Pick<StateHead, 'compactRevision' | 'programsCompactRevision'>,
-): Revision => Math.max(head.compactRevision, head.programsCompactRevision);
+  head: Pick<StateHead, 'compactRevision' | 'systemCompactRevision'>,
+): Revision => Math.max(head.compactRevision, head.systemCompactRevision);
 
 /**
  * Builds the next page of removals. With `systemKeysOnly`, it covers only system keys; use that when there is nothing else
@@ -61,20 +61,20 @@ export const systemCompactedThrough = (
  * @throws StoreError damaged
  */
 export function* compactPage(
-  { store, spans, onDisk, compactedRevision }: StateModel,
+  { store, spans, readFromDisk, compactedRevision }: StateModel,
   head: StateHead,
   flush: number,
   systemKeysOnly: boolean,
-): Steps<CompactedPage> {
-  const { generation, kept, programsFrom, compactRevision } = head;
-  const begin = { revision: kept.compactedThrough, index: 0 };
-  const { from, through, isGone }: CompactionPass = systemKeysOnly
+): Coroutine<CompactedPage> {
+  const { generation, retainedHistory, systemHistoryFrom, compactRevision } = head;
+  const begin = { revision: retainedHistory.compactedThrough, index: 0 };
+  const { from, through, isRemoved }: CompactionPass = systemKeysOnly
     ? {
-        from: programsFrom.revision > begin.revision ? programsFrom : begin,
+        from: systemHistoryFrom.revision > begin.revision ? systemHistoryFrom : begin,
         through: systemCompactedThrough(head),
-        isGone: isSystemKey,
+        isRemoved: isSystemKey,
       }
-    : { from: begin, through: compactRevision, isGone: () => true };
+    : { from: begin, through: compactRevision, isRemoved: () => true };
   const pairs = yield* firstPairs(store, PAGE_READS, {
     gte: stateKey(generation, revisionKey(from.revision, from.index)),
     lt: stateKey(generation, revisionKey(through + 1)),
@@ -82,36 +82,36 @@ export function* compactPage(
   const ops: StoreOp[] = [];
   /** Deletions of separately stored values. */
   const values: StoreOp[] = [];
-  const hash = kept.hash.clone();
-  let { compactedThrough, records } = kept;
-  let next = programsFrom;
+  const hash = retainedHistory.hash.clone();
+  let { compactedThrough, records } = retainedHistory;
+  let next = systemHistoryFrom;
   let isLast = pairs.length < PAGE_READS;
   const remove = (diskKey: Buffer, sealed: Buffer): void => {
     subtractSealed(hash, sealed);
     records -= 1;
     ops.push({ key: diskKey, value: null });
   };
-  const removeVersion = ({ key, before }: StoredEvent, superseded: Revision): void => {
-    if (before === 0) return;
-    const found = spans.find(onDisk, key, before, superseded);
+  const removeVersion = ({ key, recordToSupersede }: StoredEvent, superseded: Revision): void => {
+    if (recordToSupersede === 0) return;
+    const found = spans.find(readFromDisk, key, recordToSupersede, superseded);
     remove(stateKey(generation, found.logical), found.sealed);
     if (!isStub(found.record)) return;
-    const valueDiskKey = stateKey(generation, valueKey(keyBytes(key), before));
-    values.push({ key: valueDiskKey, value: null, freed: sizeOf(found.record) });
+    const valueDiskKey = stateKey(generation, valueKey(keyBytes(key), recordToSupersede));
+    values.push({ key: valueDiskKey, value: null, freedBytes: sizeOf(found.record) });
   };
   for (const pair of pairs) {
     const [diskKey, sealed] = pair;
-    const [logical, old] = opened(pair);
+    const [logical, old] = unsealPair(pair);
     const parts = decodeRevisions(logical, old);
     const { revision, index, more, events: last } = parts.at(-1) as RevisionPart;
     isLast ||= revision > through;
     if (revision > through) break;
     for (const part of parts)
-      for (const event of part.events) if (isGone(event.key)) removeVersion(event, part.revision);
-    if (!systemKeysOnly && revision === through) compactedRevision.keep(parts.at(-1) as RevisionPart);
-    const rest = parts.flatMap((part) => without(part, isGone));
+      for (const event of part.events) if (isRemoved(event.key)) removeVersion(event, part.revision);
+    if (!systemKeysOnly && revision === through) compactedRevision.retain(parts.at(-1) as RevisionPart);
+    const rest = parts.flatMap((part) => survivingParts(part, isRemoved));
     if (rest.length === 0) remove(diskKey, sealed);
-    else if (parts.some(({ events }) => events.some(({ key }) => isGone(key)))) {
+    else if (parts.some(({ events }) => events.some(({ key }) => isRemoved(key)))) {
       const body = recordBody(rest.length, Buffer.concat(rest.map((part) => Buffer.from(encodePart(part)))));
       const value = seal(logical, flush, body);
       subtractSealed(hash, sealed);
@@ -127,16 +127,16 @@ export function* compactPage(
   }
   return {
     ops: [...ops, ...values],
-    head: { kept: { compactedThrough, records, hash }, programsFrom: next },
+    head: { retainedHistory: { compactedThrough, records, hash }, systemHistoryFrom: next },
     isLast,
   };
 }
 
 /** Returns what remains of a part: one part for each contiguous run of surviving events. */
-function without(part: RevisionPart, isGone: (key: string) => boolean): RevisionPart[] {
+function survivingParts(part: RevisionPart, isRemoved: (key: string) => boolean): RevisionPart[] {
   const runs: { readonly index: number; readonly events: StoredEvent[] }[] = [];
   for (const [i, event] of part.events.entries()) {
-    if (isGone(event.key)) continue;
+    if (isRemoved(event.key)) continue;
     const [index, lastRun] = [part.index + i, runs.at(-1)];
     if (lastRun !== undefined && lastRun.index + lastRun.events.length === index) lastRun.events.push(event);
     else runs.push({ index, events: [event] });

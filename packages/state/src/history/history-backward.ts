@@ -8,12 +8,17 @@
  */
 import type { HistoryPage, HistoryPosition, Revision } from '@kvd/protocol';
 import type { HistoryBackQuery } from '@kvd/replica';
-import type { Steps } from '@kvd/storage';
+import type { Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
-import { type RangeChanges, changesOf } from './changes-of-range.js';
+import { type RangeChanges, findRangeChanges } from './changes-of-range.js';
 import type { RevisionPart, StoredEvent } from './history-records.js';
 import { readPartsBefore } from './revision-parts.js';
-import { INITIAL_SCAN_EVENTS, FALLBACK_SCAN_EVENTS, HistoryPageBuilder, missing } from './history-pages.js';
+import {
+  INITIAL_SCAN_EVENTS,
+  FALLBACK_SCAN_EVENTS,
+  HistoryPageBuilder,
+  missingHistoryError,
+} from './history-pages.js';
 
 /** A page of the changes before `query.before`. Compacted history is omitted without an error. */
 export class BackwardHistoryPage extends HistoryPageBuilder {
@@ -27,13 +32,13 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
     this.position = query.before.revision === 0 ? { revision: model.revision + 1, index: 0 } : query.before;
   }
 
-  *read(initialScanEvents = INITIAL_SCAN_EVENTS): Steps<HistoryPage> {
+  *read(initialScanEvents = INITIAL_SCAN_EVENTS): Coroutine<HistoryPage> {
     // The previous page came from another replica, and this one lags behind it.
     if (this.nextRevision > this.revision) this.model.checkRevision(this.nextRevision, this.range);
     try {
       yield* this.readSequentially(initialScanEvents);
       if (!this.isFull && !this.isAtEnd) {
-        const changes = yield* changesOf(this.model, this.query, this.nextRevision + 1);
+        const changes = yield* findRangeChanges(this.model, this.query, this.nextRevision + 1);
         yield* changes === null ? this.readSequentially(FALLBACK_SCAN_EVENTS) : this.readChanges(changes);
       }
     } catch (error) {
@@ -42,28 +47,31 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
       this.isAtEnd = true;
     }
     // Within a revision, events appear in the order in which they were applied.
-    const revisions = this.revisions.map((line) => ({ ...line, events: line.events.toReversed() }));
+    const revisions = this.revisions.map((revisionEvents) => ({
+      ...revisionEvents,
+      events: revisionEvents.events.toReversed(),
+    }));
     return this.page(this.isAtEnd ? null : this.position, revisions);
   }
 
   /** Scans up to about this many events sequentially. */
-  private *readSequentially(eventsMax: number): Steps {
-    let left = eventsMax;
+  private *readSequentially(eventsMax: number): Coroutine {
+    let remaining = eventsMax;
     let isEnd = false;
-    const isAll = yield* readPartsBefore(this.model, this.position, (part) => {
+    const reachedStart = yield* readPartsBefore(this.model, this.position, (part) => {
       if (this.isAfter(part)) return true;
       isEnd = part.revision <= this.compactRevision;
-      left -= part.events.length;
-      return !isEnd && this.take(part) && left > 0;
+      remaining -= part.events.length;
+      return !isEnd && this.take(part) && remaining > 0;
     });
-    if (!isEnd && !isAll) return;
-    if (this.nextRevision > this.compactRevision && !this.model.mayLack(this.nextRevision))
-      throw missing(this.nextRevision);
+    if (!isEnd && !reachedStart) return;
+    if (this.nextRevision > this.compactRevision && !this.model.mayLackSystemEvents(this.nextRevision))
+      throw missingHistoryError(this.nextRevision);
     this.isAtEnd = true;
   }
 
   /** Reads only these revisions. */
-  private *readChanges({ revisions, since }: RangeChanges): Steps {
+  private *readChanges({ revisions, since }: RangeChanges): Coroutine {
     const oldest = Math.max(since, this.compactRevision + 1);
     for (const revision of revisions.filter((each) => each >= oldest)) {
       if (revision < this.position.revision) this.position = { revision: revision + 1, index: 0 };
@@ -91,7 +99,8 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
       position.index === 0
         ? revision === position.revision - 1 && !more
         : revision === position.revision && index + events.length >= position.index;
-    if (!follows && !this.model.mayLack(this.nextRevision)) throw missing(this.nextRevision);
+    if (!follows && !this.model.mayLackSystemEvents(this.nextRevision))
+      throw missingHistoryError(this.nextRevision);
   }
 
   /** The next revision to read: that of the event just before the position. */
@@ -106,8 +115,8 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
     this.checkContiguous(part);
     this.isFull = this.isOverLimit(revision);
     if (this.isFull) return false;
-    const isCut = revision === this.position.revision;
-    const end = isCut ? Math.min(this.position.index - index, events.length) : events.length;
+    const isPartial = revision === this.position.revision;
+    const end = isPartial ? Math.min(this.position.index - index, events.length) : events.length;
     for (let i = end - 1; i >= 0; i -= 1) {
       if (this.takeEvent(part, events[i] as StoredEvent)) continue;
       this.position = { revision, index: index + i + 1 };

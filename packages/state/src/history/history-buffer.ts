@@ -8,7 +8,7 @@ import type { DeleteSet } from '../kv/delete-set.js';
 import { type KvRecord, modRevisionOf } from '../kv/kv-record.js';
 import { hasNewValue, valueOp } from '../persistence/out-of-line-values.js';
 import {
-  type LoggedRecord,
+  type BufferedRevisionRecord,
   revisionKey,
   type RevisionPart,
   sealVersion,
@@ -19,11 +19,11 @@ import type { VersionSpans } from './version-spans.js';
 
 /** The keys of one bulk deletion. */
 interface Deletion {
-  readonly victims: DeleteSet;
+  readonly deleteSet: DeleteSet;
   readonly superseded: Revision;
 }
 
-function versionIn({ victims: deleteSet, superseded }: Deletion, i: number): Version {
+function versionIn({ deleteSet, superseded }: Deletion, i: number): Version {
   const record = deleteSet.recordAt(i) as KvRecord;
   return { revision: modRevisionOf(record), superseded, record };
 }
@@ -36,7 +36,7 @@ export class HistoryLayer {
   readonly revisions = new RevisionLog();
   private readonly keys: string[] = [];
   private readonly superseded: Revision[] = [];
-  private readonly places: number[] = [];
+  private readonly offsets: number[] = [];
   private readonly lengths: number[] = [];
   private readonly bytes = new ByteArena();
   /** The versions of a key, as indexes into the lists, ascending. Covers the first `indexed` versions. */
@@ -45,20 +45,20 @@ export class HistoryLayer {
   private readonly deleted: Deletion[] = [];
 
   get versionCount(): number {
-    return this.deleted.reduce((count, { victims: deleteSet }) => count + deleteSet.length, this.keys.length);
+    return this.deleted.reduce((count, { deleteSet }) => count + deleteSet.length, this.keys.length);
   }
 
   /** Adds a version that revision `superseded` replaced or deleted. */
   addVersion(key: string, record: KvRecord, superseded: Revision): void {
     this.keys.push(key);
     this.superseded.push(superseded);
-    this.places.push(this.bytes.add(record));
+    this.offsets.push(this.bytes.add(record));
     this.lengths.push(record.length);
   }
 
   /** Adds the versions of all these keys, which revision `superseded` deleted. */
   addDeletion(deleteSet: DeleteSet, superseded: Revision): void {
-    this.deleted.push({ victims: deleteSet, superseded });
+    this.deleted.push({ deleteSet, superseded });
   }
 
   /** The key's versions. Their records are valid only until the layer is flushed. */
@@ -66,7 +66,7 @@ export class HistoryLayer {
     this.index();
     for (const i of this.byKey.get(key) ?? []) yield this.version(i);
     for (const deletion of this.deleted) {
-      const i = deletion.victims.indexOf(key);
+      const i = deletion.deleteSet.indexOf(key);
       if (i >= 0) yield versionIn(deletion, i);
     }
   }
@@ -75,13 +75,13 @@ export class HistoryLayer {
   *versions(): Generator<readonly [key: string, version: Version]> {
     for (const [i, key] of this.keys.entries()) yield [key, this.version(i)];
     for (const deletion of this.deleted)
-      for (const [i, key] of deletion.victims.keys.entries()) yield [key, versionIn(deletion, i)];
+      for (const [i, key] of deletion.deleteSet.keys.entries()) yield [key, versionIn(deletion, i)];
   }
 
   /** Empties the layer and keeps its memory for new versions. */
   clear(): void {
     this.revisions.clear();
-    for (const list of [this.keys, this.superseded, this.places, this.lengths]) list.length = 0;
+    for (const list of [this.keys, this.superseded, this.offsets, this.lengths]) list.length = 0;
     this.bytes.clear();
     this.byKey.clear();
     this.indexed = 0;
@@ -89,7 +89,7 @@ export class HistoryLayer {
   }
 
   private version(i: number): Version {
-    const record = this.bytes.view(this.places[i] as number, this.lengths[i] as number);
+    const record = this.bytes.view(this.offsets[i] as number, this.lengths[i] as number);
     return { revision: modRevisionOf(record), superseded: this.superseded[i] as Revision, record };
   }
 
@@ -166,14 +166,14 @@ export class HistoryBuffer {
     return this.frozen;
   }
 
-  thaw(): void {
+  releaseFrozen(): void {
     this.spare = this.frozen;
     this.spare?.clear();
     this.frozen = null;
   }
 
   /** Oldest first. */
-  private records(): LoggedRecord[] {
+  private records(): BufferedRevisionRecord[] {
     return [...(this.frozen?.revisions.records ?? []), ...this.active.revisions.records];
   }
 
@@ -211,7 +211,7 @@ export class HistoryRecords {
   ) {}
 
   /** May be called only once. */
-  *make(): Generator<StoreOp> {
+  *generate(): Generator<StoreOp> {
     const { layer, flush, flushed, spans } = this;
     for (const [key, version] of layer.versions()) {
       const logical = spans.keyOf(key, version);

@@ -48,16 +48,16 @@ export class HistoryMeter {
       last.bytes - before.bytes < NEAR_BYTES;
     if (isNear) marks.pop();
     marks.push({ revision, clusterMs, revisions, bytes });
-    if (marks.length > MARKS_MAX) this.leaveOut();
+    if (marks.length > MARKS_MAX) this.dropDensestMark();
   }
 
   /** Drops the marks for history that is compacted up to this revision. */
-  forget(revision: Revision): void {
-    const gone = this.marks.findIndex((mark) => mark.revision >= revision);
-    this.marks.splice(0, gone < 0 ? this.marks.length - 1 : gone);
+  dropMarksBefore(revision: Revision): void {
+    const firstRetained = this.marks.findIndex((mark) => mark.revision >= revision);
+    this.marks.splice(0, firstRetained < 0 ? this.marks.length - 1 : firstRetained);
   }
 
-  private leaveOut(): void {
+  private dropDensestMark(): void {
     const { marks } = this;
     const [first, last] = [marks[0], marks.at(-1)] as [HistoryMark, HistoryMark];
     let [closest, least] = [1, Number.POSITIVE_INFINITY];

@@ -16,7 +16,7 @@ import {
 } from '@kvd/protocol';
 import { damaged, keyBytes } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
-import { isIn, type KeyStringRange, keyStringRangeOf } from '../kv/key-range.js';
+import { isInRange, type KeyStringRange, keyStringRangeOf } from '../kv/key-range.js';
 import { entryOf, type KvRecord, modRevisionOf } from '../kv/kv-record.js';
 import type { RevisionPart, StoredEvent } from './history-records.js';
 
@@ -83,26 +83,27 @@ export class HistoryPageBuilder {
    * @throws StoreError damaged: a version is missing, or was compacted in the meantime
    */
   protected takeEvent(part: RevisionPart, stored: StoredEvent): boolean {
-    if (!isIn(stored.key, this.range)) return true;
+    if (!isInRange(stored.key, this.range)) return true;
     const event = this.resolve(part.revision, stored);
     const last = this.revisions.at(-1);
-    const begun = last?.revision === part.revision ? last : null;
-    const size = eventBytes(event) + (begun === null ? noteBytes(part.note) : 0);
+    const current = last?.revision === part.revision ? last : null;
+    const size = eventBytes(event) + (current === null ? noteBytes(part.note) : 0);
     const isFirst = this.events === 0;
-    if (!isFirst && (this.bytes + size > PAGE_BYTES_MAX || this.isEnough())) return false;
+    if (!isFirst && (this.bytes + size > PAGE_BYTES_MAX || this.isAtLimit())) return false;
     this.bytes += size;
     this.events += 1;
-    if (begun !== null) (begun.events as KvEvent[]).push(event);
+    if (current !== null) (current.events as KvEvent[]).push(event);
     else this.revisions.push({ revision: part.revision, note: part.note, events: [event] });
     return true;
   }
 
-  private isEnough(): boolean {
+  private isAtLimit(): boolean {
     return this.events >= PAGE_ENTRIES_MAX || this.lookups >= LOOKUPS_MAX;
   }
 
-  private resolve(revision: Revision, { kind, key, before }: StoredEvent): KvEvent {
-    const previous = this.query.previous && before > 0 ? this.entry(key, before, revision) : null;
+  private resolve(revision: Revision, { kind, key, recordToSupersede }: StoredEvent): KvEvent {
+    const previous =
+      this.query.previous && recordToSupersede > 0 ? this.entry(key, recordToSupersede, revision) : null;
     if (kind === 'put') return { type: 'put', entry: this.entry(key, revision, null), previous };
     return { type: 'delete', key: keyBytes(key), modRevision: revision, previous };
   }
@@ -111,24 +112,24 @@ export class HistoryPageBuilder {
    * Returns the entry that this revision wrote for the key. `superseded` is the revision that replaced it, if known.
    */
   private entry(key: string, revision: Revision, superseded: Revision | null): Entry {
-    const present = this.model.space.lookup(key);
+    const present = this.model.keySpace.lookup(key);
     if (present !== null && modRevisionOf(present) === revision) return entryOf(keyBytes(key), present);
-    const inMemory = this.model.space.history.versionOf(key, revision);
+    const inMemory = this.model.keySpace.history.versionOf(key, revision);
     const record = inMemory?.record ?? this.fromDisk(key, revision, superseded);
-    return entryOf(keyBytes(key), this.model.space.withValue(keyBytes(key), record));
+    return entryOf(keyBytes(key), this.model.keySpace.withValue(keyBytes(key), record));
   }
 
   private fromDisk(key: string, revision: Revision, superseded: Revision | null): KvRecord {
     const { model } = this;
     const read = (logical: Buffer): Buffer | undefined => {
       this.lookups += 1;
-      return model.onDisk(logical);
+      return model.readFromDisk(logical);
     };
     const [first, last] = superseded === null ? [revision + 1, model.revision] : [superseded, superseded];
     return model.spans.find(read, key, revision, first, last).record;
   }
 }
 
-export function missing(revision: Revision): Error {
+export function missingHistoryError(revision: Revision): Error {
   return damaged(`the history of revision ${revision} is missing`);
 }

@@ -5,18 +5,23 @@
  */
 import type { Entry, HistoryPage, HistoryPosition, Revision } from '@kvd/protocol';
 import type { HistoryQuery } from '@kvd/replica';
-import { keyBytes, keyText, nextPairs, type Steps } from '@kvd/storage';
-import { compacted, type StateModel } from '../apply/state-model.js';
+import { keyBytes, keyText, nextPairs, type Coroutine } from '@kvd/storage';
+import { compactedError, type StateModel } from '../apply/state-model.js';
 import { keyStringRangeOf } from '../kv/key-range.js';
 import { entryOf, type KvRecord, modRevisionOf } from '../kv/kv-record.js';
 import { loadValues } from '../persistence/out-of-line-values.js';
-import { changesOf } from './changes-of-range.js';
-import { FALLBACK_SCAN_EVENTS, HistoryPageBuilder, missing, INITIAL_SCAN_EVENTS } from './history-pages.js';
-import { decodeVersion, opened, type RevisionPart, type StoredEvent } from './history-records.js';
+import { findRangeChanges } from './changes-of-range.js';
+import {
+  FALLBACK_SCAN_EVENTS,
+  HistoryPageBuilder,
+  missingHistoryError,
+  INITIAL_SCAN_EVENTS,
+} from './history-pages.js';
+import { decodeVersion, unsealPair, type RevisionPart, type StoredEvent } from './history-records.js';
 import { RevisionPartReader } from './revision-parts.js';
 
 /** Returns the entry of a key as of `revision`. */
-export function* entryAt(model: StateModel, key: Uint8Array, revision: Revision): Steps<Entry | null> {
+export function* entryAt(model: StateModel, key: Uint8Array, revision: Revision): Coroutine<Entry | null> {
   const text = keyText(key);
   const record = yield* model.asOf(
     revision,
@@ -26,21 +31,21 @@ export function* entryAt(model: StateModel, key: Uint8Array, revision: Revision)
   return record && entryOf(key, record);
 }
 
-function* recordAt(model: StateModel, key: string, revision: Revision): Steps<KvRecord | null> {
-  const { store, generation, space, spans } = model;
-  const present = space.lookup(key);
+function* recordAt(model: StateModel, key: string, revision: Revision): Coroutine<KvRecord | null> {
+  const { store, generation, keySpace, spans } = model;
+  const present = keySpace.lookup(key);
   const known =
     present !== null && modRevisionOf(present) <= revision
       ? present
-      : space.history.versionAt(key, revision)?.record;
-  if (known !== undefined) return space.withValue(keyBytes(key), known);
+      : keySpace.history.versionAt(key, revision)?.record;
+  if (known !== undefined) return keySpace.withValue(keyBytes(key), known);
   const readers = spans
     .rangesAt(generation, key, revision, model.revision)
     .map((ranges) => store.range(...ranges));
   try {
     for (const reader of readers) {
       const [pair] = yield* nextPairs(reader, 1);
-      const version = pair && decodeVersion(...opened(pair));
+      const version = pair && decodeVersion(...unsealPair(pair));
       if (version === undefined || revision >= version.superseded) continue;
       const [record = null] = yield* loadValues(reader, generation, [[keyBytes(key), version.record]]);
       return record;
@@ -59,13 +64,13 @@ export function* pageForward(
   model: StateModel,
   query: HistoryQuery,
   initialScanEvents = INITIAL_SCAN_EVENTS,
-): Steps<HistoryPage> {
+): Coroutine<HistoryPage> {
   const oldest = (): Revision => model.compactRevisionOf(keyStringRangeOf(query)) + 1;
   for (;;) {
     const start = query.start.revision === 0 ? { revision: oldest(), index: 0 } : query.start;
     const page = yield* new ForwardHistoryPage(model, query, start).read(initialScanEvents);
     if (page !== null) return page;
-    if (query.start.revision > 0) throw compacted(start.revision, oldest());
+    if (query.start.revision > 0) throw compactedError(start.revision, oldest());
   }
 }
 
@@ -84,7 +89,7 @@ class ForwardHistoryPage extends HistoryPageBuilder {
   }
 
   /** Returns null if the start is compacted, which may have happened since the read began. */
-  *read(initialScanEvents: number): Steps<HistoryPage | null> {
+  *read(initialScanEvents: number): Coroutine<HistoryPage | null> {
     const start = this.position.revision;
     try {
       if (start > this.compactRevision) yield* this.fill(initialScanEvents);
@@ -96,10 +101,10 @@ class ForwardHistoryPage extends HistoryPageBuilder {
     return this.page(this.isAtEnd ? null : this.position);
   }
 
-  private *fill(initialScanEvents: number): Steps {
+  private *fill(initialScanEvents: number): Coroutine {
     yield* this.readSequentially(initialScanEvents);
     if (this.isFull || this.isAtEnd) return;
-    const changes = yield* changesOf(this.model, this.query, this.revision + 1);
+    const changes = yield* findRangeChanges(this.model, this.query, this.revision + 1);
     if (changes === null || changes.since > this.position.revision)
       yield* this.readSequentially(FALLBACK_SCAN_EVENTS);
     else yield* this.readChanges(changes.revisions.toReversed());
@@ -110,18 +115,18 @@ class ForwardHistoryPage extends HistoryPageBuilder {
   }
 
   /** Scans up to about this many events sequentially. */
-  private *readSequentially(eventsMax: number): Steps {
-    let left = eventsMax;
+  private *readSequentially(eventsMax: number): Coroutine {
+    let remaining = eventsMax;
     yield* this.parts().read((part) => {
-      left -= part.events.length;
-      return this.take(part) && left > 0;
+      remaining -= part.events.length;
+      return this.take(part) && remaining > 0;
     });
     // Changes to system keys in the last revisions may have been compacted.
-    if (left > 0 && !this.isFull && !this.isAtEnd) this.skipTo(this.revision + 1);
+    if (remaining > 0 && !this.isFull && !this.isAtEnd) this.skipTo(this.revision + 1);
   }
 
   /** Reads only these revisions, which must be in ascending order. */
-  private *readChanges(revisions: readonly Revision[]): Steps {
+  private *readChanges(revisions: readonly Revision[]): Coroutine {
     for (const revision of [
       ...revisions.filter((each) => each >= this.position.revision),
       this.revision + 1,
@@ -132,7 +137,7 @@ class ForwardHistoryPage extends HistoryPageBuilder {
         (part) => part.revision < revision || (part.revision === revision && this.take(part) && part.more),
       );
       if (this.isFull) return;
-      if (this.position.revision === revision) throw missing(revision);
+      if (this.position.revision === revision) throw missingHistoryError(revision);
     }
   }
 
@@ -166,7 +171,7 @@ class ForwardHistoryPage extends HistoryPageBuilder {
   /** @throws StoreError damaged: history that must exist is missing before this revision */
   private skipTo(revision: Revision): void {
     if (revision === this.position.revision) return;
-    if (!this.model.mayLack(revision - 1)) throw missing(this.position.revision);
+    if (!this.model.mayLackSystemEvents(revision - 1)) throw missingHistoryError(this.position.revision);
     this.position = { revision, index: 0 };
   }
 

@@ -6,7 +6,7 @@
  *                                  body: revision that superseded it (8) | the record as it was (kv-record.ts)
  *     h + key' + revision (8)      the same, in older directories (identity-file.ts)
  *     w + revision (8) + index (4) body: [part, …], a part [revision, note, index, more, [kind, key, before, …]]
- *                                  and, from TIMES_LEVEL on, the cluster time
+ *                                  and, from TIME_INDEX_VERSION on, the cluster time
  *
  * Versions: spans are explained in version-spans.ts. key' is the key with 00 escaped as 00 FF, followed by 00 00. The
  * versions of a key are therefore adjacent, and keys sort in byte order. A version is valid from its revision until the
@@ -14,7 +14,7 @@
  *
  * Revisions: small ones share a record, and a large one is split into parts across several records. `index` is the
  * position of the part's first event within the revision. `more` means that another part follows in the next record.
- * The record's key identifies its first part. `before` is the revision of the version that an event superseded, or 0 if
+ * The record's key identifies its first part. `recordToSupersede` is the revision of the version that an event superseded, or 0 if
  * the key did not exist.
  */
 import {
@@ -36,7 +36,7 @@ import {
   unseal,
   writeU53,
 } from '@kvd/storage';
-import { checkRecord, type KvRecord, storedOf } from '../kv/kv-record.js';
+import { checkRecord, type KvRecord, storedPartOf } from '../kv/kv-record.js';
 import { KIND_OLD_VERSION, KIND_REVISION, KIND_VERSION, PREFIX_BYTES } from '../persistence/state-records.js';
 
 export interface Version {
@@ -54,7 +54,7 @@ export interface StoredEvent {
   /** The key, as a key string. */
   readonly key: string;
   /** The revision of the version that it superseded; 0 if the key was absent. */
-  readonly before: number;
+  readonly recordToSupersede: number;
 }
 
 /** All changes of one revision. */
@@ -73,7 +73,7 @@ export interface RevisionPart extends CommittedRevision {
 }
 
 /** A revision record that has not been written yet. */
-export interface LoggedRecord {
+export interface BufferedRevisionRecord {
   readonly key: Buffer;
   /** The revision of its last part. */
   readonly through: Revision;
@@ -148,7 +148,7 @@ function escape(key: string): string {
 
 /** The record of a version, for its versionKey. */
 export function sealVersion(logical: Buffer, flush: number, { superseded, record }: Version): Buffer {
-  return sealNumbered(logical, flush, superseded, storedOf(record));
+  return sealNumbered(logical, flush, superseded, storedPartOf(record));
 }
 
 export const revisionOfVersion = (logical: Buffer): number => readU53(logical, logical.length - U53_BYTES);
@@ -181,10 +181,10 @@ export function encodePart({ revision, note, index, more, events }: RevisionPart
   writer.uint(index);
   writer.bool(more);
   writer.array(EVENT_FIELDS * events.length);
-  for (const { kind, key, before } of events) {
+  for (const { kind, key, recordToSupersede } of events) {
     writer.uint(kind === 'put' ? PUT : DELETE);
     writer.bin(keyBytes(key));
-    writer.uint(before);
+    writer.uint(recordToSupersede);
   }
   if (clusterMs > 0) writer.uint(clusterMs);
   return writer.finish();
@@ -201,7 +201,7 @@ export function recordBody(parts: number, encoded: Uint8Array): Buffer {
  * Returns the logical key and the unsealed body of an on-disk history record.
  * @throws StoreError damaged
  */
-export function opened([diskKey, sealed]: Pair): [logical: Buffer, body: Buffer] {
+export function unsealPair([diskKey, sealed]: Pair): [logical: Buffer, body: Buffer] {
   const logical = diskKey.subarray(PREFIX_BYTES);
   return [logical, unseal(logical, sealed).body];
 }
@@ -219,7 +219,7 @@ export function decodeRevisions(logical: Buffer, body: Buffer): RevisionPart[] {
   });
 }
 
-/** Below STRICT_QUEUES_LEVEL, a queue can derive a key from a hand-written one and exceed the limit by a few bytes. */
+/** Below STRICT_QUEUES_VERSION, a queue can derive a key from a hand-written one and exceed the limit by a few bytes. */
 export const STORED_KEY_BYTES_MAX = 2 * KEY_BYTES_MAX;
 
 function readPart(reader: MsgpackReader): RevisionPart {
@@ -234,7 +234,7 @@ function readPart(reader: MsgpackReader): RevisionPart {
   for (let i = 0; i < length; i += EVENT_FIELDS) {
     const kind = reader.readUint('kind of an event') === PUT ? 'put' : 'delete';
     const key = keyText(reader.readBin('key', STORED_KEY_BYTES_MAX));
-    events.push({ kind, key, before: reader.readUint('version before') });
+    events.push({ kind, key, recordToSupersede: reader.readUint('version before') });
   }
   if (width === PART_FIELDS) return { revision, note, index, more, events };
   return { revision, note: { ...note, clusterMs: reader.readUint('cluster time') }, index, more, events };

@@ -7,9 +7,9 @@
  * or if the revision is very large. It then returns null, never a part of the revision.
  */
 import { overlapsSystemKeys, type Revision, type ScanRequest } from '@kvd/protocol';
-import { keyBytes, type Steps } from '@kvd/storage';
+import { keyBytes, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
-import { isIn, keyStringRangeOf } from '../kv/key-range.js';
+import { isInRange, keyStringRangeOf } from '../kv/key-range.js';
 import { EVENTS_MAX } from './compacted-revision.js';
 import type { RevisionPart, StoredEvent } from './history-records.js';
 import { RevisionPartReader } from './revision-parts.js';
@@ -26,7 +26,10 @@ export interface KeyChangesQuery extends Pick<ScanRequest, 'from' | 'to'> {
 }
 
 /** What a revision did to the keys of a range, in the original order. Null: this replica does not know all of it. */
-export function* keyChangesAt(model: StateModel, query: KeyChangesQuery): Steps<readonly KeyChange[] | null> {
+export function* keyChangesAt(
+  model: StateModel,
+  query: KeyChangesQuery,
+): Coroutine<readonly KeyChange[] | null> {
   const { revision } = query;
   const range = keyStringRangeOf(query);
   const events: StoredEvent[] = [];
@@ -42,9 +45,13 @@ export function* keyChangesAt(model: StateModel, query: KeyChangesQuery): Steps<
   if (model.compactedRevision.partsOf(revision).every(take))
     yield* new RevisionPartReader(model, revision, events.length).read(take);
   // The events of system keys may have been removed from the record earlier, which leaves no trace in it.
-  const mayLackSome = overlapsSystemKeys(range) && model.mayLack(revision);
+  const mayLackSome = overlapsSystemKeys(range) && model.mayLackSystemEvents(revision);
   if (!isComplete || events.length > EVENTS_MAX || mayLackSome) return null;
   return events
-    .filter(({ key }) => isIn(key, range))
-    .map(({ kind, key, before }) => ({ type: kind, key: keyBytes(key), hadPrevious: before > 0 }));
+    .filter(({ key }) => isInRange(key, range))
+    .map(({ kind, key, recordToSupersede }) => ({
+      type: kind,
+      key: keyBytes(key),
+      hadPrevious: recordToSupersede > 0,
+    }));
 }

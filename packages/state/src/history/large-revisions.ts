@@ -7,7 +7,7 @@ import { DeleteSet } from '../kv/delete-set.js';
 import {
   encodePart,
   EVENT_BYTES,
-  type LoggedRecord,
+  type BufferedRevisionRecord,
   RECORD_BYTES_MAX,
   RECORD_EVENTS_MAX,
   recordBody,
@@ -59,15 +59,19 @@ export class EventList {
 }
 
 function deletionOf(deleteSet: DeleteSet, i: number): StoredEvent {
-  return { kind: 'delete', key: deleteSet.keys[i] as string, before: deleteSet.revisionAt(i) };
+  return { kind: 'delete', key: deleteSet.keys[i] as string, recordToSupersede: deleteSet.revisionAt(i) };
 }
 
-export function largeRecords(revision: Revision, note: RevisionNote, events: EventList): LoggedRecord[] {
+export function largeRecords(
+  revision: Revision,
+  note: RevisionNote,
+  events: EventList,
+): BufferedRevisionRecord[] {
   const ends = events.ends();
   return ends.map((to, i) => new LargeRevisionRecord(revision, note, events, ends[i - 1] ?? 0, to));
 }
 
-class LargeRevisionRecord implements LoggedRecord {
+class LargeRevisionRecord implements BufferedRevisionRecord {
   readonly key: Buffer;
 
   constructor(

@@ -33,7 +33,7 @@ export async function revisionAt(
   const { store, compactRevision, revision: newest } = model;
   const present = { clusterMs, wallMs: nowMs || wallMs };
   if (atMs > present.wallMs + CLOCK_SKEW_MAX_MS)
-    throw bad(`${timeText(atMs)} is in the future: now it is ${timeText(present.wallMs)}`);
+    throw badRequest(`${timeText(atMs)} is in the future: now it is ${timeText(present.wallMs)}`);
   /** Reads the timestamps from a revision onward, until `take` returns false. */
   const read = (from: Revision, take: (stamp: RevisionStamp) => boolean): Promise<void> => {
     const steps = new RevisionPartReader(model, from).read(
@@ -82,8 +82,8 @@ export async function revisionAt(
       oldest && `: it begins with revision ${oldest.revision}, made ${timeText(timesMs[0] ?? 0)}`;
     throw new KvdError('KVD_COMPACTED', `the history does not go back to ${timeText(atMs)}${begins ?? ''}`);
   }
-  if (found.length > 1) throw bad(ambiguousTimeMessage(atMs, choices));
+  if (found.length > 1) throw badRequest(ambiguousTimeMessage(atMs, choices));
   return { type: 'revision-at', ...choice };
 }
 
-const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
+const badRequest = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);

@@ -8,7 +8,7 @@ import {
   decodeRevisions,
   encodePart,
   EVENT_BYTES,
-  type LoggedRecord,
+  type BufferedRevisionRecord,
   RECORD_BYTES_MAX,
   RECORD_EVENTS_MAX,
   recordBody,
@@ -23,10 +23,10 @@ const FIRST_BYTES = 4 * 1024;
 export class RevisionLog {
   /** Number of revisions. */
   count = 0;
-  records: LoggedRecord[] = [];
+  records: BufferedRevisionRecord[] = [];
   /** The last record, while it still has space. */
   private openRecord: RevisionRecord | null = null;
-  private readonly scratch = new Scratch();
+  private readonly scratch = new ScratchBuffer();
 
   /** Revisions must come in order, without gaps. */
   add({ revision, note, events }: CommittedRevision): void {
@@ -44,8 +44,8 @@ export class RevisionLog {
       record.count((events[end - 1]?.key.length ?? 0) + EVENT_BYTES);
       const more = end < events.length;
       if (more && !record.isFull) continue;
-      const own = index === 0 && !more ? events : events.slice(index, end);
-      record.append({ revision, note, index, more, events: own });
+      const partEvents = index === 0 && !more ? events : events.slice(index, end);
+      record.append({ revision, note, index, more, events: partEvents });
       index = end;
     }
   }
@@ -81,7 +81,7 @@ export class RevisionLog {
 }
 
 /** A record that accepts parts until it is full. */
-class RevisionRecord implements LoggedRecord {
+class RevisionRecord implements BufferedRevisionRecord {
   readonly key: Buffer;
   /** The revision of its last part. */
   through: Revision;
@@ -99,7 +99,7 @@ class RevisionRecord implements LoggedRecord {
   constructor(
     revision: Revision,
     index: number,
-    private readonly scratch: Scratch,
+    private readonly scratch: ScratchBuffer,
   ) {
     this.key = revisionKey(revision, index);
     this.through = revision;
@@ -141,7 +141,7 @@ class RevisionRecord implements LoggedRecord {
 }
 
 /** The buffer for the parts of the open record. Only one record is open at a time. */
-class Scratch {
+class ScratchBuffer {
   private bytes = Buffer.allocUnsafeSlow(FIRST_BYTES);
   private length = 0;
 

@@ -3,11 +3,11 @@
  * flushed may appear twice, so callers must check the revision numbers.
  */
 import type { HistoryPosition, Revision } from '@kvd/protocol';
-import { nextPairs, type Pair, type RangeReader, type Steps } from '@kvd/storage';
+import { nextPairs, type Pair, type RangeReader, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
-import { isIn, type KeyStringRange } from '../kv/key-range.js';
+import { isInRange, type KeyStringRange } from '../kv/key-range.js';
 import { KIND_REVISION, kindRange, stateKey } from '../persistence/state-records.js';
-import { decodeRevisions, opened, revisionKey, type RevisionPart } from './history-records.js';
+import { decodeRevisions, unsealPair, revisionKey, type RevisionPart } from './history-records.js';
 
 const DISK_PAGE = 128;
 /**
@@ -19,7 +19,7 @@ const BACK_PAGE_MAX = 16;
 /** Returns false to stop. May throw. */
 type PartVisitor = (part: RevisionPart) => boolean;
 
-const partsIn = (pair: Pair): RevisionPart[] => decodeRevisions(...opened(pair));
+const partsIn = (pair: Pair): RevisionPart[] => decodeRevisions(...unsealPair(pair));
 
 /** Reads forward from a position in the history. The first parts may precede the position. */
 export class RevisionPartReader {
@@ -28,7 +28,7 @@ export class RevisionPartReader {
   private readonly rest: RangeReader;
   private readonly memory: readonly (() => readonly RevisionPart[])[];
 
-  constructor({ store, generation, space }: StateModel, revision: Revision, index = 0) {
+  constructor({ store, generation, keySpace }: StateModel, revision: Revision, index = 0) {
     const split = stateKey(generation, revisionKey(revision, index + 1));
     const all = kindRange(generation, KIND_REVISION, KIND_REVISION);
     // A flush may finish in another thread between any two of these lines, moving records from memory to disk. The
@@ -36,11 +36,11 @@ export class RevisionPartReader {
     // the next. In the opposite order, both could miss the record at the position itself.
     this.rest = store.range({ ...all, gte: split });
     this.first = store.range({ ...all, lt: split, reverse: true });
-    this.memory = space.history.revisionsFrom(revision);
+    this.memory = keySpace.history.revisionsFrom(revision);
   }
 
   /** May be called only once. */
-  *read(visit: PartVisitor): Steps {
+  *read(visit: PartVisitor): Coroutine {
     try {
       let pairs = yield* nextPairs(this.first, 1);
       do {
@@ -61,12 +61,12 @@ export class RevisionPartReader {
 
 /** Reads backward from an event. Returns true if it reached the beginning of the history. */
 export function* readPartsBefore(
-  { store, generation, space }: StateModel,
+  { store, generation, keySpace }: StateModel,
   before: HistoryPosition,
   visit: PartVisitor,
-): Steps<boolean> {
+): Coroutine<boolean> {
   const visitAll = (parts: readonly RevisionPart[]): boolean => parts.toReversed().every(visit);
-  const memory = space.history.revisionsBefore(before);
+  const memory = keySpace.history.revisionsBefore(before);
   const disk = store.range({
     gte: stateKey(generation, revisionKey(0)),
     lt: stateKey(generation, revisionKey(before.revision, before.index)),
@@ -90,7 +90,7 @@ export interface ChangedKey {
   /** The revision of the version that the key had then, or 0 if it did not exist. */
   readonly before: Revision;
   /** The revision that superseded that version. */
-  readonly by: Revision;
+  readonly supersededBy: Revision;
   /** True if the key currently exists. */
   readonly exists: boolean;
 }
@@ -104,15 +104,21 @@ export function* changedSince(
   since: Revision,
   range: KeyStringRange,
   changesMax: number,
-): Steps<ReadonlyMap<string, ChangedKey> | null> {
+): Coroutine<ReadonlyMap<string, ChangedKey> | null> {
   const keys = new Map<string, ChangedKey>();
   let changes = 0;
   yield* parts.read(({ revision, events }) => {
     if (revision <= since) return true;
     changes += events.length;
     if (changes > changesMax) return false;
-    for (const { key, before, kind } of events)
-      if (isIn(key, range)) keys.set(key, { before, by: revision, ...keys.get(key), exists: kind === 'put' });
+    for (const { key, recordToSupersede, kind } of events)
+      if (isInRange(key, range))
+        keys.set(key, {
+          before: recordToSupersede,
+          supersededBy: revision,
+          ...keys.get(key),
+          exists: kind === 'put',
+        });
     return true;
   });
   return changes > changesMax ? null : keys;

@@ -39,7 +39,7 @@ interface ClockSpan {
   readonly first: number;
   end: number;
   /** How far the span's wall clock is ahead of the steady time. */
-  readonly aheadMs: number;
+  readonly offsetMs: number;
   /** How much the steady time may have fallen short up to this span. */
   readonly slowMs: number;
 }
@@ -77,19 +77,19 @@ export class TimeIndex {
       const wallElapsedMs = stamp.wallMs - (before ?? stamp).wallMs;
       const last = this.#spans.at(-1);
       const isOther = i === stamps.length;
-      const moreMs = wallElapsedMs - clusterElapsedMs;
+      const excessMs = wallElapsedMs - clusterElapsedMs;
       if (
         last !== undefined &&
         !isOther &&
-        moreMs >= -CLOCK_TOLERANCE_MS &&
-        moreMs <= CLOCK_TOLERANCE_MS + USUAL_DRIFT * clusterElapsedMs
+        excessMs >= -CLOCK_TOLERANCE_MS &&
+        excessMs <= CLOCK_TOLERANCE_MS + USUAL_DRIFT * clusterElapsedMs
       ) {
         steadyMs += wallElapsedMs;
         last.end = i + 1;
       } else {
         steadyMs += clusterElapsedMs;
         slowMs += before?.clusterMs === 0 ? UNKNOWN_GAP_MAX_MS : OVERLOAD_DRIFT * clusterElapsedMs;
-        const next = { first: i, end: i + 1, aheadMs: stamp.wallMs - steadyMs, slowMs };
+        const next = { first: i, end: i + 1, offsetMs: stamp.wallMs - steadyMs, slowMs };
         const isChange = last === undefined || isOther || this.#relation(last, next) !== 'same clock';
         this.#changes.push((this.#changes.at(-1) ?? 0) + Number(isChange));
         this.#spans.push(next);
@@ -101,7 +101,7 @@ export class TimeIndex {
 
   /** The estimated times at which the changes were made. */
   get timesMs(): readonly number[] {
-    return this.#timesBy(this.#explain().right, false);
+    return this.#timesBy(this.#explain().correctSpans, false);
   }
 
   /**
@@ -109,12 +109,12 @@ export class TimeIndex {
    * that the time precedes the first change.
    */
   changesAt(atMs: number): readonly number[] {
-    const { faults, right: correct } = this.#explain();
+    const { faults, correctSpans: correct } = this.#explain();
     const explanations = [correct];
     for (const [i, { first }] of this.#spans.entries()) {
       if (correct.includes(i) || first === this.stamps.length) continue;
       const rival = this.#explain(i);
-      if (rival.faults === faults) explanations.push(rival.right);
+      if (rival.faults === faults) explanations.push(rival.correctSpans);
     }
     const last = this.#lastBy(correct, false, atMs);
     if (this.#mayBeInOutage(last, atMs)) {
@@ -131,7 +131,7 @@ export class TimeIndex {
   }
 
   /** Finds the explanation with the fewest faults. If a span index is given, that span is assumed to be correct. */
-  #explain(requiredSpan = -1): { readonly faults: number; readonly right: CorrectSpans } {
+  #explain(requiredSpan = -1): { readonly faults: number; readonly correctSpans: CorrectSpans } {
     const spans = this.#spans;
     /** The number of faults if the spans `from` to `to` were all wrong. */
     const wrong = (from: number, to: number): number => {
@@ -158,25 +158,25 @@ export class TimeIndex {
     const least = Math.min(...totals);
     const correct: number[] = [];
     for (let i = totals.lastIndexOf(least); i >= 0; i = explanations[i]?.before ?? -1) correct.unshift(i);
-    return { faults: Math.ceil(least), right: correct };
+    return { faults: Math.ceil(least), correctSpans: correct };
   }
 
-  #lastBy(correct: CorrectSpans, isLate: boolean, atMs: number): number {
-    return this.#timesBy(correct, isLate).findLastIndex((ms) => ms <= atMs);
+  #lastBy(correct: CorrectSpans, isOutageBefore: boolean, atMs: number): number {
+    return this.#timesBy(correct, isOutageBefore).findLastIndex((ms) => ms <= atMs);
   }
 
   /**
    * Returns when the changes were made, assuming that these clocks were correct. An outage next to a wrong span may
-   * have come before it (`isLate`) or after it.
+   * have come before it (`isOutageBefore`) or after it.
    */
-  #timesBy(correct: CorrectSpans, isLate: boolean): number[] {
+  #timesBy(correct: CorrectSpans, isOutageBefore: boolean): number[] {
     return this.#spans.flatMap((span, i) => {
       const before = this.#spans[correct.findLast((each) => each <= i) ?? correct[0] ?? i] ?? span;
       const after = this.#spans[correct.find((each) => each >= i) ?? correct.at(-1) ?? i] ?? span;
       const isShort =
-        after.aheadMs - before.aheadMs <= OUTAGE_MIN_MS || this.#relation(before, after) === 'same clock';
-      const { aheadMs } = isLate ? after : before;
-      const addMs = isShort ? (before.aheadMs + after.aheadMs) / 2 : aheadMs;
+        after.offsetMs - before.offsetMs <= OUTAGE_MIN_MS || this.#relation(before, after) === 'same clock';
+      const { offsetMs } = isOutageBefore ? after : before;
+      const addMs = isShort ? (before.offsetMs + after.offsetMs) / 2 : offsetMs;
       return this.#steadyMs
         .slice(span.first, Math.min(span.end, this.stamps.length))
         .map((ms) => Math.round(ms + addMs));
@@ -201,11 +201,11 @@ export class TimeIndex {
   }
 
   #compare(earlier: ClockSpan, later: ClockSpan): SpanRelation {
-    const moreMs = later.aheadMs - earlier.aheadMs;
-    if (moreMs < -CLOCK_TOLERANCE_MS) return 'contradiction';
-    if (moreMs <= CLOCK_TOLERANCE_MS + later.slowMs - earlier.slowMs) return 'same clock';
-    const { mostMs } = this.#outageBefore(this.stamps[later.first]) ?? { mostMs: moreMs };
-    return mostMs < moreMs / 2 ? 'contradiction' : 'outage';
+    const excessMs = later.offsetMs - earlier.offsetMs;
+    if (excessMs < -CLOCK_TOLERANCE_MS) return 'contradiction';
+    if (excessMs <= CLOCK_TOLERANCE_MS + later.slowMs - earlier.slowMs) return 'same clock';
+    const { mostMs } = this.#outageBefore(this.stamps[later.first]) ?? { mostMs: excessMs };
+    return mostMs < excessMs / 2 ? 'contradiction' : 'outage';
   }
 
   /**

@@ -6,15 +6,15 @@
  * that takes long, it tries the second, and abandons it if that takes long as well.
  */
 import { PAGE_BYTES_MAX, type Revision, type ScanRequest } from '@kvd/protocol';
-import { keyBytes, MergedReader, type Pair, type Steps } from '@kvd/storage';
+import { keyBytes, MergedReader, type Pair, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
-import { isIn, keyStringRangeOf } from '../kv/key-range.js';
+import { isInRange, keyStringRangeOf } from '../kv/key-range.js';
 import type { KvRecord } from '../kv/kv-record.js';
 import { PREFIX_BYTES } from '../persistence/state-records.js';
 import {
   decodeVersion,
   keyOfVersion,
-  opened,
+  unsealPair,
   orderOffset,
   revisionOfVersion,
   supersededBy,
@@ -42,51 +42,51 @@ const CHANGES_MAX = 4096;
 export class PastVersions implements ScanSource {
   private readonly versions: ScanStream;
   private readonly changes: RevisionPartReader;
-  private readonly patience: number;
+  private readonly readsBeforeFallback: number;
   private hasTriedChanges = false;
   /** The result of the second strategy, if there were few enough changes. */
-  private short: ScanItems | null = null;
+  private fromChanges: ScanItems | null = null;
 
   constructor(
     private readonly model: StateModel,
     private readonly request: ScanRequest,
     private readonly revision: Revision,
   ) {
-    const { store, generation, spans, space, revision: present } = model;
+    const { store, generation, spans, keySpace, revision: present } = model;
     const range = keyStringRangeOf(request);
     const { reverse } = request;
     const memory = new Map<string, KvRecord>();
-    for (const [key, { record }] of space.history.versionsAt(revision, (key) => isIn(key, range)))
+    for (const [key, { record }] of keySpace.history.versionsAt(revision, (key) => isInRange(key, range)))
       memory.set(key, record);
     const ranges = spans.rangesOf(generation, range, revision, present);
     const readers = ranges.map(({ gte, lt }) => store.range({ gte, lt, reverse }));
     const reader = new MergedReader(readers, sortKeyOf, reverse);
     const decode: PairDecoder = (pair) => {
-      const [logical, body] = opened(pair);
+      const [logical, body] = unsealPair(pair);
       const valid = revisionOfVersion(logical) <= revision && revision < supersededBy(body);
       return { key: keyOfVersion(logical), record: valid ? decodeVersion(logical, body).record : null };
     };
     const overlay = [...memory].sort(([a], [b]) => compareKeys(request, a, b));
     this.versions = new ScanStream(request, { overlay, reader, rangeEnd: null, decode, generation });
     this.changes = new RevisionPartReader(model, revision + 1);
-    this.patience = Math.max(READS_MIN, present - revision);
+    this.readsBeforeFallback = Math.max(READS_MIN, present - revision);
   }
 
-  get place(): string | null {
-    return this.versions.place;
+  get lastKey(): string | null {
+    return this.versions.lastKey;
   }
 
   get isDone(): boolean {
-    return this.short !== null || this.versions.isDone;
+    return this.fromChanges !== null || this.versions.isDone;
   }
 
   get end(): string | null {
-    return this.short === null ? this.versions.end : this.short.end;
+    return this.fromChanges === null ? this.versions.end : this.fromChanges.end;
   }
 
-  *readOn(): Steps {
-    yield* this.versions.readOn();
-    if (this.isDone || this.hasTriedChanges || this.versions.read <= this.patience) return;
+  *readNext(): Coroutine {
+    yield* this.versions.readNext();
+    if (this.isDone || this.hasTriedChanges || this.versions.recordsRead <= this.readsBeforeFallback) return;
     this.hasTriedChanges = true;
     const changed = yield* changedSince(
       this.changes,
@@ -94,11 +94,11 @@ export class PastVersions implements ScanSource {
       keyStringRangeOf(this.request),
       CHANGES_MAX,
     );
-    this.short = changed && this.first(changed);
+    this.fromChanges = changed && this.firstPage(changed);
   }
 
-  *finish(end: string | null): Steps<readonly ScanItem[]> {
-    return this.short?.items ?? (yield* this.versions.finish(end));
+  *finish(end: string | null): Coroutine<readonly ScanItem[]> {
+    return this.fromChanges?.items ?? (yield* this.versions.finish(end));
   }
 
   close(): void {
@@ -107,16 +107,19 @@ export class PastVersions implements ScanSource {
   }
 
   /** The first of the changed keys, as many as fit into a page. */
-  private first(changed: ReadonlyMap<string, ChangedKey>): ScanItems {
+  private firstPage(changed: ReadonlyMap<string, ChangedKey>): ScanItems {
     const { request } = this;
-    const { space, spans, onDisk } = this.model;
+    const { keySpace, spans, readFromDisk } = this.model;
     const items: ScanItem[] = [];
     let bytes = 0;
-    for (const [key, { before, by }] of [...changed].sort(([a], [b]) => compareKeys(request, a, b))) {
+    for (const [key, { before, supersededBy }] of [...changed].sort(([a], [b]) =>
+      compareKeys(request, a, b),
+    )) {
       if (before === 0) continue;
       if (items.length >= pageCountMax(request) || bytes > PAGE_BYTES_MAX) return { items, end: key };
-      const version = space.history.versionOf(key, before) ?? spans.find(onDisk, key, before, by);
-      const record = space.withValue(keyBytes(key), version.record);
+      const version =
+        keySpace.history.versionOf(key, before) ?? spans.find(readFromDisk, key, before, supersededBy);
+      const record = keySpace.withValue(keyBytes(key), version.record);
       items.push([key, record]);
       bytes += bytesOf(key, record, request);
     }

@@ -12,7 +12,7 @@ import {
   type RevisionNote,
   type ScanPage,
 } from '@kvd/protocol';
-import type { Steps } from '@kvd/storage';
+import type { Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { PLAIN_SCAN } from '../kv/key-range.js';
 import { RevisionPartReader } from '../history/revision-parts.js';
@@ -28,10 +28,10 @@ interface JournalScanPage extends ScanPage {
 export function* journalPage(
   model: StateModel,
   { journal, from, limit }: Pick<JournalRequest, 'journal' | 'from' | 'limit'>,
-): Steps<JournalPage> {
+): Coroutine<JournalPage> {
   const prefix = journalPrefix(journal);
   const last = model.journals.lastOf(prefix);
-  const { numbered, next, revision } = yield* find(
+  const { numbered, next, revision } = yield* findEntries(
     model,
     prefix,
     Buffer.from(prefix + journalDigits(from)),
@@ -40,7 +40,7 @@ export function* journalPage(
   if (from > 0 && from <= last && numbered[0]?.index !== from) {
     // The entry is missing. That is an error only if all before it are missing, too: single entries may have
     // been deleted.
-    const [first] = (yield* find(model, prefix, Buffer.from(prefix), 1)).numbered;
+    const [first] = (yield* findEntries(model, prefix, Buffer.from(prefix), 1)).numbered;
     if (first === undefined || first.index >= from) {
       const message = `the first entry of journal '${journal}' that is there is ${first?.index ?? last + 1}, not ${from}`;
       throw new KvdError('KVD_COMPACTED', message);
@@ -70,7 +70,12 @@ function endOf(last: number): string {
 }
 
 /** Finds entries, starting at a key. */
-function* find(model: StateModel, prefix: string, first: Uint8Array, limit: number): Steps<JournalScanPage> {
+function* findEntries(
+  model: StateModel,
+  prefix: string,
+  first: Uint8Array,
+  limit: number,
+): Coroutine<JournalScanPage> {
   for (let from = first; ; ) {
     const page = yield* scanState(model, {
       ...PLAIN_SCAN,
@@ -92,7 +97,7 @@ function* find(model: StateModel, prefix: string, first: Uint8Array, limit: numb
 function* notesOf(
   model: StateModel,
   revisions: readonly Revision[],
-): Steps<ReadonlyMap<Revision, RevisionNote>> {
+): Coroutine<ReadonlyMap<Revision, RevisionNote>> {
   const notes = new Map<Revision, RevisionNote>();
   let wanted = 0;
   const next = (): Revision => revisions[wanted] ?? Number.POSITIVE_INFINITY;

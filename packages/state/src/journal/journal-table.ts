@@ -5,7 +5,7 @@
  * and depends only on the log. It is held in memory, and flushes write what changed.
  *
  * **A new cluster** restored from a backup, or recovered from the remains of a lost cluster, may be missing numbers
- * that the old cluster allocated. Its first number is therefore RESTORE_STEP above all known numbers (see `enter()`).
+ * that the old cluster allocated. Its first number is therefore RESTORE_STEP above all known numbers (see `beginSlot()`).
  * If it has no journal yet, the old cluster may have created one in the meantime. The starting point is then derived
  * from the slot, because a new cluster's slots are offset by the same amount (SLOT_STEP).
  */
@@ -17,7 +17,7 @@ import {
   UsageByOwner,
   type JournalRetention,
   JOURNALS_MAX,
-  LEVEL,
+  CLUSTER_VERSION,
   list,
   numberInKey,
   OWNER_BYTES_MAX,
@@ -25,7 +25,7 @@ import {
   str,
   uint,
 } from '@kvd/protocol';
-import type { JournalSurplus } from '@kvd/replica';
+import type { ExpiredJournalEntries } from '@kvd/replica';
 import { decodeRecord, extendedRecord, Hash64, keyBytes, seal, type StoreOp, unseal } from '@kvd/storage';
 import { KIND_JOURNAL } from '../persistence/state-records.js';
 import { errorResult } from '../apply/batches.js';
@@ -108,10 +108,10 @@ export class JournalTable {
   /** The table's contribution to the content hash. */
   readonly hash = new Hash64();
   readonly journals = new Map<string, Journal>();
-  private readonly journalsOf = new UsageByOwner();
+  private readonly journalsByOwner = new UsageByOwner();
   /** The prefixes of journals that have a retention limit. */
-  private readonly trimmed = new Set<string>();
-  private home: SequenceBase = { cluster: '', floor: 0 };
+  private readonly prefixesWithRetention = new Set<string>();
+  private base: SequenceBase = { cluster: '', floor: 0 };
   private hasBase = false;
   /** The prefixes of journals to write in the next flush. */
   private readonly dirty = new Set<string>();
@@ -125,10 +125,10 @@ export class JournalTable {
   }
 
   /** Must be called before the commands of each slot, with the cluster that the slot belongs to. */
-  enter(cluster: ClusterId, slot: Slot): void {
+  beginSlot(cluster: ClusterId, slot: Slot): void {
     // This runs for every slot, not only the first: a restarted replica must start numbering where the others do.
-    if (!this.hasBase && this.size === 0) this.home = { cluster, floor: floorAt(slot) };
-    else if (cluster !== this.home.cluster) {
+    if (!this.hasBase && this.size === 0) this.base = { cluster, floor: floorAt(slot) };
+    else if (cluster !== this.base.cluster) {
       this.setBase({ cluster, floor: this.highest() + RESTORE_STEP });
       for (const journal of this.journals.values()) {
         const last = journal.last + RESTORE_STEP;
@@ -143,7 +143,7 @@ export class JournalTable {
 
   /** Returns the last number allocated under the prefix. For a new prefix, returns the number before its first one. */
   lastOf(prefix: string): number {
-    return Math.max(this.journals.get(prefix)?.last ?? 0, this.home.floor);
+    return Math.max(this.journals.get(prefix)?.last ?? 0, this.base.floor);
   }
 
   retentionOf(prefix: string): JournalRetention {
@@ -156,18 +156,18 @@ export class JournalTable {
     return found.sort().slice(0, max);
   }
 
-  /** True if the quota owner may create a journal. `begun` is how many it has already created in the same command. */
-  mayBegin(taker: QuotaOwner, begun = 0): boolean {
+  /** True if the quota owner may create a journal. `created` is how many it has already created in the same command. */
+  mayCreate(quotaOwner: QuotaOwner, created = 0): boolean {
     return isWithinSharedLimit(
-      taker,
-      this.journalsOf.of(taker.owner) + begun,
-      this.size + begun,
+      quotaOwner,
+      this.journalsByOwner.get(quotaOwner.owner) + created,
+      this.size + created,
       JOURNALS_MAX,
     );
   }
 
   /** Records the last number allocated under the prefix. */
-  give(prefix: string, last: number, { owner }: Pick<QuotaOwner, 'owner'>, now: ClusterMs): void {
+  recordAllocated(prefix: string, last: number, { owner }: Pick<QuotaOwner, 'owner'>, now: ClusterMs): void {
     const journal = this.journals.get(prefix) ?? newJournal(prefix, owner);
     const { keepMs } = journal.retention;
     if (journal.last > 0 && keepMs === 0) {
@@ -184,16 +184,16 @@ export class JournalTable {
    * Records an entry that was written directly by its key, as `kvctl load` does with the entries of another cluster.
    * The next number allocated will be above it.
    */
-  note({ prefix, number }: NumberedKey, taker: QuotaOwner, now: ClusterMs): void {
+  recordExplicitNumber({ prefix, number }: NumberedKey, quotaOwner: QuotaOwner, now: ClusterMs): void {
     const last = this.lastOf(prefix);
-    if (number <= last || !(this.has(prefix) || this.mayBegin(taker))) return;
+    if (number <= last || !(this.has(prefix) || this.mayCreate(quotaOwner))) return;
     if (number > last + 1)
-      this.put({ ...(this.journals.get(prefix) ?? newJournal(prefix, taker.owner)), gap: number - 1 });
-    this.give(prefix, number, taker, now);
+      this.put({ ...(this.journals.get(prefix) ?? newJournal(prefix, quotaOwner.owner)), gap: number - 1 });
+    this.recordAllocated(prefix, number, quotaOwner, now);
   }
 
   /** Sets the retention policy. The age of existing entries is counted from now. */
-  keep(
+  setRetention(
     prefix: string,
     retention: JournalRetention,
     { owner }: Pick<QuotaOwner, 'owner'>,
@@ -205,14 +205,17 @@ export class JournalTable {
   }
 
   /** Yields, for each journal, the entries that fall outside its retention policy. */
-  *surplus(now: ClusterMs, prefixes: Iterable<string> = this.trimmed): Generator<JournalSurplus> {
+  *expiredEntries(
+    now: ClusterMs,
+    prefixes: Iterable<string> = this.prefixesWithRetention,
+  ): Generator<ExpiredJournalEntries> {
     for (const prefix of prefixes) {
       const journal = this.journals.get(prefix);
       if (journal === undefined || keepsAll(journal.retention)) continue;
       const { last, retention, gap, marks } = journal;
       const { keepEntries, keepMs } = retention;
       // Count only the numbers above the last gap, because the number of entries below it is unknown.
-      const byCount = last - Math.max(this.home.floor, gap) > keepEntries ? last - keepEntries : 0;
+      const byCount = last - Math.max(this.base.floor, gap) > keepEntries ? last - keepEntries : 0;
       const byAge = lastAllocatedBy(marks, now - keepMs);
       const through = keepEntries === 0 ? byAge : keepMs === 0 ? byCount : Math.min(byCount, byAge);
       if (through > 0) yield { prefix, before: through + 1 };
@@ -223,8 +226,8 @@ export class JournalTable {
    * For a state that has lost records, possibly including the last allocated numbers. Any cluster that continues from
    * this state starts numbering far above `highest` and all known numbers.
    */
-  distrust(highest: number): void {
-    this.setBase({ cluster: '', floor: Math.max(this.home.floor, highest) });
+  skipPastLostNumbers(highest: number): void {
+    this.setBase({ cluster: '', floor: Math.max(this.base.floor, highest) });
     for (const prefix of this.journals.keys()) this.dirty.add(prefix);
   }
 
@@ -235,7 +238,7 @@ export class JournalTable {
       const journal = this.journals.get(prefix);
       return {
         key,
-        value: seal(key, flush, journal ? encodeAs(JOURNAL, journal) : encodeAs(SEQUENCE_BASE, this.home)),
+        value: seal(key, flush, journal ? encodeAs(JOURNAL, journal) : encodeAs(SEQUENCE_BASE, this.base)),
       };
     });
     this.dirty.clear();
@@ -247,14 +250,14 @@ export class JournalTable {
     const { body } = unseal(logical, sealed);
     const prefix = logical.toString('utf8', 1);
     if (prefix === SEQUENCE_BASE_KEY) {
-      this.home = decodeRecord(logical, body, SEQUENCE_BASE);
+      this.base = decodeRecord(logical, body, SEQUENCE_BASE);
       this.hasBase = true;
-      this.hash.add(hashOfBase(this.home));
+      this.hash.add(hashOfBase(this.base));
     } else this.insert(asJournal(prefix, decodeRecord(logical, body, JOURNAL)));
   }
 
   private put(journal: Journal): void {
-    if (!this.hasBase) this.setBase(this.home);
+    if (!this.hasBase) this.setBase(this.base);
     this.insert(journal);
     this.dirty.add(journal.prefix);
   }
@@ -262,19 +265,19 @@ export class JournalTable {
   private insert(journal: Journal): void {
     const { prefix, owner, retention } = journal;
     const before = this.journals.get(prefix);
-    if (before === undefined) this.journalsOf.add(owner, 1);
+    if (before === undefined) this.journalsByOwner.add(owner, 1);
     else this.hash.subtract(hashOf(before));
     this.journals.set(prefix, journal);
     this.hash.add(hashOf(journal));
-    if (keepsAll(retention)) this.trimmed.delete(prefix);
-    else this.trimmed.add(prefix);
+    if (keepsAll(retention)) this.prefixesWithRetention.delete(prefix);
+    else this.prefixesWithRetention.add(prefix);
   }
 
-  private setBase(home: SequenceBase): void {
-    if (this.hasBase) this.hash.subtract(hashOfBase(this.home));
-    this.home = home;
+  private setBase(base: SequenceBase): void {
+    if (this.hasBase) this.hash.subtract(hashOfBase(this.base));
+    this.base = base;
     this.hasBase = true;
-    this.hash.add(hashOfBase(home));
+    this.hash.add(hashOfBase(base));
     this.dirty.add(SEQUENCE_BASE_KEY);
   }
 
@@ -283,7 +286,7 @@ export class JournalTable {
    * only their own journal.
    */
   private highest(): number {
-    let highest = this.home.floor;
+    let highest = this.base.floor;
     for (const { last, gap } of this.journals.values()) if (gap === 0) highest = Math.max(highest, last);
     return highest;
   }
@@ -295,8 +298,8 @@ export type NumberedKey = NonNullable<ReturnType<typeof numberInKey>>;
  * Returns the sequence number in a key that has the form of one generated at this cluster version, otherwise null.
  * `key` is a key string (`keyText()`).
  */
-export function numberIn(key: string, level = LEVEL): NumberedKey | null {
-  return key.startsWith('kvd/') ? numberInKey(keyBytes(key).toString('utf8'), level) : null;
+export function sequenceNumberIn(key: string, clusterVersion = CLUSTER_VERSION): NumberedKey | null {
+  return key.startsWith('kvd/') ? numberInKey(keyBytes(key).toString('utf8'), clusterVersion) : null;
 }
 
 /** Returns the number before the first one of a journal that is created at this slot. */

@@ -3,7 +3,7 @@
  * is called, together with the command's changes.
  */
 import type { ClusterMs } from '@kvd/protocol';
-import { errorResult, type Failure } from '../apply/batches.js';
+import { errorResult, type ErrorResult } from '../apply/batches.js';
 import type { QuotaOwner } from '../auth/quota-owner.js';
 import { type JournalTable, TOO_MANY_JOURNALS } from './journal-table.js';
 
@@ -17,22 +17,22 @@ export class SequenceAllocator {
   /** The last number allocated under each prefix. */
   private readonly last = new Map<string, number>();
   /** The number of journals and queues that the command creates. */
-  private begun = 0;
+  private created = 0;
 
   constructor(
     private readonly table: JournalTable,
-    private readonly taker: QuotaOwner,
+    private readonly quotaOwner: QuotaOwner,
   ) {}
 
   /**
    * Returns the next number under a prefix. `isFree` checks that no key has the number, because a client may have
    * written keys that the table did not record.
    */
-  next(prefix: string, isFree: (number: number) => boolean): number | Failure {
+  next(prefix: string, isFree: (number: number) => boolean): number | ErrorResult {
     const before = this.last.get(prefix);
     if (before === undefined && !this.table.has(prefix)) {
-      if (!this.table.mayBegin(this.taker, this.begun)) return TOO_MANY_JOURNALS;
-      this.begun += 1;
+      if (!this.table.mayCreate(this.quotaOwner, this.created)) return TOO_MANY_JOURNALS;
+      this.created += 1;
     }
     const number = firstFree((before ?? this.table.lastOf(prefix)) + 1, isFree);
     if (number === null) return NO_FREE_NUMBER;
@@ -41,7 +41,7 @@ export class SequenceAllocator {
   }
 
   commit(now: ClusterMs): void {
-    for (const [prefix, last] of this.last) this.table.give(prefix, last, this.taker, now);
+    for (const [prefix, last] of this.last) this.table.recordAllocated(prefix, last, this.quotaOwner, now);
   }
 }
 

@@ -2,14 +2,14 @@
 import {
   type CommandResult,
   isExemptFromQuota,
-  LEVEL,
-  STRICT_QUEUES_LEVEL,
-  TXN_KEPT_RESULT_BYTES_MAX,
+  CLUSTER_VERSION,
+  STRICT_QUEUES_VERSION,
+  TXN_STORED_RESULT_BYTES_MAX,
   TXN_RESULT_BYTES_MAX,
   type TxnCommand,
 } from '@kvd/protocol';
 import { keyText } from '@kvd/storage';
-import { type Decoded, errorResult, plainOf } from '../apply/batches.js';
+import { type DecodedCommand, errorResult, plainCommandOf } from '../apply/batches.js';
 import { clientNote, type CommandContext, type CommandOf } from '../apply/command-context.js';
 import type { RevisionCommitter } from '../apply/revision-committer.js';
 import type { StateModel } from '../apply/state-model.js';
@@ -18,25 +18,25 @@ import { recordSequenceNumber } from '../journal/apply-journal.js';
 import { SequenceAllocator } from '../journal/sequence-allocator.js';
 import { type ExactlyOnce, mayChange } from '../session/exactly-once.js';
 import { largeBytesOf, type Session } from '../session/session-table.js';
-import { CommandTally, liveIn, type PreparedRanges, type SlotTally } from './delete-ranges.js';
+import { CommandTally, liveKeysIn, type PreparedRanges, type SlotTally } from './delete-ranges.js';
 import { DeleteSet } from './delete-set.js';
-import type { Change } from './kv-record.js';
+import type { KeyRecordChange } from './kv-record.js';
 import { isFailure, type LiveKeysResolver, runTxn, type TxnEvaluationContext } from './txn.js';
 
 /** The quota owner for a dry run of a command, before it is actually applied. */
-const DRY_RUN_OWNER: QuotaOwner = { owner: '', isReplica: true, level: LEVEL };
+const DRY_RUN_OWNER: QuotaOwner = { owner: '', isReplica: true, clusterVersion: CLUSTER_VERSION };
 
 /** The part of a command's context that evaluating a transaction needs. */
 type TxnRequestContext = Pick<
   CommandContext,
-  'ranges' | 'inSlot' | 'taker' | 'writer' | 'position' | 'wallMs'
+  'ranges' | 'slotTally' | 'quotaOwner' | 'chargedPrincipal' | 'position' | 'wallMs'
 >;
 
 export class KvCommands {
   constructor(
     readonly model: StateModel,
     private readonly committer: RevisionCommitter,
-    private readonly once: ExactlyOnce,
+    private readonly exactlyOnce: ExactlyOnce,
   ) {}
 
   put(
@@ -47,10 +47,10 @@ export class KvCommands {
     const { model } = this;
     const note = clientNote(model, origin, call, session);
     const text = keyText(key);
-    const before = model.space.lend(text);
-    const account = model.rights.accounts.numberFor(call.writer, key);
-    const after = model.space.recordOfPut(key, value, before, account);
-    const changes = [{ key: text, before, after }];
+    const recordToSupersede = model.keySpace.peek(text);
+    const account = model.auth.accounts.accountNumberFor(call.chargedPrincipal, key);
+    const after = model.keySpace.recordOfPut(key, value, recordToSupersede, account);
+    const changes = [{ key: text, recordToSupersede, after }];
     const refusal = this.checkQuota(changes, call);
     if (refusal !== null) return refusal;
     recordSequenceNumber(model, text, call);
@@ -59,8 +59,8 @@ export class KvCommands {
 
   delete({ key, origin }: CommandOf<'delete'>, call: CommandContext, session: Session | null): CommandResult {
     const text = keyText(key);
-    const before = this.model.space.lend(text);
-    const changes = before === null ? [] : [{ key: text, before, after: null }];
+    const recordToSupersede = this.model.keySpace.peek(text);
+    const changes = recordToSupersede === null ? [] : [{ key: text, recordToSupersede, after: null }];
     return this.committer.deleteAll(changes, clientNote(this.model, origin, call, session));
   }
 
@@ -69,9 +69,9 @@ export class KvCommands {
     call: CommandContext,
     session: Session | null,
   ): CommandResult {
-    const live = this.liveKeysResolver(call.ranges, call.inSlot)(command);
+    const live = this.liveKeysResolver(call.ranges, call.slotTally)(command);
     if (isFailure(live)) return live;
-    const changes = this.model.space.changesOf(live);
+    const changes = this.model.keySpace.changesOf(live);
     const refusal = this.committer.checkDeletedSteps(changes);
     if (refusal !== null) return refusal;
     return this.committer.deleteAll(changes, clientNote(this.model, command.origin, call, session));
@@ -80,17 +80,24 @@ export class KvCommands {
   txn(command: TxnCommand, call: CommandContext, session: Session | null): CommandResult {
     const { model } = this;
     const isResultStored = mayChange(command) || call.idempotencyKey.length > 0;
-    const context = this.txnContext(call, isResultStored ? TXN_KEPT_RESULT_BYTES_MAX : TXN_RESULT_BYTES_MAX);
-    const evaluation = runTxn(model.space, command, context);
+    const context = this.txnContext(
+      call,
+      isResultStored ? TXN_STORED_RESULT_BYTES_MAX : TXN_RESULT_BYTES_MAX,
+    );
+    const evaluation = runTxn(model.keySpace, command, context);
     if (isFailure(evaluation)) return evaluation;
 
     const { succeeded, changes, results, replaced } = evaluation;
     const result = { type: 'txn', revision: model.revision, succeeded, results } as const;
-    if (isResultStored && !this.once.hasRoomForLarge(call, session) && largeBytesOf(result) > 0)
+    if (
+      isResultStored &&
+      !this.exactlyOnce.hasCapacityForLargeResult(call, session) &&
+      largeBytesOf(result) > 0
+    )
       return errorResult('KVD_OVERLOADED', 'too many large results of transactions are kept');
     if (changes.length === 0) return result;
     const isExempt =
-      model.slotLevel >= STRICT_QUEUES_LEVEL &&
+      model.slotClusterVersion >= STRICT_QUEUES_VERSION &&
       isExemptFromQuota(succeeded ? command.success : command.failure);
     const quotaRefusal = isExempt ? null : this.checkQuota(changes, call);
     const refusal = quotaRefusal ?? this.committer.checkDeletedSteps(changes, replaced);
@@ -106,21 +113,21 @@ export class KvCommands {
   }
 
   /** Returns the KVD_TOO_LARGE error that the command would get if it were applied now, or null. Changes nothing. */
-  dryRun(decoded: Decoded, ranges: PreparedRanges): CommandResult | null {
-    const command = plainOf(decoded);
+  dryRun(decoded: DecodedCommand, ranges: PreparedRanges): CommandResult | null {
+    const command = plainCommandOf(decoded);
     if (command?.type !== 'delete-range' && command?.type !== 'txn') return null;
     const call = {
       ranges,
-      inSlot: { deleted: 0 },
-      taker: DRY_RUN_OWNER,
-      writer: null,
+      slotTally: { deleted: 0 },
+      quotaOwner: DRY_RUN_OWNER,
+      chargedPrincipal: null,
       position: 0,
       wallMs: 0,
     };
     const outcome =
       command.type === 'txn'
-        ? runTxn(this.model.space, command, this.txnContext(call))
-        : this.liveKeysResolver(ranges, call.inSlot)(command);
+        ? runTxn(this.model.keySpace, command, this.txnContext(call))
+        : this.liveKeysResolver(ranges, call.slotTally)(command);
     return isFailure(outcome) && outcome.code === 'KVD_TOO_LARGE' ? outcome : null;
   }
 
@@ -128,11 +135,11 @@ export class KvCommands {
   txnContext(call: TxnRequestContext, bytesMax = TXN_RESULT_BYTES_MAX): TxnEvaluationContext {
     const { model } = this;
     return {
-      liveIn: this.liveKeysResolver(call.ranges, call.inSlot),
-      numbers: new SequenceAllocator(model.journals, call.taker),
+      liveKeysIn: this.liveKeysResolver(call.ranges, call.slotTally),
+      numbers: new SequenceAllocator(model.journals, call.quotaOwner),
       queues: model.queues,
-      accountFor: (key) => model.rights.accounts.numberFor(call.writer, key),
-      level: model.slotLevel,
+      accountFor: (key) => model.auth.accounts.accountNumberFor(call.chargedPrincipal, key),
+      clusterVersion: model.slotClusterVersion,
       bytesMax,
       position: call.position,
       wallMs: call.wallMs,
@@ -146,20 +153,23 @@ export class KvCommands {
     return (range) => {
       const loaded = ranges.disk.get(range);
       if (loaded === undefined) throw new Error('S6: a range is read that was not prepared');
-      const layers = new Set([...model.space.writeBack.layers(), ...loaded.layers]);
-      const live = liveIn(range, [...layers], loaded.victims);
+      const layers = new Set([...model.keySpace.writeBack.layers(), ...loaded.layers]);
+      const live = liveKeysIn(range, [...layers], loaded.deleteSet);
       if (isFailure(live)) return live;
-      const refusal = tally.refusalOf(range, live);
-      return refusal ?? (model.slotLevel >= STRICT_QUEUES_LEVEL ? model.space.withAllRecords(live) : live);
+      const refusal = tally.addAndCheck(range, live);
+      return (
+        refusal ??
+        (model.slotClusterVersion >= STRICT_QUEUES_VERSION ? model.keySpace.withAllRecords(live) : live)
+      );
     };
   }
 
   private checkQuota(
-    changes: readonly (Change | DeleteSet)[],
-    { writer }: CommandContext,
+    changes: readonly (KeyRecordChange | DeleteSet)[],
+    { chargedPrincipal }: CommandContext,
   ): CommandResult | null {
-    const { rights, slotLevel } = this.model;
-    if (writer === null || !rights.enabled) return null;
-    return rights.accounts.refusalOf(writer, changes, slotLevel);
+    const { auth, slotClusterVersion } = this.model;
+    if (chargedPrincipal === null || !auth.enabled) return null;
+    return auth.accounts.checkQuota(chargedPrincipal, changes, slotClusterVersion);
   }
 }

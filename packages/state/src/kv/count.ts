@@ -3,7 +3,15 @@
  * their records, and then adjusts the count for the in-memory changes and for the changes since the revision.
  */
 import type { Revision, ScanRequest } from '@kvd/protocol';
-import { getMany, type KeyCount, keyText, later, type RangeReader, type Steps, wait } from '@kvd/storage';
+import {
+  getMany,
+  type KeyCount,
+  keyText,
+  yieldToScheduler,
+  type RangeReader,
+  type Coroutine,
+  wait,
+} from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { diskRange, type KeyStringRange, keyStringRangeOf } from './key-range.js';
 import { overlayPage, type OverlayPage, mayOverlapRange } from '../persistence/overlay.js';
@@ -27,9 +35,9 @@ interface CountedPage {
 }
 
 /** False if the request needs more than a count, or if a bulk deletion in its range is not yet on disk. */
-export function isCount(request: ScanRequest, layers: readonly Layer[]): boolean {
-  const { countOnly, limit, reverse, sieve } = request;
-  if (!countOnly || limit > 0 || reverse || sieve !== undefined) return false;
+export function isPlainCount(request: ScanRequest, layers: readonly Layer[]): boolean {
+  const { countOnly, limit, reverse, prefilter } = request;
+  if (!countOnly || limit > 0 || reverse || prefilter !== undefined) return false;
   const range = keyStringRangeOf(request);
   return (
     isEverything(range) || !layers.some((layer) => layer.deleted.some((keys) => mayOverlapRange(keys, range)))
@@ -42,12 +50,12 @@ export function* countPage(
   range: KeyStringRange,
   revision: Revision,
   countedKeys = PAGE_KEYS,
-): Steps<CountedPage | null> {
-  const { store, generation, space } = model;
-  const { keys } = space;
+): Coroutine<CountedPage | null> {
+  const { store, generation, keySpace } = model;
+  const { keyCount } = keySpace;
   const overlay = isEverything(range)
     ? null
-    : overlayPage(range, space.writeBack.layers(), false, Number.POSITIVE_INFINITY, () => true);
+    : overlayPage(range, keySpace.writeBack.layers(), false, Number.POSITIVE_INFINITY, () => true);
   const reader =
     overlay && store.range(diskRange(generation, { from: range.from, to: overlay.end ?? range.to }));
   try {
@@ -56,10 +64,10 @@ export function* countPage(
         ? []
         : yield* changedSince(new RevisionPartReader(model, revision + 1), revision, range, CHANGES_MAX);
     if (changed === null) return null;
-    if (reader === null) yield* later(store);
+    if (reader === null) yield* yieldToScheduler(store);
     const present = overlay && reader && (yield* countPresent(reader, generation, overlay, countedKeys));
     const next = present?.next ?? null;
-    let count = present?.count ?? keys;
+    let count = present?.count ?? keyCount;
     for (const [key, { before, exists }] of changed)
       if (next === null || key < next) count += Number(before > 0) - Number(exists);
     return { count, next };
@@ -74,7 +82,7 @@ function* countPresent(
   generation: number,
   { changed, end }: OverlayPage,
   countedKeys: number,
-): Steps<CountedPage> {
+): Coroutine<CountedPage> {
   let count = 0;
   let last: Buffer | null;
   do {
@@ -86,12 +94,12 @@ function* countPresent(
   const prefix = generationPrefix(generation);
   const inPage = changed.filter(([key]) => next === null || key < next);
   for (let at = 0; at < inPage.length; at += LOOKUPS) {
-    const some = inPage.slice(at, at + LOOKUPS);
+    const page = inPage.slice(at, at + LOOKUPS);
     const records = yield* getMany(
       reader,
-      some.map(([key]) => kvKey(prefix, key)),
+      page.map(([key]) => kvKey(prefix, key)),
     );
-    for (const [i, [, record]] of some.entries())
+    for (const [i, [, record]] of page.entries())
       count += Number(record !== null) - Number(records[i] !== undefined);
   }
   return { count, next };

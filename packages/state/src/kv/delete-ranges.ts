@@ -6,7 +6,7 @@
 import {
   FEW_TXN_RANGES_MAX,
   type LeaseId,
-  MANY_RANGES_LEVEL,
+  MANY_RANGES_VERSION,
   RANGE_COMPARE_KEYS_MAX,
   TXN_COMPARED_KEYS_MAX,
 } from '@kvd/protocol';
@@ -17,9 +17,9 @@ import {
   keyText,
   nextPairs,
   type OrderedStore,
-  type Steps,
+  type Coroutine,
 } from '@kvd/storage';
-import { QUEUES } from '../queue/queue-keys.js';
+import { QUEUES_PREFIX } from '../queue/queue-keys.js';
 import { diskRange, keyStringRangeOf } from './key-range.js';
 import { checkRecord } from './kv-record.js';
 import { overlayIn, sizeOfOverlay } from '../persistence/overlay.js';
@@ -29,10 +29,10 @@ import type { Layer } from '../persistence/write-back.js';
 import {
   type DecodedBatch,
   errorResult,
-  type Failure,
+  type ErrorResult,
   isCompare,
   type PlainCommand,
-  plainOf,
+  plainCommandOf,
   type RangeGroup,
   type RangeRead,
 } from '../apply/batches.js';
@@ -43,7 +43,7 @@ import { DeleteSet } from './delete-set.js';
 export const DELETE_RANGE_KEYS_MAX = 100_000;
 const DELETE_RANGE_BYTES_MAX = 64 * 1024 * 1024;
 /**
- * The combined limits for all range deletions in one transaction, and in one slot. Members below MANY_RANGES_LEVEL do
+ * The combined limits for all range deletions in one transaction, and in one slot. Members below MANY_RANGES_VERSION do
  * not implement these limits, but cannot exceed them: they accept 4 ranges per transaction and 16 per slot.
  */
 const TXN_DELETED_KEYS_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_KEYS_MAX;
@@ -55,11 +55,11 @@ const LOAD_PAGE = 1024;
 const LEASED_PAGE = 512;
 
 /**
- * The maximum number of ranges that one slot reads. Commands with further ranges are rejected as overloaded. `level` is
+ * The maximum number of ranges that one slot reads. Commands with further ranges are rejected as overloaded. `clusterVersion` is
  * the cluster version at the slot, so that all replicas reject the same commands.
  */
-export function rangesPerSlotMax(level: number): number {
-  return level >= MANY_RANGES_LEVEL ? 1024 : FEW_RANGES_PER_SLOT;
+export function rangesPerSlotMax(clusterVersion: number): number {
+  return clusterVersion >= MANY_RANGES_VERSION ? 1024 : FEW_RANGES_PER_SLOT;
 }
 
 /** Where a state is stored. */
@@ -70,8 +70,8 @@ export interface StateLocation {
 
 /** The on-disk contents of a range, with the in-memory layers that were newer when it was read. */
 export interface LoadedRange {
-  readonly victims: DeleteSet;
-  /** Newest first. Some may have been flushed since, which `victims` does not reflect. */
+  readonly deleteSet: DeleteSet;
+  /** Newest first. Some may have been flushed since, which `deleteSet` does not reflect. */
   readonly layers: readonly Layer[];
 }
 
@@ -98,7 +98,7 @@ export function keysMaxOf(range: RangeRead): number {
 export class GroupTally {
   private deleted = 0;
   private compared = 0;
-  isTooMuch = false;
+  exceedsLimit = false;
 
   /** `changes` is the number of keys that may have been deleted by the time the command is applied. */
   constructor(private readonly changes: number) {}
@@ -106,12 +106,12 @@ export class GroupTally {
   /** `hidden` is the number of keys read that are already deleted. */
   add(range: RangeRead, { length }: DeleteSet, hidden: number): void {
     const keys = Math.max(0, length - hidden);
-    const left = Math.max(0, keys - this.changes);
+    const remaining = Math.max(0, keys - this.changes);
     // A key that is deleted in the meantime may appear in many compares, but in only one deletion.
-    if (isCompare(range)) this.compared += left;
+    if (isCompare(range)) this.compared += remaining;
     else this.deleted += keys;
-    this.isTooMuch ||=
-      left > keysMaxOf(range) ||
+    this.exceedsLimit ||=
+      remaining > keysMaxOf(range) ||
       this.compared > TXN_COMPARED_KEYS_MAX ||
       this.deleted - this.changes > TXN_DELETED_KEYS_MAX;
   }
@@ -127,18 +127,22 @@ export function* loadRanges(
   layers: readonly Layer[],
   groups: readonly RangeGroup[],
   changes: number,
-): Steps<ReadonlyMap<RangeRead, LoadedRange>> {
+): Coroutine<ReadonlyMap<RangeRead, LoadedRange>> {
   const disk = new Map<RangeRead, LoadedRange>();
   for (const group of groups) {
     const tally = new GroupTally(changes);
     for (const read of group)
-      if (!tally.isTooMuch) disk.set(read, yield* loadRange(model, layers, read, changes, tally));
+      if (!tally.exceedsLimit) disk.set(read, yield* loadRange(model, layers, read, changes, tally));
   }
   return disk;
 }
 
 /** Returns the live keys in the range, or an error if there are too many. `layers` is ordered newest first. */
-export function liveIn(read: RangeRead, layers: readonly Layer[], disk: DeleteSet): DeleteSet | Failure {
+export function liveKeysIn(
+  read: RangeRead,
+  layers: readonly Layer[],
+  disk: DeleteSet,
+): DeleteSet | ErrorResult {
   const range = keyStringRangeOf(read);
   const { changed, deleted } = overlayIn(range, layers);
   const live = disk.without(deleted).with([...changed].sort(([a], [b]) => compareText(a, b)));
@@ -165,10 +169,10 @@ export class CommandTally {
   private deleted = 0;
   private bytes = 0;
 
-  constructor(private readonly inSlot: SlotTally) {}
+  constructor(private readonly slotTally: SlotTally) {}
 
   /** Adds a range and its keys to the totals. Returns an error if they now exceed a limit. */
-  refusalOf(range: RangeRead, { length, bytes }: DeleteSet): Failure | null {
+  addAndCheck(range: RangeRead, { length, bytes }: DeleteSet): ErrorResult | null {
     if (isCompare(range)) {
       this.compared += length;
       if (this.compared <= TXN_COMPARED_KEYS_MAX) return null;
@@ -177,7 +181,7 @@ export class CommandTally {
     }
     this.deleted += length;
     this.bytes += bytes;
-    this.inSlot.deleted += length;
+    this.slotTally.deleted += length;
     if (this.deleted > TXN_DELETED_KEYS_MAX || this.bytes > TXN_DELETED_BYTES_MAX) {
       const limit = `${TXN_DELETED_KEYS_MAX} keys or ${TXN_DELETED_BYTES_MAX} bytes`;
       return errorResult(
@@ -185,7 +189,7 @@ export class CommandTally {
         `the ranges have more than ${limit} together: delete them in parts`,
       );
     }
-    if (this.inSlot.deleted <= SLOT_DELETED_KEYS_MAX) return null;
+    if (this.slotTally.deleted <= SLOT_DELETED_KEYS_MAX) return null;
     return errorResult('KVD_OVERLOADED', 'too many keys are deleted at once');
   }
 }
@@ -197,28 +201,28 @@ export function* loadRange(
   read: RangeRead,
   margin: number,
   tally: GroupTally,
-): Steps<LoadedRange & { readonly isCut: boolean }> {
+): Coroutine<LoadedRange & { readonly isTruncated: boolean }> {
   const range = keyStringRangeOf(read);
   const hidden = sizeOfOverlay(overlayIn(range, layers), range);
   const keysToReadMax = hidden + keysMaxOf(read) + margin;
-  const victims = new DeleteSet();
+  const deleteSet = new DeleteSet();
   let keptBytes = 0;
   const reader = store.range(diskRange(generation, range));
   try {
-    while (victims.length < keysToReadMax) {
+    while (deleteSet.length < keysToReadMax) {
       const pairs = yield* nextPairs(reader, LOAD_PAGE);
       if (pairs.length === 0) break;
       for (const pair of pairs) {
         const { key, record } = checkedPair(pair);
         keptBytes += record.length;
-        victims.add(keyText(key), record, keptBytes <= DELETE_RANGE_BYTES_MAX);
+        deleteSet.add(keyText(key), record, keptBytes <= DELETE_RANGE_BYTES_MAX);
       }
     }
   } finally {
     reader.close();
   }
-  tally.add(read, victims, hidden);
-  return { victims, layers, isCut: victims.length >= keysToReadMax };
+  tally.add(read, deleteSet, hidden);
+  return { deleteSet, layers, isTruncated: deleteSet.length >= keysToReadMax };
 }
 
 /**
@@ -234,7 +238,7 @@ export function changesMax(
   const deletions = ranges.filter((range) => !isCompare(range)).length;
   let changes = commands.length + Math.min(deletions * DELETE_RANGE_KEYS_MAX, SLOT_DELETED_KEYS_MAX);
   if (commands.length > 1 && ranges.some(overlapsQueues)) changes += SLOT_DELETED_KEYS_MAX;
-  for (const command of commands.map(plainOf)) {
+  for (const command of commands.map(plainCommandOf)) {
     if (command?.type === 'txn') changes += Math.max(command.success.length, command.failure.length);
     for (const lease of leasesEndedBy(command)) changes += leases.get(lease)?.keys.size ?? 0;
   }
@@ -243,7 +247,7 @@ export function changesMax(
 
 function overlapsQueues(read: RangeRead): boolean {
   const { from, to } = keyStringRangeOf(read);
-  return (from < QUEUES || from.startsWith(QUEUES)) && (to === '' || to > QUEUES);
+  return (from < QUEUES_PREFIX || from.startsWith(QUEUES_PREFIX)) && (to === '' || to > QUEUES_PREFIX);
 }
 
 const NO_LEASES: readonly LeaseId[] = [];
@@ -259,7 +263,7 @@ function leasesEndedBy(command: PlainCommand | undefined): readonly LeaseId[] {
  */
 export function largeLeasesOf({ commands }: DecodedBatch, leases: LeaseTable, keysMin: number): LeaseState[] {
   const ids = new Set<LeaseId>();
-  for (const decoded of commands) for (const id of leasesEndedBy(plainOf(decoded))) ids.add(id);
+  for (const decoded of commands) for (const id of leasesEndedBy(plainCommandOf(decoded))) ids.add(id);
   return [...ids].flatMap((id) => leases.get(id) ?? []).filter(({ keys }) => keys.size >= keysMin);
 }
 
@@ -267,11 +271,11 @@ export function largeLeasesOf({ commands }: DecodedBatch, leases: LeaseTable, ke
  * When a lease is revoked or expires, apply needs the records of all its keys. This prefetches those that are not in
  * any layer.
  */
-export function* loadLeased(
+export function* loadLeasedKeys(
   { store, generation }: StateLocation,
   layers: readonly Layer[],
   leases: readonly LeaseState[],
-): Steps<PreparedRanges['leases']> {
+): Coroutine<PreparedRanges['leases']> {
   const prefix = generationPrefix(generation);
   const isOnDisk = (key: string): boolean => layers.every((layer) => layer.get(key) === undefined);
   const loaded = new Map<LeaseId, LoadedRange>();
@@ -280,19 +284,19 @@ export function* loadLeased(
   try {
     for (const lease of leases) {
       const keys = [...lease.keys].filter(isOnDisk).sort();
-      const victims = new DeleteSet();
+      const deleteSet = new DeleteSet();
       for (let from = 0; from < keys.length; from += LEASED_PAGE) {
-        const some = keys.slice(from, from + LEASED_PAGE);
+        const page = keys.slice(from, from + LEASED_PAGE);
         const records = yield* getMany(
           reader,
-          some.map((key) => kvKey(prefix, key)),
+          page.map((key) => kvKey(prefix, key)),
         );
-        for (const [i, key] of some.entries()) {
+        for (const [i, key] of page.entries()) {
           const record = records[i];
-          if (record !== undefined) victims.add(key, checkRecord(keyBytes(key), record));
+          if (record !== undefined) deleteSet.add(key, checkRecord(keyBytes(key), record));
         }
       }
-      loaded.set(lease.id, { victims, layers });
+      loaded.set(lease.id, { deleteSet, layers });
     }
     return loaded;
   } finally {

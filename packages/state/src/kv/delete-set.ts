@@ -13,10 +13,10 @@ export class DeleteSet {
   /** Size of all records and values, wherever the values are stored. */
   bytes = 0;
   /** Number of keys that belong to a lease. */
-  leased = 0;
+  leasedCount = 0;
   /** False if some records were dropped to save memory. These have to be looked up again. */
-  isWhole = true;
-  private readonly places: number[] = [];
+  hasAllRecords = true;
+  private readonly offsets: number[] = [];
   private readonly lengths: number[] = [];
 
   constructor(private readonly arena: ByteArena = new ByteArena()) {}
@@ -25,23 +25,23 @@ export class DeleteSet {
     return this.keys.length;
   }
 
-  /** Adds the next key in order. If `isKept` is false, its record is counted but not retained. */
-  add(key: string, record: KvRecord, isKept = true): void {
+  /** Adds the next key in order. If `isRetained` is false, its record is counted but not retained. */
+  add(key: string, record: KvRecord, isRetained = true): void {
     this.keys.push(key);
-    this.places.push(isKept ? this.arena.add(record) : NOT_KEPT);
-    this.lengths.push(isKept ? record.length : sizeOf(record));
-    this.isWhole &&= isKept;
+    this.offsets.push(isRetained ? this.arena.add(record) : NOT_RETAINED);
+    this.lengths.push(isRetained ? record.length : sizeOf(record));
+    this.hasAllRecords &&= isRetained;
     this.bytes += sizeOf(record);
     this.count(record, 1);
   }
 
   /** Returns the record without copying it. It may be a stub. Returns null if it was not retained, or if `i` is -1. */
   recordAt(i: number): KvRecord | null {
-    const place = this.places[i] ?? NOT_KEPT;
-    return place === NOT_KEPT ? null : this.arena.view(place, this.lengths[i] as number);
+    const index = this.offsets[i] ?? NOT_RETAINED;
+    return index === NOT_RETAINED ? null : this.arena.view(index, this.lengths[i] as number);
   }
 
-  /** The modRevision of a key's record. Valid only if `isWhole` is true. */
+  /** The modRevision of a key's record. Valid only if `hasAllRecords` is true. */
   revisionAt(i: number): number {
     return modRevisionOf(this.recordAt(i) as KvRecord);
   }
@@ -50,34 +50,34 @@ export class DeleteSet {
   indexOf(key: string): number {
     const { keys } = this;
     if (keys.length === 0 || key < (keys[0] as string) || key > (keys.at(-1) as string)) return -1;
-    const place = this.placeOf(key);
-    return keys[place] === key ? place : -1;
+    const index = this.lowerBound(key);
+    return keys[index] === key ? index : -1;
   }
 
   /** Returns the index of the first key that is greater than or equal to `key` (lower bound). */
-  placeOf(key: string): number {
+  lowerBound(key: string): number {
     return lowerBoundIn(this.keys, key);
   }
 
   /** A copy without the keys of all `others`. */
   without(others: readonly DeleteSet[]): DeleteSet {
     if (others.length === 0) return this;
-    const gone = new Uint8Array(this.length);
-    for (const other of others) this.mark(gone, other);
-    const result = this.begin();
+    const removed = new Uint8Array(this.length);
+    for (const other of others) this.markShared(removed, other);
+    const result = this.emptyCopy();
     for (let i = 0; i < this.length; i += 1)
-      if (gone[i] === 1) result.subtractFromTotals(this, i);
+      if (removed[i] === 1) result.subtractFromTotals(this, i);
       else result.copy(this, i, i + 1);
     return result;
   }
 
-  /** Sets `gone` to 1 for the keys that `other` has too. */
-  private mark(gone: Uint8Array, other: DeleteSet): void {
-    let at = other.placeOf(this.keys[0] ?? '');
-    let i = this.placeOf(other.keys[at] ?? '');
+  /** Sets `removed` to 1 for the keys that `other` has too. */
+  private markShared(removed: Uint8Array, other: DeleteSet): void {
+    let at = other.lowerBound(this.keys[0] ?? '');
+    let i = this.lowerBound(other.keys[at] ?? '');
     while (i < this.length && at < other.length) {
       const [key, next] = [this.keys[i] as string, other.keys[at] as string];
-      if (key === next) gone[i] = 1;
+      if (key === next) removed[i] = 1;
       if (key <= next) i += 1;
       if (next <= key) at += 1;
     }
@@ -86,14 +86,14 @@ export class DeleteSet {
   /** A copy with these changes, which must be in key order. Null removes a key. */
   with(changes: readonly (readonly [key: string, record: KvRecord | null])[]): DeleteSet {
     if (changes.length === 0) return this;
-    const result = this.begin();
+    const result = this.emptyCopy();
     let from = 0;
     for (const [key, record] of changes) {
-      const place = this.placeOf(key);
-      result.copy(this, from, place);
-      from = place;
-      if (this.keys[place] === key) {
-        result.subtractFromTotals(this, place);
+      const index = this.lowerBound(key);
+      result.copy(this, from, index);
+      from = index;
+      if (this.keys[index] === key) {
+        result.subtractFromTotals(this, index);
         from += 1;
       }
       if (record !== null) result.add(key, record);
@@ -103,12 +103,12 @@ export class DeleteSet {
   }
 
   /** Returns a copy that has no keys but still has the totals of all of them. */
-  private begin(): DeleteSet {
+  private emptyCopy(): DeleteSet {
     const result = new DeleteSet(this.arena);
-    result.isWhole = this.isWhole;
+    result.hasAllRecords = this.hasAllRecords;
     result.hash.add(this.hash);
     result.bytes = this.bytes;
-    result.leased = this.leased;
+    result.leasedCount = this.leasedCount;
     return result;
   }
 
@@ -116,7 +116,7 @@ export class DeleteSet {
   private copy(other: DeleteSet, from: number, to: number): void {
     for (let i = from; i < to; i += 1) {
       this.keys.push(other.keys[i] as string);
-      this.places.push(other.places[i] as number);
+      this.offsets.push(other.offsets[i] as number);
       this.lengths.push(other.lengths[i] as number);
     }
   }
@@ -131,11 +131,11 @@ export class DeleteSet {
   private count(record: KvRecord, sign: 1 | -1): void {
     if (sign > 0) this.hash.addHalves(hashA(record), hashB(record));
     else this.hash.subtractHalves(hashA(record), hashB(record));
-    if (leaseOf(record) !== 0) this.leased += sign;
+    if (leaseOf(record) !== 0) this.leasedCount += sign;
   }
 }
 
-const NOT_KEPT = -1;
+const NOT_RETAINED = -1;
 
 /** True if the key is in any of the delete sets. */
 export function isDeletedIn(deleted: readonly DeleteSet[], key: string): boolean {

@@ -13,7 +13,7 @@ export function keyStringRangeOf({ from, to }: Pick<ScanRequest, 'from' | 'to'>)
   return { from: keyText(from), to: keyText(to) };
 }
 
-export function isIn(key: string, { from, to }: KeyStringRange): boolean {
+export function isInRange(key: string, { from, to }: KeyStringRange): boolean {
   return key >= from && (to === '' || key < to);
 }
 

@@ -4,14 +4,14 @@
  * "History")
  */
 import { isSystemKey, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
-import type { TakenRevision } from '@kvd/replica';
+import type { AppliedRevision } from '@kvd/replica';
 import { compareText, damaged, type Hash64, keyBytes, type OrderedStore } from '@kvd/storage';
 import { HistoryBuffer } from '../history/history-buffer.js';
 import { HistoryMeter } from '../history/history-meter.js';
 import { EVENT_BYTES, STORED_KEY_BYTES_MAX, type StoredEvent } from '../history/history-records.js';
 import { EventList } from '../history/large-revisions.js';
 import {
-  type Change,
+  type KeyRecordChange,
   checkRecord,
   entryOf,
   hashA,
@@ -25,7 +25,7 @@ import {
 } from './kv-record.js';
 import type { KvStateOptions } from '../kv-state-options.js';
 import { generationPrefix, kvKey, type StateHead, stateKey, userKey } from '../persistence/state-records.js';
-import { completed } from '../persistence/out-of-line-values.js';
+import { withLoadedValue } from '../persistence/out-of-line-values.js';
 import { type Layer, WriteBack } from '../persistence/write-back.js';
 import type { QuotaAccounts } from '../auth/quota-accounts.js';
 import type { LoadedRange } from './delete-ranges.js';
@@ -46,15 +46,15 @@ export class KeySpace {
   readonly writeBack: WriteBack;
   readonly history = new HistoryBuffer();
   revision: Revision;
-  keys: number;
+  keyCount: number;
   /** The part of the content hash that covers the records of keys. */
   readonly hash: Hash64;
   /** The values of `hash` after earlier revisions. */
-  readonly hashes: RecentHashes;
+  readonly recentHashes: RecentHashes;
   /** Measure the size of the history, separately for the system keyspace and for all other keys. */
-  readonly meters: { readonly others: HistoryMeter; readonly programs: HistoryMeter };
+  readonly meters: { readonly user: HistoryMeter; readonly system: HistoryMeter };
   private watched = false;
-  private taken: TakenRevision[] = [];
+  private pendingRevisions: AppliedRevision[] = [];
   /** Size of the records in all events since the last takeRevisions(). */
   private pendingEventBytes = 0;
   private readonly generation: number;
@@ -71,15 +71,15 @@ export class KeySpace {
     this.prefix = generationPrefix(head.generation);
     this.writeBack = new WriteBack(options.cacheBytes);
     this.revision = head.revision;
-    this.keys = head.keys;
+    this.keyCount = head.keys;
     this.hash = head.contentHash.clone();
-    this.hashes = new RecentHashes(head.revision);
-    const { others, programs } = head.marks;
-    this.meters = { others: new HistoryMeter(others), programs: new HistoryMeter(programs) };
+    this.recentHashes = new RecentHashes(head.revision);
+    const { user, system } = head.marks;
+    this.meters = { user: new HistoryMeter(user), system: new HistoryMeter(system) };
   }
 
-  get togetherKeys(): number {
-    return this.options.togetherKeys ?? BULK_DELETE_KEYS_MIN;
+  get bulkDeleteKeysMin(): number {
+    return this.options.bulkDeleteKeysMin ?? BULK_DELETE_KEYS_MIN;
   }
 
   /**
@@ -96,17 +96,17 @@ export class KeySpace {
    * because an on-disk value need not be read in order to become an earlier version.
    * @throws StoreError damaged
    */
-  before(key: string): KvRecord | null {
-    const lent = this.lend(key);
-    return lent === null ? null : Buffer.from(lent);
+  recordToSupersede(key: string): KvRecord | null {
+    const borrowed = this.peek(key);
+    return borrowed === null ? null : Buffer.from(borrowed);
   }
 
   /**
    * Like `before()`, but without a copy. Use it only for a change that is committed before any other lookup. The commit
    * copies whatever it retains.
    */
-  lend(key: string): KvRecord | null {
-    const known = this.writeBack.lend(key);
+  peek(key: string): KvRecord | null {
+    const known = this.writeBack.peek(key);
     return known === undefined ? this.loadStored(key) : known;
   }
 
@@ -134,7 +134,7 @@ export class KeySpace {
    * @throws StoreError damaged
    */
   withValue(key: Uint8Array, record: KvRecord): KvRecord {
-    return completed(key, record, (logical) => this.store.get(stateKey(this.generation, logical)));
+    return withLoadedValue(key, record, (logical) => this.store.get(stateKey(this.generation, logical)));
   }
 
   /** Builds the record that a put creates in the next revision. `before` is the current record. */
@@ -145,35 +145,41 @@ export class KeySpace {
     account: number,
     lease: LeaseId = 0,
   ): KvRecord {
-    const { apartBytes } = this.options;
+    const { outOfLineBytes } = this.options;
     const name = lease === 0 ? NO_LEASE : (this.leases.get(lease) ?? { id: lease });
-    return putRecord(key, value, before, { revision: this.revision + 1, lease: name, apartBytes, account });
+    return putRecord(key, value, before, {
+      revision: this.revision + 1,
+      lease: name,
+      outOfLineBytes,
+      account,
+    });
   }
 
   /** Commits the changes, at most one per key, as one revision. Their records must be built for revision + 1. */
-  commit(changes: readonly Change[], note: RevisionNote): Revision {
-    this.hashes.add(this.hash);
+  commit(changes: readonly KeyRecordChange[], note: RevisionNote): Revision {
+    this.recentHashes.add(this.hash);
     this.revision += 1;
     const events: StoredEvent[] = [];
-    for (const change of changes) events.push(this.change(change));
+    for (const change of changes) events.push(this.applyChange(change));
     this.measure(changes[0]?.key ?? '', bytesOfNote(note));
     this.history.active.revisions.add({ revision: this.revision, note, events });
-    if (this.watched) this.tell(changes, note);
+    if (this.watched) this.queueEvents(changes, note);
     return this.revision;
   }
 
   /** Like `commit()`, for changes that include bulk deletions. */
-  commitLarge(changes: readonly (Change | DeleteSet)[], note: RevisionNote): Revision {
-    this.hashes.add(this.hash);
+  commitLarge(changes: readonly (KeyRecordChange | DeleteSet)[], note: RevisionNote): Revision {
+    this.recentHashes.add(this.hash);
     this.revision += 1;
     const { revision } = this;
     const events = changes.map((change) => {
-      if (!(change instanceof DeleteSet)) return this.change(change);
-      this.delete(change);
+      if (!(change instanceof DeleteSet)) return this.applyChange(change);
+      this.applyBulkDeletion(change);
       return change;
     });
     this.history.active.revisions.addLarge(revision, note, new EventList(events));
-    if (this.watched) this.taken.push({ revision, note, events: [], untold: boundingRangeOf(changes) });
+    if (this.watched)
+      this.pendingRevisions.push({ revision, note, events: [], overflowRange: boundingRangeOf(changes) });
     return revision;
   }
 
@@ -181,16 +187,17 @@ export class KeySpace {
    * Returns the changes that delete these keys: one per key, or a single bulk deletion if there are very many. `ranges`
    * is the number of ranges deleted at once, which may each be small but large in total.
    */
-  changesOf(deleteSet: DeleteSet, ranges = 1): readonly (Change | DeleteSet)[] {
-    const togetherKeys = ranges > FEW_RANGES ? this.togetherKeys / FEW_RANGES : this.togetherKeys;
-    if (deleteSet.length >= togetherKeys && deleteSet.isWhole) return [deleteSet];
+  changesOf(deleteSet: DeleteSet, ranges = 1): readonly (KeyRecordChange | DeleteSet)[] {
+    const bulkDeleteKeysMin =
+      ranges > FEW_RANGES ? this.bulkDeleteKeysMin / FEW_RANGES : this.bulkDeleteKeysMin;
+    if (deleteSet.length >= bulkDeleteKeysMin && deleteSet.hasAllRecords) return [deleteSet];
     return this.singleChangesOf(deleteSet);
   }
 
-  private singleChangesOf(deleteSet: DeleteSet): readonly Change[] {
+  private singleChangesOf(deleteSet: DeleteSet): readonly KeyRecordChange[] {
     return deleteSet.keys.map((key, i) => {
       const record = deleteSet.recordAt(i);
-      return { key, before: record === null ? this.before(key) : record, after: null };
+      return { key, recordToSupersede: record === null ? this.recordToSupersede(key) : record, after: null };
     });
   }
 
@@ -199,26 +206,27 @@ export class KeySpace {
    * on what this replica had flushed, so it must not affect how the keys are deleted.
    */
   withAllRecords(deleteSet: DeleteSet): DeleteSet {
-    if (deleteSet.isWhole) return deleteSet;
-    const whole = new DeleteSet();
-    for (const { key, before } of this.singleChangesOf(deleteSet)) whole.add(key, before as KvRecord);
-    return whole;
+    if (deleteSet.hasAllRecords) return deleteSet;
+    const complete = new DeleteSet();
+    for (const { key, recordToSupersede } of this.singleChangesOf(deleteSet))
+      complete.add(key, recordToSupersede as KvRecord);
+    return complete;
   }
 
   /** Records how much space a change takes in the history. */
   private measure(key: string, bytes: number): void {
-    this.meters[isSystemKey(key) ? 'programs' : 'others'].add(this.revision, bytes);
+    this.meters[isSystemKey(key) ? 'system' : 'user'].add(this.revision, bytes);
   }
 
-  private delete(deleteSet: DeleteSet): void {
+  private applyBulkDeletion(deleteSet: DeleteSet): void {
     const { keys } = deleteSet;
     const bytes = keys.reduce((sum, { length }) => sum + bytesOfChange(length, 0), deleteSet.bytes);
     this.measure(keys[0] ?? '', bytes);
-    this.keys -= deleteSet.length;
+    this.keyCount -= deleteSet.length;
     this.hash.subtract(deleteSet.hash);
     this.history.active.addDeletion(deleteSet, this.revision);
     this.writeBack.active.delete(deleteSet);
-    if (deleteSet.leased === 0 && this.accounts.isEmpty) return;
+    if (deleteSet.leasedCount === 0 && this.accounts.isEmpty) return;
     for (const [i, key] of deleteSet.keys.entries()) {
       const record = deleteSet.recordAt(i) as KvRecord;
       this.moveLease(key, leaseOf(record), 0);
@@ -227,12 +235,16 @@ export class KeySpace {
   }
 
   /** Returns the changes that delete a lease's keys. `loaded` holds their on-disk records, if they were prefetched. */
-  endOf(lease: LeaseState, loaded: LoadedRange | undefined): readonly (Change | DeleteSet)[] {
+  deletionsOfLease(
+    lease: LeaseState,
+    loaded: LoadedRange | undefined,
+  ): readonly (KeyRecordChange | DeleteSet)[] {
     const keys = [...lease.keys].sort();
-    if (loaded === undefined) return keys.map((key) => ({ key, before: this.before(key), after: null }));
+    if (loaded === undefined)
+      return keys.map((key) => ({ key, recordToSupersede: this.recordToSupersede(key), after: null }));
     const layers = [...new Set([...this.writeBack.layers(), ...loaded.layers])];
     const deleteSet = new DeleteSet();
-    for (const key of keys) deleteSet.add(key, this.recordIn(key, layers, loaded.victims));
+    for (const key of keys) deleteSet.add(key, this.recordIn(key, layers, loaded.deleteSet));
     return this.changesOf(deleteSet);
   }
 
@@ -255,32 +267,39 @@ export class KeySpace {
   /**
    * Returns the revisions since the last call, in order. The newest are omitted if the total size exceeds the limit.
    */
-  takeRevisions(): readonly TakenRevision[] {
-    const { taken } = this;
-    if (taken.length > 0) this.taken = [];
+  takeRevisions(): readonly AppliedRevision[] {
+    const { pendingRevisions } = this;
+    if (pendingRevisions.length > 0) this.pendingRevisions = [];
     this.pendingEventBytes = 0;
-    return taken;
+    return pendingRevisions;
   }
 
-  private change({ key, before, after }: Change): StoredEvent {
-    this.measure(key, bytesOfChange(key.length, before === null ? null : sizeOf(before)));
-    if (before === null) this.keys += 1;
+  private applyChange({ key, recordToSupersede, after }: KeyRecordChange): StoredEvent {
+    this.measure(
+      key,
+      bytesOfChange(key.length, recordToSupersede === null ? null : sizeOf(recordToSupersede)),
+    );
+    if (recordToSupersede === null) this.keyCount += 1;
     else {
-      this.hash.subtractHalves(hashA(before), hashB(before));
-      this.history.active.addVersion(key, before, this.revision);
+      this.hash.subtractHalves(hashA(recordToSupersede), hashB(recordToSupersede));
+      this.history.active.addVersion(key, recordToSupersede, this.revision);
     }
-    if (after === null) this.keys -= 1;
+    if (after === null) this.keyCount -= 1;
     else this.hash.addHalves(hashA(after), hashB(after));
     if (!this.accounts.isEmpty) {
-      this.accounts.count(key, before, -1);
+      this.accounts.count(key, recordToSupersede, -1);
       this.accounts.count(key, after, 1);
     }
     this.writeBack.set(key, after);
-    this.moveLease(key, before === null ? 0 : leaseOf(before), after === null ? 0 : leaseOf(after));
+    this.moveLease(
+      key,
+      recordToSupersede === null ? 0 : leaseOf(recordToSupersede),
+      after === null ? 0 : leaseOf(after),
+    );
     return {
       kind: after === null ? 'delete' : 'put',
       key,
-      before: before === null ? 0 : modRevisionOf(before),
+      recordToSupersede: recordToSupersede === null ? 0 : modRevisionOf(recordToSupersede),
     };
   }
 
@@ -294,17 +313,19 @@ export class KeySpace {
    * Queues a revision's events for the watchers, with all values. Beyond the size limit nothing is queued, and watchers
    * read the history page by page instead.
    */
-  private tell(changes: readonly Change[], note: RevisionNote): void {
-    for (const { before, after } of changes)
-      for (const record of [before, after]) if (record !== null) this.pendingEventBytes += sizeOf(record);
+  private queueEvents(changes: readonly KeyRecordChange[], note: RevisionNote): void {
+    for (const { recordToSupersede, after } of changes)
+      for (const record of [recordToSupersede, after])
+        if (record !== null) this.pendingEventBytes += sizeOf(record);
     if (this.pendingEventBytes > PENDING_EVENT_BYTES_MAX) return;
     const { revision } = this;
-    this.taken.push({ revision, note, events: changes.map((change) => this.eventOf(change)) });
+    this.pendingRevisions.push({ revision, note, events: changes.map((change) => this.eventOf(change)) });
   }
 
-  private eventOf({ key, before, after }: Change): KvEvent {
+  private eventOf({ key, recordToSupersede, after }: KeyRecordChange): KvEvent {
     const bytes = keyBytes(key);
-    const previous = before === null ? null : entryOf(bytes, this.superseded(key, before));
+    const previous =
+      recordToSupersede === null ? null : entryOf(bytes, this.superseded(key, recordToSupersede));
     if (after === null) return { type: 'delete', key: bytes, modRevision: this.revision, previous };
     return { type: 'put', entry: entryOf(bytes, after), previous };
   }
@@ -328,7 +349,9 @@ const bytesOfChange = (key: number, before: number | null): number =>
   EVENT_BYTES + key + (before === null ? 0 : VERSION_BYTES + key + before);
 
 /** Returns the smallest range that covers all changed keys. */
-function boundingRangeOf(changes: readonly (Change | DeleteSet)[]): TakenRevision['untold'] {
+function boundingRangeOf(
+  changes: readonly (KeyRecordChange | DeleteSet)[],
+): AppliedRevision['overflowRange'] {
   const ends = changes.flatMap((change) =>
     change instanceof DeleteSet ? [change.keys[0] as string, change.keys.at(-1) as string] : [change.key],
   );

@@ -4,7 +4,7 @@
  * records as of that revision are read page by page, without their values.
  */
 import { KvdError, type Revision, type ScanRequest } from '@kvd/protocol';
-import { Hash64, keyBytes, type Steps } from '@kvd/storage';
+import { Hash64, keyBytes, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { PLAIN_SCAN } from './key-range.js';
 import { hashA, hashB } from './kv-record.js';
@@ -31,10 +31,10 @@ const ALL = { from: '', to: '' };
 export function* hashKeys(
   model: StateModel,
   { revision: requested, isWanted }: KeysHashQuery,
-): Steps<KeysHash> {
+): Coroutine<KeysHash> {
   const revision = requested ?? model.revision;
   model.checkRevision(revision, ALL);
-  const known = revision === model.revision ? model.space.hash : model.space.hashes.at(revision);
+  const known = revision === model.revision ? model.keySpace.hash : model.keySpace.recentHashes.at(revision);
   const hash = known ?? new Hash64();
   for (let from: string | null = ''; known === undefined && revision > 0 && from !== null; ) {
     if (!isWanted()) throw new KvdError('KVD_TIMEOUT', 'timed out while hashing the keys');

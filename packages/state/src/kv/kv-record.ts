@@ -12,7 +12,7 @@
  *                                                              `-------- the value's record ----'
  *
  * The three numbers after the hash take 53 bits each. The 11 bits above each of them hold the key's quota **account**,
- * lowest bits first (quota-accounts.ts). It is 0 in all records written below QUOTAS_LEVEL.
+ * lowest bits first (quota-accounts.ts). It is 0 in all records written below QUOTAS_VERSION.
  *
  * The check is the CRC-32 of the value, mixed with its length. The hash covers the key, the numbers and the value,
  * wherever the value is stored. It is the record's contribution to the content hash, and its on-disk checksum. It
@@ -24,7 +24,7 @@
  */
 import { crc32 } from 'node:zlib';
 import type { Entry, LeaseId } from '@kvd/protocol';
-import { damaged, mixA, mixB, nameOf } from '@kvd/storage';
+import { damaged, mixA, mixB, formatKey } from '@kvd/storage';
 import { type LeaseName, longLeaseId, readLease, writeLease } from '../lease/lease-name.js';
 
 const INLINE = 1;
@@ -57,18 +57,18 @@ export const DEFAULT_OUT_OF_LINE_BYTES = 512;
 export type KvRecord = Buffer;
 
 /** A change to one key. `after` is null if the key is deleted. */
-export interface Change {
+export interface KeyRecordChange {
   /** The key, as a key string. */
   readonly key: string;
-  readonly before: KvRecord | null;
+  readonly recordToSupersede: KvRecord | null;
   readonly after: KvRecord | null;
 }
 
-interface PutNumbers {
+interface PutOptions {
   readonly revision: number;
   readonly lease: LeaseName;
   /** See `DEFAULT_OUT_OF_LINE_BYTES`. At least 1. */
-  readonly apartBytes: number;
+  readonly outOfLineBytes: number;
   /** Below 2^32. */
   readonly account?: number;
 }
@@ -78,9 +78,9 @@ export function putRecord(
   key: Uint8Array,
   value: Uint8Array,
   before: KvRecord | null,
-  { revision, lease, apartBytes, account = 0 }: PutNumbers,
+  { revision, lease, outOfLineBytes, account = 0 }: PutOptions,
 ): KvRecord {
-  const isOutOfLine = value.length >= apartBytes;
+  const isOutOfLine = value.length >= outOfLineBytes;
   const start = isOutOfLine ? STUB_BYTES : VALUE;
   const record = Buffer.allocUnsafe(start + value.length);
   record.writeUInt8(isOutOfLine ? OUT_OF_LINE : INLINE, 0);
@@ -98,7 +98,7 @@ export function putRecord(
   if (isOutOfLine) {
     record.writeUInt32BE(value.length, LENGTH);
     record.writeUInt8(VALUE_FORMAT, VALUE_RECORD);
-    record.writeUInt32BE(mixed(crc, value.length), CHECK);
+    record.writeUInt32BE(mixWithLength(crc, value.length), CHECK);
   }
   writeHash(record, crc32(key), crc);
   return record;
@@ -162,7 +162,7 @@ export const isOutOfLine = (record: KvRecord): boolean => record[0] === OUT_OF_L
 export const isStub = (record: KvRecord): boolean => isOutOfLine(record) && record.length === STUB_BYTES;
 
 /** The part that is written under the record's own key. Shares the bytes. */
-export const storedOf = (record: KvRecord): KvRecord =>
+export const storedPartOf = (record: KvRecord): KvRecord =>
   isOutOfLine(record) ? record.subarray(0, STUB_BYTES) : record;
 
 /** The value's own record, if the value is stored separately. Shares the bytes. */
@@ -173,7 +173,7 @@ export const checkOfValueRecord = (record: Buffer): number => record.readUInt32B
 export const checkOfStub = (stub: KvRecord): number => stub.readUInt32BE(CHECK);
 
 /** Mixes a CRC-32 with a length. The same call turns the result back into the CRC-32. */
-const mixed = (crcOrCheck: number, length: number): number =>
+const mixWithLength = (crcOrCheck: number, length: number): number =>
   (crcOrCheck ^ Math.imul(length, 0x9e3779b1)) >>> 0;
 
 /** Checks the record of a value. @throws StoreError damaged */
@@ -181,15 +181,15 @@ export function checkValueRecord(name: Uint8Array, record: Buffer): void {
   const start = STUB_BYTES - VALUE_RECORD;
   const isWellFormed = record.length >= start && record.readUInt8(0) === VALUE_FORMAT;
   const value = record.subarray(start);
-  if (!isWellFormed || mixed(crc32(value), value.length) !== checkOfValueRecord(record))
-    throw damaged(`the value ${nameOf(name)} fails its checksum`);
+  if (!isWellFormed || mixWithLength(crc32(value), value.length) !== checkOfValueRecord(record))
+    throw damaged(`the value ${formatKey(name)} fails its checksum`);
 }
 
 /** Joins a stub and its value. @throws StoreError damaged: the value belongs to another stub */
 export function joinRecord(key: Uint8Array, stub: KvRecord, valueRecord: Buffer): KvRecord {
   checkValueRecord(key, valueRecord);
   if (checkOfValueRecord(valueRecord) !== checkOfStub(stub))
-    throw damaged(`the value of ${nameOf(key)} belongs to another version`);
+    throw damaged(`the value of ${formatKey(key)} belongs to another version`);
   return Buffer.concat([stub.subarray(0, VALUE_RECORD), valueRecord]);
 }
 
@@ -207,15 +207,15 @@ export function inlineRecord(record: KvRecord): KvRecord {
  */
 export function checkRecord(key: Uint8Array, record: Buffer): KvRecord {
   const isRecord = record.length >= VALUE && (record.readUInt8(0) === INLINE || isStub(record));
-  if (!isRecord) throw damaged(`the record of ${nameOf(key)} has an unknown form`);
+  if (!isRecord) throw damaged(`the record of ${formatKey(key)} has an unknown form`);
 
   const valueCrc = isStub(record)
-    ? mixed(checkOfStub(record), record.readUInt32BE(LENGTH))
+    ? mixWithLength(checkOfStub(record), record.readUInt32BE(LENGTH))
     : crc32(record.subarray(VALUE));
   record.copy(SCRATCH, 0, 0, VALUE);
   writeHash(SCRATCH, crc32(key), valueCrc);
   if (hashA(SCRATCH) !== hashA(record) || hashB(SCRATCH) !== hashB(record))
-    throw damaged(`the record of ${nameOf(key)} fails its checksum`);
+    throw damaged(`the record of ${formatKey(key)} fails its checksum`);
   return record;
 }
 

@@ -7,7 +7,7 @@
  * If anything is missing, because another leader proposed the command or much has changed, it is read before apply.
  */
 import type { Done } from '@kvd/replica';
-import { runInSerialQueue, SerialQueue, type Steps } from '@kvd/storage';
+import { runInSerialQueue, SerialQueue, type Coroutine } from '@kvd/storage';
 import { type KeyStringRange, keyStringRangeOf } from './key-range.js';
 import { overlayIn, sizeOfOverlay } from '../persistence/overlay.js';
 import type { Layer } from '../persistence/write-back.js';
@@ -25,7 +25,7 @@ const MARGIN = 150_000;
 interface PrefetchedRange extends LoadedRange {
   readonly range: KeyStringRange;
   /** True if the disk has more keys in the range. */
-  readonly isCut: boolean;
+  readonly isTruncated: boolean;
   readonly layers: Layer[];
 }
 
@@ -33,7 +33,7 @@ type LoadedRanges = ReadonlyMap<RangeRead, LoadedRange>;
 
 export class RangePrefetcher {
   private readonly queue = new SerialQueue();
-  private kept: PrefetchedRange[] = [];
+  private cached: PrefetchedRange[] = [];
   /** The layers that are newer than the read in progress, or null if no read is in progress. */
   private layers: Layer[] | null = null;
   private epoch = 0;
@@ -46,17 +46,21 @@ export class RangePrefetcher {
     runInSerialQueue(this.queue, model.store, this.load(model, groups, this.epoch), done);
   }
 
-  private *load(model: StateModel, groups: readonly RangeGroup[], epoch: number): Steps<LoadedRanges | null> {
+  private *load(
+    model: StateModel,
+    groups: readonly RangeGroup[],
+    epoch: number,
+  ): Coroutine<LoadedRanges | null> {
     const loaded = new Map<RangeRead, LoadedRange>();
-    const isAlone = groups.length === 1 && groups[0]?.length === 1;
+    const isSingleRange = groups.length === 1 && groups[0]?.length === 1;
     for (const group of groups) {
       // A command that compares too many keys is rejected, so it is never proposed. The same holds for one that deletes
       // too many keys, unless that branch is not taken.
-      const margin = isAlone || group.some(isCompare) ? 1 : MARGIN;
+      const margin = isSingleRange || group.some(isCompare) ? 1 : MARGIN;
       const tally = new GroupTally(margin - 1);
       for (const read of group) {
-        if (epoch !== this.epoch || tally.isTooMuch) break;
-        const layers = model.space.writeBack.layers();
+        if (epoch !== this.epoch || tally.exceedsLimit) break;
+        const layers = model.keySpace.writeBack.layers();
         this.layers = layers;
         let found;
         try {
@@ -65,8 +69,8 @@ export class RangePrefetcher {
           this.layers = null;
         }
         loaded.set(read, found);
-        if (epoch === this.epoch && (margin > 1 || !found.isCut))
-          this.keep({ ...found, range: keyStringRangeOf(read), layers });
+        if (epoch === this.epoch && (margin > 1 || !found.isTruncated))
+          this.addToCache({ ...found, range: keyStringRangeOf(read), layers });
       }
     }
     return epoch === this.epoch ? loaded : null;
@@ -78,9 +82,9 @@ export class RangePrefetcher {
    */
   take(ranges: readonly RangeRead[], changes: number): LoadedRanges {
     const taken = new Map<RangeRead, PrefetchedRange>();
-    if (this.kept.length === 0) return taken;
+    if (this.cached.length === 0) return taken;
     const byRange = new Map<string, PrefetchedRange[]>();
-    for (const prefetched of this.kept) {
+    for (const prefetched of this.cached) {
       const name = cacheKeyOf(prefetched.range);
       const others = byRange.get(name);
       if (others === undefined) byRange.set(name, [prefetched]);
@@ -89,32 +93,33 @@ export class RangePrefetcher {
     for (const command of ranges) {
       const found = byRange
         .get(cacheKeyOf(keyStringRangeOf(command)))
-        ?.findLast((prefetched) => isEnough(prefetched, keysMaxOf(command) + changes));
+        ?.findLast((prefetched) => isSufficient(prefetched, keysMaxOf(command) + changes));
       if (found !== undefined) taken.set(command, found);
     }
     const used = new Set(taken.values());
-    this.kept = this.kept.filter((prefetched) => !used.has(prefetched));
+    this.cached = this.cached.filter((prefetched) => !used.has(prefetched));
     return taken;
   }
 
   /** Called when a flush begins. Later changes go into the layer `active`. */
   onFreeze(active: Layer): void {
     this.layers?.unshift(active);
-    for (const { layers } of this.kept) layers.unshift(active);
-    this.kept = this.kept.filter(({ layers }) => layers.length <= FLUSHES_MAX);
+    for (const { layers } of this.cached) layers.unshift(active);
+    this.cached = this.cached.filter(({ layers }) => layers.length <= FLUSHES_MAX);
   }
 
   /** Called when the state is replaced by another one. */
   clear(): void {
     this.epoch += 1;
-    this.kept = [];
+    this.cached = [];
     this.layers = null;
   }
 
-  private keep(prefetched: PrefetchedRange): void {
-    this.kept.push(prefetched);
-    let keys = this.kept.reduce((sum, { victims }) => sum + victims.length, 0);
-    while (this.kept.length > 1 && keys > CACHED_KEYS_MAX) keys -= this.kept.shift()?.victims.length ?? 0;
+  private addToCache(prefetched: PrefetchedRange): void {
+    this.cached.push(prefetched);
+    let keys = this.cached.reduce((sum, { deleteSet }) => sum + deleteSet.length, 0);
+    while (this.cached.length > 1 && keys > CACHED_KEYS_MAX)
+      keys -= this.cached.shift()?.deleteSet.length ?? 0;
   }
 }
 
@@ -122,6 +127,6 @@ function cacheKeyOf({ from, to }: KeyStringRange): string {
   return `${from.length} ${from}${to}`;
 }
 
-function isEnough({ range, victims, isCut, layers }: PrefetchedRange, keys: number): boolean {
-  return !isCut || victims.length - sizeOfOverlay(overlayIn(range, layers), range) > keys;
+function isSufficient({ range, deleteSet, isTruncated, layers }: PrefetchedRange, keys: number): boolean {
+  return !isTruncated || deleteSet.length - sizeOfOverlay(overlayIn(range, layers), range) > keys;
 }

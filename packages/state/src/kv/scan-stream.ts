@@ -3,7 +3,7 @@
  * in-memory changes to the same keys. It is read in chunks until it has everything that fits in a page.
  */
 import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, type ScanRequest } from '@kvd/protocol';
-import { compareText, keyBytes, nextPairs, type Pair, type RangeReader, type Steps } from '@kvd/storage';
+import { compareText, keyBytes, nextPairs, type Pair, type RangeReader, type Coroutine } from '@kvd/storage';
 import { isStub, type KvRecord, sizeOf } from './kv-record.js';
 import { loadValues } from '../persistence/out-of-line-values.js';
 
@@ -29,20 +29,20 @@ export interface ScanItems {
   /** Where the next page begins, or null if nothing is left. */
   readonly end: string | null;
   /** The number of records that a filter excluded. */
-  readonly leftOut?: number;
+  readonly excluded?: number;
 }
 
 export interface ScanSource {
   /** The last key read. All items before it have been found. Null before the first read. */
-  readonly place: string | null;
+  readonly lastKey: string | null;
   /** True once the page is full, or the range has no more keys. */
   readonly isDone: boolean;
   /** The first key that did not fit into the page. Null if all did. */
   readonly end: string | null;
   /** Reads the next chunk. */
-  readOn(): Steps;
+  readNext(): Coroutine;
   /** Returns the items before `end` with their values. */
-  finish(end: string | null): Steps<readonly ScanItem[]>;
+  finish(end: string | null): Coroutine<readonly ScanItem[]>;
   close(): void;
 }
 
@@ -63,10 +63,10 @@ interface ScanStreamInputs {
 
 export class ScanStream implements ScanSource {
   /** How many records were read from disk. */
-  read = 0;
+  recordsRead = 0;
   /** How many records, on disk and in memory, are not in the result. */
-  leftOut = 0;
-  place: string | null = null;
+  excluded = 0;
+  lastKey: string | null = null;
   isDone = false;
   end: string | null = null;
   private readonly items: ScanItem[] = [];
@@ -77,73 +77,77 @@ export class ScanStream implements ScanSource {
 
   constructor(
     private readonly request: ScanRequest,
-    private readonly parts: ScanStreamInputs,
+    private readonly inputs: ScanStreamInputs,
   ) {
     this.countMax = pageCountMax(request);
   }
 
   close(): void {
-    this.parts.reader.close();
+    this.inputs.reader.close();
   }
 
-  *readOn(): Steps {
+  *readNext(): Coroutine {
     const missing = this.countMax - this.items.length + 1;
-    const isFiltered = this.parts.mayMatch !== undefined;
+    const isFiltered = this.inputs.mayMatch !== undefined;
     const wanted = isFiltered ? FILTERED_DISK_PAGE : Math.min(DISK_PAGE, Math.max(DISK_PAGE_MIN, missing));
-    this.takeAll(yield* nextPairs(this.parts.reader, wanted));
+    this.takeAll(yield* nextPairs(this.inputs.reader, wanted));
   }
 
-  *finish(end: string | null): Steps<readonly ScanItem[]> {
+  *finish(end: string | null): Coroutine<readonly ScanItem[]> {
     const isBefore = ([key]: ScanItem): boolean => end === null || compareKeys(this.request, key, end) < 0;
     const items = this.items.filter(isBefore);
     const { countOnly, keysOnly } = this.request;
     if (countOnly || keysOnly || !items.some(([, record]) => isStub(record))) return items;
     const records = items.map(([key, record]) => [keyBytes(key), record] as const);
-    const whole = yield* loadValues(this.parts.reader, this.parts.generation, records);
-    return items.map(([key], i) => [key, whole[i] as KvRecord]);
+    const withValues = yield* loadValues(this.inputs.reader, this.inputs.generation, records);
+    return items.map(([key], i) => [key, withValues[i] as KvRecord]);
   }
 
   private takeAll(pairs: readonly Pair[]): void {
-    const { mayMatch } = this.parts;
+    const { mayMatch } = this.inputs;
     for (const [i, pair] of pairs.entries()) {
       // The last record is always decoded, because it shows how far the stream has advanced.
       if (mayMatch !== undefined && i < pairs.length - 1 && !mayMatch(pair)) {
-        this.read += 1;
-        this.leftOut += 1;
+        this.recordsRead += 1;
+        this.excluded += 1;
       } else if (!this.takeDisk(pair)) return;
     }
     if (pairs.length > 0) return;
     this.isDone = true;
-    if (this.takeOverlayBefore(null)) this.end = this.parts.rangeEnd;
+    if (this.takeOverlayBefore(null)) this.end = this.inputs.rangeEnd;
   }
 
   /** Returns false when the page is full. */
   private takeDisk(pair: Pair): boolean {
-    const { key, record } = this.parts.decode(pair);
+    const { key, record } = this.inputs.decode(pair);
     if (!this.takeOverlayBefore(key)) return false;
-    this.read += 1;
+    this.recordsRead += 1;
     // A page ends between two keys, never between two versions of one key. Otherwise the next page would begin where
     // this one did.
-    const readMax = this.parts.mayMatch === undefined ? READ_MAX : FILTERED_READ_MAX;
-    if (this.read > readMax && key !== this.place) return this.stopAt(key);
-    this.place = key;
+    const readMax = this.inputs.mayMatch === undefined ? READ_MAX : FILTERED_READ_MAX;
+    if (this.recordsRead > readMax && key !== this.lastKey) return this.stopAt(key);
+    this.lastKey = key;
     return this.takeOrSkip(key, record);
   }
 
   private takeOrSkip(key: string, record: KvRecord | null): boolean {
-    const over = this.parts.overlay[this.position];
+    const overlayEntry = this.inputs.overlay[this.position];
     // Memory overrides all records of the key.
-    if (over?.[0] === key || record === null) return true;
+    if (overlayEntry?.[0] === key || record === null) return true;
     return this.take(key, record);
   }
 
   /** Adds the overlay entries before `key`, or all remaining ones if it is null. */
   private takeOverlayBefore(key: string | null): boolean {
     for (;;) {
-      const over = this.parts.overlay[this.position];
-      if (over === undefined || (key !== null && compareKeys(this.request, over[0], key) >= 0)) return true;
-      if (over[1] === null) this.leftOut += 1;
-      else if (!this.take(over[0], over[1])) return false;
+      const overlayEntry = this.inputs.overlay[this.position];
+      if (
+        overlayEntry === undefined ||
+        (key !== null && compareKeys(this.request, overlayEntry[0], key) >= 0)
+      )
+        return true;
+      if (overlayEntry[1] === null) this.excluded += 1;
+      else if (!this.take(overlayEntry[0], overlayEntry[1])) return false;
       this.position += 1;
     }
   }

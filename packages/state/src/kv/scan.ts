@@ -11,7 +11,7 @@ import {
   type ScanRequest,
   type ScanPrefilter,
 } from '@kvd/protocol';
-import { keyBytes, keyText, type Pair, type Steps } from '@kvd/storage';
+import { keyBytes, keyText, type Pair, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { isDeletedIn } from './delete-set.js';
 import { diskRange, keyStringRangeOf } from './key-range.js';
@@ -30,17 +30,21 @@ import {
   ScanStream,
 } from './scan-stream.js';
 import { PastVersions } from '../history/version-stream.js';
-import { isCount, countPage } from './count.js';
+import { isPlainCount, countPage } from './count.js';
 
 /** @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read; also disk errors */
-export function scanState(model: StateModel, request: ScanRequest, countedKeys?: number): Steps<ScanPage> {
+export function scanState(
+  model: StateModel,
+  request: ScanRequest,
+  countedKeys?: number,
+): Coroutine<ScanPage> {
   const page = scanPage(model, request, countedKeys);
   return request.revision === 0 ? page : model.asOf(request.revision, keyStringRangeOf(request), page);
 }
 
-function* scanPage(model: StateModel, request: ScanRequest, countedKeys?: number): Steps<ScanPage> {
+function* scanPage(model: StateModel, request: ScanRequest, countedKeys?: number): Coroutine<ScanPage> {
   const revision = request.revision || model.revision;
-  const counted = isCount(request, model.space.writeBack.layers())
+  const counted = isPlainCount(request, model.keySpace.writeBack.layers())
     ? yield* countPage(model, keyStringRangeOf(request), revision, countedKeys)
     : null;
   if (counted === null) return pageOf(yield* findRecords(model, request, revision), request, revision);
@@ -49,8 +53,12 @@ function* scanPage(model: StateModel, request: ScanRequest, countedKeys?: number
 }
 
 /** Finds the records of the next keys as of `revision`, which must be readable. */
-export function* findRecords(model: StateModel, request: ScanRequest, revision: Revision): Steps<ScanItems> {
-  const present = presentStream(model, request, revision);
+export function* findRecords(
+  model: StateModel,
+  request: ScanRequest,
+  revision: Revision,
+): Coroutine<ScanItems> {
+  const present = currentRecordsStream(model, request, revision);
   const sources: ScanSource[] = [present];
   try {
     if (revision < model.revision) sources.push(new PastVersions(model, request, revision));
@@ -60,12 +68,12 @@ export function* findRecords(model: StateModel, request: ScanRequest, revision: 
       next !== undefined;
       next = furthestBehind(sources, end, request)
     ) {
-      yield* next.readOn();
+      yield* next.readNext();
       end = firstEnd(sources, request);
     }
     let items: ScanItem[] = [];
     for (const source of sources) items = items.concat(yield* source.finish(end));
-    return { items, end, leftOut: request.sieve === undefined ? 0 : present.leftOut };
+    return { items, end, excluded: request.prefilter === undefined ? 0 : present.excluded };
   } finally {
     for (const source of sources) source.close();
   }
@@ -79,11 +87,12 @@ function furthestBehind(
   end: string | null,
   request: ScanRequest,
 ): ScanSource | undefined {
-  const isNeeded = ({ isDone, place }: ScanSource): boolean =>
-    !isDone && (end === null || place === null || compareKeys(request, place, end) < 0);
+  const isNeeded = ({ isDone, lastKey }: ScanSource): boolean =>
+    !isDone && (end === null || lastKey === null || compareKeys(request, lastKey, end) < 0);
   const compare = (a: ScanSource, b: ScanSource): number => {
-    if (a.place === null || b.place === null) return a.place === b.place ? 0 : a.place === null ? -1 : 1;
-    return compareKeys(request, a.place, b.place);
+    if (a.lastKey === null || b.lastKey === null)
+      return a.lastKey === b.lastKey ? 0 : a.lastKey === null ? -1 : 1;
+    return compareKeys(request, a.lastKey, b.lastKey);
   };
   return sources.filter(isNeeded).sort(compare)[0];
 }
@@ -97,22 +106,22 @@ function firstEnd(sources: readonly ScanSource[], request: ScanRequest): string 
   return ends.sort((a, b) => compareKeys(request, a, b))[0] ?? null;
 }
 
-function presentStream(
-  { store, generation, space }: StateModel,
+function currentRecordsStream(
+  { store, generation, keySpace }: StateModel,
   request: ScanRequest,
   revision: Revision,
 ): ScanStream {
   const range = keyStringRangeOf(request);
-  const { reverse, sieve } = request;
+  const { reverse, prefilter } = request;
   const isOldEnough = (record: ScanItem[1]): boolean => modRevisionOf(record) <= revision;
   const max = pageCountMax(request);
   const inMemory = (key: string, record: ScanItem[1]): boolean =>
-    isOldEnough(record) && (sieve === undefined || mayMatchFilter(sieve, keyBytes(key), 0, record));
+    isOldEnough(record) && (prefilter === undefined || mayMatchFilter(prefilter, keyBytes(key), 0, record));
   const {
     changed: overlay,
     deleted,
     end: rangeEnd,
-  } = overlayPage(range, space.writeBack.layers(), reverse, max, inMemory);
+  } = overlayPage(range, keySpace.writeBack.layers(), reverse, max, inMemory);
   const read = rangeEnd === null ? {} : reverse ? { from: `${rangeEnd}\0` } : { to: rangeEnd };
   const reader = store.range({ ...diskRange(generation, { ...range, ...read }), reverse });
   const decode: PairDecoder = (pair) => {
@@ -121,9 +130,9 @@ function presentStream(
     return { key, record: isOldEnough(record) && !isDeletedIn(deleted, key) ? record : null };
   };
   const mayMatch =
-    sieve === undefined
+    prefilter === undefined
       ? undefined
-      : ([diskKey, record]: Pair): boolean => mayMatchFilter(sieve, diskKey, USER_KEY_OFFSET, record);
+      : ([diskKey, record]: Pair): boolean => mayMatchFilter(prefilter, diskKey, USER_KEY_OFFSET, record);
   return new ScanStream(request, { overlay, reader, rangeEnd, decode, mayMatch, generation });
 }
 
@@ -132,18 +141,18 @@ function presentStream(
  * user key begins at `start`.
  */
 function mayMatchFilter(
-  { inKeys, inValues, finds }: ScanPrefilter,
+  { inKeys, inValues, matches }: ScanPrefilter,
   key: Buffer,
   start: number,
   record: Buffer,
 ): boolean {
-  if (inKeys && finds(key, start)) return true;
+  if (inKeys && matches(key, start)) return true;
   const valueAt = inValues ? valueStart(record) : undefined;
-  return valueAt === null || (valueAt !== undefined && finds(record, valueAt));
+  return valueAt === null || (valueAt !== undefined && matches(record, valueAt));
 }
 
 /** Merges the items before `end`, as many as fit into a page. */
-function pageOf({ items, end, leftOut = 0 }: ScanItems, request: ScanRequest, revision: Revision): ScanPage {
+function pageOf({ items, end, excluded = 0 }: ScanItems, request: ScanRequest, revision: Revision): ScanPage {
   const sorted = items.toSorted(([a], [b]) => compareKeys(request, a, b));
   let next = end;
   const entries: Entry[] = [];
@@ -164,7 +173,7 @@ function pageOf({ items, end, leftOut = 0 }: ScanItems, request: ScanRequest, re
   return {
     type: 'page',
     entries,
-    count: count + leftOut,
+    count: count + excluded,
     next: next === null ? null : pageBound(next, request),
     revision,
   };

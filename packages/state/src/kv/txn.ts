@@ -5,13 +5,13 @@ import {
   type Comparison,
   jobOrder,
   jobPositionKey,
-  JOBS_LEVEL,
+  JOBS_VERSION,
   journalDigits,
   journalPrefix,
   LEASE_KEYS_MAX,
   type LeaseId,
   parseInt64,
-  partBytesHint,
+  operationResultBytesHint,
   queuePrefix,
   type RangeCompare,
   REQUEST_BYTES_MAX,
@@ -24,17 +24,17 @@ import { freePosition } from '../queue/free-position.js';
 import type { ReplacedJobs } from '../queue/job-dispatcher.js';
 import { changesOfMove, jobFields } from '../queue/job-changes.js';
 import type { QueueIndex } from '../queue/queue-index.js';
-import { asText, prefixOf } from '../queue/queue-keys.js';
+import { toKeyString, prefixOf } from '../queue/queue-keys.js';
 import type { QueueTable } from '../queue/queue-table.js';
-import { type Change, entryOf, type KvRecord, leaseOf, valueOf } from './kv-record.js';
-import { errorResult, type Failure, type RangeRead } from '../apply/batches.js';
+import { type KeyRecordChange, entryOf, type KvRecord, leaseOf, valueOf } from './kv-record.js';
+import { errorResult, type ErrorResult, type RangeRead } from '../apply/batches.js';
 import type { SequenceAllocator } from '../journal/sequence-allocator.js';
 import type { KeySpace } from './key-space.js';
 import { isDeletedIn, DeleteSet } from './delete-set.js';
 
 export interface TxnEvaluation {
   readonly succeeded: boolean;
-  readonly changes: readonly (Change | DeleteSet)[];
+  readonly changes: readonly (KeyRecordChange | DeleteSet)[];
   readonly results: readonly TxnOperationResult[];
   /** New jobs whose ids had other keys before the transaction. The dispatcher deletes those keys. */
   readonly replaced: ReplacedJobs;
@@ -47,22 +47,22 @@ const CHANGED_TWICE = errorResult('KVD_BAD_REQUEST', 'a transaction changes a ke
 const NONE_REPLACED: ReplacedJobs = new Map();
 
 /** Returns the live keys in a range, or the reason why they cannot be deleted or compared. */
-export type LiveKeysResolver = (range: RangeRead) => DeleteSet | Failure;
+export type LiveKeysResolver = (range: RangeRead) => DeleteSet | ErrorResult;
 
-export function isFailure(done: TxnEvaluation | DeleteSet | Failure): done is Failure {
-  return 'type' in done;
+export function isFailure(outcome: TxnEvaluation | DeleteSet | ErrorResult): outcome is ErrorResult {
+  return 'type' in outcome;
 }
 
 /** The context that a transaction needs besides the keys. */
 export interface TxnEvaluationContext {
-  readonly liveIn: LiveKeysResolver;
+  readonly liveKeysIn: LiveKeysResolver;
   /** Allocates sequence numbers for journal entries and jobs. */
   readonly numbers: SequenceAllocator;
   readonly queues: QueueTable;
   /** Returns the quota account for a key that the command writes. */
   readonly accountFor: (key: Uint8Array) => number;
   /** The cluster version at the slot. */
-  readonly level: number;
+  readonly clusterVersion: number;
   /** The limit on the total size of the results. Reading stops once it is exceeded. */
   readonly bytesMax: number;
   /** The command's position in the log. */
@@ -75,21 +75,21 @@ export function runTxn(
   space: KeySpace,
   command: TxnCommand,
   call: TxnEvaluationContext,
-): TxnEvaluation | Failure {
-  const { liveIn } = call;
-  let succeeded = command.compares.every((compare) => holds(space, compare));
+): TxnEvaluation | ErrorResult {
+  const { liveKeysIn } = call;
+  let succeeded = command.compares.every((compare) => compareHolds(space, compare));
   for (const compare of command.ranges ?? []) {
     // Every range is checked, even if a condition has already failed: whether a range is too large must not depend on
     // other conditions.
-    const live = liveIn(compare);
+    const live = liveKeysIn(compare);
     if (isFailure(live)) return live;
-    succeeded &&= holdsInRange(space, compare, live);
+    succeeded &&= rangeCompareHolds(space, compare, live);
   }
   const operations = succeeded ? command.success : command.failure;
   const deletions = operations.filter(({ type }) => type === 'delete-range').length;
-  const branch = new Branch(space, call, deletions);
+  const branch = new TxnBranch(space, call, deletions);
   for (const operation of operations) {
-    const failure = branch.run(operation) ?? branch.refuseLarge();
+    const failure = branch.run(operation) ?? branch.checkResultSize();
     if (failure !== null) return failure;
   }
   return {
@@ -100,9 +100,9 @@ export function runTxn(
   };
 }
 
-class Branch {
+class TxnBranch {
   /** Indexed by key, in order. A bulk deletion is stored under its first key. */
-  readonly changes = new Map<string, Change | DeleteSet>();
+  readonly changes = new Map<string, KeyRecordChange | DeleteSet>();
   readonly results: TxnOperationResult[] = [];
   replaced: Map<string, string> | null = null;
   /** The `job/ID` keys of the jobs that this branch has added, or has finished without retaining their id. */
@@ -112,25 +112,25 @@ class Branch {
   private bytes = 0;
   private putBytes = 0;
   /** The number of job ids generated. */
-  private ids = 0;
+  private generatedIds = 0;
 
   constructor(
     private readonly space: KeySpace,
-    private readonly call: TxnEvaluationContext,
+    private readonly context: TxnEvaluationContext,
     /** The number of range deletions in the branch. */
     private readonly deletions: number,
   ) {}
 
   /** Enforces the result size limit. Must be called after each operation. */
-  refuseLarge(): Failure | null {
-    this.bytes += partBytesHint(this.results.at(-1) as TxnOperationResult);
-    const { bytesMax } = this.call;
+  checkResultSize(): ErrorResult | null {
+    this.bytes += operationResultBytesHint(this.results.at(-1) as TxnOperationResult);
+    const { bytesMax } = this.context;
     if (this.bytes <= bytesMax) return null;
     const message = `the results of this transaction take more than ${bytesMax} bytes; nothing was changed`;
     return errorResult('KVD_TOO_LARGE', message);
   }
 
-  run(operation: TxnOperation): Failure | null {
+  run(operation: TxnOperation): ErrorResult | null {
     switch (operation.type) {
       case 'get': {
         const record = this.recordOf(keyText(operation.key));
@@ -152,12 +152,12 @@ class Branch {
         return this.add(operation.key, operation.delta);
       case 'delete': {
         const key = keyText(operation.key);
-        const before = this.space.before(key);
+        const before = this.space.recordToSupersede(key);
         this.results.push({ type: 'deleted', deleted: before === null ? 0 : 1 });
         return before === null && !this.changes.has(key) ? null : this.change(key, before, null);
       }
       case 'delete-range': {
-        const live = this.call.liveIn(operation);
+        const live = this.context.liveKeysIn(operation);
         if (isFailure(live)) return live;
         for (const change of this.space.changesOf(live, this.deletions)) {
           if (change instanceof DeleteSet) this.deleted.push(change);
@@ -176,20 +176,24 @@ class Branch {
   }
 
   private recordOfPut(key: Uint8Array, value: Uint8Array, before: KvRecord | null, lease: LeaseId): KvRecord {
-    return this.space.recordOfPut(key, value, before, this.call.accountFor(key), lease);
+    return this.space.recordOfPut(key, value, before, this.context.accountFor(key), lease);
   }
 
   /** The decoder rejects branches that name a key twice, but some of these keys are generated by the state machine. */
-  private change(key: string, before: KvRecord | null, after: KvRecord | null): Failure | null {
+  private change(
+    key: string,
+    recordToSupersede: KvRecord | null,
+    after: KvRecord | null,
+  ): ErrorResult | null {
     if (this.changes.has(key)) return CHANGED_TWICE;
-    this.changes.set(key, { key, before, after });
+    this.changes.set(key, { key, recordToSupersede, after });
     return null;
   }
 
-  private put(operation: OperationOf<'put'>): Failure | null {
+  private put(operation: OperationOf<'put'>): ErrorResult | null {
     const { keeps, keepLease = keeps?.lease } = operation;
     const key = keyText(operation.key);
-    const before = keeps?.value ? this.space.lookup(key) : this.space.before(key);
+    const before = keeps?.value ? this.space.lookup(key) : this.space.recordToSupersede(key);
     if (keeps && before === null) return errorResult('KVD_NOT_FOUND', 'there is no such key');
     const refusal = operation.lease === 0 ? null : this.attach(operation.lease, key);
     if (refusal !== null) return refusal;
@@ -202,7 +206,7 @@ class Branch {
     return this.change(key, before, this.recordOfPut(operation.key, value, before, lease));
   }
 
-  private append({ journal, value }: OperationOf<'append'>): Failure | null {
+  private append({ journal, value }: OperationOf<'append'>): ErrorResult | null {
     const prefix = journalPrefix(journal);
     const index = this.nextNumber(prefix, journalDigits);
     if (typeof index !== 'number') return index;
@@ -210,21 +214,21 @@ class Branch {
     return this.write(prefix + journalDigits(index), value);
   }
 
-  private enqueue(operation: OperationOf<'enqueue'>): Failure | null {
+  private enqueue(operation: OperationOf<'enqueue'>): ErrorResult | null {
     const { queue, data, id, delayMs, terms } = operation;
     const prefix = queuePrefix(queue);
     const jobs = `${prefix}job/`;
-    const name = id === '' ? this.freeId(jobs) : id;
+    const name = id === '' ? this.generateJobId(jobs) : id;
     const job = keyText(Buffer.from(jobs + name));
-    const { wallMs, level, queues } = this.call;
-    const queueIndex = level < JOBS_LEVEL ? undefined : queues.get(asText(queue));
-    const isIdReusable = queueIndex?.isIdReusable(asText(name), wallMs) === true;
+    const { wallMs, clusterVersion, queues } = this.context;
+    const queueIndex = clusterVersion < JOBS_VERSION ? undefined : queues.get(toKeyString(queue));
+    const isIdReusable = queueIndex?.isIdReusable(toKeyString(name), wallMs) === true;
     const inBranch = this.jobs?.get(job);
     const added =
       inBranch === undefined ? isIdReusable || this.recordOf(job) === null : inBranch === 'finished';
     this.results.push({ type: 'enqueued', id: name, added });
     if (!added) return null;
-    const rest = `,${jobFields(operation, level < JOBS_LEVEL ? null : wallMs)}}`;
+    const rest = `,${jobFields(operation, clusterVersion < JOBS_VERSION ? null : wallMs)}}`;
     const record = Buffer.concat([Buffer.from('{"data":'), data, Buffer.from(rest)]);
     const laterMs = delayMs === 0 ? 0 : Math.min(wallMs + delayMs, Number.MAX_SAFE_INTEGER);
     const startMs = terms?.startMs ?? 0;
@@ -237,22 +241,23 @@ class Branch {
     const failure =
       this.write(jobs + name, record) ?? this.write(prefix + keySuffixOf(number), Buffer.from(name));
     if (failure !== null) return failure;
-    if (!queues.isStrict) return isIdReusable ? this.clear(queueIndex as QueueIndex, asText(name)) : null;
-    this.noteJob(job, 'added');
-    if (queueIndex?.hasKeysOf(asText(name)) === true) {
+    if (!queues.isStrict)
+      return isIdReusable ? this.deleteRetainedKeys(queueIndex as QueueIndex, toKeyString(name)) : null;
+    this.trackJob(job, 'added');
+    if (queueIndex?.hasKeysOf(toKeyString(name)) === true) {
       this.replaced ??= new Map();
-      this.replaced.set(job, asText(prefix + keySuffixOf(number)));
+      this.replaced.set(job, toKeyString(prefix + keySuffixOf(number)));
     }
     return null;
   }
 
-  private noteJob(key: string, what: 'added' | 'finished'): void {
+  private trackJob(key: string, what: 'added' | 'finished'): void {
     this.jobs ??= new Map();
     this.jobs.set(key, what);
   }
 
-  /** Below STRICT_QUEUES_LEVEL: deletes the retained keys of a finished job whose id is being reused. */
-  private clear(queue: QueueIndex, id: string): Failure | null {
+  /** Below STRICT_QUEUES_VERSION: deletes the retained keys of a finished job whose id is being reused. */
+  private deleteRetainedKeys(queue: QueueIndex, id: string): ErrorResult | null {
     for (const key of queue.keysOf(id)) {
       const failure = this.changeTo(`${prefixOf(queue.name)}${key}`, null);
       if (failure !== null) return failure;
@@ -260,12 +265,12 @@ class Branch {
     return null;
   }
 
-  private moveJob(operation: OperationOf<'move-job'>): Failure | null {
+  private moveJob(operation: OperationOf<'move-job'>): ErrorResult | null {
     const { queue: name, to, claim, keepMs } = operation;
-    const { wallMs, numbers, queues } = this.call;
-    const id = asText(operation.id);
-    const queue = queues.get(asText(name));
-    const jobKey = `${prefixOf(asText(name))}job/${id}`;
+    const { wallMs, numbers, queues } = this.context;
+    const id = toKeyString(operation.id);
+    const queue = queues.get(toKeyString(name));
+    const jobKey = `${prefixOf(toKeyString(name))}job/${id}`;
     // The index still describes the job that had the id before this branch replaced it.
     const job = this.jobs?.get(jobKey) === 'added' ? undefined : queue?.findJob(id);
     // A claim of 0 means that an operator moves the job, not the worker that holds it.
@@ -278,28 +283,28 @@ class Branch {
     const position = freePosition(queue, job.position, numbers);
     if (!('rank' in position)) return position;
     const prefix = prefixOf(queue.name);
-    const tries = isDeletedIn(this.deleted, `${prefix}tries/${id}`) ? 0 : (queue.extras.of(id).tries ?? 0);
+    const tries = isDeletedIn(this.deleted, `${prefix}tries/${id}`) ? 0 : (queue.extras.get(id).tries ?? 0);
     const { isStrict } = queues;
     for (const [key, value] of changesOfMove(operation, { job, position, tries, wallMs, isStrict })) {
       const failure = this.changeTo(prefix + key, value);
       if (failure !== null) return failure;
     }
-    if (isStrict && to === 'done' && keepMs === 0) this.noteJob(jobKey, 'finished');
+    if (isStrict && to === 'done' && keepMs === 0) this.trackJob(jobKey, 'finished');
     return null;
   }
 
   /** Puts or deletes a key generated by the state machine. */
-  private changeTo(key: string, value: Uint8Array | null): Failure | null {
-    const before = this.space.before(key);
+  private changeTo(key: string, value: Uint8Array | null): ErrorResult | null {
+    const before = this.space.recordToSupersede(key);
     if (value === null) return before === null ? null : this.change(key, before, null);
     return this.change(key, before, this.recordOfPut(keyBytes(key), value, before, 0));
   }
 
   /** Returns the next sequence number under a prefix. The callback returns the key suffix for a number. */
-  private nextNumber(prefix: string, keySuffixOf: (number: number) => string): number | Failure {
+  private nextNumber(prefix: string, keySuffixOf: (number: number) => string): number | ErrorResult {
     const isFree = (number: number): boolean =>
-      this.space.lend(keyText(Buffer.from(prefix + keySuffixOf(number)))) === null;
-    return this.call.numbers.next(prefix, isFree);
+      this.space.peek(keyText(Buffer.from(prefix + keySuffixOf(number)))) === null;
+    return this.context.numbers.next(prefix, isFree);
   }
 
   /**
@@ -307,24 +312,25 @@ class Branch {
    * database). The id consists of the time and the command's position in the log, with a counter appended for further
    * jobs of the same command.
    */
-  private freeId(jobs: string): string {
-    const { level, position, wallMs } = this.call;
-    const first = level < JOBS_LEVEL ? `${position}` : `auto-${wallMs.toString(36)}-${position.toString(36)}`;
+  private generateJobId(jobs: string): string {
+    const { clusterVersion, position, wallMs } = this.context;
+    const first =
+      clusterVersion < JOBS_VERSION ? `${position}` : `auto-${wallMs.toString(36)}-${position.toString(36)}`;
     for (;;) {
-      this.ids += 1;
-      const id = this.ids === 1 ? first : `${first}.${this.ids}`;
+      this.generatedIds += 1;
+      const id = this.generatedIds === 1 ? first : `${first}.${this.generatedIds}`;
       if (this.recordOf(keyText(Buffer.from(jobs + id))) === null) return id;
     }
   }
 
   /** Writes a key generated by the state machine. */
-  private write(name: string, value: Uint8Array): Failure | null {
+  private write(name: string, value: Uint8Array): ErrorResult | null {
     return this.changeTo(keyText(Buffer.from(name)), value);
   }
 
-  private attach(lease: LeaseId, key: string): Failure | null {
+  private attach(lease: LeaseId, key: string): ErrorResult | null {
     const state = this.space.leases.get(lease);
-    if (state === undefined) return noLease(lease);
+    if (state === undefined) return leaseNotFound(lease);
     if (state.keys.has(key)) return null;
     const attached = (this.attached.get(lease) ?? 0) + 1;
     this.attached.set(lease, attached);
@@ -332,7 +338,7 @@ class Branch {
     return errorResult('KVD_TOO_LARGE', `a lease has at most ${LEASE_KEYS_MAX} keys`);
   }
 
-  private add(bytes: Uint8Array, delta: bigint): Failure | null {
+  private add(bytes: Uint8Array, delta: bigint): ErrorResult | null {
     const key = keyText(bytes);
     const before = this.space.lookup(key);
     const present = before === null ? 0n : parseInt64(valueOf(before).toString('latin1'));
@@ -348,41 +354,41 @@ class Branch {
 }
 
 /** The text is replicated, so it must never change. */
-export function noLease(lease: LeaseId): Failure {
+export function leaseNotFound(lease: LeaseId): ErrorResult {
   return errorResult('KVD_LEASE_NOT_FOUND', `lease ${lease} has expired, was revoked or never was`);
 }
 
-function holds(space: KeySpace, compare: Compare): boolean {
+function compareHolds(space: KeySpace, compare: Compare): boolean {
   const record = space.lookup(keyText(compare.key));
   switch (compare.target) {
     case 'exists':
       return (record !== null) === compare.exists;
     case 'value': {
       if (record === null) return compare.comparison === '!=';
-      return compares(Buffer.compare(valueOf(record), asBuffer(compare.value)), compare.comparison);
+      return satisfies(Buffer.compare(valueOf(record), asBuffer(compare.value)), compare.comparison);
     }
     default: {
-      const number = record === null ? 0 : numberIn(record, compare.target);
-      return compares(number - compare.number, compare.comparison);
+      const number = record === null ? 0 : comparedNumberOf(record, compare.target);
+      return satisfies(number - compare.number, compare.comparison);
     }
   }
 }
 
 /** `live` holds the keys in the range. */
-function holdsInRange(space: KeySpace, compare: RangeCompare, live: DeleteSet): boolean {
+function rangeCompareHolds(space: KeySpace, compare: RangeCompare, live: DeleteSet): boolean {
   if (compare.target === 'value')
-    return live.keys.every((key) => holds(space, { ...compare, key: keyBytes(key) }));
+    return live.keys.every((key) => compareHolds(space, { ...compare, key: keyBytes(key) }));
   const { target, comparison, number } = compare;
-  if (target === 'count') return compares(live.length - number, comparison);
+  if (target === 'count') return satisfies(live.length - number, comparison);
   return live.keys.every((key, i) => {
     const record = live.recordAt(i) ?? space.lookup(key);
-    return record !== null && compares(numberIn(record, target) - number, comparison);
+    return record !== null && satisfies(comparedNumberOf(record, target) - number, comparison);
   });
 }
 
 const NO_KEY = keyBytes('');
 
-function numberIn(record: KvRecord, target: CompareNumber): number {
+function comparedNumberOf(record: KvRecord, target: CompareNumber): number {
   const entry = entryOf(NO_KEY, record, true);
   switch (target) {
     case 'version':
@@ -397,7 +403,7 @@ function numberIn(record: KvRecord, target: CompareNumber): number {
 }
 
 /** `order` is negative, zero or positive if the stored value is lower, equal or higher. */
-function compares(order: number, comparison: Comparison): boolean {
+function satisfies(order: number, comparison: Comparison): boolean {
   switch (comparison) {
     case '=':
       return order === 0;

@@ -5,7 +5,7 @@ import { type CommandContext, type CommandOf, systemNote } from '../apply/comman
 import type { RevisionCommitter } from '../apply/revision-committer.js';
 import type { StateModel } from '../apply/state-model.js';
 import { leaseName } from './lease-name.js';
-import { noLease } from '../kv/txn.js';
+import { leaseNotFound } from '../kv/txn.js';
 
 export class LeaseCommands {
   constructor(
@@ -14,34 +14,35 @@ export class LeaseCommands {
   ) {}
 
   /** The client may choose the id, as in etcd. Otherwise it is derived from the command's position in the log. */
-  grant({ id, ttlMs, leftMs = ttlMs }: CommandOf<'lease-grant'>, call: CommandContext): CommandResult {
+  grant({ id, ttlMs, leftMs = ttlMs }: CommandOf<'lease-grant'>, context: CommandContext): CommandResult {
     const { leases } = this.model;
-    if (!leases.mayGrant(call.taker)) return errorResult('KVD_OVERLOADED', 'too many leases are held');
-    const name = id === undefined ? { id: leases.freeFrom(call.position) } : leaseName(id);
+    if (!leases.mayGrant(context.quotaOwner))
+      return errorResult('KVD_OVERLOADED', 'too many leases are held');
+    const name = id === undefined ? { id: leases.firstUnusedId(context.position) } : leaseName(id);
     if (leases.get(name.id) !== undefined) return errorResult('KVD_LEASE_EXISTS', `there is a lease ${id}`);
-    leases.grant(name, { ttlMs, expiresMs: this.model.clusterMs + leftMs, owner: call.taker.owner });
+    leases.grant(name, { ttlMs, expiresMs: this.model.clusterMs + leftMs, owner: context.quotaOwner.owner });
     return { type: 'lease', lease: name.id, ttlMs };
   }
 
   keepAlive(id: LeaseId): CommandResult {
     const lease = this.model.leases.get(id);
-    if (lease === undefined) return noLease(id);
+    if (lease === undefined) return leaseNotFound(id);
     this.model.leases.keepAlive(lease, this.model.clusterMs);
     return { type: 'lease', lease: id, ttlMs: lease.ttlMs };
   }
 
   /** Expires the lease, unless it was renewed after the leader proposed its expiry. */
-  expire(id: LeaseId, call: CommandContext): void {
+  expire(id: LeaseId, context: CommandContext): void {
     const lease = this.model.leases.get(id);
     if (lease === undefined || lease.expiresMs > this.model.clusterMs) return;
-    this.revoke(id, call, systemNote(this.model, call, `lease ${id} expired`));
+    this.revoke(id, context, systemNote(this.model, context, `lease ${id} expired`));
   }
 
   /** Removes the lease and deletes its keys in one revision. */
   revoke(id: LeaseId, { ranges }: CommandContext, note: RevisionNote): CommandResult {
     const lease = this.model.leases.get(id);
-    if (lease === undefined) return noLease(id);
-    const changes = this.model.space.endOf(lease, ranges.leases.get(id));
+    if (lease === undefined) return leaseNotFound(id);
+    const changes = this.model.keySpace.deletionsOfLease(lease, ranges.leases.get(id));
     this.model.leases.remove(lease);
     return this.committer.deleteAll(changes, note);
   }

@@ -12,7 +12,7 @@ export interface LeaseName {
 }
 
 /** A high word at or above this value belongs to an id above 2^53 - 1. */
-const LONG_FROM = 2 ** (53 - 32);
+const LONG_ID_HIGH_WORD_MIN = 2 ** (53 - 32);
 
 export function leaseName(id: bigint): LeaseName {
   return id > Number.MAX_SAFE_INTEGER ? { id: leaseNumber(id), leaseId: id } : { id: Number(id) };
@@ -30,5 +30,5 @@ export function readLease(from: Buffer, offset: number): LeaseId {
 
 /** The id if it is above 2^53 - 1. */
 export function longLeaseId(from: Buffer, offset: number): bigint | undefined {
-  return from.readUInt32BE(offset) < LONG_FROM ? undefined : from.readBigUInt64BE(offset);
+  return from.readUInt32BE(offset) < LONG_ID_HIGH_WORD_MIN ? undefined : from.readBigUInt64BE(offset);
 }

@@ -65,10 +65,10 @@ const LEASE = extendedRecord<Pick<LeaseState, 'ttlMs' | 'expiresMs'>, Pick<Lease
 export class LeaseTable extends Table {
   /** The leases by id, in ascending order while `isInOrder` is true. */
   readonly leases = new Map<LeaseId, LeaseState>();
-  private readonly leasesOf = new UsageByOwner();
+  private readonly leasesByOwner = new UsageByOwner();
   private isInOrder = true;
   /** An upper bound on the ids in `leases`. */
-  private highest: LeaseId = 0;
+  private highestId: LeaseId = 0;
 
   /** Revoked or expired leases, by id, whose key attachment records have yet to be deleted. */
   private ended = new Map<LeaseId, LeaseState>();
@@ -86,12 +86,17 @@ export class LeaseTable extends Table {
   }
 
   mayGrant(quotaOwner: QuotaOwner): boolean {
-    return isWithinSharedLimit(quotaOwner, this.leasesOf.of(quotaOwner.owner), this.leases.size, LEASES_MAX);
+    return isWithinSharedLimit(
+      quotaOwner,
+      this.leasesByOwner.get(quotaOwner.owner),
+      this.leases.size,
+      LEASES_MAX,
+    );
   }
 
   /** Returns the number of leases that the owner holds. */
   countOf(owner: string): number {
-    return this.leasesOf.of(owner);
+    return this.leasesByOwner.get(owner);
   }
 
   get(id: LeaseId): LeaseState | undefined {
@@ -99,7 +104,7 @@ export class LeaseTable extends Table {
   }
 
   /** Returns the first unused lease id at or above `id`. */
-  freeFrom(id: LeaseId): LeaseId {
+  firstUnusedId(id: LeaseId): LeaseId {
     let free = id;
     while (this.leases.has(free)) free += 1;
     return free;
@@ -108,9 +113,9 @@ export class LeaseTable extends Table {
   /** The caller must ensure that the id is unused. */
   grant(name: LeaseName, terms: Pick<LeaseState, 'ttlMs' | 'expiresMs' | 'owner'>): void {
     this.queueEndedKeyDeletions(name.id);
-    this.leasesOf.add(terms.owner, 1);
-    this.isInOrder &&= name.id > this.highest;
-    this.highest = Math.max(this.highest, name.id);
+    this.leasesByOwner.add(terms.owner, 1);
+    this.isInOrder &&= name.id > this.highestId;
+    this.highestId = Math.max(this.highestId, name.id);
     this.put({ ...name, ...terms, ...noKeys() });
   }
 
@@ -126,15 +131,15 @@ export class LeaseTable extends Table {
   }
 
   keepAlive(lease: LeaseState, now: ClusterMs): void {
-    this.forget(lease);
+    this.deleteRecord(lease);
     this.put({ ...lease, expiresMs: now + lease.ttlMs });
   }
 
   /** Removes the lease and its key attachment records. */
   remove(lease: LeaseState): void {
-    this.forget(lease);
+    this.deleteRecord(lease);
     this.leases.delete(lease.id);
-    this.leasesOf.add(lease.owner, -1);
+    this.leasesByOwner.add(lease.owner, -1);
     if (lease.keys.size === 0) return;
     this.hash.subtract(lease.keysHash);
     this.ended.set(lease.id, lease);
@@ -180,12 +185,12 @@ export class LeaseTable extends Table {
     }
     due.sort((a, b) => a.expiresMs - b.expiresMs || a.id - b.id);
     const rounds: LeaseState[][] = [];
-    const taken = new UsageByOwner();
+    const countByOwner = new UsageByOwner();
     for (const lease of due) {
-      const round = taken.of(lease.owner);
+      const round = countByOwner.get(lease.owner);
       if (round === max) continue;
       (rounds[round] ??= []).push(lease);
-      taken.add(lease.owner, 1);
+      countByOwner.add(lease.owner, 1);
     }
     const next = rounds.flat().slice(0, max);
     let keys = 0;
@@ -248,7 +253,7 @@ export class LeaseTable extends Table {
     const { keys, keysHash } = before ?? noKeys();
     const lease = { ...name, ttlMs, expiresMs, owner, keys, keysHash };
     this.leases.set(id, lease);
-    this.leasesOf.add(owner, 1);
+    this.leasesByOwner.add(owner, 1);
     this.hash.add(recordHash(logical, encodeAs(LEASE, lease)));
   }
 
@@ -265,7 +270,7 @@ export class LeaseTable extends Table {
    * Must be called after the last record has been loaded.
    * @throws StoreError damaged
    */
-  loaded(): void {
+  finishLoading(): void {
     this.sort();
     for (const { id, ttlMs } of this.leases.values())
       if (ttlMs === 0) throw damaged(`there are keys of lease ${id}, but no such lease`);
@@ -273,7 +278,7 @@ export class LeaseTable extends Table {
 
   private sort(): void {
     sortMap(this.leases, ([a], [b]) => a - b);
-    this.highest = [...this.leases.keys()].at(-1) ?? 0;
+    this.highestId = [...this.leases.keys()].at(-1) ?? 0;
     this.isInOrder = true;
   }
 
@@ -283,7 +288,7 @@ export class LeaseTable extends Table {
     this.nextDueMs = Math.min(this.nextDueMs, lease.expiresMs);
   }
 
-  private forget(lease: LeaseState): void {
+  private deleteRecord(lease: LeaseState): void {
     this.rewrite(leaseKey(lease), encodeAs(LEASE, lease), null);
   }
 }

@@ -2,7 +2,7 @@
 import type { Revision } from '@kvd/protocol';
 import type { StoreOp } from '@kvd/storage';
 import type { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
-import { storedOf } from '../kv/kv-record.js';
+import { storedPartOf } from '../kv/kv-record.js';
 import { generationPrefix, kvKey, type StateHead, stateKey } from './state-records.js';
 import { hasNewValue, valueOp } from './out-of-line-values.js';
 import type { Layer, WriteBack } from './write-back.js';
@@ -30,16 +30,16 @@ export function* operationsOf(
   const prefix = generationPrefix(generation);
   for (const [key, record] of layer.changed()) {
     writeBack.cache.set(key, record);
-    yield { key: kvKey(prefix, key), value: record === null ? null : storedOf(record) };
+    yield { key: kvKey(prefix, key), value: record === null ? null : storedPartOf(record) };
     if (record !== null && hasNewValue(record, flushed)) yield onDisk(generation, valueOp(key, record));
   }
-  for (const key of layer.swept()) {
+  for (const key of layer.bulkDeletedKeys()) {
     // Their absence is not cached, because there are so many of them.
-    writeBack.cache.forget(key);
+    writeBack.cache.evict(key);
     yield { key: kvKey(prefix, key), value: null };
   }
   for (const table of tables) for (const op of table) yield onDisk(generation, op);
-  for (const op of history.make()) yield onDisk(generation, op);
+  for (const op of history.generate()) yield onDisk(generation, op);
 }
 
 function onDisk(generation: number, { key, value }: StoreOp): StoreOp {

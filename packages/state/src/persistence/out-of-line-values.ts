@@ -15,10 +15,10 @@ import {
   keyBytes,
   mixA,
   mixB,
-  nameOf,
+  formatKey,
   RANGE_PAGE_BYTES,
   type RangeReader,
-  type Steps,
+  type Coroutine,
   type StoreOp,
 } from '@kvd/storage';
 import {
@@ -51,14 +51,14 @@ export function valueOp(key: string, record: KvRecord): StoreOp {
  * Returns the record with its value. `read` takes a logical key.
  * @throws StoreError damaged: the value does not exist
  */
-export function completed(
+export function withLoadedValue(
   key: Uint8Array,
   record: KvRecord,
   read: (logical: Buffer) => Buffer | undefined,
 ): KvRecord {
   if (!isStub(record)) return record;
   const valueRecord = read(valueKey(key, modRevisionOf(record)));
-  if (valueRecord === undefined) throw damaged(`the value of ${nameOf(key)} is missing`);
+  if (valueRecord === undefined) throw damaged(`the value of ${formatKey(key)} is missing`);
   return joinRecord(key, record, valueRecord);
 }
 
@@ -71,8 +71,8 @@ export function* loadValues(
   reader: RangeReader,
   generation: number,
   records: readonly (readonly [key: Uint8Array, record: KvRecord])[],
-): Steps<readonly KvRecord[]> {
-  const whole = records.map(([, record]) => record);
+): Coroutine<readonly KvRecord[]> {
+  const results = records.map(([, record]) => record);
   const stubs = records.flatMap(([key, stub], at) => (isStub(stub) ? [{ key, stub, at }] : []));
   while (stubs.length > 0) {
     let bytes = 0;
@@ -80,9 +80,10 @@ export function* loadValues(
     const page = stubs.splice(0, last < 0 ? stubs.length : last + 1);
     const keys = page.map(({ key, stub }) => stateKey(generation, valueKey(key, modRevisionOf(stub))));
     const found = yield* getMany(reader, keys);
-    for (const [i, { key, stub, at }] of page.entries()) whole[at] = completed(key, stub, () => found[i]);
+    for (const [i, { key, stub, at }] of page.entries())
+      results[at] = withLoadedValue(key, stub, () => found[i]);
   }
-  return whole;
+  return results;
 }
 
 /** Checks that each stub has its value. A stub adds to the sum what its value subtracts, in any order. */

@@ -67,9 +67,9 @@ export function overlayPage(
     for (const cursor of cursors) if (cursor.key === next) cursor.key = nextOf(cursor.keys);
     let record: KvRecord | null | undefined;
     for (const layer of layers) if (record === undefined) record = layer.get(next);
-    const kept = record && wanted(next, record) ? record : null;
-    changed.push([next, kept]);
-    if (kept !== null) found += 1;
+    const visible = record && wanted(next, record) ? record : null;
+    changed.push([next, visible]);
+    if (visible !== null) found += 1;
   }
 }
 
@@ -82,6 +82,9 @@ function nextOf(keys: Generator<string>): string | null {
 export function sizeOfOverlay({ changed, deleted }: Overlay, { from, to }: KeyStringRange): number {
   let size = changed.size;
   for (const deleteSet of deleted)
-    size += Math.max(0, (to === '' ? deleteSet.length : deleteSet.placeOf(to)) - deleteSet.placeOf(from));
+    size += Math.max(
+      0,
+      (to === '' ? deleteSet.length : deleteSet.lowerBound(to)) - deleteSet.lowerBound(from),
+    );
   return size;
 }

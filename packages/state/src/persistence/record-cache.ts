@@ -33,7 +33,7 @@ export class RecordCache {
   private tail = 1;
   private readonly setMask: number;
   /** For each way of the index: the hash of its key (the tag), and the position of its entry. */
-  private readonly marks: Uint32Array;
+  private readonly tags: Uint32Array;
   private readonly positions: Float64Array;
 
   /** `bytesMax` limits the size of the entries. The index takes an additional eighth of that. */
@@ -42,21 +42,21 @@ export class RecordCache {
     this.ringBytes = this.segmentBytes * Math.max(SEGMENTS_MIN, Math.floor(bytesMax / this.segmentBytes));
     const sets = 2 ** Math.ceil(Math.log2(this.ringBytes / (BYTES_PER_WAY * WAYS) + 1));
     this.setMask = sets - 1;
-    this.marks = new Uint32Array(sets * WAYS);
+    this.tags = new Uint32Array(sets * WAYS);
     this.positions = new Float64Array(sets * WAYS);
   }
 
   /** Returns a copy of the record, null if the key is known not to exist, or undefined on a cache miss. */
   get(key: string): KvRecord | null | undefined {
-    const lent = this.lend(key);
-    if (lent === null || lent === undefined) return lent;
-    const record = Buffer.allocUnsafe(lent.length);
-    lent.copy(record);
+    const borrowed = this.peek(key);
+    if (borrowed === null || borrowed === undefined) return borrowed;
+    const record = Buffer.allocUnsafe(borrowed.length);
+    borrowed.copy(record);
     return record;
   }
 
   /** Like `get()`, but without a copy. The result is valid until the next call to any method. */
-  lend(key: string): KvRecord | null | undefined {
+  peek(key: string): KvRecord | null | undefined {
     const hash = hashOf(key);
     const way = this.find(key, hash);
     if (way === NOT_FOUND) return undefined;
@@ -79,7 +79,7 @@ export class RecordCache {
   }
 
   /** Evicts the key from the cache. */
-  forget(key: string): void {
+  evict(key: string): void {
     const way = this.find(key, hashOf(key));
     if (way !== NOT_FOUND) this.positions[way] = 0;
   }
@@ -87,7 +87,7 @@ export class RecordCache {
   private find(key: string, hash: number): number {
     const first = (hash & this.setMask) * WAYS;
     for (let way = first; way < first + WAYS; way += 1) {
-      if (this.marks[way] !== hash) continue;
+      if (this.tags[way] !== hash) continue;
       const position = this.positions[way] as number;
       if (position >= this.tail && this.isKey(position, key)) return way;
     }
@@ -138,7 +138,7 @@ export class RecordCache {
       this.positions[way] = 0;
       return;
     }
-    const position = this.room(size);
+    const position = this.allocate(size);
     const segment = this.segmentOf(position);
     const offset = position % this.segmentBytes;
     segment.writeUInt16BE(key.length, offset);
@@ -146,12 +146,12 @@ export class RecordCache {
     const start = offset + HEADER_BYTES;
     for (let i = 0; i < key.length; i += 1) segment[start + i] = key.charCodeAt(i);
     record?.copy(segment, start + key.length);
-    this.marks[way] = hash;
+    this.tags[way] = hash;
     this.positions[way] = position;
   }
 
   /** Allocates space for an entry within a single segment. */
-  private room(size: number): number {
+  private allocate(size: number): number {
     const left = this.segmentBytes - (this.head % this.segmentBytes);
     if (size > left) this.head += left;
     const position = this.head;

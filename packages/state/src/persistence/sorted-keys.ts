@@ -5,7 +5,7 @@
  */
 import { compareText, lowerBoundIn } from '@kvd/storage';
 
-export class KeyOrder {
+export class SortedKeys {
   private readonly lists: string[][] = [];
   private added: string[];
 

@@ -16,7 +16,7 @@ import {
   type Pair,
   type RangeReader,
   run,
-  type Steps,
+  type Coroutine,
   type StoreOp,
   unseal,
   wait,
@@ -24,7 +24,7 @@ import {
 import { IdempotencyTable } from '../session/idempotency-table.js';
 import { JournalTable } from '../journal/journal-table.js';
 import { LeaseTable } from '../lease/lease-table.js';
-import { RightsTable } from '../auth/auth-table.js';
+import { AuthTable } from '../auth/auth-table.js';
 import { SessionTable } from '../session/session-table.js';
 import { decodeRevisions, decodeVersion, keyOfVersion } from '../history/history-records.js';
 import { loadQueues } from '../queue/load-queues.js';
@@ -46,12 +46,12 @@ import {
   KIND_RESULT,
   KIND_RESULTS,
   KIND_REVISION,
-  KIND_RIGHTS,
+  KIND_AUTH,
   KIND_SESSION,
   KIND_VALUE,
   KIND_VERSION,
   kindRange,
-  MARKERS_KEPT,
+  MARKERS_RETAINED,
   PREFIX_BYTES,
   rangesOf,
   sealFlush,
@@ -100,9 +100,9 @@ export class Tables {
   readonly idempotency = new IdempotencyTable();
   readonly sessions = new SessionTable();
   readonly leases = new LeaseTable();
-  readonly rights = new RightsTable();
+  readonly auth = new AuthTable();
   readonly journals = new JournalTable();
-  readonly all = [this.idempotency, this.sessions, this.leases, this.rights, this.journals];
+  readonly all = [this.idempotency, this.sessions, this.leases, this.auth, this.journals];
 
   /** Returns the content hash, given the hash of the keys. */
   hashWith(keysHash: Hash64): Hash64 {
@@ -141,8 +141,8 @@ export class StateRecords extends Tables {
         return this.leases.loadKey(logical, record);
       case KIND_LEASE:
         return this.leases.loadLease(logical, record);
-      case KIND_RIGHTS:
-        return this.rights.load(logical, record);
+      case KIND_AUTH:
+        return this.auth.load(logical, record);
       case KIND_JOURNAL:
         return this.journals.load(logical, record);
       case KIND_VALUE:
@@ -169,27 +169,29 @@ export class StateRecords extends Tables {
    * @throws StoreError damaged
    */
   finish(): void {
-    this.sessions.loaded();
-    this.idempotency.loaded();
-    this.leases.loaded();
-    this.rights.loaded();
+    this.sessions.finishLoading();
+    this.idempotency.finishLoading();
+    this.leases.finishLoading();
+    this.auth.finishLoading();
   }
 
   /** @throws StoreError damaged: the records are not those that `head` describes */
-  check(head: Pick<StateHead, 'contentHash' | 'keys' | 'kept'>): void {
+  check(head: Pick<StateHead, 'contentHash' | 'keys' | 'retainedHistory'>): void {
     this.values.check();
-    const { kept } = head;
-    if (this.historyRecords !== kept.records || !this.historyHash.equals(kept.hash)) {
-      throw damaged(`the history has ${this.historyRecords} records, ${kept.records} were written`);
+    const { retainedHistory } = head;
+    if (this.historyRecords !== retainedHistory.records || !this.historyHash.equals(retainedHistory.hash)) {
+      throw damaged(
+        `the history has ${this.historyRecords} records, ${retainedHistory.records} were written`,
+      );
     }
-    this.checkPresent(head);
+    this.checkCurrent(head);
   }
 
   /**
    * Like `check()`, but ignores the history and the separately stored values.
    * @throws StoreError damaged
    */
-  checkPresent(head: Pick<StateHead, 'contentHash' | 'keys'>): void {
+  checkCurrent(head: Pick<StateHead, 'contentHash' | 'keys'>): void {
     const found = this.contentHash();
     if (this.keys === head.keys && found.equals(head.contentHash)) return;
     const expected = `${head.keys} keys with hash ${head.contentHash.toString()}`;
@@ -227,7 +229,7 @@ export function loadState(store: OrderedStore, done: Done<LoadedState>): void {
   run(store, loadStateSteps(store), done);
 }
 
-export function* loadStateSteps(store: OrderedStore): Steps<LoadedState> {
+export function* loadStateSteps(store: OrderedStore): Coroutine<LoadedState> {
   const { flush, head } = readStateHead(store);
   const { generation } = head;
   yield* checkFlushes(store, flush);
@@ -244,8 +246,8 @@ export function* loadStateSteps(store: OrderedStore): Steps<LoadedState> {
 }
 
 /** Checks that the markers of the last flushes are contiguous and end at the head's flush. */
-function* checkFlushes(store: OrderedStore, last: number): Steps {
-  let expected = Math.max(FIRST_FLUSH, last - MARKERS_KEPT + 1);
+function* checkFlushes(store: OrderedStore, last: number): Coroutine {
+  let expected = Math.max(FIRST_FLUSH, last - MARKERS_RETAINED + 1);
   yield* eachPair(store.range({ gte: flushKey(0), lt: FLUSHES_END }), ([key, record]) => {
     if (!key.equals(flushKey(expected))) throw damaged(`the marker of flush ${expected} is missing`);
     unseal(key, record);
@@ -255,7 +257,7 @@ function* checkFlushes(store: OrderedStore, last: number): Steps {
 }
 
 /** Returns the highest generation that has records or values on disk, or `first` if no higher one does. */
-function* lastGenerationFrom(store: OrderedStore, first: number): Steps<number> {
+function* lastGenerationFrom(store: OrderedStore, first: number): Coroutine<number> {
   let last = first;
   // The reader returns records before values, so a higher generation may still follow.
   for (let from = first; from <= GENERATION_MAX; from = last + 1) {
@@ -290,7 +292,7 @@ export function scrubState(
   done: Done<void>,
   pause?: (resume: () => void) => void,
 ): void {
-  function* scrub(): Steps {
+  function* scrub(): Coroutine {
     const { head, reader } = consistentRange(store);
     const records = new StateRecords();
     yield* wait<void>((read) => forEachPair(reader, records.addPair, read, pause));

@@ -11,14 +11,14 @@ export class StateReader implements RangeReader {
   private recordsRead = false;
 
   /**
-   * `values` is null if there are none. `hasOldValues` means that there may be values among the records. `isOfKeys`
+   * `values` is null if there are none. `hasOldValues` means that there may be values among the records. `hasOnlyKeyRecords`
    * means that all ranges contain only visible records.
    */
   constructor(
     private readonly records: RangeReader,
     private readonly values: RangeReader | null,
     private readonly hasOldValues: boolean,
-    private readonly isOfKeys = false,
+    private readonly hasOnlyKeyRecords = false,
   ) {}
 
   next(pairsMax: number, done: Done<readonly Pair[]>): void {
@@ -44,17 +44,17 @@ export class StateReader implements RangeReader {
   }
 
   count(keysMax: number, done: Done<KeyCount>): void {
-    if (this.isOfKeys) this.records.count(keysMax, done);
+    if (this.hasOnlyKeyRecords) this.records.count(keysMax, done);
     else countPairs(this, keysMax, done);
   }
 
   getMany(keys: readonly Buffer[], done: Done<readonly (Buffer | undefined)[]>): void {
     const { values } = this;
     if (values === null) return this.records.getMany(keys, done);
-    const ofValues = keys.filter((key) => isValueKey(key));
-    values.getMany(ofValues, (error, found) => {
+    const valueKeys = keys.filter((key) => isValueKey(key));
+    values.getMany(valueKeys, (error, found) => {
       if (error !== null) return done(error, []);
-      const inValues = new Map(ofValues.map((key, i) => [key, found[i]]));
+      const inValues = new Map(valueKeys.map((key, i) => [key, found[i]]));
       const rest = keys.filter((key) => inValues.get(key) === undefined && this.mayBeRecord(key));
       // In this case all the keys are value keys.
       if (rest.length === 0) return done(null, found);

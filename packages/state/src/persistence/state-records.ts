@@ -17,7 +17,7 @@
  *     G + generation (4) + w + revision + part    the events of a revision (history-records.ts)
  *     H                                           the head: generation, last slot applied, hashes
  *     L                                           key of the last value written (state-store.ts); empty if removed
- *     M + number                                  marker of the flush with this number, for the last MARKERS_KEPT
+ *     M + number                                  marker of the flush with this number, for the last MARKERS_RETAINED
  *     O + a value's key                           marks the value as outdated (unreferenced); holds its size
  *     R                                           space still used by values deleted from their database
  *
@@ -79,7 +79,7 @@ export const ALL_VALUES: KeyRange = { gte: Buffer.of(VALUES_BYTE), lt: Buffer.of
 export const OUTDATED_VALUES: KeyRange = { gte: OUTDATED, lt: Buffer.of(OUTDATED_BYTE + 1) };
 export const FLUSHES_END = Buffer.from('N');
 /** The number of flushes whose markers are retained. A LevelDB WAL file rarely holds more. */
-export const MARKERS_KEPT = 1024;
+export const MARKERS_RETAINED = 1024;
 
 export const KIND_VERSION = 0x67;
 export const KIND_OLD_VERSION = 0x68;
@@ -88,7 +88,7 @@ export const KIND_LEASED = 0x6a;
 export const KIND_KEY = 0x6b;
 export const KIND_LEASE = 0x6c;
 export const KIND_JOURNAL = 0x6e;
-export const KIND_RIGHTS = 0x72;
+export const KIND_AUTH = 0x72;
 export const KIND_SESSION = 0x73;
 export const KIND_RESULTS = 0x74;
 export const KIND_RESULT = 0x75;
@@ -117,13 +117,13 @@ export interface StateHead {
   /** Reads below this revision are refused. */
   readonly compactRevision: Revision;
   readonly retention: Retention;
-  readonly kept: RetainedHistory;
+  readonly retainedHistory: RetainedHistory;
   /** The highest ballot of any applied batch. */
   readonly leader: LeaderBallot;
   /** Reads of system keys below this revision are also rejected. 0 if it was never set. */
-  readonly programsCompactRevision: Revision;
-  /** The position from which the disk still has the events of system keys. Like `kept`, it differs between replicas. */
-  readonly programsFrom: HistoryPosition;
+  readonly systemCompactRevision: Revision;
+  /** The position from which the disk still has the events of system keys. Like `retainedHistory`, it differs between replicas. */
+  readonly systemHistoryFrom: HistoryPosition;
   readonly marks: HistoryMarks;
 }
 
@@ -145,10 +145,10 @@ interface RetainedHistory {
 }
 
 /** The head of a state whose history was never measured. */
-export const NOT_MEASURED: Pick<StateHead, 'programsCompactRevision' | 'programsFrom' | 'marks'> = {
-  programsCompactRevision: 0,
-  programsFrom: { revision: 0, index: 0 },
-  marks: { others: [], programs: [] },
+export const NOT_MEASURED: Pick<StateHead, 'systemCompactRevision' | 'systemHistoryFrom' | 'marks'> = {
+  systemCompactRevision: 0,
+  systemHistoryFrom: { revision: 0, index: 0 },
+  marks: { user: [], system: [] },
 };
 
 export function emptyHead(generation: number): StateHead {
@@ -163,7 +163,7 @@ export function emptyHead(generation: number): StateHead {
     configurations: [],
     compactRevision: 0,
     retention: { keepRevisions: DEFAULT_KEEP_REVISIONS, keepMs: DEFAULT_KEEP_MS },
-    kept: { compactedThrough: 0, records: 0, hash: new Hash64() },
+    retainedHistory: { compactedThrough: 0, records: 0, hash: new Hash64() },
     leader: NO_LEADER,
     ...NOT_MEASURED,
   };
@@ -272,13 +272,13 @@ export function kvKey(prefix: Buffer, key: string): Buffer {
 }
 
 /** True for a record of the present state: neither an earlier version nor a separately stored value. */
-export function isPresent(logical: Buffer): boolean {
+export function isCurrentRecord(logical: Buffer): boolean {
   const kind = logical[0] ?? 0;
   return kind >= KIND_IDEMPOTENCY && kind <= KIND_RESULT;
 }
 
-/** The range of the records for which isPresent is true. */
-export function presentRange(generation: number): KeyRange {
+/** The range of the records for which isCurrentRecord is true. */
+export function currentRecordsRange(generation: number): KeyRange {
   return kindRange(generation, KIND_IDEMPOTENCY, KIND_RESULT);
 }
 
@@ -376,7 +376,7 @@ export const stateHeadCodec: Codec<StateHead> = extendedRecord(
     configurations: configurationsCodec,
     compactRevision: uint('compact revision'),
     retention: fields({ keepRevisions: uint('revisions to keep'), keepMs: uint('ms to keep') }),
-    kept: fields({
+    retainedHistory: fields({
       compactedThrough: uint('compacted through'),
       records: uint('history records'),
       hash: HASH,
@@ -388,14 +388,14 @@ export const stateHeadCodec: Codec<StateHead> = extendedRecord(
   ({ leader }) => leader.counter === 0,
   {
     added: {
-      programsCompactRevision: uint('compact revision of programs'),
-      programsFrom: positionCodec,
-      marks: record<HistoryMarks>('marks', { others: marks, programs: marks }),
+      systemCompactRevision: uint('compact revision of programs'),
+      systemHistoryFrom: positionCodec,
+      marks: record<HistoryMarks>('marks', { user: marks, system: marks }),
     },
-    // Missing below HISTORY_LEVEL.
-    older: () => NOT_MEASURED,
-    isOlder: (head) =>
-      head.programsCompactRevision + head.marks.others.length + head.marks.programs.length === 0,
+    // Missing below SYSTEM_HISTORY_VERSION.
+    defaults: () => NOT_MEASURED,
+    omitsFields: (head) =>
+      head.systemCompactRevision + head.marks.user.length + head.marks.system.length === 0,
   },
 );
 

@@ -34,7 +34,7 @@ import {
   keyText,
   MemoryContent,
   MemoryStore,
-  nameOf,
+  formatKey,
   type OrderedStore,
   type RangeReader,
   readU53,
@@ -44,7 +44,7 @@ import {
   seal,
   sealNumbered,
   SerialQueue,
-  type Steps,
+  type Coroutine,
   type StoreBatch,
   StoreError,
   type StoreOp,
@@ -108,7 +108,7 @@ export class StateStore implements OrderedStore {
   /** True if an interrupted flush left values. The records do not mark those as outdated. */
   private hasUnfinished = false;
   /** The key of the last value written. Empty if it was removed, and null if there never was one. */
-  private last: Buffer | null = null;
+  private lastValueKey: Buffer | null = null;
   /** True if `last` could not be read. The next batch then rewrites it. */
   private isLastUnknown = false;
   /** The space used by deleted values, and the highest key deleted by this process. */
@@ -153,22 +153,22 @@ export class StateStore implements OrderedStore {
 
   /** Value ranges must come after record ranges, and cannot be read in reverse. */
   range(...ranges: readonly KeyRange[]): RangeReader {
-    const ofValues = ranges.filter(({ gte }) => isValueKey(gte));
-    if (ofValues.length === 0) {
+    const valueRanges = ranges.filter(({ gte }) => isValueKey(gte));
+    if (valueRanges.length === 0) {
       // Both readers are created in the same event loop turn, so the second has the value of every stub that the first
       // returns.
       const values = this.hasValues ? this.values.range() : null;
-      const isOfKeys = ranges.every(({ gte }) => isKeyRecord(gte));
-      return new StateReader(this.records.range(...ranges), values, this.hasOldValues, isOfKeys);
+      const hasOnlyKeyRecords = ranges.every(({ gte }) => isKeyRecord(gte));
+      return new StateReader(this.records.range(...ranges), values, this.hasOldValues, hasOnlyKeyRecords);
     }
-    if (ofValues.some(({ reverse }) => reverse)) throw new Error('cannot read values in reverse');
-    const ofRecords = ranges.filter((range) => this.hasOldValues || !isValueKey(range.gte));
-    const records = this.records.range(...ofRecords, OUTDATED_VALUES);
-    return new StateReader(records, this.values.range(...ofValues), this.hasOldValues);
+    if (valueRanges.some(({ reverse }) => reverse)) throw new Error('cannot read values in reverse');
+    const recordRanges = ranges.filter((range) => this.hasOldValues || !isValueKey(range.gte));
+    const records = this.records.range(...recordRanges, OUTDATED_VALUES);
+    return new StateReader(records, this.values.range(...valueRanges), this.hasOldValues);
   }
 
   batch(ops: readonly StoreOp[], done: Done<void>): void {
-    this.batchOf([ops], done);
+    this.batchFromPages([ops], done);
   }
 
   begin(): StoreBatch {
@@ -176,11 +176,11 @@ export class StateStore implements OrderedStore {
     return {
       add: (ops) => batch.add(ops),
       write: (done) => this.write(batch, done),
-      drop: () => batch.records.drop(),
+      discard: () => batch.records.discard(),
     };
   }
 
-  batchOf(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void {
+  batchFromPages(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void {
     writePages(this, pages, this.options.paced, done);
   }
 
@@ -210,7 +210,7 @@ export class StateStore implements OrderedStore {
     runInSerialQueue(this.batches, this, this.reopen(), done);
   }
 
-  private *reopen(): Steps {
+  private *reopen(): Coroutine {
     const error =
       (yield* failureOf((done) => this.records.open(done))) ??
       (yield* failureOf((done) => this.values.open(done)));
@@ -229,38 +229,38 @@ export class StateStore implements OrderedStore {
    * Checks the two databases for consistency with each other.
    * @throws StoreError damaged, or a disk error
    */
-  private *load(): Steps {
+  private *load(): Coroutine {
     const { records, values } = this;
     this.outdated = new Map();
     this.outdatedBytes = 0;
     // Until more is known, values may be in either database.
     this.hasValues = true;
     this.hasOldValues = true;
-    this.last = null;
+    this.lastValueKey = null;
     this.isLastUnknown = true;
     yield* eachPair(records.range(OUTDATED_VALUES), ([key, record]) =>
-      this.noteOutdated({ key: valueOfOutdated(key, record), bytes: bytesOfOutdated(key, record) }),
+      this.addOutdated({ key: valueOfOutdated(key, record), bytes: bytesOfOutdated(key, record) }),
     );
     const sealedHead = records.get(STATE_HEAD_KEY);
     const head = sealedHead && unsealStateHead(sealedHead).head;
     const noted = this.outdated.size;
     // An interrupted flush may have left values.
     const unfinished = head === undefined ? values.range() : values.range(valuesBeyond(head));
-    yield* eachPair(unfinished, ([key, { length }]) => this.noteOutdated({ key, bytes: length }));
+    yield* eachPair(unfinished, ([key, { length }]) => this.addOutdated({ key, bytes: length }));
     this.hasUnfinished = this.outdated.size > noted;
     const last = lastValueOf(records);
     // A value from another generation was left by an install, and is irrelevant to this state.
-    const isOurs = last !== null && last.length > 0 && generationOf(last) === head?.generation;
-    if (isOurs && !this.outdated.has(keyText(last)) && values.get(last) === undefined)
-      throw damaged(`the value written last, ${nameOf(last)}, is missing`);
-    this.last = last;
+    const isCurrentGeneration = last !== null && last.length > 0 && generationOf(last) === head?.generation;
+    if (isCurrentGeneration && !this.outdated.has(keyText(last)) && values.get(last) === undefined)
+      throw damaged(`the value written last, ${formatKey(last)}, is missing`);
+    this.lastValueKey = last;
     this.isLastUnknown = false;
     this.hasValues = last !== null || this.outdated.size > 0;
     this.deadBytes = deadBytesOf(records);
     this.hasOldValues = (yield* firstPairs(records, 1, ALL_VALUES)).length > 0;
   }
 
-  private noteOutdated(value: OutdatedValue): void {
+  private addOutdated(value: OutdatedValue): void {
     this.outdated.set(keyText(value.key), value);
     this.outdatedBytes += value.bytes;
   }
@@ -275,7 +275,7 @@ export class StateStore implements OrderedStore {
       const { added, records } = batch;
       const { failure } = this;
       if (failure !== null) {
-        records.drop();
+        records.discard();
         return this.defer(() => end(failure));
       }
       // Values that are marked as outdated must also be deleted before any of them is written again, because the mark
@@ -289,12 +289,12 @@ export class StateStore implements OrderedStore {
           added.some(({ key }) => this.outdated.has(keyText(key))));
       if (mustSweep && !sweeps) {
         // Another batch has deleted the outdated values meanwhile.
-        records.drop();
+        records.discard();
         return this.defer(() => end(null));
       }
       this.writeValues(added, sweeps, (error) => {
         if (error !== null) {
-          records.drop();
+          records.discard();
           return end(error);
         }
         this.writeRecords(batch, sweeps, end);
@@ -307,38 +307,38 @@ export class StateStore implements OrderedStore {
     // The values are on disk before the callback, so records may refer to them from now on.
     this.hasValues = true;
     const swept = sweeps ? [...this.outdated.values()].map(({ key }) => ({ key, value: null })) : [];
-    this.values.batchOf(inSlices([...swept, ...added]), done);
+    this.values.batchFromPages(inSlices([...swept, ...added]), done);
   }
 
   private writeRecords(batch: PendingBatch, sweeps: boolean, end: (error: Error | null) => void): void {
     const { added, removed, records } = batch;
-    const notes: StoreOp[] = [];
+    const markers: StoreOp[] = [];
     const swept = sweeps ? [...this.outdated.values()] : [];
-    for (const { key } of swept) notes.push({ key: outdatedKey(key), value: null });
-    for (const value of removed) notes.push(outdatedMarkerOf(value));
-    const isSwept = sweeps && this.last !== null && this.outdated.has(keyText(this.last));
+    for (const { key } of swept) markers.push({ key: outdatedKey(key), value: null });
+    for (const value of removed) markers.push(outdatedMarkerOf(value));
+    const isSwept = sweeps && this.lastValueKey !== null && this.outdated.has(keyText(this.lastValueKey));
     // The `L` record remains even when the value is removed: it indicates that this state must not be opened without
     // its values.
-    const last = added.at(-1)?.key ?? (isSwept || this.isLastUnknown ? NOTHING : this.last);
-    if (last !== null && last !== this.last)
-      notes.push({ key: LAST_VALUE_KEY, value: seal(LAST_VALUE_KEY, 0, last) });
+    const last = added.at(-1)?.key ?? (isSwept || this.isLastUnknown ? NOTHING : this.lastValueKey);
+    if (last !== null && last !== this.lastValueKey)
+      markers.push({ key: LAST_VALUE_KEY, value: seal(LAST_VALUE_KEY, 0, last) });
     const sweptBytes = swept.reduce((sum, { bytes }) => sum + bytes, 0);
     if (sweeps) {
       const deadBytes = this.deadBytes + sweptBytes;
-      notes.push({ key: DEAD_BYTES_KEY, value: sealNumbered(DEAD_BYTES_KEY, 0, deadBytes, NOTHING) });
+      markers.push({ key: DEAD_BYTES_KEY, value: sealNumbered(DEAD_BYTES_KEY, 0, deadBytes, NOTHING) });
     }
     try {
-      records.add(notes);
+      records.add(markers);
     } catch (error) {
-      records.drop();
+      records.discard();
       return this.defer(() => end(asStoreError(error)));
     }
     records.write((error) => {
       if (error === null) {
-        this.last = last;
+        this.lastValueKey = last;
         this.isLastUnknown = false;
         if (sweeps) this.onSwept(swept, sweptBytes);
-        for (const value of removed) this.noteOutdated(value);
+        for (const value of removed) this.addOutdated(value);
       }
       end(error);
     });
@@ -385,11 +385,11 @@ class PendingBatch {
     if (!ops.some(({ key }) => isValueKey(key))) return this.records.add(ops);
     const rest: StoreOp[] = [];
     for (const op of ops) {
-      const { key, value, freed } = op;
+      const { key, value, freedBytes } = op;
       if (!isValueKey(key)) rest.push(op);
       else if (value !== null) this.added.push(op);
       else {
-        this.removed.push({ key, bytes: freed ?? 0 });
+        this.removed.push({ key, bytes: freedBytes ?? 0 });
         if (this.hasOldValues) rest.push(op);
       }
     }
@@ -429,7 +429,7 @@ function deadBytesOf(records: OrderedStore): number {
 }
 
 /** Closes the second store even if closing the first one fails. */
-function* closeBoth(first: OrderedStore, second: OrderedStore): Steps {
+function* closeBoth(first: OrderedStore, second: OrderedStore): Coroutine {
   const failure = yield* failureOf((done) => first.close(done));
   yield* wait((done) => second.close(done));
   if (failure !== null) throw failure;

@@ -3,10 +3,10 @@
  * (ARCHITECTURE, "The state"). A read checks the active layer, the frozen layer, the cache, and then the disk.
  */
 import { isDeletedIn, type DeleteSet } from '../kv/delete-set.js';
-import { isIn, type KeyStringRange } from '../kv/key-range.js';
-import { type KvRecord, storedOf } from '../kv/kv-record.js';
+import { isInRange, type KeyStringRange } from '../kv/key-range.js';
+import { type KvRecord, storedPartOf } from '../kv/kv-record.js';
 import { RecordCache } from './record-cache.js';
-import { KeyOrder } from './sorted-keys.js';
+import { SortedKeys } from './sorted-keys.js';
 
 /** Sorting a layer's keys costs as much as this many full passes over them. */
 const PASSES_MAX = 16;
@@ -15,7 +15,7 @@ const PASSES_MAX = 16;
 export class Layer {
   private readonly records = new Map<string, KvRecord | null>();
   /** Built lazily, after a scan or after many range lookups. */
-  private order: KeyOrder | null = null;
+  private order: SortedKeys | null = null;
   private passes = 0;
   /** Keys that were deleted in bulk. If a key is also in `records`, that entry is newer. */
   readonly deleted: DeleteSet[] = [];
@@ -37,7 +37,7 @@ export class Layer {
 
   /** The keys in a range that were set or deleted individually, in scan order. */
   keysIn({ from, to }: KeyStringRange, reverse: boolean): Generator<string> {
-    this.order ??= new KeyOrder(this.records.keys());
+    this.order ??= new SortedKeys(this.records.keys());
     return this.order.keysIn(from, to, reverse);
   }
 
@@ -52,7 +52,7 @@ export class Layer {
   *changedIn(range: KeyStringRange): Generator<readonly [key: string, record: KvRecord | null]> {
     if (this.order === null && this.passes < PASSES_MAX) {
       this.passes += 1;
-      for (const change of this.records) if (isIn(change[0], range)) yield change;
+      for (const change of this.records) if (isInRange(change[0], range)) yield change;
       return;
     }
     for (const key of this.keysIn(range, false)) {
@@ -67,7 +67,7 @@ export class Layer {
   }
 
   /** The keys that were deleted in bulk and not set again. A key may appear twice. */
-  *swept(): Generator<string> {
+  *bulkDeletedKeys(): Generator<string> {
     for (const { keys } of this.deleted) for (const key of keys) if (!this.records.has(key)) yield key;
   }
 }
@@ -105,11 +105,11 @@ export class WriteBack {
    * Like `get()`, but the result is valid only until the next call to any method. If the record is on disk and its
    * value is stored separately, the result is a stub.
    */
-  lend(key: string): KvRecord | null | undefined {
+  peek(key: string): KvRecord | null | undefined {
     const dirty = this.dirty(key);
     if (dirty !== undefined) return dirty;
-    const cached = this.cache.lend(key);
-    return cached ? storedOf(cached) : cached;
+    const cached = this.cache.peek(key);
+    return cached ? storedPartOf(cached) : cached;
   }
 
   private dirty(key: string): KvRecord | null | undefined {
@@ -130,7 +130,7 @@ export class WriteBack {
   }
 
   /** Called when the frozen layer is on disk. */
-  thaw(): void {
+  releaseFrozen(): void {
     this.frozen = null;
   }
 

@@ -6,17 +6,17 @@ import {
   type SkipReason,
   type TxnOperation,
 } from '@kvd/protocol';
-import { DONE, type Failure } from '../apply/batches.js';
+import { DONE, type ErrorResult } from '../apply/batches.js';
 import { type CommandContext, type CommandOf, systemNote } from '../apply/command-context.js';
 import type { RevisionCommitter } from '../apply/revision-committer.js';
 import type { StateModel } from '../apply/state-model.js';
-import type { RightsTable } from '../auth/auth-table.js';
+import type { AuthTable } from '../auth/auth-table.js';
 import type { KvCommands } from '../kv/apply-kv.js';
-import type { Change } from '../kv/kv-record.js';
+import type { KeyRecordChange } from '../kv/kv-record.js';
 import { isFailure, runTxn, type TxnEvaluation, type TxnEvaluationContext } from '../kv/txn.js';
 import type { DispatchTriggers } from './job-dispatcher.js';
 import type { QueueIndex } from './queue-index.js';
-import { asText } from './queue-keys.js';
+import { toKeyString } from './queue-keys.js';
 import { isTooLarge, type ScheduledRun, scheduledRunOf } from './schedules.js';
 
 /** The reason that the history shows for these revisions. It is replicated, so the text must never change. */
@@ -30,21 +30,21 @@ export class QueueTimerCommands {
   ) {}
 
   run(command: CommandOf<'tend-queues'>, call: CommandContext): CommandResult {
-    const { space, queues } = this.model;
+    const { keySpace, queues } = this.model;
     if (!queues.isStrict) return this.runInOneRevision(command, call);
     // Each run is its own revision, so that a failing run does not block the others.
     for (const time of command.times) {
-      const run = scheduledRunOf(time, queues, space, call.wallMs);
+      const run = scheduledRunOf(time, queues, keySpace, call.wallMs);
       if (run !== null) this.runSchedule(run, call);
     }
     this.commit([], { due: this.queuesNamedBy(command) }, call);
     return DONE;
   }
 
-  /** Below STRICT_QUEUES_LEVEL, as in release 0.4.0: all schedules and timers share one revision, or fail together. */
+  /** Below STRICT_QUEUES_VERSION, as in release 0.4.0: all schedules and timers share one revision, or fail together. */
   private runInOneRevision(command: CommandOf<'tend-queues'>, call: CommandContext): CommandResult {
-    const { space, queues, clusterMs } = this.model;
-    const runs = command.times.flatMap((time) => scheduledRunOf(time, queues, space, call.wallMs) ?? []);
+    const { keySpace, queues, clusterMs } = this.model;
+    const runs = command.times.flatMap((time) => scheduledRunOf(time, queues, keySpace, call.wallMs) ?? []);
     const operations = runs.flatMap((run) => [run.advance(), ...(run.job === null ? [] : [run.job])]);
     const context = this.kv.txnContext(call);
     const evaluation = this.evaluate(operations, context);
@@ -73,9 +73,9 @@ export class QueueTimerCommands {
 
   /** Adds the job and advances the schedule in one revision. Returns null on success, otherwise why it did neither. */
   private advanceWithJob(run: ScheduledRun, job: Enqueue, call: CommandContext): SkipReason | null {
-    const { rights, clusterMs } = this.model;
+    const { auth, clusterMs } = this.model;
     if (isTooLarge(job)) return 'data-too-large';
-    const account = payingAccount(run, rights);
+    const account = payingAccount(run, auth);
     const advance = run.advance();
     const isSchedule = (key: Uint8Array): boolean => 'key' in advance && key === advance.key;
     const context = {
@@ -84,8 +84,11 @@ export class QueueTimerCommands {
     };
     const evaluation = this.evaluate([advance, job], context);
     if (isFailure(evaluation)) return 'too-many-queues';
-    const payer = rights.enabled ? rights.askerOfAccount(account) : null;
-    if (payer !== null && rights.accounts.refusalOf(payer, evaluation.changes, context.level) !== null)
+    const payer = auth.enabled ? auth.principalOfAccount(account) : null;
+    if (
+      payer !== null &&
+      auth.accounts.checkQuota(payer, evaluation.changes, context.clusterVersion) !== null
+    )
       return 'quota-exceeded';
     context.numbers.commit(clusterMs);
     this.commit(evaluation.changes, { replaced: evaluation.replaced }, call);
@@ -93,12 +96,15 @@ export class QueueTimerCommands {
   }
 
   private queuesNamedBy(command: CommandOf<'tend-queues'>): readonly QueueIndex[] {
-    return command.queues.flatMap((name) => this.model.queues.get(asText(name)) ?? []);
+    return command.queues.flatMap((name) => this.model.queues.get(toKeyString(name)) ?? []);
   }
 
-  private evaluate(success: readonly TxnOperation[], context: TxnEvaluationContext): TxnEvaluation | Failure {
+  private evaluate(
+    success: readonly TxnOperation[],
+    context: TxnEvaluationContext,
+  ): TxnEvaluation | ErrorResult {
     return runTxn(
-      this.model.space,
+      this.model.keySpace,
       { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] },
       context,
     );
@@ -108,8 +114,8 @@ export class QueueTimerCommands {
   private commit(changes: TxnEvaluation['changes'], triggers: DispatchTriggers, call: CommandContext): void {
     const note = systemNote(this.model, call, QUEUE_TIMERS_REASON);
     // Schedules delete no ranges, so there are no bulk deletions among the changes.
-    const all = this.committer.withQueueChanges(changes as readonly Change[], note, triggers);
-    if (all.length > 0) this.model.space.commit(all, note);
+    const all = this.committer.withQueueChanges(changes as readonly KeyRecordChange[], note, triggers);
+    if (all.length > 0) this.model.keySpace.commit(all, note);
   }
 }
 
@@ -117,9 +123,9 @@ export class QueueTimerCommands {
  * Jobs count against the quota of the token that wrote the schedule. If another token has written its data since, a
  * token with a quota is preferred, so that neither can evade its quota through the other's schedule.
  */
-function payingAccount({ accounts: { schedule, data } }: ScheduledRun, rights: RightsTable): number {
+function payingAccount({ accounts: { schedule, data } }: ScheduledRun, auth: AuthTable): number {
   const hasQuota = (account: number): boolean => {
-    const quota = rights.askerOfAccount(account)?.quota;
+    const quota = auth.principalOfAccount(account)?.quota;
     return quota !== undefined && quota.maxKeys + quota.maxBytes > 0;
   };
   return [schedule, data].find(hasQuota) ?? (schedule === 0 ? data : schedule);

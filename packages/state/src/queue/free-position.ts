@@ -1,8 +1,8 @@
 /** Finds the position at which a job is requeued. */
-import type { Failure } from '../apply/batches.js';
+import type { ErrorResult } from '../apply/batches.js';
 import type { SequenceAllocator } from '../journal/sequence-allocator.js';
 import type { QueueIndex } from './queue-index.js';
-import { asName, prefixOf } from './queue-keys.js';
+import { fromKeyString, prefixOf } from './queue-keys.js';
 import type { QueuePosition } from './queue-position.js';
 
 /**
@@ -13,10 +13,10 @@ export function freePosition(
   queue: QueueIndex,
   old: QueuePosition,
   numbers: SequenceAllocator,
-): QueuePosition | Failure {
+): QueuePosition | ErrorResult {
   if (queue.isPositionFree(old)) return old;
   const positionAt = (sequence: number): QueuePosition => ({ rank: old.rank, sequence: BigInt(sequence) });
-  const sequence = numbers.next(asName(prefixOf(queue.name)), (each) =>
+  const sequence = numbers.next(fromKeyString(prefixOf(queue.name)), (each) =>
     queue.isPositionFree(positionAt(each)),
   );
   return typeof sequence === 'number' ? positionAt(sequence) : sequence;

@@ -1,5 +1,5 @@
 /** Job state transitions: computes how transaction operations change the keys of a job (JOBS.md, "Keys"). Pure. */
-import { type Enqueue, jobPositionKey, type MoveJob, STRICT_QUEUES_LEVEL } from '@kvd/protocol';
+import { type Enqueue, jobPositionKey, type MoveJob, STRICT_QUEUES_VERSION } from '@kvd/protocol';
 import { type DelayedJob, type FailedJob, type RunningJob, stateKeyOf } from './indexed-job.js';
 import { formatPosition, positionFields, type QueuePosition } from './queue-position.js';
 
@@ -33,7 +33,7 @@ export interface MovedJob {
   /** The number of attempts that have ended so far. */
   readonly tries: number;
   readonly wallMs: number;
-  /** True if the cluster version at the slot is at least STRICT_QUEUES_LEVEL. */
+  /** True if the cluster version at the slot is at least STRICT_QUEUES_VERSION. */
   readonly isStrict: boolean;
 }
 
@@ -96,9 +96,9 @@ const WORKER_WRITTEN_KEYS =
 const WORKER_WRITTEN_KEYS_WHEN_STRICT = /^kvd\/queue\/[^/]+\/(step|started)\//;
 
 /** True for the keys that workers write while they process jobs. */
-export function isWorkerWrittenKey(key: string, level: number): boolean {
+export function isWorkerWrittenKey(key: string, clusterVersion: number): boolean {
   return (
     WORKER_WRITTEN_KEYS.test(key) ||
-    (level >= STRICT_QUEUES_LEVEL && WORKER_WRITTEN_KEYS_WHEN_STRICT.test(key))
+    (clusterVersion >= STRICT_QUEUES_VERSION && WORKER_WRITTEN_KEYS_WHEN_STRICT.test(key))
   );
 }

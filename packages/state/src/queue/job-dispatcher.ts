@@ -13,19 +13,19 @@
  * Rule: only the keys and the batch are read, and the number of job moves per revision is bounded. The leader detects
  *   any remaining work and proposes a command to continue it (queue-timers.ts).
  */
-import { JOB_ATTEMPTS, LEVEL } from '@kvd/protocol';
+import { DEFAULT_JOB_ATTEMPTS, CLUSTER_VERSION } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
 import { compareText } from '@kvd/storage';
 import type { QuotaOwner } from '../auth/quota-owner.js';
 import type { JournalTable } from '../journal/journal-table.js';
 import { SequenceAllocator } from '../journal/sequence-allocator.js';
 import type { KeySpace } from '../kv/key-space.js';
-import type { Change } from '../kv/kv-record.js';
+import type { KeyRecordChange } from '../kv/kv-record.js';
 import { afterCrash } from './crashes.js';
 import { freePosition } from './free-position.js';
 import { type DelayedJob, isDue, type RunningJob, stateKeyOf } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';
-import { keyIn, queueKeyOf } from './queue-keys.js';
+import { keyIn, parseQueueKey } from './queue-keys.js';
 import { positionFields } from './queue-position.js';
 import type { QueueTable } from './queue-table.js';
 import { remainingJobStarts, withJobStarts } from './rate-limit.js';
@@ -38,7 +38,7 @@ export const MOVES_MAX = 1_024;
 /** A larger job is not read when its worker is lost, because that worker may have had a thousand of them. */
 const READ_JOB_BYTES_MAX = 64 * 1024;
 /** The quota owner used to allocate a new sequence number for a job whose position is occupied. */
-const STATE_MACHINE_OWNER: QuotaOwner = { owner: '', isReplica: true, level: LEVEL };
+const STATE_MACHINE_OWNER: QuotaOwner = { owner: '', isReplica: true, clusterVersion: CLUSTER_VERSION };
 
 /** The jobs whose ids a transaction has reused. Maps each key `job/ID` to the key under which the new job waits. */
 export type ReplacedJobs = ReadonlyMap<string, string>;
@@ -65,10 +65,10 @@ export class JobDispatcher {
    * so the caller must commit it.
    */
   completeRevision(
-    changes: readonly Change[],
+    changes: readonly KeyRecordChange[],
     now: ClockReading,
     { due = [], replaced }: DispatchTriggers,
-  ): readonly Change[] {
+  ): readonly KeyRecordChange[] {
     const draft = new RevisionDraft(this.space, this.queues, changes);
 
     // 1. Clean up after the jobs that the command replaced or deleted.
@@ -90,15 +90,15 @@ export class JobDispatcher {
       this.requeueJobsOfLostWorkers(draft, queue);
       this.dispatchWaitingJobs(draft, queue, now);
     }
-    return draft.list;
+    return draft.allChanges;
   }
 
   /** Returns how many stored steps `completeRevision()` would delete together with their jobs. Changes nothing. */
-  countDeletedSteps(changes: readonly Change[], replaced: ReplacedJobs | undefined): number {
+  countDeletedSteps(changes: readonly KeyRecordChange[], replaced: ReplacedJobs | undefined): number {
     let steps = 0;
     for (const { key, after } of changes) {
       if (after !== null && replaced?.has(key) !== true) continue;
-      const queueKey = queueKeyOf(key);
+      const queueKey = parseQueueKey(key);
       if (queueKey?.kind === 'job')
         steps += this.queues.get(queueKey.queue)?.extras.stepCount(queueKey.rest) ?? 0;
     }
@@ -110,7 +110,7 @@ export class JobDispatcher {
    * worker, which aborts the handler.
    */
   private cleanUpJob(draft: RevisionDraft, key: string, keptKey?: string): void {
-    const queueKey = queueKeyOf(key);
+    const queueKey = parseQueueKey(key);
     if (queueKey?.kind !== 'job') return;
     const queue = this.queues.get(queueKey.queue);
     if (queue === undefined) return;
@@ -199,9 +199,9 @@ export class JobDispatcher {
     { id }: RunningJob,
     { isShared }: { readonly isShared: boolean },
   ): void {
-    const { tries, crashes } = queue.extras.of(id);
+    const { tries, crashes } = queue.extras.get(id);
     const value = draft.valueOf(keyIn(queue, `job/${id}`), READ_JOB_BYTES_MAX);
-    const attempts = value === null ? JOB_ATTEMPTS : parseAttempts(value);
+    const attempts = value === null ? DEFAULT_JOB_ATTEMPTS : parseAttempts(value);
     const record = afterCrash(crashes, { attempt: (tries ?? 0) + 1, attempts, isShared });
     draft.put(keyIn(queue, `crashes/${id}`), JSON.stringify(record));
   }
@@ -213,7 +213,7 @@ export class JobDispatcher {
     job: RunningJob,
     { countsAsAttempt }: { readonly countsAsAttempt: boolean },
   ): void {
-    const tries = queue.extras.of(job.id).tries ?? 0;
+    const tries = queue.extras.get(job.id).tries ?? 0;
     draft.delete(keyIn(queue, stateKeyOf(job)));
     if (countsAsAttempt) draft.put(keyIn(queue, `tries/${job.id}`), String(tries + 1));
     this.addToWaiting(draft, queue, job);

@@ -33,12 +33,12 @@ export class JobExtrasIndex {
     return this.byId.has(id);
   }
 
-  of(id: string): Readonly<JobExtras> {
+  get(id: string): Readonly<JobExtras> {
     return this.byId.get(id) ?? NONE;
   }
 
   stepCount(id: string): number {
-    return this.of(id).steps?.size ?? 0;
+    return this.get(id).steps?.size ?? 0;
   }
 
   update(id: string, change: Partial<JobExtras>): void {
@@ -51,7 +51,7 @@ export class JobExtrasIndex {
 
   /** A null `bytes` means that the step was deleted. */
   updateStep(id: string, number: number, bytes: number | null): void {
-    const steps = this.of(id).steps ?? new Map<number, number>();
+    const steps = this.get(id).steps ?? new Map<number, number>();
     if (bytes === null) steps.delete(number);
     else steps.set(number, bytes);
     this.update(id, { steps: steps.size > 0 ? steps : null });
@@ -59,7 +59,7 @@ export class JobExtrasIndex {
 
   /** Returns the job's step keys, relative to the queue's prefix, ordered by step number. */
   stepKeysOf(id: string): readonly string[] {
-    const numbers = [...(this.of(id).steps?.keys() ?? [])].sort((a, b) => a - b);
+    const numbers = [...(this.get(id).steps?.keys() ?? [])].sort((a, b) => a - b);
     return numbers.map((number) => stepKey(id, number));
   }
 

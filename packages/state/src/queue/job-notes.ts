@@ -17,7 +17,7 @@ export function notesForWorker(
   id: string,
   valueOf: (key: string) => Uint8Array,
 ): Uint8Array {
-  const { hasNotes, steps, crashes } = queue.extras.of(id);
+  const { hasNotes, steps, crashes } = queue.extras.get(id);
   const stored = hasNotes ? asBuffer(valueOf(`notes/${id}`)) : Buffer.alloc(0);
   if (steps === null && crashes === null && !ADDED_MEMBERS.some((name) => stored.includes(`"${name}"`)))
     return stored;
@@ -28,13 +28,15 @@ export function notesForWorker(
     members.set('storedSteps', String([...steps.keys()].reduce((a, b) => Math.max(a, b))));
     if ([...steps.values()].reduce((a, b) => a + b, stored.length) <= VALUE_BYTES_MAX) {
       const merged = mergedSteps(members.get('steps'), queue.extras.stepKeysOf(id).map(valueOf));
-      const whole = fitting(new Map(members).set('steps', merged));
-      if (whole !== null) return whole;
+      const withSteps = encodeIfFits(new Map(members).set('steps', merged));
+      if (withSteps !== null) return withSteps;
     }
     members.set('stepsOmitted', 'true');
   }
   // A worker needs everything except the progress.
-  return fitting(members) ?? fitting([...members].filter(([name]) => name !== 'progress')) ?? stored;
+  return (
+    encodeIfFits(members) ?? encodeIfFits([...members].filter(([name]) => name !== 'progress')) ?? stored
+  );
 }
 
 function mergedSteps(inNotes: string | undefined, values: readonly Uint8Array[]): string {
@@ -47,7 +49,7 @@ function mergedSteps(inNotes: string | undefined, values: readonly Uint8Array[])
   return joinJsonMembers(results);
 }
 
-function fitting(members: Iterable<readonly [string, string]>): Uint8Array | null {
+function encodeIfFits(members: Iterable<readonly [string, string]>): Uint8Array | null {
   const bytes = Buffer.from(joinJsonMembers(members));
   return bytes.length <= VALUE_BYTES_MAX ? bytes : null;
 }

@@ -23,7 +23,7 @@ import { cursorOf, jobsFrom } from './job-cursor.js';
 import { byPosition } from './job-lists.js';
 import { notesForWorker } from './job-notes.js';
 import type { QueueIndex } from './queue-index.js';
-import { asName, asText, isId, prefixOf } from './queue-keys.js';
+import { fromKeyString, toKeyString, isId, prefixOf } from './queue-keys.js';
 import { fieldsIn, asNonNegativeInteger } from './records.js';
 import type { Worker } from './worker-pool.js';
 
@@ -34,8 +34,8 @@ const JOB_BYTES_MAX = 2 * VALUE_BYTES_MAX + 64 * 1024;
 
 /** Returns null if the request is a long poll that has nothing to return yet. */
 export function jobsPage(model: StateModel, request: JobsRequest): JobsPage | null {
-  const queue = model.queues.get(asText(request.queue));
-  const name = asText(request.name);
+  const queue = model.queues.get(toKeyString(request.queue));
+  const name = toKeyString(request.name);
   let contents: PageContents | null;
   if (request.of === 'worker') contents = pollWorker(model, queue, name, request.after);
   else if (request.of === 'one') contents = pollJob(model, queue, name, request.after);
@@ -96,7 +96,7 @@ function listJobs(
     if (job === null) continue;
     bytes += bytesOf(job);
     const isFull = jobs.length === jobsMax || (jobs.length > 0 && bytes > PAGE_BYTES_MAX);
-    if (isFull) return { jobs, next: asName(cursorOf(indexed)) };
+    if (isFull) return { jobs, next: fromKeyString(cursorOf(indexed)) };
     jobs.push(job);
   }
   return { jobs, next: null };
@@ -140,11 +140,11 @@ class JobReader {
     if (indexed === undefined || !isId(id)) return null;
     const { state } = indexed;
     const valueIn = (key: string): Uint8Array => (contents === 'no contents' ? EMPTY : this.valueOf(key));
-    const { tries, hasNotes } = queue.extras.of(id);
+    const { tries, hasNotes } = queue.extras.get(id);
     const storedNotes = (): Uint8Array => (hasNotes ? valueIn(`notes/${id}`) : EMPTY);
     const hasStarted = state !== 'waiting' && state !== 'delayed';
     const job: StoredJob = {
-      id: asName(id),
+      id: fromKeyString(id),
       state,
       record: valueIn(`job/${id}`),
       attempt: Math.min((tries ?? 0) + (hasStarted ? 1 : 0), Number.MAX_SAFE_INTEGER),
@@ -161,7 +161,7 @@ class JobReader {
 
   private outcome(job: IndexedJob, valueIn: (key: string) => Uint8Array): Outcome {
     const { state, id } = job;
-    const hasError = state !== 'failed' && this.queue.extras.of(id).hasError;
+    const hasError = state !== 'failed' && this.queue.extras.get(id).hasError;
     const unfinished = {
       startMs: 0,
       endMs: 0,
@@ -200,11 +200,11 @@ class JobReader {
   }
 
   /**
-   * `key` is relative to the queue's prefix. Below STRICT_QUEUES_LEVEL, a schedule can add a job that is too large to
+   * `key` is relative to the queue's prefix. Below STRICT_QUEUES_VERSION, a schedule can add a job that is too large to
    * send.
    */
   private valueOf(key: string): Uint8Array {
-    const record = this.model.space.lookup(prefixOf(this.queue.name) + key);
+    const record = this.model.keySpace.lookup(prefixOf(this.queue.name) + key);
     const value = record === null ? EMPTY : valueOf(record);
     return value.length <= VALUE_BYTES_MAX ? value : EMPTY;
   }

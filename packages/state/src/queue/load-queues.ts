@@ -3,8 +3,8 @@ import type { Done } from '@kvd/replica';
 import { forEachPair, keyBytes, keyText, type OrderedStore } from '@kvd/storage';
 import { checkRecord } from '../kv/kv-record.js';
 import { generationPrefix, kvKey, stateKey, userKey } from '../persistence/state-records.js';
-import { completed } from '../persistence/out-of-line-values.js';
-import { QUEUES, queueKeyOf } from './queue-keys.js';
+import { withLoadedValue } from '../persistence/out-of-line-values.js';
+import { QUEUES_PREFIX, parseQueueKey } from './queue-keys.js';
 import { QueueTable } from './queue-table.js';
 import { prefixEnd } from '@kvd/protocol';
 
@@ -12,16 +12,16 @@ import { prefixEnd } from '@kvd/protocol';
 export function loadQueues(store: OrderedStore, generation: number, done: Done<QueueTable>): void {
   const table = new QueueTable();
   const prefix = generationPrefix(generation);
-  const from = kvKey(prefix, QUEUES);
+  const from = kvKey(prefix, QUEUES_PREFIX);
   forEachPair(
     store.range({ gte: from, lt: Buffer.from(prefixEnd(from)) }),
     ([diskKey, record]) => {
       const key = userKey(diskKey);
       const text = keyText(key);
       // The table does not index the contents of jobs.
-      if (queueKeyOf(text)?.kind === 'job') return;
+      if (parseQueueKey(text)?.kind === 'job') return;
       const read = (logical: Buffer): Buffer | undefined => store.get(stateKey(generation, logical));
-      table.note(text, completed(keyBytes(text), checkRecord(key, record), read));
+      table.update(text, withLoadedValue(keyBytes(text), checkRecord(key, record), read));
     },
     (error) => done(error, table),
   );

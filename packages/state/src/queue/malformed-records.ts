@@ -7,10 +7,10 @@ import {
   QUEUE_RECORD_BYTES_MAX,
 } from '@kvd/protocol';
 import { keyText } from '@kvd/storage';
-import { isId, isQueueName, isScheduleId, type QueueKey, stepIn } from './queue-keys.js';
+import { isId, isQueueName, isScheduleId, type QueueKey, parseStepKey } from './queue-keys.js';
 import { parseSchedule, type ScheduledJobOptions } from './records.js';
 
-/** The kinds of key that have a meaning only from STRICT_QUEUES_LEVEL on. */
+/** The kinds of key that have a meaning only from STRICT_QUEUES_VERSION on. */
 export const STRICT_KINDS: ReadonlySet<string> = new Set(['crashes', 'offline', 'started', 'step']);
 /** The kinds that have a single key per queue, without a trailing slash. */
 const SINGLE_KINDS: ReadonlySet<string> = new Set(['paused', 'limit', 'begun']);
@@ -21,7 +21,7 @@ export function isAlias({ kind, rest, hasRest }: QueueKey): boolean {
 }
 
 /**
- * True for a record that no kvd client writes and that could make the state exceed a limit. From STRICT_QUEUES_LEVEL
+ * True for a record that no kvd client writes and that could make the state exceed a limit. From STRICT_QUEUES_VERSION
  * on, the queue treats such a key as absent.
  */
 export function isMalformed(key: QueueKey, value: Uint8Array): boolean {
@@ -45,7 +45,7 @@ export function isMalformed(key: QueueKey, value: Uint8Array): boolean {
     case 'offline':
       return isLarge || !isId(rest);
     case 'step': {
-      const step = stepIn(rest);
+      const step = parseStepKey(rest);
       return step === null || !isId(step.id) || step.number < 1 || step.number > JOB_STEPS_MAX;
     }
     case 'schedule': {

@@ -21,7 +21,7 @@ import {
 } from './indexed-job.js';
 import { JobExtrasIndex } from './job-extras.js';
 import { byExpiry, byPosition, JobList, PendingJobs } from './job-lists.js';
-import { type QueueKey, stepIn } from './queue-keys.js';
+import { type QueueKey, parseStepKey } from './queue-keys.js';
 import type { QueuePosition } from './queue-position.js';
 import type { JobStartMarks } from './rate-limit.js';
 import {
@@ -98,7 +98,7 @@ export class QueueIndex {
 
   /** True if the job is suspected of crashing workers, so its current or next attempt has to run alone (crashes.ts). */
   isIsolated(id: string): boolean {
-    const { crashes, tries } = this.extras.of(id);
+    const { crashes, tries } = this.extras.get(id);
     return crashes !== null && crashes.isolatedAttempt === (tries ?? 0) + 1;
   }
 
@@ -162,7 +162,7 @@ export class QueueIndex {
 
       // REST is a job id and a step number.
       case 'step': {
-        const step = stepIn(rest);
+        const step = parseStepKey(rest);
         if (step !== null) this.extras.updateStep(step.id, step.number, record && valueOf(record).length);
         return;
       }

@@ -7,7 +7,7 @@ import { keyBytes, keyText } from '@kvd/storage';
 import type { DeleteSet } from '../kv/delete-set.js';
 
 /** All queues are below this prefix. */
-export const QUEUES = 'kvd/queue/';
+export const QUEUES_PREFIX = 'kvd/queue/';
 
 /** The key `kvd/queue/QUEUE/KIND/REST`. */
 export interface QueueKey {
@@ -19,14 +19,14 @@ export interface QueueKey {
 }
 
 /** Returns null if the key does not belong to a queue. */
-export function queueKeyOf(key: string): QueueKey | null {
-  if (!key.startsWith(QUEUES)) return null;
-  const name = key.indexOf('/', QUEUES.length);
+export function parseQueueKey(key: string): QueueKey | null {
+  if (!key.startsWith(QUEUES_PREFIX)) return null;
+  const name = key.indexOf('/', QUEUES_PREFIX.length);
   if (name < 0) return null;
   const slash = key.indexOf('/', name + 1);
   const end = slash < 0 ? key.length : slash;
   return {
-    queue: key.slice(QUEUES.length, name),
+    queue: key.slice(QUEUES_PREFIX.length, name),
     kind: key.slice(name + 1, end),
     rest: key.slice(end + 1),
     hasRest: slash >= 0,
@@ -35,7 +35,7 @@ export function queueKeyOf(key: string): QueueKey | null {
 
 /** The prefix of a queue's keys. */
 export function prefixOf(name: string): string {
-  return `${QUEUES}${name}/`;
+  return `${QUEUES_PREFIX}${name}/`;
 }
 
 /** Returns the full key for one that is relative to the queue's prefix. */
@@ -44,16 +44,16 @@ export function keyIn(queue: { readonly name: string }, relativeKey: string): st
 }
 
 export function containsQueueKeys(deleted: DeleteSet): boolean {
-  return deleted.keys[deleted.placeOf(QUEUES)]?.startsWith(QUEUES) === true;
+  return deleted.keys[deleted.lowerBound(QUEUES_PREFIX)]?.startsWith(QUEUES_PREFIX) === true;
 }
 
 /** Converts a name or id from a key string to the form that clients use. */
-export function asName(text: string): string {
+export function fromKeyString(text: string): string {
   return keyBytes(text).toString();
 }
 
 /** Converts a name or id to the key string that the state holds in memory. */
-export function asText(name: string): string {
+export function toKeyString(name: string): string {
   return keyText(Buffer.from(name));
 }
 
@@ -78,8 +78,8 @@ export function isScheduleId(text: string): boolean {
 /** True if the text is valid UTF-8, not empty, and free of control characters. */
 function isPrintable(text: string): boolean {
   if (/^[ -~]+$/.test(text)) return true;
-  const name = asName(text);
-  return name !== '' && !/\p{Cc}/u.test(name) && asText(name) === text;
+  const name = fromKeyString(text);
+  return name !== '' && !/\p{Cc}/u.test(name) && toKeyString(name) === text;
 }
 
 const STEP = /^((?:[^/%]|%25|%2F)+)\/(\d{5})$/;
@@ -87,7 +87,7 @@ const STEP = /^((?:[^/%]|%25|%2F)+)\/(\d{5})$/;
 /**
  * The inverse of stepKey(). `rest` is the part of the key after `step/`. Returns null if it is not a valid step key.
  */
-export function stepIn(rest: string): { readonly id: string; readonly number: number } | null {
+export function parseStepKey(rest: string): { readonly id: string; readonly number: number } | null {
   const [, escaped, digits] = STEP.exec(rest) ?? [];
   if (escaped === undefined) return null;
   return { id: escaped.replaceAll('%2F', '/').replaceAll('%25', '%'), number: Number(digits) };

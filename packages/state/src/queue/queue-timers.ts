@@ -11,7 +11,7 @@ import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@k
 import { type KvRecord, valueLengthOf, valueOf } from '../kv/kv-record.js';
 import { dueMsOf, isDue } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';
-import { asName, isQueueName, isScheduleId, keyIn } from './queue-keys.js';
+import { fromKeyString, isQueueName, isScheduleId, keyIn } from './queue-keys.js';
 import { remainingJobStarts } from './rate-limit.js';
 import { isJobOfOldRelease } from './records.js';
 
@@ -28,7 +28,7 @@ const BYTES_PER_UNIT = 1_024;
 
 /** The part of the key space that is used here. */
 interface KeyReader {
-  lend(key: string): KvRecord | null;
+  peek(key: string): KvRecord | null;
   lookup(key: string): KvRecord | null;
 }
 
@@ -49,7 +49,7 @@ export class QueueTimers {
   }
 
   /** What the leader should propose now. Calling it moves the returned queues to the end of the round-robin order. */
-  nextRound(moment: ClockReading, keys: KeyReader, isWanted: ScheduleFilter): DueQueueWork {
+  nextRound(now: ClockReading, keys: KeyReader, isWanted: ScheduleFilter): DueQueueWork {
     for (const queue of this.changed) this.dueMs.set(queue, earliestWorkMs(queue));
     this.changed.clear();
     const served: QueueIndex[] = [];
@@ -58,16 +58,16 @@ export class QueueTimers {
     let spent = 0;
     let hasHeavy = false;
     for (const [queue, dueMs] of this.dueMs) {
-      if (dueMs > moment.wallMs || !isQueueName(queue.name)) continue;
-      const moves = isLeftByOldRelease(queue, keys) ? 0 : dueMoves(queue, moment);
-      const runs = dueRuns(queue, moment.wallMs, keys, isWanted);
+      if (dueMs > now.wallMs || !isQueueName(queue.name)) continue;
+      const moves = isLeftByOldRelease(queue, keys) ? 0 : dueMoves(queue, now);
+      const runs = dueRuns(queue, now.wallMs, keys, isWanted);
       const cost = moves + runs.cost;
       const isHeavy = cost > LIGHT_COST_MAX;
       if (cost === 0 || (isHeavy && hasHeavy)) continue;
       if (isHeavy) hasHeavy = true;
       else spent += cost;
       served.push(queue);
-      if (moves > 0) queues.push(asName(queue.name));
+      if (moves > 0) queues.push(fromKeyString(queue.name));
       schedules.push(...runs.schedules);
       if (spent >= ROUND_COST_MAX || served.length === QUEUE_TIMERS_PER_COMMAND_MAX) break;
     }
@@ -118,10 +118,15 @@ function dueRuns(
     if (atMs > wallMs) break;
     const record = queue.schedules.get(id);
     if (record === undefined || !isScheduleId(id)) continue;
-    const schedule = { queue: asName(queue.name), id: asName(id), atMs, timetable: record.timetable };
+    const schedule = {
+      queue: fromKeyString(queue.name),
+      id: fromKeyString(id),
+      atMs,
+      timetable: record.timetable,
+    };
     if (!isWanted(schedule)) continue;
     const sizeOf = (kind: string): number => {
-      const stored = keys.lend(keyIn(queue, `${kind}/${id}`));
+      const stored = keys.peek(keyIn(queue, `${kind}/${id}`));
       return stored === null ? 0 : valueLengthOf(stored);
     };
     const runCost = SCHEDULE_COST + (sizeOf('schedule') + sizeOf('scheduled')) / BYTES_PER_UNIT;

@@ -4,8 +4,8 @@
  */
 import {
   type CrashRecord,
-  JOB_ATTEMPTS,
-  JOB_BACKOFF_MS,
+  DEFAULT_JOB_ATTEMPTS,
+  DEFAULT_JOB_BACKOFF_MS,
   JOB_DELAY_MS_MAX,
   WORKER_CONCURRENCY_MAX,
   parseRecordJson,
@@ -133,9 +133,9 @@ export function parseCrashes(value: Uint8Array): CrashRecord {
 export function parseAttempts(job: Uint8Array): number {
   const tail = asBuffer(job).subarray(-JOB_TAIL_BYTES).toString('latin1');
   const start = tail.lastIndexOf('"attempts":');
-  if (start < 0) return JOB_ATTEMPTS;
+  if (start < 0) return DEFAULT_JOB_ATTEMPTS;
   const { attempts } = fieldsIn(Buffer.from(`{${tail.slice(start)}`));
-  return asNonNegativeInteger(attempts) ?? JOB_ATTEMPTS;
+  return asNonNegativeInteger(attempts) ?? DEFAULT_JOB_ATTEMPTS;
 }
 
 /** Parses `worker/NAME`, whose field `room` is the number of jobs that the worker runs at a time. */
@@ -170,8 +170,8 @@ export function parseSchedule(value: Uint8Array): ScheduleRecord | null {
     nextMs: fields['nextMs'] === null ? null : (asNonNegativeInteger(fields['nextMs']) ?? 0),
     lastMs: asNonNegativeInteger(fields['lastMs']),
     job: {
-      attempts: integer('attempts', JOB_ATTEMPTS),
-      backoffMs: integer('backoffMs', JOB_BACKOFF_MS),
+      attempts: integer('attempts', DEFAULT_JOB_ATTEMPTS),
+      backoffMs: integer('backoffMs', DEFAULT_JOB_BACKOFF_MS),
       priority: integer('priority'),
       attemptTimeoutMs: integer('attemptTimeoutMs'),
       keepMs: integer('keepMs'),

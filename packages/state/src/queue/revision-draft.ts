@@ -4,51 +4,62 @@
  */
 import { keyBytes, keyText } from '@kvd/storage';
 import type { KeySpace } from '../kv/key-space.js';
-import { type Change, accountOf, type KvRecord, leaseOf, valueLengthOf, valueOf } from '../kv/kv-record.js';
+import {
+  type KeyRecordChange,
+  accountOf,
+  type KvRecord,
+  leaseOf,
+  valueLengthOf,
+  valueOf,
+} from '../kv/kv-record.js';
 import type { QueueIndex } from './queue-index.js';
 import type { QueueTable } from './queue-table.js';
 
 export class RevisionDraft {
   /** The queues that the changes touch. */
   readonly queues = new Set<QueueIndex>();
-  private readonly changes = new Map<string, Change>();
+  private readonly changes = new Map<string, KeyRecordChange>();
 
   constructor(
     private readonly space: KeySpace,
     private readonly table: QueueTable,
-    changes: readonly Change[],
+    changes: readonly KeyRecordChange[],
   ) {
     for (const change of changes) this.set(change);
   }
 
-  get list(): readonly Change[] {
+  get allChanges(): readonly KeyRecordChange[] {
     return [...this.changes.values()];
   }
 
   /** Returns the key's value after these changes, or null if it does not exist or is larger than `bytesMax`. */
   valueOf(key: string, bytesMax: number): Uint8Array | null {
     const change = this.changes.get(key);
-    const stored = change === undefined ? this.space.lend(key) : change.after;
+    const stored = change === undefined ? this.space.peek(key) : change.after;
     if (stored === null || valueLengthOf(stored) > bytesMax) return null;
     return valueOf(change?.after ?? (this.space.lookup(key) as KvRecord));
   }
 
   has(key: string): boolean {
     const change = this.changes.get(key);
-    return (change === undefined ? this.space.lend(key) : change.after) !== null;
+    return (change === undefined ? this.space.peek(key) : change.after) !== null;
   }
 
   put(key: string, value: string | Uint8Array, lease = 0): void {
     const bytes = typeof value === 'string' ? Buffer.from(value) : value;
-    const before = this.before(key);
+    const recordToSupersede = this.before(key);
     // The key still counts against its writer's quota. A key created by the state machine counts against none.
-    const present = this.changes.get(key)?.after ?? before;
+    const present = this.changes.get(key)?.after ?? recordToSupersede;
     const account = present === null ? 0 : accountOf(present);
-    this.set({ key, before, after: this.space.recordOfPut(keyBytes(key), bytes, before, account, lease) });
+    this.set({
+      key,
+      recordToSupersede,
+      after: this.space.recordOfPut(keyBytes(key), bytes, recordToSupersede, account, lease),
+    });
   }
 
   delete(key: string): void {
-    this.set({ key, before: this.before(key), after: null });
+    this.set({ key, recordToSupersede: this.before(key), after: null });
   }
 
   /** Rewrites a key with the same value, changing only its revision and version, so that watchers read it again. */
@@ -61,16 +72,16 @@ export class RevisionDraft {
     if (record !== null) this.put(key, Buffer.from(valueOf(record)), leaseOf(record));
   }
 
-  private before(key: string): Change['before'] {
+  private before(key: string): KeyRecordChange['recordToSupersede'] {
     const change = this.changes.get(key);
-    return change === undefined ? this.space.before(key) : change.before;
+    return change === undefined ? this.space.recordToSupersede(key) : change.recordToSupersede;
   }
 
   /** A key that is created and deleted within the revision does not count as changed. */
-  private set(change: Change): void {
-    if (change.before === null && change.after === null) this.changes.delete(change.key);
+  private set(change: KeyRecordChange): void {
+    if (change.recordToSupersede === null && change.after === null) this.changes.delete(change.key);
     else this.changes.set(change.key, change);
-    const queue = this.table.note(change.key, change.after);
+    const queue = this.table.update(change.key, change.after);
     if (queue !== null) this.queues.add(queue);
   }
 }

@@ -20,7 +20,7 @@ import {
 import type { KeySpace } from '../kv/key-space.js';
 import { accountOf, valueOf } from '../kv/kv-record.js';
 import type { QueueIndex } from './queue-index.js';
-import { asText, prefixOf } from './queue-keys.js';
+import { toKeyString, prefixOf } from './queue-keys.js';
 import type { QueueTable } from './queue-table.js';
 
 /** One run of a schedule. */
@@ -43,11 +43,11 @@ export function scheduledRunOf(
   space: KeySpace,
   wallMs: number,
 ): ScheduledRun | null {
-  const queue = table.get(asText(name));
-  const schedule = queue?.schedules.get(asText(id));
+  const queue = table.get(toKeyString(name));
+  const schedule = queue?.schedules.get(toKeyString(id));
   if (queue === undefined || schedule?.nextMs !== atMs || atMs > wallMs) return null;
-  const record = space.lookup(`${prefixOf(queue.name)}schedule/${asText(id)}`);
-  const data = space.lookup(`${prefixOf(queue.name)}scheduled/${asText(id)}`);
+  const record = space.lookup(`${prefixOf(queue.name)}schedule/${toKeyString(id)}`);
+  const data = space.lookup(`${prefixOf(queue.name)}scheduled/${toKeyString(id)}`);
   const isRun = atMs > 0 && !isCoalescedWhilePaused(queue, id, schedule.lastMs);
   const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs } = schedule.job;
   const job: Enqueue = {
@@ -85,5 +85,5 @@ export function isTooLarge({ data }: Enqueue): boolean {
 
 /** After a pause the schedule should run once, not once for every missed time. */
 function isCoalescedWhilePaused(queue: QueueIndex, id: string, lastMs: number | undefined): boolean {
-  return queue.isPaused && queue.findJob(asText(scheduledJobId(id, lastMs ?? 0)))?.state === 'waiting';
+  return queue.isPaused && queue.findJob(toKeyString(scheduledJobId(id, lastMs ?? 0)))?.state === 'waiting';
 }

@@ -11,10 +11,10 @@ import {
   type Origin,
   type SessionId,
 } from '@kvd/protocol';
-import { type Decoded, DONE, errorResult } from '../apply/batches.js';
+import { type DecodedCommand, DONE, errorResult } from '../apply/batches.js';
 import type { CommandContext } from '../apply/command-context.js';
 import type { IdempotencyTable } from './idempotency-table.js';
-import type { RightsTable } from '../auth/auth-table.js';
+import type { AuthTable } from '../auth/auth-table.js';
 import { largeBytesOf, type Session, type SessionTable } from './session-table.js';
 
 /**
@@ -37,8 +37,8 @@ export type Mutation = Extract<Command, { readonly origin: Origin }>;
 /** Executes the commands. */
 interface CommandExecutor {
   nowMs(): ClusterMs;
-  run(decoded: Decoded, call: CommandContext): CommandResult;
-  mutate(command: Mutation, call: CommandContext, session: Session): CommandResult;
+  run(decoded: DecodedCommand, context: CommandContext): CommandResult;
+  mutate(command: Mutation, context: CommandContext, session: Session): CommandResult;
   /** True if the command at this position is a placeholder for one that a recovery skips. */
   isSkipped(position: number): boolean;
 }
@@ -46,26 +46,26 @@ interface CommandExecutor {
 export class ExactlyOnce {
   readonly sessions: SessionTable;
   private readonly idempotency: IdempotencyTable;
-  private readonly rights: RightsTable;
+  private readonly auth: AuthTable;
 
   constructor(
-    tables: { sessions: SessionTable; idempotency: IdempotencyTable; rights: RightsTable },
-    private readonly model: CommandExecutor,
+    tables: { sessions: SessionTable; idempotency: IdempotencyTable; auth: AuthTable },
+    private readonly executor: CommandExecutor,
   ) {
     this.sessions = tables.sessions;
     this.idempotency = tables.idempotency;
-    this.rights = tables.rights;
+    this.auth = tables.auth;
   }
 
   /**
    * True if the command was already applied or never will be, so that its result does not depend on any keys. `owner`
    * is the owner of its token.
    */
-  isAnswered(decoded: Decoded, owner: string): boolean {
+  hasFixedResult(decoded: DecodedCommand, owner: string): boolean {
     if (decoded.type === 'error') return true;
     if (decoded.type === 'keyed') {
       const key = this.scopedKey(decoded.idempotencyKey, owner);
-      return this.idempotency.resultOf(key) !== undefined || this.isAnswered(decoded.inner, owner);
+      return this.idempotency.resultOf(key) !== undefined || this.hasFixedResult(decoded.inner, owner);
     }
     const { command } = decoded;
     if (!('origin' in command) || command.origin.session === 0) return false;
@@ -78,24 +78,27 @@ export class ExactlyOnce {
   }
 
   runKeyed(
-    { idempotencyKey, bytes, inner }: Extract<Decoded, { type: 'keyed' }>,
-    call: CommandContext,
+    { idempotencyKey, bytes, inner }: Extract<DecodedCommand, { type: 'keyed' }>,
+    context: CommandContext,
   ): CommandResult {
     // The response would be stored under the key and could itself be queried, and so on indefinitely.
     if (inner.type === 'plain' && OUTCOME_QUERIES.has(inner.command.type))
       return errorResult('KVD_BAD_REQUEST', 'a request about an outcome cannot have an Idempotency-Key');
-    const key = this.scopedKey(idempotencyKey, call.taker.owner);
-    const known = this.idempotency.find(key, bytes);
-    if (known === 'conflict') {
+    const key = this.scopedKey(idempotencyKey, context.quotaOwner.owner);
+    const stored = this.idempotency.find(key, bytes);
+    if (stored === 'conflict') {
       return errorResult('KVD_IDEMPOTENCY_CONFLICT', 'this Idempotency-Key was used for another request');
     }
-    if (known !== undefined) return known;
-    if (!this.idempotency.mayKeep(call.taker)) return TOO_MANY_KEYS;
-    const result = this.model.run(inner, { ...call, idempotencyKey });
+    if (stored !== undefined) return stored;
+    if (!this.idempotency.hasCapacity(context.quotaOwner)) return TOO_MANY_KEYS;
+    const result = this.executor.run(inner, { ...context, idempotencyKey });
     // A session stores the results of its own commands, so nothing is lost if this table has no space for one.
-    const isSurplus =
-      isNumbered(inner) && !this.idempotency.mayKeepLarge(call.taker) && largeBytesOf(result) > 0;
-    if (result.type !== 'error' && !isSurplus) this.idempotency.keep(key, bytes, result, this.model.nowMs());
+    const skipsStoring =
+      hasSequenceNumber(inner) &&
+      !this.idempotency.hasCapacityForLargeResult(context.quotaOwner) &&
+      largeBytesOf(result) > 0;
+    if (result.type !== 'error' && !skipsStoring)
+      this.idempotency.keep(key, bytes, result, this.executor.nowMs());
     return result;
   }
 
@@ -106,30 +109,31 @@ export class ExactlyOnce {
    */
   private scopedKey(key: Uint8Array, owner: string): Uint8Array {
     if (owner === '') return key;
-    const own = Buffer.concat([Buffer.from(`${owner}\0`), key]);
-    if (this.idempotency.resultOf(own) !== undefined) return own;
-    if (!this.rights.enabled) return key;
-    return this.idempotency.resultOf(key) !== undefined && !this.isOfToken(key) ? key : own;
+    const scoped = Buffer.concat([Buffer.from(`${owner}\0`), key]);
+    if (this.idempotency.resultOf(scoped) !== undefined) return scoped;
+    if (!this.auth.enabled) return key;
+    return this.idempotency.resultOf(key) !== undefined && !this.isTokenScoped(key) ? key : scoped;
   }
 
   /** True if the key, in the form that the table stores, is scoped to a token. */
-  private isOfToken(key: Uint8Array): boolean {
+  private isTokenScoped(key: Uint8Array): boolean {
     const end = key.indexOf(0);
     if (end <= 0) return false;
     const name = nameOfOwner(Buffer.from(key.subarray(0, end)).toString('utf8'));
-    return this.rights.has(name) || this.rights.wasRevoked(name);
+    return this.auth.has(name) || this.auth.wasRevoked(name);
   }
 
-  openSession({ position, taker }: CommandContext, principal: string): CommandResult {
-    if (!this.sessions.mayOpen(taker)) return errorResult('KVD_OVERLOADED', 'too many sessions are open');
-    this.sessions.open(position, this.model.nowMs(), taker.owner || principal);
+  openSession({ position, quotaOwner }: CommandContext, principal: string): CommandResult {
+    if (!this.sessions.mayOpen(quotaOwner))
+      return errorResult('KVD_OVERLOADED', 'too many sessions are open');
+    this.sessions.open(position, this.executor.nowMs(), quotaOwner.owner || principal);
     return { type: 'session', session: position };
   }
 
   keepAlive(id: SessionId): CommandResult {
     const session = this.sessions.get(id);
-    if (session === undefined) return expired(id);
-    this.sessions.touch(session, this.model.nowMs());
+    if (session === undefined) return sessionExpired(id);
+    this.sessions.touch(session, this.executor.nowMs());
     return DONE;
   }
 
@@ -143,11 +147,11 @@ export class ExactlyOnce {
    * Runs a session's command exactly once. A retry gets the stored result. Errors are not stored: they changed nothing,
    * so a later attempt may succeed. (S8)
    */
-  mutateOnce(command: Mutation, call: CommandContext): CommandResult {
+  mutateOnce(command: Mutation, context: CommandContext): CommandResult {
     const { session: id, sequence, lowestUnanswered } = command.origin;
     const session = this.sessions.get(id);
-    if (session === undefined) return expired(id);
-    this.sessions.touch(session, this.model.nowMs());
+    if (session === undefined) return sessionExpired(id);
+    this.sessions.touch(session, this.executor.nowMs());
     if (sequence < session.lowest) {
       const message = `session ${id} has acknowledged all results below ${session.lowest}, so that of ${sequence} is gone`;
       return errorResult('KVD_SEQUENCE_FORGOTTEN', message);
@@ -155,8 +159,8 @@ export class ExactlyOnce {
     this.sessions.advance(session, lowestUnanswered);
     const stored = session.results.get(sequence);
     if (stored !== undefined) return stored;
-    if (!this.sessions.hasRoom(session, call.taker)) return tooManyResults(id);
-    const result = this.model.mutate(command, call, session);
+    if (!this.sessions.hasCapacity(session, context.quotaOwner)) return tooManyResults(id);
+    const result = this.executor.mutate(command, context, session);
     // A client that revokes its own token thereby closes this session.
     const isOpen = this.sessions.get(id) === session;
     if (isOpen && result.type !== 'error' && mayChange(command))
@@ -165,49 +169,52 @@ export class ExactlyOnce {
   }
 
   /** True if there is space for a large result, both in the session and under the idempotency key. */
-  hasRoomForLarge({ idempotencyKey, taker }: CommandContext, session: Session | null): boolean {
-    if (session !== null && !this.sessions.hasRoomForLarge(session)) return false;
-    return idempotencyKey.length === 0 || this.idempotency.mayKeepLarge(taker);
+  hasCapacityForLargeResult(
+    { idempotencyKey, quotaOwner }: CommandContext,
+    session: Session | null,
+  ): boolean {
+    if (session !== null && !this.sessions.hasCapacityForLargeResult(session)) return false;
+    return idempotencyKey.length === 0 || this.idempotency.hasCapacityForLargeResult(quotaOwner);
   }
 
   /**
    * Returns the outcome of an operation. If it was not applied, it is fenced: a stored error ensures that it never will
    * be.
    */
-  outcome(id: number, sequence: number, { taker, position }: CommandContext): CommandResult {
+  outcome(id: number, sequence: number, { quotaOwner, position }: CommandContext): CommandResult {
     const session = this.sessions.get(id);
     if (session === undefined) return outcomeOf({ status: 'forgotten' });
     const stored = session.results.get(sequence);
     if (stored !== undefined) return outcomeFromStored(stored);
     if (sequence < session.lowest) return outcomeOf({ status: 'answered' });
-    if (!this.sessions.hasRoom(session, taker)) return tooManyResults(id);
+    if (!this.sessions.hasCapacity(session, quotaOwner)) return tooManyResults(id);
     this.sessions.store(session, sequence, this.fenceAt(position));
     return outcomeOf({ status: 'never' });
   }
 
   keyedOutcome(
     idempotencyKey: Uint8Array,
-    { asker, isAdmin, taker, position }: CommandContext,
+    { tokenName, isAdmin, quotaOwner, position }: CommandContext,
   ): CommandResult {
-    const key = this.scopedKey(idempotencyKey, taker.owner);
+    const key = this.scopedKey(idempotencyKey, quotaOwner.owner);
     // A key that predates authentication may hold another client's result.
-    const predatesAuth = asker !== '' && key === idempotencyKey;
-    if (this.rights.enabled && predatesAuth && !isAdmin) return FOREIGN_KEY;
-    const kept = this.idempotency.resultOf(key);
-    if (kept !== undefined) return outcomeFromStored(kept);
-    if (!this.idempotency.mayKeep(taker)) return TOO_MANY_KEYS;
-    this.idempotency.fence(key, this.fenceAt(position), this.model.nowMs());
+    const predatesAuth = tokenName !== '' && key === idempotencyKey;
+    if (this.auth.enabled && predatesAuth && !isAdmin) return KEY_PREDATES_AUTH;
+    const stored = this.idempotency.resultOf(key);
+    if (stored !== undefined) return outcomeFromStored(stored);
+    if (!this.idempotency.hasCapacity(quotaOwner)) return TOO_MANY_KEYS;
+    this.idempotency.fence(key, this.fenceAt(position), this.executor.nowMs());
     return outcomeOf({ status: 'never' });
   }
 
   private fenceAt(position: number): CommandResult {
-    return this.model.isSkipped(position) ? SKIPPED : FENCED;
+    return this.executor.isSkipped(position) ? SKIPPED : FENCED;
   }
 }
 
 const TOO_MANY_KEYS = errorResult('KVD_OVERLOADED', 'too many Idempotency-Keys are in use');
 
-const FOREIGN_KEY = errorResult(
+const KEY_PREDATES_AUTH = errorResult(
   'KVD_FORBIDDEN',
   'this Idempotency-Key is from before the rights: an admin may ask about it, or repeat the request with it',
 );
@@ -222,7 +229,7 @@ export function mayChange(command: Command): boolean {
 }
 
 /** True if the command has a sequence number in a session. */
-function isNumbered(decoded: Decoded): boolean {
+function hasSequenceNumber(decoded: DecodedCommand): boolean {
   return decoded.type === 'plain' && 'origin' in decoded.command && decoded.command.origin.session > 0;
 }
 
@@ -244,7 +251,7 @@ function tooManyResults(session: number): CommandResult {
   );
 }
 
-function expired(session: number): CommandResult {
+function sessionExpired(session: number): CommandResult {
   return errorResult(
     'KVD_SESSION_EXPIRED',
     `session ${session} is not open: it expired, was closed, or never existed`,

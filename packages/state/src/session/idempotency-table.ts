@@ -17,7 +17,7 @@ import {
   IDEMPOTENCY_TTL_MS,
   OWNER_BYTES_MAX,
   record,
-  TXN_KEPT_RESULT_BYTES_MAX,
+  TXN_STORED_RESULT_BYTES_MAX,
   uint,
   withReserve,
 } from '@kvd/protocol';
@@ -32,7 +32,7 @@ const DIGEST_BYTES = 16;
  * The size of the largest stored result, which is a transaction result plus overhead. Apply measures job ids in UTF-16
  * code units, each of which takes up to three bytes here.
  */
-const KEPT_RESULT_BYTES_MAX = 4 * TXN_KEPT_RESULT_BYTES_MAX;
+const STORED_RESULT_BYTES_MAX = 4 * TXN_STORED_RESULT_BYTES_MAX;
 /** The limit on the total size of large results. Beyond it, a further large result is rejected as overloaded. */
 const LARGE_BYTES_MAX = 64 * 1024 * 1024;
 /** A wildcard digest that matches every command. */
@@ -50,43 +50,53 @@ const IDEMPOTENCY_ENTRY = record<{ createdMs: ClusterMs; digest: Uint8Array; res
   {
     createdMs: uint('creation'),
     digest: bin('digest', DIGEST_BYTES),
-    result: bin('result', KEPT_RESULT_BYTES_MAX),
+    result: bin('result', STORED_RESULT_BYTES_MAX),
   },
 );
 
 export class IdempotencyTable extends Table {
   /** Indexed by key string, in creation order, which is also expiry order. */
-  private readonly kept = new Map<string, IdempotencyEntry>();
+  private readonly entries = new Map<string, IdempotencyEntry>();
 
   private largeBytes = 0;
-  private readonly keysOf = new UsageByOwner();
-  private readonly largeBytesOf = new UsageByOwner();
+  private readonly keysByOwner = new UsageByOwner();
+  private readonly largeBytesByOwner = new UsageByOwner();
 
   get size(): number {
-    return this.kept.size;
+    return this.entries.size;
   }
 
   /** True if even the reserve for owners with low usage is exhausted. */
   get isFull(): boolean {
-    return this.kept.size >= withReserve(IDEMPOTENCY_KEYS_MAX);
+    return this.entries.size >= withReserve(IDEMPOTENCY_KEYS_MAX);
   }
 
-  mayKeep(taker: QuotaOwner): boolean {
-    return isWithinSharedLimit(taker, this.keysOf.of(taker.owner), this.kept.size, IDEMPOTENCY_KEYS_MAX);
+  hasCapacity(quotaOwner: QuotaOwner): boolean {
+    return isWithinSharedLimit(
+      quotaOwner,
+      this.keysByOwner.get(quotaOwner.owner),
+      this.entries.size,
+      IDEMPOTENCY_KEYS_MAX,
+    );
   }
 
   /** Returns the number of the owner's keys that have a stored result. */
   countOf(owner: string): number {
-    return this.keysOf.of(owner);
+    return this.keysByOwner.get(owner);
   }
 
-  /** When the newest result was stored, or 0 if there is none. Valid only after `loaded()`. */
+  /** When the newest result was stored, or 0 if there is none. Valid only after `finishLoading()`. */
   get latestMs(): ClusterMs {
-    return [...this.kept.values()].at(-1)?.createdMs ?? 0;
+    return [...this.entries.values()].at(-1)?.createdMs ?? 0;
   }
 
-  mayKeepLarge(taker: QuotaOwner): boolean {
-    return isWithinSharedLimit(taker, this.largeBytesOf.of(taker.owner), this.largeBytes, LARGE_BYTES_MAX);
+  hasCapacityForLargeResult(quotaOwner: QuotaOwner): boolean {
+    return isWithinSharedLimit(
+      quotaOwner,
+      this.largeBytesByOwner.get(quotaOwner.owner),
+      this.largeBytes,
+      LARGE_BYTES_MAX,
+    );
   }
 
   /**
@@ -94,14 +104,14 @@ export class IdempotencyTable extends Table {
    * new key.
    */
   find(key: Uint8Array, command: Uint8Array): CommandResult | 'conflict' | undefined {
-    const kept = this.kept.get(keyText(key));
-    if (kept === undefined) return undefined;
-    return kept.digest === ANY_COMMAND || kept.digest === digestOf(command) ? kept.result : 'conflict';
+    const entry = this.entries.get(keyText(key));
+    if (entry === undefined) return undefined;
+    return entry.digest === ANY_COMMAND || entry.digest === digestOf(command) ? entry.result : 'conflict';
   }
 
   /** Returns the result stored under this key, regardless of the command. */
   resultOf(key: Uint8Array): CommandResult | undefined {
-    return this.kept.get(keyText(key))?.result;
+    return this.entries.get(keyText(key))?.result;
   }
 
   /** Stores `result` as the response to any command that uses this key. */
@@ -113,49 +123,49 @@ export class IdempotencyTable extends Table {
     this.add(key, { createdMs: now, digest: digestOf(command), result, largeBytes: largeBytesOf(result) });
   }
 
-  private add(key: Uint8Array, kept: IdempotencyEntry): void {
+  private add(key: Uint8Array, entry: IdempotencyEntry): void {
     const text = keyText(key);
-    const before = this.kept.get(text);
+    const before = this.entries.get(text);
     if (before !== undefined) this.remove(text, before);
-    this.kept.set(text, kept);
-    this.count(text, kept, 1);
-    this.rewrite(logicalKey(KIND_IDEMPOTENCY, key), null, encodeEntry(kept));
+    this.entries.set(text, entry);
+    this.count(text, entry, 1);
+    this.rewrite(logicalKey(KIND_IDEMPOTENCY, key), null, encodeEntry(entry));
   }
 
   expire(now: ClusterMs): void {
-    for (const [key, kept] of this.kept) {
-      if (now - kept.createdMs < IDEMPOTENCY_TTL_MS) return;
-      this.remove(key, kept);
+    for (const [key, entry] of this.entries) {
+      if (now - entry.createdMs < IDEMPOTENCY_TTL_MS) return;
+      this.remove(key, entry);
     }
   }
 
-  private remove(key: string, kept: IdempotencyEntry): void {
-    this.kept.delete(key);
-    this.count(key, kept, -1);
-    this.rewrite(logicalKey(KIND_IDEMPOTENCY, keyBytes(key)), encodeEntry(kept), null);
+  private remove(key: string, entry: IdempotencyEntry): void {
+    this.entries.delete(key);
+    this.count(key, entry, -1);
+    this.rewrite(logicalKey(KIND_IDEMPOTENCY, keyBytes(key)), encodeEntry(entry), null);
   }
 
   private count(key: string, { largeBytes }: IdempotencyEntry, keys: 1 | -1): void {
     const owner = ownerIn(key);
-    this.keysOf.add(owner, keys);
+    this.keysByOwner.add(owner, keys);
     this.largeBytes += keys * largeBytes;
-    if (largeBytes > 0) this.largeBytesOf.add(owner, keys * largeBytes);
+    if (largeBytes > 0) this.largeBytesByOwner.add(owner, keys * largeBytes);
   }
 
   /** Loads one record. @throws StoreError damaged */
   load(logical: Buffer, sealed: Buffer): void {
     const { body } = unseal(logical, sealed);
     if (this.isFull) throw damaged('too many idempotency keys');
-    const kept = decodeBody(logical, body, decodeEntry);
+    const entry = decodeBody(logical, body, decodeEntry);
     const text = keyText(logical.subarray(1));
-    this.kept.set(text, kept);
-    this.count(text, kept, 1);
-    this.hash.add(recordHash(logical, encodeEntry(kept)));
+    this.entries.set(text, entry);
+    this.count(text, entry, 1);
+    this.hash.add(recordHash(logical, encodeEntry(entry)));
   }
 
   /** Must be called after the last record has been loaded. Sorts the results by expiry. */
-  loaded(): void {
-    sortMap(this.kept, ([a, x], [b, y]) => x.createdMs - y.createdMs || compareText(a, b));
+  finishLoading(): void {
+    sortMap(this.entries, ([a, x], [b, y]) => x.createdMs - y.createdMs || compareText(a, b));
   }
 }
 

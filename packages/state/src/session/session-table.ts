@@ -39,7 +39,7 @@ const RESULTS_MAX = 2_000_000;
  * A session's activity is recorded at most once per this interval of cluster time, so that not every command modifies
  * its record. Sessions live this much longer than SESSION_TTL_MS, so none expires early.
  */
-export const ACTIVITY_GRAIN_MS = 10_000;
+export const ACTIVITY_GRANULARITY_MS = 10_000;
 
 export interface Session {
   readonly id: SessionId;
@@ -57,7 +57,7 @@ export interface Session {
   /** Blocks that are on disk. */
   readonly diskBlocks: Set<number>;
   /** Results that are too large for a block, by sequence number. Each has its own record. */
-  readonly large: Map<number, { readonly bytes: number; onDisk: boolean }>;
+  readonly largeResults: Map<number, { readonly bytes: number; onDisk: boolean }>;
   /** Size of all large results. */
   largeBytes: number;
   onDisk: boolean;
@@ -93,10 +93,10 @@ export class SessionTable {
   private readonly removed = new Map<SessionId, Session>();
   /** Keys of large results that the next flush has to delete. */
   private readonly largeKeysToDelete: Buffer[] = [];
-  private results = 0;
+  private resultCount = 0;
   private largeBytes = 0;
-  private readonly sessionsOf = new UsageByOwner();
-  private readonly resultsOf = new UsageByOwner();
+  private readonly sessionsByOwner = new UsageByOwner();
+  private readonly resultsByOwner = new UsageByOwner();
 
   get size(): number {
     return this.sessions.size;
@@ -110,7 +110,7 @@ export class SessionTable {
   mayOpen(quotaOwner: QuotaOwner): boolean {
     return isWithinSharedLimit(
       quotaOwner,
-      this.sessionsOf.of(quotaOwner.owner),
+      this.sessionsByOwner.get(quotaOwner.owner),
       this.sessions.size,
       SESSIONS_MAX,
     );
@@ -118,12 +118,12 @@ export class SessionTable {
 
   /** How many sessions the owner has open. */
   countOf(owner: string): number {
-    return this.sessionsOf.of(owner);
+    return this.sessionsByOwner.get(owner);
   }
 
   /** Closes all sessions of an owner that no longer exists. */
-  endOf(owner: string): void {
-    if (this.sessionsOf.of(owner) === 0) return;
+  closeAllOf(owner: string): void {
+    if (this.sessionsByOwner.get(owner) === 0) return;
     for (const session of this.sessions.values()) if (session.principal === owner) this.remove(session);
   }
 
@@ -139,7 +139,7 @@ export class SessionTable {
 
   /** Records that the session was active. */
   touch(session: Session, now: ClusterMs): void {
-    if (now - session.activeMs < ACTIVITY_GRAIN_MS) return;
+    if (now - session.activeMs < ACTIVITY_GRANULARITY_MS) return;
     this.changeMeta(session, now, session.lowest);
     this.sessions.delete(session.id);
     this.sessions.set(session.id, session);
@@ -151,23 +151,29 @@ export class SessionTable {
     if (lowest <= before) return;
     this.changeMeta(session, session.activeMs, lowest);
     if (lowest - before <= session.results.size) {
-      for (let sequence = before; sequence < lowest; sequence += 1) this.forget(session, sequence);
+      for (let sequence = before; sequence < lowest; sequence += 1) this.discardResult(session, sequence);
     } else {
-      for (const sequence of session.results.keys()) if (sequence < lowest) this.forget(session, sequence);
+      for (const sequence of session.results.keys())
+        if (sequence < lowest) this.discardResult(session, sequence);
     }
   }
 
   /** True if there is capacity for one more result. */
-  hasRoom(session: Session, quotaOwner: QuotaOwner): boolean {
+  hasCapacity(session: Session, quotaOwner: QuotaOwner): boolean {
     if (session.results.size >= SESSION_IN_FLIGHT_MAX) return false;
-    return isWithinSharedLimit(quotaOwner, this.resultsOf.of(session.principal), this.results, RESULTS_MAX);
+    return isWithinSharedLimit(
+      quotaOwner,
+      this.resultsByOwner.get(session.principal),
+      this.resultCount,
+      RESULTS_MAX,
+    );
   }
 
   /**
    * True if there is capacity for a large result. A session may use as much space as remains free, so a client that
    * does not acknowledge its results is rejected before others are. (Dynamic thresholds: Choudhury and Hahne, 1998)
    */
-  hasRoomForLarge(session: Session): boolean {
+  hasCapacityForLargeResult(session: Session): boolean {
     return session.largeBytes < LARGE_RESULTS_BYTES_MAX - this.largeBytes;
   }
 
@@ -180,10 +186,10 @@ export class SessionTable {
   }
 
   remove(session: Session): void {
-    for (const sequence of session.results.keys()) this.forget(session, sequence);
+    for (const sequence of session.results.keys()) this.discardResult(session, sequence);
     this.hash.subtract(metaHash(session));
     this.sessions.delete(session.id);
-    this.sessionsOf.add(session.principal, -1);
+    this.sessionsByOwner.add(session.principal, -1);
     this.dirty.delete(session);
     if (session.onDisk) this.removed.set(session.id, session);
   }
@@ -191,7 +197,7 @@ export class SessionTable {
   /** Removes sessions that were inactive for too long. */
   expire(now: ClusterMs): void {
     for (const session of this.sessions.values()) {
-      if (now - session.activeMs < SESSION_TTL_MS + ACTIVITY_GRAIN_MS) return;
+      if (now - session.activeMs < SESSION_TTL_MS + ACTIVITY_GRANULARITY_MS) return;
       this.remove(session);
     }
   }
@@ -226,7 +232,7 @@ export class SessionTable {
   /** Loads a block of results. @throws StoreError damaged */
   loadResults(logical: Buffer, sealed: Buffer): void {
     const { body } = unseal(logical, sealed);
-    const session = this.ownerOf(logical);
+    const session = this.sessionOfResult(logical);
     const block = blockOf(logical);
     session.diskBlocks.add(block);
     decodeBody(logical, body, (bytes) => {
@@ -245,7 +251,7 @@ export class SessionTable {
   /** Loads a result with a record of its own. @throws StoreError damaged */
   loadResult(logical: Buffer, sealed: Buffer): void {
     const { body } = unseal(logical, sealed);
-    const session = this.ownerOf(logical);
+    const session = this.sessionOfResult(logical);
     const sequence = blockOf(logical);
     if (sequence < session.lowest || session.results.has(sequence))
       throw damaged(
@@ -257,12 +263,12 @@ export class SessionTable {
   }
 
   /** Must be called after the last record has been loaded. Sorts the sessions by expiry. */
-  loaded(): void {
+  finishLoading(): void {
     sortMap(this.sessions, ([, a], [, b]) => a.activeMs - b.activeMs || a.id - b.id);
   }
 
   /** The session of a stored result. @throws StoreError damaged */
-  private ownerOf(logical: Buffer): Session {
+  private sessionOfResult(logical: Buffer): Session {
     const session = this.sessions.get(sessionOf(logical));
     if (session !== undefined) return session;
     throw damaged(`there are results of session ${sessionOf(logical)}, but no such session`);
@@ -270,14 +276,14 @@ export class SessionTable {
 
   private addResult(session: Session, sequence: number, result: CommandResult): void {
     session.results.set(sequence, result);
-    this.results += 1;
-    this.resultsOf.add(session.principal, 1);
+    this.resultCount += 1;
+    this.resultsByOwner.add(session.principal, 1);
     this.hash.add(resultHash(session.id, sequence, result));
   }
 
   private insert(session: Session): void {
     this.sessions.set(session.id, session);
-    this.sessionsOf.add(session.principal, 1);
+    this.sessionsByOwner.add(session.principal, 1);
     this.hash.add(metaHash(session));
   }
 
@@ -290,27 +296,27 @@ export class SessionTable {
   }
 
   private addLarge(session: Session, sequence: number, bytes: number, onDisk: boolean): void {
-    session.large.set(sequence, { bytes, onDisk });
+    session.largeResults.set(sequence, { bytes, onDisk });
     session.largeBytes += bytes;
     this.largeBytes += bytes;
   }
 
-  private forgetLarge(session: Session, sequence: number): void {
-    const large = session.large.get(sequence);
+  private discardLargeResult(session: Session, sequence: number): void {
+    const large = session.largeResults.get(sequence);
     if (large === undefined) return;
-    session.large.delete(sequence);
+    session.largeResults.delete(sequence);
     session.largeBytes -= large.bytes;
     this.largeBytes -= large.bytes;
     if (large.onDisk) this.largeKeysToDelete.push(resultKey(session.id, sequence));
   }
 
-  forget(session: Session, sequence: number): void {
+  discardResult(session: Session, sequence: number): void {
     const result = session.results.get(sequence);
     if (result === undefined) return;
     session.results.delete(sequence);
-    this.forgetLarge(session, sequence);
-    this.results -= 1;
-    this.resultsOf.add(session.principal, -1);
+    this.discardLargeResult(session, sequence);
+    this.resultCount -= 1;
+    this.resultsByOwner.add(session.principal, -1);
     this.hash.subtract(resultHash(session.id, sequence, result));
   }
 }
@@ -324,7 +330,7 @@ function newSession(id: SessionId, activeMs: ClusterMs, lowest: number, principa
     results: new Map(),
     dirtyBlocks: new Set(),
     diskBlocks: new Set(),
-    large: new Map(),
+    largeResults: new Map(),
     largeBytes: 0,
     onDisk: false,
   };
@@ -362,7 +368,7 @@ function sealSession(session: Session, flush: number, ops: StoreOp[]): void {
     session.diskBlocks.add(block);
   }
   session.dirtyBlocks.clear();
-  for (const [sequence, large] of session.large) {
+  for (const [sequence, large] of session.largeResults) {
     const result = session.results.get(sequence);
     if (large.onDisk || result === undefined) continue;
     const largeKey = resultKey(session.id, sequence);
@@ -376,7 +382,7 @@ function encodeBlock(session: Session, block: number): Uint8Array {
   const found: [number, CommandResult][] = [];
   for (let i = 0; i < RESULTS_PER_BLOCK; i += 1) {
     const result = session.results.get(first + i);
-    if (result !== undefined && !session.large.has(first + i)) found.push([i, result]);
+    if (result !== undefined && !session.largeResults.has(first + i)) found.push([i, result]);
   }
   writer.begin();
   writer.array(2 * found.length);

@@ -6,13 +6,13 @@ import type { Slot } from '@kvd/paxos';
 import type { Done, SnapshotInstaller } from '@kvd/replica';
 import {
   asStoreError,
-  closing,
+  withReaders,
   damaged,
   failureOf,
   nextPairs,
   type OrderedStore,
   run,
-  type Steps,
+  type Coroutine,
   type StoreOp,
   wait,
 } from '@kvd/storage';
@@ -23,14 +23,14 @@ import { type SnapshotItem, decodeChunk } from './snapshot.js';
 /** What the installer needs from its owner. `commit` makes the generation the current state. */
 export interface InstallTarget {
   readonly store: OrderedStore;
-  commit(head: StateHead, tables: Tables, done: Done<void>): void;
+  commitInstall(head: StateHead, tables: Tables, done: Done<void>): void;
 }
 
 export class StateInstaller implements SnapshotInstaller {
   private readonly records = new StateRecords();
   private head: StateHead | null = null;
   private count = 0;
-  private through = false;
+  private hasEndMarker = false;
   private failure: Error | null = null;
   private ended = false;
   private writing = false;
@@ -45,7 +45,7 @@ export class StateInstaller implements SnapshotInstaller {
     const ops: StoreOp[] = [];
     try {
       if (this.ended) throw damaged('the installation has ended');
-      if (this.failure === null) for (const item of decodeChunk(chunk)) this.take(item, ops);
+      if (this.failure === null) for (const item of decodeChunk(chunk)) this.addItem(item, ops);
     } catch (error) {
       this.failure = asStoreError(error);
     }
@@ -66,12 +66,12 @@ export class StateInstaller implements SnapshotInstaller {
     run(this.target.store, this.commit(slot), done);
   }
 
-  private *commit(slot: Slot): Steps {
+  private *commit(slot: Slot): Coroutine {
     const { head, records, generation } = this;
     try {
       if (this.failure !== null) throw this.failure;
       if (this.ended) throw damaged('the installation has ended');
-      if (head === null || !this.through) throw damaged('the snapshot is truncated');
+      if (head === null || !this.hasEndMarker) throw damaged('the snapshot is truncated');
       if (head.appliedThrough !== slot)
         throw damaged(`the snapshot is of slot ${head.appliedThrough}, not ${slot}`);
       records.check(head);
@@ -81,7 +81,9 @@ export class StateInstaller implements SnapshotInstaller {
       throw error;
     }
     this.ended = true;
-    const failure = yield* failureOf((done) => this.target.commit({ ...head, generation }, records, done));
+    const failure = yield* failureOf((done) =>
+      this.target.commitInstall({ ...head, generation }, records, done),
+    );
     if (failure === null) return;
     this.discard();
     throw failure;
@@ -98,8 +100,8 @@ export class StateInstaller implements SnapshotInstaller {
     discardGenerations(this.target.store, this.generation, this.generation);
   }
 
-  private take(item: SnapshotItem, ops: StoreOp[]): void {
-    if (this.through) throw damaged('the snapshot has data after its end marker');
+  private addItem(item: SnapshotItem, ops: StoreOp[]): void {
+    if (this.hasEndMarker) throw damaged('the snapshot has data after its end marker');
     if ((this.head === null) !== (item.type === 'head'))
       throw damaged('the head of the snapshot is missing or repeated');
     switch (item.type) {
@@ -114,7 +116,7 @@ export class StateInstaller implements SnapshotInstaller {
       case 'end':
         if (item.records !== this.count)
           throw damaged(`${item.records} records were sent, ${this.count} arrived`);
-        this.through = true;
+        this.hasEndMarker = true;
         return;
     }
   }
@@ -130,15 +132,15 @@ const PAGE_RECORDS = 512;
 export function discardGenerations(store: OrderedStore, from: number, through: number): void {
   if (through < from) return;
   const reader = store.range(...generationRanges(from, through));
-  function* deleteAll(): Steps {
+  function* deleteAll(): Coroutine {
     for (;;) {
       const pairs = yield* nextPairs(reader, PAGE_RECORDS);
       if (pairs.length === 0) return;
-      const ops = pairs.map(([key, record]) => ({ key, value: null, freed: record.length }));
+      const ops = pairs.map(([key, record]) => ({ key, value: null, freedBytes: record.length }));
       yield* wait((done) => store.batch(ops, done));
     }
   }
-  run(store, closing([reader], deleteAll()), (error) => {
+  run(store, withReaders([reader], deleteAll()), (error) => {
     if (error === null) store.sweep();
   });
 }

@@ -19,14 +19,14 @@ import {
   asBuffer,
   damaged,
   type KeyRange,
-  later,
+  yieldToScheduler,
   nextPairs,
   type OrderedStore,
   type Pair,
   type RangeReader,
   readU53,
   run,
-  type Steps,
+  type Coroutine,
   U53_BYTES,
   writeU53,
 } from '@kvd/storage';
@@ -35,7 +35,7 @@ import { consistentRange, StateRecords } from '../persistence/state-loader.js';
 import {
   KIND_KEY,
   PREFIX_BYTES,
-  presentRange,
+  currentRecordsRange,
   type StateHead,
   stateHeadCodec,
 } from '../persistence/state-records.js';
@@ -76,7 +76,7 @@ export class StateSnapshot implements SnapshotReader {
     readonly store: OrderedStore,
     private readonly extent: SnapshotExtent,
   ) {
-    const present = ({ generation }: StateHead): KeyRange[] => [presentRange(generation)];
+    const present = ({ generation }: StateHead): KeyRange[] => [currentRecordsRange(generation)];
     const { head, reader } = consistentRange(store, extent === 'present' ? present : undefined);
 
     this.head = head;
@@ -97,7 +97,7 @@ export class StateSnapshot implements SnapshotReader {
     this.reader.close();
   }
 
-  private *chunk(bytesMax: number): Steps<Buffer | null> {
+  private *chunk(bytesMax: number): Coroutine<Buffer | null> {
     if (this.stage === 'finished') return null;
     const parts = this.stage === 'head' ? [encodeHead(this.head)] : [];
     this.stage = 'records';
@@ -117,14 +117,14 @@ export class StateSnapshot implements SnapshotReader {
       this.count += taken.length;
       parts.push(encodeRecords(yield* this.withValues(taken)));
       if (size >= bytesMax) {
-        yield* later(this.store);
+        yield* yieldToScheduler(this.store);
         return Buffer.concat(parts);
       }
       this.pending = yield* nextPairs(this.reader, READ_AHEAD_PAIRS);
       this.position = 0;
     } while (this.pending.length > 0);
     if (this.extent === 'all') this.records.check(this.head);
-    else this.records.checkPresent(this.head);
+    else this.records.checkCurrent(this.head);
     this.close();
     return Buffer.concat([...parts, encodeEnd(this.count)]);
   }
@@ -134,13 +134,13 @@ export class StateSnapshot implements SnapshotReader {
     return this.extent === 'present' && logical[0] === KIND_KEY && isStub(record);
   }
 
-  private *withValues(taken: readonly Pair[]): Steps<readonly Pair[]> {
+  private *withValues(taken: readonly Pair[]): Coroutine<readonly Pair[]> {
     const lacking = taken.filter((pair) => this.lacksValue(...pair));
     if (lacking.length === 0) return taken;
     const stubs = lacking.map(([logical, record]) => [logical.subarray(1), record] as const);
-    const whole = (yield* loadValues(this.reader, this.head.generation, stubs)).values();
+    const withValues = (yield* loadValues(this.reader, this.head.generation, stubs)).values();
     return taken.map((pair) =>
-      this.lacksValue(...pair) ? [pair[0], inlineRecord(whole.next().value as KvRecord)] : pair,
+      this.lacksValue(...pair) ? [pair[0], inlineRecord(withValues.next().value as KvRecord)] : pair,
     );
   }
 }

@@ -1,17 +1,17 @@
 /**
- * Token identity from IDENTITY_LEVEL on: each created token gets a new number, which owns everything that the token
+ * Token identity from TOKEN_IDENTITY_VERSION on: each created token gets a new number, which owns everything that the token
  * creates.
  */
 import {
   type Command,
   datedCertificateIdOf,
-  IDENTITY_LEVEL,
+  TOKEN_IDENTITY_VERSION,
   NO_ORIGIN,
-  sentIdOf,
+  wireIdOf,
   SESSIONS_MAX,
   type TokenId,
   tokenIdOf,
-  type TokenRights,
+  type TokenPermissions,
 } from '@kvd/protocol';
 import { test } from 'tap';
 import { bytes, keyed, put } from '../helpers.js';
@@ -21,7 +21,7 @@ const DAY = 86_400_000;
 const DONE = { type: 'done' } as const;
 const UNAUTHENTICATED = { code: 'KVD_UNAUTHENTICATED' };
 
-function create(name: string, secret = name, rights: Partial<TokenRights> = {}): Command {
+function create(name: string, secret = name, rights: Partial<TokenPermissions> = {}): Command {
   const grants = [{ access: 'write', prefix: bytes('') }] as const;
   const all = { admin: false, grants, endsMs: 0, rate: 0, ...rights };
   return { type: 'token-create', origin: NO_ORIGIN, name, token: tokenIdOf(secret), rights: all };
@@ -74,7 +74,7 @@ test('a token keeps what it owns when its permissions change or its secret is ro
   t.match(await cluster.as('first', put('b/1', '1')), { type: 'put' });
   await cluster.as('root', { type: 'token-rotate', origin: NO_ORIGIN, name: 'app', token: tokenIdOf('new') });
   t.match(await cluster.as('new', { type: 'lease-keep-alive', lease: lease.lease }), { type: 'lease' });
-  const { rights } = cluster.state.auth(tokenIdOf('root'), WALL, true).tokens[0] ?? {};
+  const { rights } = cluster.state.authReport(tokenIdOf('root'), WALL, true).tokens[0] ?? {};
   t.match(rights, { endsMs: WALL + DAY, rate: 7 }, 'its end and rate stay');
   t.match(await cluster.as('root', update('nobody', '')), { code: 'KVD_NOT_FOUND' });
   t.match(await cluster.as('root', update('root', '')), { code: 'KVD_CONDITION_FALSE' }, 'the last admin');
@@ -93,7 +93,7 @@ test('a token that revokes itself ends the session in which it does so', async (
 test('a certificate issued before its name was revoked is rejected', async (t) => {
   const cluster = await Cluster.start();
   const of = (validFromMs: number): TokenId =>
-    sentIdOf(datedCertificateIdOf('app', validFromMs), IDENTITY_LEVEL);
+    wireIdOf(datedCertificateIdOf('app', validFromMs), TOKEN_IDENTITY_VERSION);
   await cluster.as('root', create('app'));
   t.match(await cluster.as(of(WALL - DAY), put('a', '1')), { type: 'put' }, 'it may be older than the token');
   cluster.wallMs += DAY;
@@ -112,7 +112,7 @@ test("tokens expire by cluster time, regardless of any machine's wall clock", as
   cluster.wallMs = WALL + 365 * DAY;
   t.match(await cluster.as('guest', put('a', '1')), { type: 'put' }, 'one clock is a year ahead');
   cluster.wallMs = WALL;
-  t.equal(cluster.state.rights.nextEndMs, 1_000 + DAY);
+  t.equal(cluster.state.authState.nextExpiryMs, 1_000 + DAY);
   cluster.clusterMs += DAY;
   t.match(await cluster.as('guest', put('a', '1')), UNAUTHENTICATED);
   cluster.wallMs = WALL - DAY;
@@ -121,16 +121,16 @@ test("tokens expire by cluster time, regardless of any machine's wall clock", as
   t.match(await cluster.as('guest', put('a', '1')), UNAUTHENTICATED);
 });
 
-test('tokens created before IDENTITY_LEVEL keep their expiry and what they own', async (t) => {
-  const cluster = await Cluster.start(IDENTITY_LEVEL - 1);
+test('tokens created before TOKEN_IDENTITY_VERSION keep their expiry and what they own', async (t) => {
+  const cluster = await Cluster.start(TOKEN_IDENTITY_VERSION - 1);
   await cluster.as('root', create('guest', 'guest', { endsMs: WALL + DAY }));
   const lease = await cluster.as('guest', grant);
   if (lease.type !== 'lease') throw new Error('no lease');
   t.match(await cluster.as('root', update('guest', '')), { code: 'KVD_LEVEL_TOO_LOW' });
   cluster.wallMs += DAY / 2;
-  await cluster.setLevel(IDENTITY_LEVEL);
+  await cluster.setLevel(TOKEN_IDENTITY_VERSION);
   t.match(await cluster.as('guest', { type: 'lease-keep-alive', lease: lease.lease }), { type: 'lease' });
-  t.equal(cluster.state.rights.nextEndMs, 1_000 + DAY / 2);
+  t.equal(cluster.state.authState.nextExpiryMs, 1_000 + DAY / 2);
   await cluster.reload();
   await cluster.as('root', revoke('guest'));
   await cluster.as('root', create('guest', 'again'));

@@ -5,9 +5,9 @@ import {
   isOverQuota,
   NO_ORIGIN,
   op,
-  QUOTAS_LEVEL,
+  QUOTAS_VERSION,
   type QuotaUpdate,
-  STRICT_QUEUES_LEVEL,
+  STRICT_QUEUES_VERSION,
   tokenIdOf,
   type TxnOperation,
   type TokenStorageUsage,
@@ -62,7 +62,7 @@ const txn = (...success: readonly TxnOperation[]): Command => ({
   failure: [],
 });
 const usedBy = ({ state }: Cluster, name: string): TokenStorageUsage | undefined =>
-  state.auth(tokenIdOf(name), WALL, false).tokens[0]?.used;
+  state.authReport(tokenIdOf(name), WALL, false).tokens[0]?.used;
 const isRefused = (result: CommandResult): boolean => result.type === 'error' && isOverQuota(result);
 
 test('a record stores its quota account alongside the largest possible revision', async (t) => {
@@ -71,7 +71,7 @@ test('a record stores its quota account alongside the largest possible revision'
     const record = putRecord(bytes('k'), bytes('v'), null, {
       revision,
       lease: { id: 0 },
-      apartBytes: 512,
+      outOfLineBytes: 512,
       account,
     });
     t.equal(accountOf(checkRecord(bytes('k'), record)), account);
@@ -80,7 +80,7 @@ test('a record stores its quota account alongside the largest possible revision'
 });
 
 test('a token at its quota cannot add keys, but can replace and delete them', async (t) => {
-  const cluster = await Cluster.start(QUOTAS_LEVEL);
+  const cluster = await Cluster.start(QUOTAS_VERSION);
   await cluster.as('root', create('app', ['a/']));
   await cluster.as('app', put('a/1', 'one'), put('a/2', 'two'), put('a/3', 'six'));
   await cluster.as('root', put('a/of-root', 'x'), limit('app', { maxKeys: 2, maxBytes: 100 }));
@@ -111,18 +111,18 @@ test('a token at its quota cannot add keys, but can replace and delete them', as
 });
 
 test('below the cluster version for quotas, usage is not counted and no quota can be set', async (t) => {
-  const cluster = await Cluster.start(QUOTAS_LEVEL - 1);
+  const cluster = await Cluster.start(QUOTAS_VERSION - 1);
   await cluster.as('root', create('app', ['']));
   await cluster.as('app', put('old', 'x'));
   t.equal(usedBy(cluster, 'app'), undefined);
   t.match(await cluster.as('root', limit('app', { maxKeys: 1 })), { code: 'KVD_LEVEL_TOO_LOW' });
-  await cluster.setLevel(QUOTAS_LEVEL);
+  await cluster.setLevel(QUOTAS_VERSION);
   await cluster.as('app', del('old'), put('new', 'x'));
   t.same(usedBy(cluster, 'app'), { keys: 1, bytes: 4 });
 });
 
 test('jobs can still be processed when the queue has filled the quota', async (t) => {
-  const cluster = await Cluster.start(QUOTAS_LEVEL);
+  const cluster = await Cluster.start(QUOTAS_VERSION);
   await cluster.as('root', create('app', ['kvd/queue/q/', 'kvd/journal/j/'], { maxKeys: 4 }));
   const add = (id: string): Promise<CommandResult> => cluster.as('app', txn(op.enqueue('q', {}, { id })));
   await add('1');
@@ -148,7 +148,7 @@ test('jobs can still be processed when the queue has filled the quota', async (t
   t.ok(isRefused(await cluster.as('app', txn(...notes))), 'workers have a bound, too');
 });
 
-for (const level of [QUOTAS_LEVEL, STRICT_QUEUES_LEVEL]) {
+for (const level of [QUOTAS_VERSION, STRICT_QUEUES_VERSION]) {
   test(`a token far over its quota can finish a job only from cluster version 7 on (version ${level})`, async (t) => {
     const cluster = await Cluster.start(level);
     await cluster.as('root', create('app', ['kvd/queue/q/']));
@@ -164,7 +164,7 @@ for (const level of [QUOTAS_LEVEL, STRICT_QUEUES_LEVEL]) {
       isRefused(await cluster.as('app', txn(fail(1), op.put('kvd/queue/q/notes/1', '{}')))),
       'another write',
     );
-    t.equal(isRefused(await cluster.as('app', txn(fail(510)))), level < STRICT_QUEUES_LEVEL);
+    t.equal(isRefused(await cluster.as('app', txn(fail(510)))), level < STRICT_QUEUES_VERSION);
   });
 }
 
@@ -174,7 +174,7 @@ for (const seed of [1, 2]) {
     const below = (count: number): number => Math.floor(random() * count);
     const pick = <T>(all: readonly T[]): T => all[below(all.length)] as T;
     const [prefixes, names, quota] = [['a/', 'b/'], ['ann', 'bob'], { maxKeys: 400, maxBytes: 30_000 }];
-    let cluster = await Cluster.start(QUOTAS_LEVEL);
+    let cluster = await Cluster.start(QUOTAS_VERSION);
     const rights = new Map(names.map((name) => [name, prefixes]));
     for (const name of names) await cluster.as('root', create(name, prefixes, quota));
     /** The last writer of each key, and the length of its value. */
@@ -238,7 +238,7 @@ for (const seed of [1, 2]) {
     };
     const move = async (): Promise<void> => {
       await cluster.reload();
-      const other = await Cluster.start(QUOTAS_LEVEL);
+      const other = await Cluster.start(QUOTAS_VERSION);
       const reader = await call<SnapshotReader>((done) => cluster.state.openSnapshot(done));
       await install(other.state, await readSnapshot(reader, 100_000), cluster.state.appliedThrough);
       cluster = other;

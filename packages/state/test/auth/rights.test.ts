@@ -4,12 +4,12 @@ import {
   type Command,
   type CommandResult,
   type Grant,
-  needsOfWatch,
+  requiredPermissionsOfWatch,
   NO_ORIGIN,
-  OWN_TOKEN,
+  INTERNAL_TOKEN,
   encodeCommand,
   tokenIdOf,
-  type TokenRights,
+  type TokenPermissions,
 } from '@kvd/protocol';
 import { test } from 'tap';
 import type { MemoryStore } from '@kvd/storage';
@@ -49,7 +49,7 @@ async function stateAt(level: number, store?: MemoryStore): Promise<KvState> {
 
 const asked = (name: string, command: Command): Command => ({
   type: 'asked',
-  token: name === 'replica' ? OWN_TOKEN : tokenIdOf(name),
+  token: name === 'replica' ? INTERNAL_TOKEN : tokenIdOf(name),
   command: encodeCommand(command),
 });
 
@@ -65,7 +65,7 @@ const write = (prefix: string): Grant => ({ access: 'write', prefix: bytes(prefi
 function create(
   name: string,
   grants: readonly Grant[],
-  more: Partial<TokenRights> = {},
+  more: Partial<TokenPermissions> = {},
   token = tokenIdOf(name),
 ): Command {
   const rights = { admin: false, grants, endsMs: 0, rate: 0, ...more };
@@ -268,7 +268,7 @@ test('another non-admin token cannot use a lease that it was not granted (GHSA-x
 
 test('reads and watches are authorized by the same rules', async (t) => {
   const state = await guarded();
-  const needs = needsOfWatch({ from: bytes('a/'), to: bytes('a0') });
+  const needs = requiredPermissionsOfWatch({ from: bytes('a/'), to: bytes('a0') });
   t.equal(
     state.refusalOf(() => needs, tokenIdOf('bob'), 0),
     null,
@@ -277,14 +277,14 @@ test('reads and watches are authorized by the same rules', async (t) => {
     state.refusalOf(() => needs, '', 0),
     { code: 'KVD_UNAUTHENTICATED' },
   );
-  const { version } = state.rights;
+  const { version } = state.authState;
   t_same([await as(state, 'root', revoke('bob'))]);
   t.match(
     state.refusalOf(() => needs, tokenIdOf('bob'), 0),
     { code: 'KVD_UNAUTHENTICATED' },
   );
-  t.ok(state.rights.version > version, 'so that open watches are judged again');
-  t.match(state.auth(tokenIdOf('ann'), 0, true), { enabled: true, name: 'ann', tokens: [{}, {}] });
+  t.ok(state.authState.version > version, 'so that open watches are judged again');
+  t.match(state.authReport(tokenIdOf('ann'), 0, true), { enabled: true, name: 'ann', tokens: [{}, {}] });
 });
 
 test('in a cluster with an older member, auth commands are rejected and authentication stays disabled', async (t) => {
@@ -295,7 +295,7 @@ test('in a cluster with an older member, auth commands are rejected and authenti
     tooLow,
     { type: 'put' },
   ]);
-  t.notOk(state.rights.enabled);
+  t.notOk(state.authState.enabled);
 });
 
 test('tokens survive a restart and are included in a snapshot', async (t) => {
@@ -333,11 +333,11 @@ test('from cluster version 6 on, every token may grant a lease, and permission c
     t_same(await run(state, [create('eve', [read('a/')]), enable]));
     t.match(await as(state, 'eve', { type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 60_000 }), granted);
     t.match(await as(state, 'eve', disable), FORBIDDEN);
-    t.equal(state.rights.changes, changes, `level ${level}`);
+    t.equal(state.authState.changeCount, changes, `level ${level}`);
     await flush(state);
     const loaded = await call<LoadedState | null>((done) => loadState(store, done));
     const again = new KvState(store, loaded ?? freshState());
-    t.same([again.rights.changes, again.stateHash], [changes, state.stateHash], 'also after a start');
+    t.same([again.authState.changeCount, again.stateHash], [changes, state.stateHash], 'also after a start');
   }
 });
 

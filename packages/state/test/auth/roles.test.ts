@@ -4,11 +4,11 @@ import {
   type Command,
   LOGIN_KEY_BYTES,
   LOGIN_KEYS_MAX,
-  NO_EXTENDED_RIGHTS,
+  NO_EXTENDED_PERMISSIONS,
   NO_ORIGIN,
-  OWN_TOKEN,
-  RANGES_LEVEL,
-  ROLES_LEVEL,
+  INTERNAL_TOKEN,
+  RANGES_VERSION,
+  ROLES_VERSION,
   type TokenId,
   tokenIdOf,
 } from '@kvd/protocol';
@@ -29,7 +29,7 @@ const user = (name: string, password: string): Extract<Command, { type: 'token-c
   name,
   token: tokenIdOf(`nobody has this ${name} ${password}`),
   rights: { admin: false, grants: [], endsMs: 0, rate: 0 },
-  more: NO_EXTENDED_RIGHTS,
+  more: NO_EXTENDED_PERMISSIONS,
   password: { hash: 'slow', login: login(password) },
 });
 const role = (name: string): Command => ({ type: 'role-create', origin, role: name });
@@ -78,7 +78,7 @@ test('the permissions of a role apply to its tokens, immediately and after a res
   t.match(await cluster.as(login('x'), put('d', '1')), FORBIDDEN, 'a later role of this name is another one');
   await cluster.reload();
   t.same(
-    cluster.state.auth(tokenIdOf('root'), WALL, true).roles?.map(({ name }) => name),
+    cluster.state.authReport(tokenIdOf('root'), WALL, true).roles?.map(({ name }) => name),
     ['app'],
   );
 });
@@ -128,7 +128,7 @@ test('a certificate-only admin does not count as a replacement for the last admi
 });
 
 test('below the cluster version for roles, a certificate-only admin counts as a replacement, as on members of that version', async (t) => {
-  const cluster = await Cluster.start(ROLES_LEVEL - 1);
+  const cluster = await Cluster.start(ROLES_VERSION - 1);
   const rights = { admin: true, grants: [], endsMs: 0, rate: 0 };
   const bare: Command = {
     type: 'token-create',
@@ -145,11 +145,11 @@ test('below the cluster version for roles, a certificate-only admin counts as a 
 test('only replicas may add login keys, and only the most recent keys are kept', async (t) => {
   const cluster = await Cluster.start();
   t.match(await cluster.as('root', setKey('an admin')), FORBIDDEN, 'it would outlive his rights');
-  t.match(await cluster.as(OWN_TOKEN, { type: 'login-key', origin, key: bytes('short') }), {
+  t.match(await cluster.as(INTERNAL_TOKEN, { type: 'login-key', origin, key: bytes('short') }), {
     code: 'KVD_BAD_REQUEST',
   });
   const names = Array.from({ length: LOGIN_KEYS_MAX + 1 }, (_, i) => `key ${i}`);
-  for (const name of names) t.same(await cluster.as(OWN_TOKEN, setKey(name)), DONE);
+  for (const name of names) t.same(await cluster.as(INTERNAL_TOKEN, setKey(name)), DONE);
   t.same(keysOf(cluster), names.slice(1));
   await cluster.as('root', user('ann', 'x'), give('ann', 'root'), give('ann', 'root', false));
   await cluster.reload();
@@ -161,10 +161,10 @@ test('only replicas may add login keys, and only the most recent keys are kept',
 });
 
 test('roles, passwords and login keys are unavailable at lower cluster versions', async (t) => {
-  const cluster = await Cluster.start(RANGES_LEVEL);
+  const cluster = await Cluster.start(RANGES_VERSION);
   const changes = [user('ann', 'x'), role('app'), setKey('k'), { type: 'auth-resume', origin }] as const;
   for (const change of changes)
     t.match(await cluster.as('root', change), { code: 'KVD_LEVEL_TOO_LOW' }, change.type);
-  const { roles, tokens } = cluster.state.auth(tokenIdOf('root'), WALL, true);
+  const { roles, tokens } = cluster.state.authReport(tokenIdOf('root'), WALL, true);
   t.same([roles, Object.keys(tokens[0] ?? {})], [undefined, ['name', 'id', 'rights', 'createdMs']]);
 });

@@ -49,8 +49,12 @@ test('a count matches the number of keys in a scan, despite concurrent changes',
   const opened = await openDirectory(directory, { replicaId: 1, founding: '1=127.0.0.1:1' });
   t.teardown(() => opened.close());
   const { store } = kept(opened.state);
-  const options = { cacheBytes: 0, apartBytes: 8, spanRevisions: 50, versions: 'spans' } as const;
-  const state = new KvState(store, freshState(), { ...options, togetherKeys: 12, countedKeys: PAGE });
+  const options = { cacheBytes: 0, outOfLineBytes: 8, spanRevisions: 50, versionLayout: 'spans' } as const;
+  const state = new KvState(store, freshState(), {
+    ...options,
+    bulkDeleteKeysMin: 12,
+    countPageKeysMax: PAGE,
+  });
   const key = (): string => `${['a', 'b', 'é', 'ж', '\u0001'][int(5)]}${int(40)}${['', 'é'][int(2)]}`;
   const command = (): Command => {
     if (random() < 0.01) return delRange(key(), '');

@@ -12,7 +12,7 @@ import {
   type HistoryPosition,
   type KvEvent,
   LEASE_KEYS_MAX,
-  LEVEL,
+  CLUSTER_VERSION,
   PAGE_BYTES_MAX,
   PRINCIPAL_BYTES_MAX,
   REASON_BYTES_MAX,
@@ -56,11 +56,11 @@ import {
 /** Most values in the fuzz test are stored out of line, and some inline. */
 const OPTIONS = {
   cacheBytes: 2000,
-  apartBytes: 6,
-  togetherKeys: 3,
+  outOfLineBytes: 6,
+  bulkDeleteKeysMin: 3,
   spanRevisions: 50,
-  nearEvents: 20,
-  versions: 'spans',
+  initialScanEvents: 20,
+  versionLayout: 'spans',
 } as const;
 const NO_ORIGIN = { session: 0, sequence: 0, lowestUnanswered: 0 };
 const MEMBER = { replicaId: 1, role: 'voter', incarnation: 'ab'.repeat(16), address: '127.0.0.1:1' } as const;
@@ -73,7 +73,7 @@ const FOUNDED = {
     replaces: 0,
     members: [MEMBER],
     acceptQuorum: 0,
-    level: LEVEL,
+    level: CLUSTER_VERSION,
   },
 } as const;
 
@@ -169,7 +169,7 @@ for (const kind of KINDS) {
     // The first versions are written in the layout of older directories, so a reload finds both layouts.
     const options: { -readonly [K in keyof KvStateOptions]: KvStateOptions[K] } = {
       ...OPTIONS,
-      versions: 'one-order',
+      versionLayout: 'one-order',
     };
     let state = new KvState(await freshStore(t, kind), freshState(), options);
     const witness = createMemoryState();
@@ -250,7 +250,7 @@ for (const kind of KINDS) {
       if (what < 4) await flush(state);
       else if (what === 4) state.freeze();
       else if (what === 5) {
-        if (step > 60) options.versions = 'spans';
+        if (step > 60) options.versionLayout = 'spans';
         await call<void>((done) => state.reload(done));
         for (let slot = state.appliedThrough; slot < log.length; slot += 1)
           await apply(state, log[slot] ?? { type: 'noop' });
@@ -297,9 +297,9 @@ for (const kind of KINDS) {
       const inKeys = pick(2) === 0;
       const hasDigit = ([name = '', value = '']: readonly string[]): boolean =>
         value.includes(digit) || (inKeys && name.includes(digit));
-      const finds = (record: Uint8Array, start: number): boolean =>
+      const matches = (record: Uint8Array, start: number): boolean =>
         text(record.subarray(start)).includes(digit);
-      const search = pick(2) === 0 ? {} : { sieve: { inKeys, inValues: true, finds } };
+      const search = pick(2) === 0 ? {} : { prefilter: { inKeys, inValues: true, matches } };
       let range: { from: Uint8Array; to: Uint8Array } | null = { from: bytes(from), to: bytes(to) };
       while (range !== null) {
         const page = await scanPage(state, {
@@ -316,7 +316,7 @@ for (const kind of KINDS) {
         // Changes between two pages must not be visible.
         if (pick(4) === 0) await flush(state);
       }
-      const isSearch = 'sieve' in search;
+      const isSearch = 'prefilter' in search;
       t.strictSame(
         isSearch ? found.filter(hasDigit) : found,
         isSearch ? wanted.filter(hasDigit) : wanted,
@@ -496,7 +496,7 @@ class LandingStore extends MemoryStore {
     return super.range(...ranges);
   }
 
-  override batchOf(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void {
+  override batchFromPages(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void {
     const ops = [...pages].flat();
     this.land = () => this.disk.apply(ops);
     this.answer = () => done(null, undefined);
@@ -608,7 +608,7 @@ test('a historical scan finds all keys without a lookup per key, even if all of 
   const content = new MemoryContent();
   content.apply(formatStateOps());
   const store = new CountingStore(content);
-  const state = new KvState(store, freshState(), { ...OPTIONS, apartBytes: 1000, cacheBytes: 0 });
+  const state = new KvState(store, freshState(), { ...OPTIONS, outOfLineBytes: 1000, cacheBytes: 0 });
   const keys = Array.from({ length: 3000 }, (_, i) => `k${String(i).padStart(4, '0')}`);
   const putAll = async (value: string) => {
     for (let from = 0; from < keys.length; from += 1000)

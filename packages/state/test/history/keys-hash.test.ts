@@ -23,8 +23,8 @@ test('the hash at a revision is the same when it is current, later on, and in an
     const opened = await openDirectory(scratch(t), { replicaId: 1, founding: '1=127.0.0.1:1' });
     t.teardown(() => opened.close());
     const { store } = kept(opened.state);
-    const options = { cacheBytes: 0, apartBytes: 8, spanRevisions, versions: 'spans' } as const;
-    states.push(new KvState(store, freshState(), { ...options, togetherKeys: 12 }));
+    const options = { cacheBytes: 0, outOfLineBytes: 8, spanRevisions, versionLayout: 'spans' } as const;
+    states.push(new KvState(store, freshState(), { ...options, bulkDeleteKeysMin: 12 }));
   }
   const [one, other] = states as [KvState, KvState];
   const key = (): string => `${['a', 'b', 'é', 'ж'][int(4)]}${int(40)}`;

@@ -19,7 +19,7 @@ function done(revision: number, count: number, keyBytes = 12): CommittedRevision
   const events: StoredEvent[] = Array.from({ length: count }, (_, i) => ({
     kind: i % 3 === 2 ? 'delete' : 'put',
     key: `${i}`.padEnd(keyBytes, 'x'),
-    before: i % 2 === 0 ? 0 : revision - 1,
+    recordToSupersede: i % 2 === 0 ? 0 : revision - 1,
   }));
   const note = {
     wallMs: 1_700_000_000_000 + revision,
@@ -104,10 +104,10 @@ test('a small number of marks tracks the age and size of the history', async (t)
   for (const each of [meter, again]) {
     each.add(100_001, 100);
     each.mark(600_006_000);
-    each.forget(50_000);
+    each.dropMarksBefore(50_000);
   }
   t.same(again.marks, marks, 'it goes on after a restart');
   t.ok((marks[0]?.revision ?? 0) >= 50_000);
-  meter.forget(200_000);
+  meter.dropMarksBefore(200_000);
   t.same(marks.length, 1, 'the sums stay');
 });

@@ -95,15 +95,15 @@ const shown = ({ entries }: JournalPage) => entries.map(({ index, value }) => `$
 
 t.test('a reloaded table continues with the same numbers and the same hash', async (t) => {
   const table = new JournalTable();
-  table.enter(CLUSTER, 1);
+  table.beginSlot(CLUSTER, 1);
   t.equal(table.hash.toString(), '0'.repeat(16), 'an empty one leaves the hash of the state as it is');
   t.same(table.takeChanges(1), [], 'and writes nothing');
-  table.give(A, 7, OWNER, 0);
-  table.give(B, 1, { owner: 'me' }, 0);
-  table.keep(B, { keepEntries: 5, keepMs: 1000 }, OWNER, 50);
+  table.recordAllocated(A, 7, OWNER, 0);
+  table.recordAllocated(B, 1, { owner: 'me' }, 0);
+  table.setRetention(B, { keepEntries: 5, keepMs: 1000 }, OWNER, 50);
   const other = again(table);
   t.equal(other.hash.toString(), table.hash.toString());
-  other.enter(CLUSTER, 1);
+  other.beginSlot(CLUSTER, 1);
   t.same([other.lastOf(A), other.lastOf(B), other.lastOf(journalPrefix('new'))], [7, 1, 0]);
   t.same(other.retentionOf(B), { keepEntries: 5, keepMs: 1000 });
 });
@@ -112,78 +112,83 @@ t.test(
   'a restored cluster starts above all numbers that the old one may have assigned, even for new journals',
   async (t) => {
     const table = new JournalTable();
-    table.enter(CLUSTER, 1);
-    table.give(A, 7, OWNER, 0);
+    table.beginSlot(CLUSTER, 1);
+    table.recordAllocated(A, 7, OWNER, 0);
     const restored = again(table);
-    restored.enter('ef'.repeat(16), 1);
+    restored.beginSlot('ef'.repeat(16), 1);
     t.same(
       [A, B].map((prefix) => restored.lastOf(prefix)),
       [7 + RESTORE_STEP, 7 + RESTORE_STEP],
     );
-    restored.give(A, 8 + RESTORE_STEP, OWNER, 0);
+    restored.recordAllocated(A, 8 + RESTORE_STEP, OWNER, 0);
     const twice = again(restored);
     t.equal(twice.hash.toString(), restored.hash.toString());
-    twice.enter('ef'.repeat(16), 1);
+    twice.beginSlot('ef'.repeat(16), 1);
     t.equal(twice.lastOf(A), 8 + RESTORE_STEP, 'a restart is no restore');
-    twice.enter('01'.repeat(16), 1);
+    twice.beginSlot('01'.repeat(16), 1);
     t.equal(twice.lastOf(A), 8 + 2 * RESTORE_STEP);
   },
 );
 
 t.test('a token that creates too many journals leaves room for others', async (t) => {
   const table = new JournalTable();
-  const taker = (owner: string) => ({ owner, isReplica: false, level: 5 });
-  for (let i = 0; i < JOURNALS_MAX; i += 1) table.give(journalPrefix(`${i}`), 1, { owner: 'greedy' }, 0);
-  t.notOk(table.mayBegin(taker('greedy')));
-  t.ok(table.mayBegin(taker('modest')));
+  const taker = (owner: string) => ({ owner, isReplica: false, clusterVersion: 5 });
+  for (let i = 0; i < JOURNALS_MAX; i += 1)
+    table.recordAllocated(journalPrefix(`${i}`), 1, { owner: 'greedy' }, 0);
+  t.notOk(table.mayCreate(taker('greedy')));
+  t.ok(table.mayCreate(taker('modest')));
   t.ok(table.has(journalPrefix('5')), 'and a journal that has begun goes on');
 });
 
 t.test('entries are surplus only if neither retention limit covers them', async (t) => {
   const table = new JournalTable();
-  table.enter(CLUSTER, 1);
-  const surplus = (now: number) => [...table.surplus(now)].map(({ before }) => before);
-  table.give(A, 100, OWNER, 0);
+  table.beginSlot(CLUSTER, 1);
+  const surplus = (now: number) => [...table.expiredEntries(now)].map(({ before }) => before);
+  table.recordAllocated(A, 100, OWNER, 0);
   t.same(surplus(0), []);
-  table.keep(A, { keepEntries: 10, keepMs: 0 }, OWNER, 0);
+  table.setRetention(A, { keepEntries: 10, keepMs: 0 }, OWNER, 0);
   t.same(surplus(0), [91], 'entries 91 to 100 stay');
-  table.keep(A, { keepEntries: 10, keepMs: 1600 }, OWNER, 1000);
+  table.setRetention(A, { keepEntries: 10, keepMs: 1600 }, OWNER, 1000);
   t.same(surplus(2599), [], 'the age of what is there counts from now on');
-  table.give(A, 150, OWNER, 2000);
+  table.recordAllocated(A, 150, OWNER, 2000);
   t.same(surplus(2600), [101], 'younger ones stay');
   t.same(surplus(3600), [141], 'and so do the last ones');
-  table.keep(A, { keepEntries: 0, keepMs: 1600 }, OWNER, 4000);
+  table.setRetention(A, { keepEntries: 0, keepMs: 1600 }, OWNER, 4000);
   t.same(surplus(5600), [151], 'without a bound by number all may go');
-  table.enter('ef'.repeat(16), 1);
-  table.keep(A, { keepEntries: 10, keepMs: 0 }, OWNER, 4000);
-  table.give(A, table.lastOf(A) + 10, OWNER, 6000);
+  table.beginSlot('ef'.repeat(16), 1);
+  table.setRetention(A, { keepEntries: 10, keepMs: 0 }, OWNER, 4000);
+  table.recordAllocated(A, table.lastOf(A) + 10, OWNER, 6000);
   t.same(surplus(6000), [], 'old entries count as long as there are too few new ones');
-  table.give(A, table.lastOf(A) + 1, OWNER, 6000);
+  table.recordAllocated(A, table.lastOf(A) + 1, OWNER, 6000);
   t.same(surplus(6000), [table.lastOf(A) - 9]);
 });
 
 t.test('a gap in the numbers does not count as entries', async (t) => {
   const table = new JournalTable();
-  const taker = { owner: '', isReplica: false, level: 5 };
-  const surplus = () => [...table.surplus(0)].map(({ before }) => before);
-  table.enter(CLUSTER, 1);
-  table.give(A, 100, OWNER, 0);
-  table.keep(A, { keepEntries: 1000, keepMs: 0 }, OWNER, 0);
-  for (let i = 1; i <= 10; i += 1) table.note({ prefix: A, number: 5_000_000 + i }, taker, 0);
+  const taker = { owner: '', isReplica: false, clusterVersion: 5 };
+  const surplus = () => [...table.expiredEntries(0)].map(({ before }) => before);
+  table.beginSlot(CLUSTER, 1);
+  table.recordAllocated(A, 100, OWNER, 0);
+  table.setRetention(A, { keepEntries: 1000, keepMs: 0 }, OWNER, 0);
+  for (let i = 1; i <= 10; i += 1) table.recordExplicitNumber({ prefix: A, number: 5_000_000 + i }, taker, 0);
   t.same(surplus(), [], 'there are 110 entries');
   const other = again(table);
   t.equal(other.hash.toString(), table.hash.toString());
-  for (const each of [table, other]) each.give(A, 5_001_001, OWNER, 0);
-  t.same([surplus(), [...other.surplus(0)]], [[5_000_002], [{ prefix: A, before: 5_000_002 }]]);
+  for (const each of [table, other]) each.recordAllocated(A, 5_001_001, OWNER, 0);
+  t.same([surplus(), [...other.expiredEntries(0)]], [[5_000_002], [{ prefix: A, before: 5_000_002 }]]);
 });
 
 t.test('a made-up sequence number in one journal does not affect other journals', async (t) => {
   const table = new JournalTable();
-  table.enter(CLUSTER, 1);
-  table.give(A, 7, OWNER, 0);
+  table.beginSlot(CLUSTER, 1);
+  table.recordAllocated(A, 7, OWNER, 0);
   const madeUp = 99_999_999_999_999;
-  table.note({ prefix: B, number: madeUp }, { owner: '', isReplica: false, level: 5 }, 0);
-  table.enter('ef'.repeat(16), 1);
+  table.recordExplicitNumber(
+    { prefix: B, number: madeUp },
+    { owner: '', isReplica: false, clusterVersion: 5 },
+    0,
+  );
+  table.beginSlot('ef'.repeat(16), 1);
   t.same([table.lastOf(A), table.lastOf(B)], [7 + RESTORE_STEP, madeUp + RESTORE_STEP]);
 });
 
@@ -288,8 +293,8 @@ t.test(
     ]);
     const first = (slot: number): number => {
       const table = new JournalTable();
-      table.enter(CLUSTER, 1);
-      table.enter(CLUSTER, slot);
+      table.beginSlot(CLUSTER, 1);
+      table.beginSlot(CLUSTER, slot);
       return table.lastOf(A) + 1;
     };
     t.equal(first(RESTORE_STEP - 1), 1);
@@ -318,7 +323,11 @@ t.test('an appended entry never overwrites an existing entry that the table does
   t.same(await numbersOf(state, append('a', 'next'), append('a', 'next'), append('b', 'x')), [101, 102, 1]);
   await run(state, [delRange('', '')]);
   t.same(await numbersOf(state, append('a', 'next')), [103]);
-  const numbers = new SequenceAllocator(new JournalTable(), { owner: '', isReplica: false, level: 5 });
+  const numbers = new SequenceAllocator(new JournalTable(), {
+    owner: '',
+    isReplica: false,
+    clusterVersion: 5,
+  });
   t.match(
     numbers.next(A, () => false),
     { code: 'KVD_BAD_REQUEST' },

@@ -29,16 +29,16 @@ class CountingStore extends MemoryStore {
   }
 }
 
-function open(togetherKeys?: number): { state: KvState; store: CountingStore } {
+function open(bulkDeleteKeysMin?: number): { state: KvState; store: CountingStore } {
   const content = new MemoryContent();
   content.apply(formatStateOps());
   const store = new CountingStore(content);
-  const together = togetherKeys === undefined ? {} : { togetherKeys };
+  const together = bulkDeleteKeysMin === undefined ? {} : { bulkDeleteKeysMin };
   const options = {
     cacheBytes: 0,
-    apartBytes: 8,
+    outOfLineBytes: 8,
     spanRevisions: 50,
-    versions: 'spans',
+    versionLayout: 'spans',
     ...together,
   } as const;
   return { state: new KvState(store, freshState(), options), store };
@@ -55,7 +55,7 @@ function txnOfPuts(first: number, count: number, lease = 0, value = 'v'): Comman
 
 function foresee(state: KvState, command: Command): Promise<CommandResult | null> {
   return new Promise((resolve) => {
-    state.foresee(encodeCommand(command), resolve);
+    state.prefetch(encodeCommand(command), resolve);
   });
 }
 

@@ -30,17 +30,17 @@ class CountingStore extends MemoryStore {
 /** A state whose cluster version is `level` from slot 2 on. */
 async function stateAt(
   level: number,
-  togetherKeys = 256,
+  bulkDeleteKeysMin = 256,
 ): Promise<KvState & { readonly reads: CountingStore }> {
   const content = new MemoryContent();
   content.apply(formatStateOps());
   const reads = new CountingStore(content);
   const options = {
     cacheBytes: 0,
-    apartBytes: 8,
+    outOfLineBytes: 8,
     spanRevisions: 50,
-    versions: 'spans',
-    togetherKeys,
+    versionLayout: 'spans',
+    bulkDeleteKeysMin,
   } as const;
   const state = Object.assign(new KvState(reads, freshState(), options), { reads });
   const clusterId = 'cd'.repeat(16);
@@ -113,18 +113,26 @@ test('the cluster version of a slot determines the range limit of its batch, so 
 
 test('the ranges of a transaction share combined limits, which 4 deletions and 8 compares cannot reach', async (t) => {
   const keys = new DeleteSet();
-  const record = putRecord(bytes('k'), bytes(''), null, { revision: 1, lease: { id: 0 }, apartBytes: 512 });
+  const record = putRecord(bytes('k'), bytes(''), null, {
+    revision: 1,
+    lease: { id: 0 },
+    outOfLineBytes: 512,
+  });
   for (let i = 0; i < 100_000; i += 1) keys.add(String(i), record, false);
   const inSlot = { deleted: 0 };
   const [first, ...others] = Array.from({ length: 4 }, () => new CommandTally(inSlot));
   const range = deletion(0) as Extract<TxnOperation, { type: 'delete-range' }>;
-  for (let i = 0; i < 4; i += 1) t.equal(first?.refusalOf(range, keys), null);
+  for (let i = 0; i < 4; i += 1) t.equal(first?.addAndCheck(range, keys), null);
   const one = new DeleteSet();
   one.add('k', record);
-  t.match(first?.refusalOf(range, one), { code: 'KVD_TOO_LARGE' });
+  t.match(first?.addAndCheck(range, one), { code: 'KVD_TOO_LARGE' });
   inSlot.deleted = 400_000;
-  for (const tally of others) for (let i = 0; i < 4; i += 1) t.equal(tally.refusalOf(range, keys), null);
-  t.match(new CommandTally(inSlot).refusalOf(range, one), { code: 'KVD_OVERLOADED' }, '1,600,000 in a slot');
+  for (const tally of others) for (let i = 0; i < 4; i += 1) t.equal(tally.addAndCheck(range, keys), null);
+  t.match(
+    new CommandTally(inSlot).addAndCheck(range, one),
+    { code: 'KVD_OVERLOADED' },
+    '1,600,000 in a slot',
+  );
 
   const state = await stateAt(5);
   const stored = Array.from({ length: 8000 }, (_, i) => put(`k${i}`, ''));
@@ -154,7 +162,7 @@ test('prefetching stops once a transaction is certain to be rejected', async (t)
   const command = txn([], Array<RangeCompare>(256).fill(compare));
   const { readers } = state.reads;
   const refusal = await new Promise((resolve) => {
-    state.foresee(encodeCommand(command), resolve);
+    state.prefetch(encodeCommand(command), resolve);
   });
   t.match(refusal, { code: 'KVD_TOO_LARGE' });
   t.equal(state.reads.readers, readers + 1, 'before it is proposed');

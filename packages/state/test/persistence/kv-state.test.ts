@@ -19,7 +19,7 @@ import {
 import { encodeBatch, NO_LEADER, type SnapshotReader } from '@kvd/replica';
 import { test } from 'tap';
 import { DELETE_RANGE_KEYS_MAX } from '../../src/kv/delete-ranges.js';
-import { ACTIVITY_GRAIN_MS } from '../../src/session/session-table.js';
+import { ACTIVITY_GRANULARITY_MS } from '../../src/session/session-table.js';
 import { createMemoryState } from '../../src/memory-state.js';
 import { KvState } from '../../src/kv-state.js';
 import { MemoryContent, MemoryStore, scheduleMicrotask } from '@kvd/storage';
@@ -49,10 +49,10 @@ import {
 /** Most values in the fuzz test are stored out of line, and some inline. */
 const OPTIONS = {
   cacheBytes: 4000,
-  apartBytes: 6,
-  togetherKeys: 3,
+  outOfLineBytes: 6,
+  bulkDeleteKeysMin: 3,
   spanRevisions: 32,
-  versions: 'spans',
+  versionLayout: 'spans',
 } as const;
 
 async function openSession(state: KvState, clusterMs = 0): Promise<number> {
@@ -234,7 +234,7 @@ test('a session expires by cluster time and never early, also after a reload', a
     },
   );
   t.equal(state.clusterMs, 1_000 + SESSION_TTL_MS, 'cluster time does not go back');
-  const later = 1_000 + 2 * SESSION_TTL_MS + ACTIVITY_GRAIN_MS;
+  const later = 1_000 + 2 * SESSION_TTL_MS + ACTIVITY_GRANULARITY_MS;
   t.match(await one(state, { type: 'keep-alive', session: idle }, later), { code: 'KVD_SESSION_EXPIRED' });
   t.match(await one(state, { type: 'keep-alive', session: busy }, later), { code: 'KVD_SESSION_EXPIRED' });
 });
@@ -657,7 +657,7 @@ test('configurations are kept as long as S9 requires', async (t) => {
 });
 
 test('a command that needs a higher cluster version than its slot has is rejected without effect', async (t) => {
-  const old = { ...DEFAULT_STATE_OPTIONS, level: 0 };
+  const old = { ...DEFAULT_STATE_OPTIONS, supportedVersion: 0 };
   const states = [createMemoryState(), createMemoryState(scheduleMicrotask, old)];
   const raised = (replaces: number, level: number): Value => ({
     type: 'configuration',

@@ -28,9 +28,14 @@ import {
   text,
 } from '../helpers.js';
 
-const APART = { cacheBytes: 0, apartBytes: 5, spanRevisions: 4, versions: 'spans' } as const;
+const APART = { cacheBytes: 0, outOfLineBytes: 5, spanRevisions: 4, versionLayout: 'spans' } as const;
 const GET = { type: 'get', timeoutMs: 1_000, consistency: 'stale', revision: 5 } as const;
-const INLINE = { cacheBytes: 0, apartBytes: 1_000_000, spanRevisions: 4, versions: 'spans' } as const;
+const INLINE = {
+  cacheBytes: 0,
+  outOfLineBytes: 1_000_000,
+  spanRevisions: 4,
+  versionLayout: 'spans',
+} as const;
 
 function formatted(): MemoryContent {
   const content = new MemoryContent();

@@ -9,7 +9,12 @@ import { bytes, call, flush, install, keyed, put, readSnapshot, run, scanAll, te
 import { freshStore } from '../fresh-store.js';
 
 /** Some values are stored out of line. */
-const OPTIONS = { cacheBytes: 1024 * 1024, apartBytes: 9, spanRevisions: 8, versions: 'spans' } as const;
+const OPTIONS = {
+  cacheBytes: 1024 * 1024,
+  outOfLineBytes: 9,
+  spanRevisions: 8,
+  versionLayout: 'spans',
+} as const;
 
 interface Rig {
   readonly content: MemoryContent;

@@ -20,7 +20,7 @@ import {
   emptyHead,
   generationRanges,
   LAST_VALUE_KEY,
-  presentRange,
+  currentRecordsRange,
   STATE_HEAD_KEY,
   sealStateHead,
   stateKey,
@@ -227,7 +227,7 @@ class Lives {
     this.models.set(before + 1, { revision, pairs: after, others: othersAfter });
     const half = this.draw(ops.length);
     const sizeBefore = this.values.size;
-    this.current().batchOf([ops.slice(0, half), ops.slice(half)], (error) => {
+    this.current().batchFromPages([ops.slice(0, half), ops.slice(half)], (error) => {
       if (error !== null) throw error;
       this.acknowledged = before + 1;
       if (this.values.size < sizeBefore) this.seen.swept += 1;
@@ -244,7 +244,7 @@ class Lives {
   async check(): Promise<void> {
     const store = this.current();
     const { head, reader } = consistentRange(store);
-    const present = store.range(presentRange(GENERATION));
+    const present = store.range(currentRecordsRange(GENERATION));
     const others = store.range(...generationRanges(OTHER, OTHER));
     const { number, revision } = this.head();
     const model = this.model(head.appliedThrough);
@@ -260,7 +260,7 @@ class Lives {
     same(all, ofModel, 'a range');
     const stubs = (await this.settled(readPairs(present))).filter(([key]) => /k\d+$/.test(keyText(key)));
     const keys = stubs.map(([key]) => this.value(GENERATION, Number(key.toString('latin1', 6))).key);
-    const anew = store.range(presentRange(GENERATION));
+    const anew = store.range(currentRecordsRange(GENERATION));
     anew.close();
     const wanted = keys.map((key) => this.model(number).pairs.get(keyText(key)));
     const found = await this.settled(
@@ -372,7 +372,7 @@ test('the disk space of deleted values is reclaimed, also after a restart', asyn
   const bound = written / 3;
   const noise = randomBytes(64 * 1024);
   const keyOf = (revision: number): Buffer => stateKey(GENERATION, valueKey(bytes('key'), revision));
-  const goneAt = (revision: number): StoreOp => ({ key: keyOf(revision), value: null, freed: 10_000 });
+  const goneAt = (revision: number): StoreOp => ({ key: keyOf(revision), value: null, freedBytes: 10_000 });
   let [revision, most] = [0, 0];
   for (let life = 0; life < lives; life += 1) {
     const { store, valuesBytes } = await openSmall(path);
@@ -457,7 +457,7 @@ test('a corrupt dead-bytes record is ignored, but a corrupt last-value record ma
   await call<void>((done) =>
     store.batch([{ key: keyOf(1), value }, { key: keyOf(2), value }, headOf(1, 2)], done),
   );
-  await call<void>((done) => store.batch([{ key: keyOf(1), value: null, freed: 1000 }], done));
+  await call<void>((done) => store.batch([{ key: keyOf(1), value: null, freedBytes: 1000 }], done));
   store.sweep();
   await call<void>((done) => store.close(done));
   const damage = async (key: Buffer): Promise<void> => {

@@ -100,7 +100,7 @@ for (const [kind, opener] of [
   test(`a witness restarts at the last slot that its log knows to be chosen, on ${kind}`, async (t) => {
     const { open } = opener(t);
     const first = await open(true);
-    t.match(first, { isNew: true, mayFound: true, setAside: [] });
+    t.match(first, { isNew: true, mayFound: true, repairNotices: [] });
     t.match(witnessOf(first), { appliedThrough: 0, durableThrough: 0, configurations: [] });
     await accept(first, 1, 12, 9);
     const { state } = first;
@@ -109,7 +109,7 @@ for (const [kind, opener] of [
     await first.close();
 
     const second = await open(true);
-    t.match(second, { isNew: false, mayFound: true, setAside: [] });
+    t.match(second, { isNew: false, mayFound: true, repairNotices: [] });
     t.match(witnessOf(second), { appliedThrough: 9, durableThrough: 9 });
     t.same(
       second.log.recovered.accepted.map(({ slot }) => slot),
@@ -128,7 +128,7 @@ for (const [kind, opener] of [
       const refused = await mine.open(!witness).catch((error: unknown) => error);
       t.match(refused, { name: 'DirectoryError', kind: 'foreign', message: /witness/ });
       const again = await mine.open(witness);
-      t.match(again, { isNew: false, setAside: [], identity: first.identity });
+      t.match(again, { isNew: false, repairNotices: [], identity: first.identity });
       t.equal(again.log.recovered.chosenThrough, 3);
       await again.close();
     }
@@ -158,7 +158,7 @@ test('a witness with a corrupt log starts over as a witness, without a vote', as
   disk.crash();
   disk.log?.loseTail(1);
   const second = await open(true);
-  t.match(second, { isNew: true, mayFound: false, setAside: [/acknowledged/] });
+  t.match(second, { isNew: true, mayFound: false, repairNotices: [/acknowledged/] });
   t.equal(witnessOf(second).appliedThrough, 0);
   t.not(second.identity.incarnation, first.identity.incarnation);
   t.equal(disk.state, undefined);

@@ -128,12 +128,12 @@ test('at an older cluster version, a delayed job is promoted only if a worker of
   const late = { clusterMs: 0, wallMs: 2_000_000_000_000 };
   const [old, recent] = [await stateAt(5), await stateAt(6)];
   for (const state of [old, recent]) await done(state, op.enqueue('q', null, { id: 'a', delayMs: 500 }));
-  t.same(recent.queuesToTend(late).queues, ['q']);
-  t.same(old.queuesToTend(late).queues, []);
+  t.same(recent.dueQueueWork(late).queues, ['q']);
+  t.same(old.dueQueueWork(late).queues, []);
   const [granted] = await run(old, [{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 10_000 }]);
   await done(
     old,
     op.put(`${QUEUE}worker/w`, '{"room":1}', { lease: granted?.type === 'lease' ? granted.lease : 0 }),
   );
-  t.same(old.queuesToTend(late).queues, ['q']);
+  t.same(old.dueQueueWork(late).queues, ['q']);
 });

@@ -7,7 +7,7 @@ import {
   encodeAs,
   JOB_DATA_BYTES_MAX,
   JOB_STEPS_MAX,
-  JOBS_LEVEL,
+  JOBS_VERSION,
   type JobsPage,
   type JobsRequest,
   JsonText,
@@ -16,7 +16,7 @@ import {
   QueueKeys,
   responseCodec,
   type StoredJob,
-  STRICT_QUEUES_LEVEL,
+  STRICT_QUEUES_VERSION,
   tokenIdOf,
   type TxnOperation,
   VALUE_BYTES_MAX,
@@ -30,7 +30,7 @@ const txn = (...success: readonly TxnOperation[]): Command => {
   return { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] };
 };
 
-async function start(level = STRICT_QUEUES_LEVEL) {
+async function start(level = STRICT_QUEUES_VERSION) {
   const cluster = await Cluster.start(level);
   const commit = (...operations: readonly TxnOperation[]) => cluster.as('root', txn(...operations));
   const page = (asked: Partial<JobsRequest>) => {
@@ -45,8 +45,8 @@ async function start(level = STRICT_QUEUES_LEVEL) {
   const addWorker = async (name: string, room: number) => {
     const granted = await cluster.as('root', { type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 1e6 });
     const lease = granted.type === 'lease' ? granted.lease : 0;
-    const report = (claim: number) => op.put(keys.of('started', name), String(claim));
-    await commit(op.put(keys.of('worker', name), JSON.stringify({ room }), { lease }), report(0));
+    const report = (claim: number) => op.put(keys.keyOf('started', name), String(claim));
+    await commit(op.put(keys.keyOf('worker', name), JSON.stringify({ room }), { lease }), report(0));
     return {
       ids: () => page({ of: 'worker', name }).jobs.map(({ id }) => id),
       startAll: () => commit(report(cluster.state.revision)),
@@ -56,7 +56,7 @@ async function start(level = STRICT_QUEUES_LEVEL) {
   /** Advances the clock by a second and runs one round of the leader's queue timers. */
   const tend = async () => {
     cluster.wallMs += 1_000;
-    const { queues, schedules } = cluster.state.queuesToTend(cluster);
+    const { queues, schedules } = cluster.state.dueQueueWork(cluster);
     const times = schedules.map(({ queue, id, atMs }) => ({ queue, id, atMs, nextMs: cluster.wallMs + 1 }));
     await cluster.as('', { type: 'tend-queues', queues, times });
     return { queues, schedules: schedules.map(({ queue, id }) => `${queue}/${id}`) };
@@ -71,12 +71,12 @@ test('a job that reuses an id in the transaction that frees it is a new job', as
   const frees = {
     finished: [op.moveJob('q', 'a', 'done')],
     'finished with a result': [op.moveJob('q', 'a', 'done', { value: 1 })],
-    cancelled: [op.delete(keys.of('job', 'a'))],
+    cancelled: [op.delete(keys.keyOf('job', 'a'))],
     'delayed, then cancelled': [
       op.moveJob('q', 'a', 'delayed', { delayMs: 5 }),
-      op.delete(keys.of('job', 'a')),
+      op.delete(keys.keyOf('job', 'a')),
     ],
-    'cancelled beside a large deletion': [op.deleteRange({ prefix: 'z' }), op.delete(keys.of('job', 'a'))],
+    'cancelled beside a large deletion': [op.deleteRange({ prefix: 'z' }), op.delete(keys.keyOf('job', 'a'))],
   };
   for (const [how, operations] of Object.entries(frees)) {
     const { cluster, commit, job, addWorker } = await start();
@@ -84,7 +84,7 @@ test('a job that reuses an id in the transaction that frees it is a new job', as
     await commit(op.enqueue('q', 'old', { id: 'a' }));
     await addWorker('w', 1);
     await commit(op.moveJob('q', 'a', 'delayed', { value: 'why' }));
-    await commit(step('a', 1), op.put(keys.of('notes', 'a'), '{"progress":1}'));
+    await commit(step('a', 1), op.put(keys.keyOf('notes', 'a'), '{"progress":1}'));
     const { claim } = job('a');
     const done = await commit(
       ...operations,
@@ -114,11 +114,11 @@ test('an attempt counts only if the worker has started it', async (t) => {
 test('an offline worker gets no jobs until it is back online', async (t) => {
   const { commit, kinds, addWorker } = await start();
   const worker = await addWorker('w', 1);
-  await commit(op.put(keys.of('offline', 'w'), ''), op.enqueue('q', 1, { id: 'a' }));
+  await commit(op.put(keys.keyOf('offline', 'w'), ''), op.enqueue('q', 1, { id: 'a' }));
   t.same(worker.ids(), []);
-  await commit(op.delete(keys.of('offline', 'w')));
+  await commit(op.delete(keys.keyOf('offline', 'w')));
   t.same(worker.ids(), ['a']);
-  await commit(op.put(keys.of('offline', 'w'), ''));
+  await commit(op.put(keys.keyOf('offline', 'w'), ''));
   await worker.crash();
   t.same(await kinds(), ['job', 'ready']);
 });
@@ -166,14 +166,14 @@ test("a worker receives a job's steps in its notes, as in 0.4.0, and they are de
   const notesOf = (id: string): unknown => JSON.parse(text(job(id).notes) || '{}');
   await commit(...['a', 'a/00001'].map((id) => op.enqueue('q', 0, { id })));
   await commit(
-    op.put(keys.of('notes', 'a'), '{"steps":{"old":0},"storedSteps":9}'),
+    op.put(keys.keyOf('notes', 'a'), '{"steps":{"old":0},"storedSteps":9}'),
     step('a', 1),
     step('a/00001', 1),
   );
   t.strictSame(notesOf('a'), { steps: { old: 0, s1: 1 }, storedSteps: 1 });
   for (const number of [2, 3]) await commit(step('a', number, `"${'x'.repeat(600_000)}"`));
   t.strictSame(notesOf('a'), { steps: { old: 0 }, storedSteps: 3, stepsOmitted: true });
-  await commit(op.delete(keys.of('job', 'a')));
+  await commit(op.delete(keys.keyOf('job', 'a')));
   t.same(await kinds(), ['job', 'ready', 'step']);
 });
 
@@ -185,8 +185,8 @@ test('one command deletes a bounded number of steps', async (t) => {
     for (let from = 1; from <= JOB_STEPS_MAX; from += 1_000)
       await commit(...Array.from({ length: 1_000 }, (_, i) => op.put(keys.step(id, from + i), '')));
   }
-  t.match(await commit(op.deleteRange({ prefix: keys.of('job') })), { code: 'KVD_TOO_LARGE' });
-  t.match(await commit(op.delete(keys.of('job', 'j0'))), { succeeded: true });
+  t.match(await commit(op.deleteRange({ prefix: keys.keyOf('job') })), { code: 'KVD_TOO_LARGE' });
+  t.match(await commit(op.delete(keys.keyOf('job', 'j0'))), { succeeded: true });
 });
 
 test("a schedule's jobs count against its token's quota, and a run that would exceed it is skipped", async (t) => {
@@ -200,28 +200,28 @@ test("a schedule's jobs count against its token's quota, and a run that would ex
     rights: { admin: false, grants, endsMs: 0, rate: 0 },
     quota: { maxKeys: 5, maxBytes: null, rateBytes: null },
   });
-  await cluster.as('team', txn(op.put(keys.of('schedule', 's'), '{"everyMs":1}')));
+  await cluster.as('team', txn(op.put(keys.keyOf('schedule', 's'), '{"everyMs":1}')));
   for (let round = 0; round < 6; round += 1) await tend();
   const { jobs } = page({ of: 'waiting' });
   t.equal(jobs.length, 2);
-  t.match(valueOf(keys.of('schedule', 's')), '"skipped":"quota-exceeded"');
-  await commit(op.delete(keys.of('job', jobs[0]?.id)));
+  t.match(valueOf(keys.keyOf('schedule', 's')), '"skipped":"quota-exceeded"');
+  await commit(op.delete(keys.keyOf('job', jobs[0]?.id)));
   await tend();
-  t.notMatch(valueOf(keys.of('schedule', 's')), 'skipped');
+  t.notMatch(valueOf(keys.keyOf('schedule', 's')), 'skipped');
 });
 
 test('a schedule that cannot enqueue its job does not block other schedules', async (t) => {
   const { cluster, commit, page, valueOf } = await start();
-  const schedule = (id: string) => op.put(keys.of('schedule', id), '{"everyMs":1,"nextMs":1}');
+  const schedule = (id: string) => op.put(keys.keyOf('schedule', id), '{"everyMs":1,"nextMs":1}');
   await commit(
     schedule('huge'),
-    op.put(keys.of('scheduled', 'huge'), 'x'.repeat(VALUE_BYTES_MAX)),
+    op.put(keys.keyOf('scheduled', 'huge'), 'x'.repeat(VALUE_BYTES_MAX)),
     schedule('small'),
   );
   const times = ['huge', 'small'].map((id) => ({ queue: 'q', id, atMs: 1, nextMs: 2 }));
   await cluster.as('', { type: 'tend-queues', queues: [], times });
   t.match(page({ of: 'waiting' }).jobs, [{ id: /^small@/ }]);
-  t.match(valueOf(keys.of('schedule', 'huge')), '"nextMs":2,"skipped":"data-too-large"');
+  t.match(valueOf(keys.keyOf('schedule', 'huge')), '"nextMs":2,"skipped":"data-too-large"');
 });
 
 test('each round of the queue timers serves every light queue, and the heavy ones round-robin', async (t) => {
@@ -238,27 +238,27 @@ test('each round of the queue timers serves every light queue, and the heavy one
 });
 
 test('a malformed record has no effect from cluster version 7 on, even if it was written earlier', async (t) => {
-  const { cluster, commit, job, addWorker, tend } = await start(JOBS_LEVEL);
+  const { cluster, commit, job, addWorker, tend } = await start(JOBS_VERSION);
   await commit(
     op.put(`${keys.prefix}paused/`, ''),
-    op.put(keys.of('schedule', 'large'), JSON.stringify({ everyMs: 1, note: 'x'.repeat(20_000) })),
-    op.put(keys.of('schedule', 'range'), '{"everyMs":1,"priority":1000000000}'),
+    op.put(keys.keyOf('schedule', 'large'), JSON.stringify({ everyMs: 1, note: 'x'.repeat(20_000) })),
+    op.put(keys.keyOf('schedule', 'range'), '{"everyMs":1,"priority":1000000000}'),
     op.enqueue('q', 0, { id: 'a' }),
   );
   await addWorker('w', 1);
   t.equal(job('a').state, 'waiting', '0.4.0 takes paused/ for paused');
   t.same((await tend()).schedules, ['q/large', 'q/range']);
-  await cluster.setLevel(STRICT_QUEUES_LEVEL);
+  await cluster.setLevel(STRICT_QUEUES_VERSION);
   await commit(op.put('other', ''));
   t.same((await tend()).schedules, []);
   t.equal(job('a').state, 'running');
 });
 
 test('a write that the dispatcher undoes leaves no gap in the history', async (t) => {
-  for (const level of [JOBS_LEVEL, STRICT_QUEUES_LEVEL]) {
+  for (const level of [JOBS_VERSION, STRICT_QUEUES_VERSION]) {
     const { cluster, commit, addWorker } = await start(level);
     await addWorker('w', 1);
-    await commit(op.put(keys.of('ready', '0'.repeat(16)), 'no such job'));
+    await commit(op.put(keys.keyOf('ready', '0'.repeat(16)), 'no such job'));
     await commit(op.put('after', ''));
     await cluster.reload();
     const range = { from: bytes(''), to: bytes(''), limit: 0, previous: true };
@@ -276,7 +276,7 @@ test('a page of jobs fits in one message, however large the jobs are', async (t)
   await addWorker('w', 2);
   for (const id of ['a', 'b']) {
     await commit(op.enqueue('q', large, { id }));
-    await commit(op.put(keys.of('notes', id), `{"progress":${large.text}}`));
+    await commit(op.put(keys.keyOf('notes', id), `{"progress":${large.text}}`));
     await commit(op.moveJob('q', id, 'delayed', { value: large }));
   }
   const fits = (asked: Partial<JobsRequest>) =>

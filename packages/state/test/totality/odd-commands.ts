@@ -13,7 +13,7 @@ import {
   LEASE_TTL_MS_MAX,
   LEASE_TTL_MS_MIN,
   NO_ORIGIN,
-  OWN_TOKEN,
+  INTERNAL_TOKEN,
   type RangeCompare,
   TOKEN_RATE_MAX,
   tokenIdOf,
@@ -154,7 +154,7 @@ const longTxn = always(
 );
 
 const tokenName = one('worker', 'root', 'kvd-backup', '__proto__', '名'.repeat(42), 'n'.repeat(128));
-const token = one(WORKER_TOKEN, tokenIdOf('other'), OWN_TOKEN, 'f'.repeat(32));
+const token = one(WORKER_TOKEN, tokenIdOf('other'), INTERNAL_TOKEN, 'f'.repeat(32));
 const longest = Buffer.alloc(KEY_BYTES_MAX, 0xff);
 const grants = fc.oneof(
   list(fc.record({ access: one('read', 'write'), prefix: bound })),
@@ -267,7 +267,7 @@ export const loggedCommand: fc.Arbitrary<LoggedCommand> = fc
     command: plainCommand,
     note: mostly(one(null), fc.record({ principal: text(256), reason: text(1_024) }), 6),
     key: mostly(one(null), idempotencyKey),
-    asker: one(OWN_TOKEN, WORKER_TOKEN),
+    asker: one(INTERNAL_TOKEN, WORKER_TOKEN),
   })
   .map(({ command, note, key, asker }) => {
     try {

@@ -11,7 +11,7 @@ import {
   type JournalPage,
   KvdError,
   LISTED_STATES,
-  OWN_TOKEN,
+  INTERNAL_TOKEN,
   type Response,
   type ScanPage,
 } from '@kvd/protocol';
@@ -79,7 +79,7 @@ export async function readEverything(state: KvState, wallMs: number): Promise<Re
   const leases = state.leases({ type: 'leases', ...READ, lease: 0, after: 0 });
   note(leases);
   for (const { lease } of leases.leases) note(state.leases({ type: 'leases', ...READ, lease, after: 0 }));
-  note({ type: 'auth', report: state.auth(OWN_TOKEN, wallMs, true) });
+  note({ type: 'auth', report: state.authReport(INTERNAL_TOKEN, wallMs, true) });
   return digests;
 }
 

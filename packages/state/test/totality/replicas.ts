@@ -11,7 +11,7 @@ import {
   LEASE_TTL_MS_MAX,
   NO_ORIGIN,
   op,
-  OWN_TOKEN,
+  INTERNAL_TOKEN,
   tokenIdOf,
 } from '@kvd/protocol';
 import { encodeBatch, type SnapshotReader } from '@kvd/replica';
@@ -85,7 +85,7 @@ const newTwin = async (): Promise<KvState> =>
   new KvState(await freshMemoryStore(), freshState(), {
     ...DEFAULT_STATE_OPTIONS,
     cacheBytes: 0,
-    apartBytes: 16,
+    outOfLineBytes: 16,
   });
 
 export class Replicas {
@@ -104,7 +104,7 @@ export class Replicas {
     const asked = (command: Command): Uint8Array =>
       encodeCommand({
         type: 'asked',
-        token: command.type === 'token-create' ? OWN_TOKEN : WORKER_TOKEN,
+        token: command.type === 'token-create' ? INTERNAL_TOKEN : WORKER_TOKEN,
         command: encodeCommand(command),
       });
     const results = await replicas.run([...PRELUDE, ...(withAuth ? [ENABLE] : [])].map(asked));
@@ -141,16 +141,16 @@ export class Replicas {
    */
   async housekeep(nextMs: number): Promise<void> {
     const { first, clusterMs, wallMs } = this;
-    const { queues, schedules } = first.queuesToTend({ clusterMs, wallMs });
+    const { queues, schedules } = first.dueQueueWork({ clusterMs, wallMs });
     const times = schedules.map(({ queue, id, atMs }) => ({ queue, id, atMs, nextMs }));
     const commands: readonly Command[] = [
       { type: 'tend-queues', queues, times },
       { type: 'expire-leases', leases: first.dueLeases(clusterMs, 256) },
     ];
-    for (const { before } of first.surplusOfJournals(clusterMs)) ok(Number.isSafeInteger(before));
+    for (const { before } of first.expiredJournalEntries(clusterMs)) ok(Number.isSafeInteger(before));
     await this.run(
       commands.map((each) =>
-        encodeCommand({ type: 'asked', token: OWN_TOKEN, command: encodeCommand(each) }),
+        encodeCommand({ type: 'asked', token: INTERNAL_TOKEN, command: encodeCommand(each) }),
       ),
     );
   }

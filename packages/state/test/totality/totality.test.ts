@@ -5,7 +5,7 @@
  */
 import { randomInt } from 'node:crypto';
 import { inspect } from 'node:util';
-import { BATCH_BYTES_MAX, JOBS_LEVEL, LEVEL } from '@kvd/protocol';
+import { BATCH_BYTES_MAX, JOBS_VERSION, CLUSTER_VERSION } from '@kvd/protocol';
 import fc from 'fast-check';
 import t from 'tap';
 import { type LoggedCommand, loggedCommand } from './odd-commands.js';
@@ -62,7 +62,7 @@ async function replay(level: number, withAuth: boolean, steps: readonly Step[]):
     else if (each.type === 'wait') {
       replicas.pass(each.ms);
       await replicas.housekeep(replicas.wallMs + each.nextInMs);
-    } else if (each.type === 'upgrade') await replicas.setLevel(LEVEL);
+    } else if (each.type === 'upgrade') await replicas.setLevel(CLUSTER_VERSION);
     else await replicas[each.type]();
   }
   await replicas.restart();
@@ -78,7 +78,7 @@ t.test('the second replica has so little stack that recursion on user data would
   t.throws(() => withLittleStack(() => depthOf(5_000)), RangeError);
 });
 
-for (const level of [JOBS_LEVEL, LEVEL])
+for (const level of [JOBS_VERSION, CLUSTER_VERSION])
   t.test(
     `at cluster version ${level}, any log is applied identically on the replicas, and the state is readable`,
     { timeout: 0 },

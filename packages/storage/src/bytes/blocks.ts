@@ -14,7 +14,7 @@ const CRC_OFFSET = 5;
 /** Larger than any slot, and than any page of records. */
 const BODY_BYTES_MAX = 16 * 1024 * 1024;
 
-export function blockOf(kind: number, body: Uint8Array): Buffer {
+export function encodeBlockFrame(kind: number, body: Uint8Array): Buffer {
   const bytes = Buffer.allocUnsafe(BLOCK_HEADER_BYTES + body.length);
   bytes.writeUInt8(kind, 0);
   bytes.writeUInt32BE(body.length, 1);
@@ -35,14 +35,14 @@ export interface BlockFile {
   /** The magic bytes at the start of the file. */
   readonly magic: Buffer;
   /** Creates the error for a file that lacks the magic bytes. */
-  readonly foreign: () => Error;
-  readonly damaged: (why: string) => Error;
+  readonly wrongFormatError: () => Error;
+  readonly damagedError: (reason: string) => Error;
 }
 
 /** Verifies the checksum of a complete block and parses it. */
-export function openBlock(bytes: Buffer, { damaged }: BlockFile): Block {
+export function decodeBlock(bytes: Buffer, { damagedError }: BlockFile): Block {
   const body = bytes.subarray(BLOCK_HEADER_BYTES);
-  if (bytes.readUInt32BE(CRC_OFFSET) !== crcOf(bytes, body)) throw damaged('a block fails its checksum');
+  if (bytes.readUInt32BE(CRC_OFFSET) !== crcOf(bytes, body)) throw damagedError('a block fails its checksum');
   return { kind: bytes.readUInt8(0), body, bytes };
 }
 
@@ -64,24 +64,25 @@ export class BlockReader {
     this.#pending.push(bytes);
     this.pendingBytes += bytes.length;
     while (this.pendingBytes >= this.#wanted) {
-      const all = this.#pending.length === 1 ? (this.#pending[0] as Buffer) : Buffer.concat(this.#pending);
-      const length = this.hasMagic ? all.readUInt32BE(1) : 0;
-      if (length > BODY_BYTES_MAX) throw file.damaged(`a block has the invalid length ${length}`);
+      const buffered =
+        this.#pending.length === 1 ? (this.#pending[0] as Buffer) : Buffer.concat(this.#pending);
+      const length = this.hasMagic ? buffered.readUInt32BE(1) : 0;
+      if (length > BODY_BYTES_MAX) throw file.damagedError(`a block has the invalid length ${length}`);
       if (this.hasMagic) this.#wanted = BLOCK_HEADER_BYTES + length;
-      if (all.length < this.#wanted) return;
-      const taken = all.subarray(0, this.#wanted);
-      this.pendingBytes -= taken.length;
-      this.#pending = this.pendingBytes === 0 ? [] : [all.subarray(taken.length)];
+      if (buffered.length < this.#wanted) return;
+      const blockBytes = buffered.subarray(0, this.#wanted);
+      this.pendingBytes -= blockBytes.length;
+      this.#pending = this.pendingBytes === 0 ? [] : [buffered.subarray(blockBytes.length)];
       this.#wanted = BLOCK_HEADER_BYTES;
-      if (this.hasMagic) yield openBlock(taken, file);
-      else if (!taken.equals(file.magic)) throw file.foreign();
+      if (this.hasMagic) yield decodeBlock(blockBytes, file);
+      else if (!blockBytes.equals(file.magic)) throw file.wrongFormatError();
       this.hasMagic = true;
     }
   }
 }
 
 /** Encodes the body of a file's final block: 8-byte numbers followed by a SHA-256. */
-export function endBodyOf(numbers: readonly number[], sha256: Buffer): Buffer {
+export function encodeEndBody(numbers: readonly number[], sha256: Buffer): Buffer {
   const bytes = Buffer.alloc(numbers.length * U53_BYTES);
   for (const [i, number] of numbers.entries()) writeU53(bytes, number, i * U53_BYTES);
   return Buffer.concat([bytes, sha256]);

@@ -2,7 +2,7 @@
 
 const CHUNK_BYTES = 256 * 1024;
 /** Maximum number of buffers that clear() retains. */
-const KEPT_CHUNKS_MAX = 16;
+const RETAINED_CHUNKS_MAX = 16;
 
 export class ByteArena {
   private chunks: Buffer[] = [];
@@ -13,21 +13,21 @@ export class ByteArena {
   /** Copies the bytes and returns their offset in the arena, which is valid until clear(). */
   add(bytes: Uint8Array): number {
     if (this.used + bytes.length > CHUNK_BYTES) this.nextChunk(bytes.length);
-    const place = this.current * CHUNK_BYTES + this.used;
+    const arenaOffset = this.current * CHUNK_BYTES + this.used;
     this.chunks[this.current]?.set(bytes, this.used);
     this.used += bytes.length;
-    return place;
+    return arenaOffset;
   }
 
   /** Returns the bytes at an offset without copying them. Must not be used after clear(). */
-  view(place: number, length: number): Buffer {
-    const offset = place % CHUNK_BYTES;
-    const chunk = this.chunks[(place - offset) / CHUNK_BYTES] as Buffer;
+  view(arenaOffset: number, length: number): Buffer {
+    const offset = arenaOffset % CHUNK_BYTES;
+    const chunk = this.chunks[(arenaOffset - offset) / CHUNK_BYTES] as Buffer;
     return chunk.subarray(offset, offset + length);
   }
 
   clear(): void {
-    this.chunks = this.chunks.filter((chunk) => chunk.length === CHUNK_BYTES).slice(0, KEPT_CHUNKS_MAX);
+    this.chunks = this.chunks.filter((chunk) => chunk.length === CHUNK_BYTES).slice(0, RETAINED_CHUNKS_MAX);
     this.current = -1;
     this.used = CHUNK_BYTES;
   }
@@ -36,8 +36,8 @@ export class ByteArena {
   private nextChunk(bytes: number): void {
     this.current += 1;
     this.used = 0;
-    const kept = this.chunks[this.current];
-    if (kept === undefined || kept.length < bytes)
+    const reusable = this.chunks[this.current];
+    if (reusable === undefined || reusable.length < bytes)
       this.chunks[this.current] = Buffer.allocUnsafeSlow(Math.max(CHUNK_BYTES, bytes));
   }
 }

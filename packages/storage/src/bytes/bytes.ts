@@ -7,9 +7,9 @@ const ZERO = Buffer.of(0);
 export const U53_BYTES = 8;
 
 /** Writes an integer up to 2^53 - 1, big-endian, so that byte order matches numeric order. */
-export function writeU53(into: Buffer, value: number, offset: number): void {
-  into.writeUInt32BE(Math.floor(value / TWO_TO_32), offset);
-  into.writeUInt32BE(value >>> 0, offset + 4);
+export function writeU53(target: Buffer, value: number, offset: number): void {
+  target.writeUInt32BE(Math.floor(value / TWO_TO_32), offset);
+  target.writeUInt32BE(value >>> 0, offset + 4);
 }
 
 export function readU53(from: Buffer, offset: number): number {

@@ -5,32 +5,32 @@ import { type Codec, codec, type Fields, fields } from '@kvd/protocol';
 interface RecordExtension<Before extends object, More extends object> {
   readonly added: Fields<More>;
   /** Default values for records that lack these fields. */
-  readonly older: (record: Before) => More;
+  readonly defaults: (record: Before) => More;
   /** True if the record is encoded without these fields. */
-  readonly isOlder: (record: Before & More) => boolean;
+  readonly omitsFields: (record: Before & More) => boolean;
 }
 
 /**
  * A codec for a record whose schema was extended with more fields. Records that lack them are decoded with the defaults
- * that `older` returns. A record for which `isOlder` is true is encoded without them.
+ * that `defaults` returns. A record for which `omitsFields` is true is encoded without them.
  */
 export function extendedRecord<First extends object, Added extends object, More extends object = object>(
   what: string,
   first: Fields<First>,
   added: Fields<Added>,
-  older: (record: First) => Added,
-  isOlder: (record: First & Added) => boolean = () => false,
-  then?: RecordExtension<First & Added, More>,
+  defaults: (record: First) => Added,
+  omitsFields: (record: First & Added) => boolean = () => false,
+  extension?: RecordExtension<First & Added, More>,
 ): Codec<First & Added & More> {
-  type Whole = First & Added & More;
+  type Full = First & Added & More;
   // Each stage of the schema encodes and decodes only its own fields.
-  const tables: readonly object[] = [first, added, ...(then === undefined ? [] : [then.added])];
-  const stages = tables.map((table) => fields(table as Fields<Whole>));
+  const tables: readonly object[] = [first, added, ...(extension === undefined ? [] : [extension.added])];
+  const stages = tables.map((table) => fields(table as Fields<Full>));
   const widths = stages.map((_, i) => stages.slice(0, i + 1).reduce((sum, { width }) => sum + width, 0));
   /** Number of stages that a record is encoded with. */
-  const stagesOf = (record: Whole): number => {
-    if (then !== undefined && !then.isOlder(record)) return 3;
-    return isOlder(record) ? 1 : 2;
+  const stagesOf = (record: Full): number => {
+    if (extension !== undefined && !extension.omitsFields(record)) return 3;
+    return omitsFields(record) ? 1 : 2;
   };
   return codec(
     (out, record) => {
@@ -44,9 +44,9 @@ export function extendedRecord<First extends object, Added extends object, More 
       if (count === 0) reader.refuse(`${what}: a record of ${width} fields`);
       let record: object = {};
       for (const stage of stages.slice(0, count)) record = { ...record, ...stage.read(reader) };
-      if (count < 2) record = { ...record, ...older(record as First) };
-      if (count < 3) record = { ...record, ...then?.older(record as First & Added) };
-      return record as Whole;
+      if (count < 2) record = { ...record, ...defaults(record as First) };
+      if (count < 3) record = { ...record, ...extension?.defaults(record as First & Added) };
+      return record as Full;
     },
   );
 }

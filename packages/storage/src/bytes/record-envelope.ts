@@ -50,11 +50,11 @@ export function sealNumbered(key: Buffer, marker: number, number: number, body: 
 
 /** @throws StoreError damaged */
 export function unseal(key: Buffer, record: Buffer): Sealed {
-  if (record.length < BODY_OFFSET) throw damaged(`record ${nameOf(key)} is cut short`);
+  if (record.length < BODY_OFFSET) throw damaged(`record ${formatKey(key)} is cut short`);
   const crc = sealedCrc(record);
-  if (crc !== checksum(key, record)) throw damaged(`record ${nameOf(key)} fails its checksum`);
+  if (crc !== checksum(key, record)) throw damaged(`record ${formatKey(key)} fails its checksum`);
   const version = record.readUInt8(0);
-  if (version !== VERSION) throw damaged(`record ${nameOf(key)} has format ${version}`);
+  if (version !== VERSION) throw damaged(`record ${formatKey(key)} has format ${version}`);
   return { marker: readU53(record, MARKER_OFFSET), body: record.subarray(BODY_OFFSET), crc };
 }
 
@@ -69,18 +69,18 @@ export function decodeBody<T>(key: Buffer, body: Uint8Array, decode: (bytes: Uin
     return decode(body);
   } catch (error) {
     throw damaged(
-      `record ${nameOf(key)} cannot be read: ${error instanceof Error ? error.message : String(error)}`,
+      `record ${formatKey(key)} cannot be read: ${error instanceof Error ? error.message : String(error)}`,
     );
   }
 }
 
 /** As decodeBody, for a body that is one record. @throws StoreError damaged */
-export function decodeRecord<T>(key: Buffer, body: Uint8Array, of: Codec<T>): T {
-  return decodeBody(key, body, (bytes) => decodeAs(of, bytes, 'record'));
+export function decodeRecord<T>(key: Buffer, body: Uint8Array, codec: Codec<T>): T {
+  return decodeBody(key, body, (bytes) => decodeAs(codec, bytes, 'record'));
 }
 
 /** Formats a key for error messages: its first bytes as text if they are printable, otherwise as hex. */
-export function nameOf(key: Uint8Array): string {
+export function formatKey(key: Uint8Array): string {
   const buffer = asBuffer(key);
   const text = buffer.toString('latin1', 0, Math.min(buffer.length, 40));
   return /^[\x20-\x7e]+$/.test(text)

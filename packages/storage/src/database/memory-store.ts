@@ -54,7 +54,7 @@ export class MemoryContent {
   /** Snapshots of open readers, which still see earlier content. */
   private readonly views = new Set<SnapshotView>();
   /** True from the time a write fails with a persistent fault until the disk is healed. */
-  isRefusing = false;
+  isRejectingWrites = false;
   private writeFault: WriteFault | null = null;
   private readFault: Error | null = null;
 
@@ -111,7 +111,7 @@ export class MemoryContent {
   }
 
   heal(): void {
-    this.isRefusing = false;
+    this.isRejectingWrites = false;
     this.writeFault = null;
     this.readFault = null;
   }
@@ -132,8 +132,8 @@ export class MemoryContent {
 
   takeWriteFault(): WriteFault | null {
     const fault = this.writeFault;
-    this.isRefusing = fault?.extent === 'always';
-    if (!this.isRefusing) this.writeFault = null;
+    this.isRejectingWrites = fault?.extent === 'always';
+    if (!this.isRejectingWrites) this.writeFault = null;
     return fault;
   }
 
@@ -173,30 +173,30 @@ export class MemoryContent {
   }
 
   private put(key: string, pair: Pair | undefined): void {
-    for (const view of this.views) view.changing(key);
-    const known = this.pairs.has(key);
+    for (const view of this.views) view.beforeChange(key);
+    const exists = this.pairs.has(key);
     if (pair === undefined) {
-      if (known) this.order.splice(lowerBoundIn(this.order, key), 1);
+      if (exists) this.order.splice(lowerBoundIn(this.order, key), 1);
       this.pairs.delete(key);
       return;
     }
-    if (!known) this.order.splice(lowerBoundIn(this.order, key), 0, key);
+    if (!exists) this.order.splice(lowerBoundIn(this.order, key), 0, key);
     this.pairs.set(key, pair);
   }
 }
 
 /** A copy-on-write snapshot of the content. It saves the old value of each key that changes after its creation. */
 class SnapshotView {
-  private readonly before = new Map<string, Pair | undefined>();
+  private readonly originals = new Map<string, Pair | undefined>();
 
-  constructor(private readonly now: (key: string) => Pair | undefined) {}
+  constructor(private readonly current: (key: string) => Pair | undefined) {}
 
   get(key: string): Pair | undefined {
-    return this.before.has(key) ? this.before.get(key) : this.now(key);
+    return this.originals.has(key) ? this.originals.get(key) : this.current(key);
   }
 
-  changing(key: string): void {
-    if (!this.before.has(key)) this.before.set(key, this.now(key));
+  beforeChange(key: string): void {
+    if (!this.originals.has(key)) this.originals.set(key, this.current(key));
   }
 }
 
@@ -208,7 +208,7 @@ export class MemoryStore implements CompactableStore {
   /** The first failed write since the store was opened. Later ones fail too (level-store.ts). */
   private failure: Error | null = null;
   /** Number of times the store was closed. A reader fails once the store was closed after its creation. */
-  closings = 0;
+  closeCount = 0;
 
   constructor(content: MemoryContent, schedule: Schedule = scheduleMicrotask) {
     this.content = content;
@@ -234,7 +234,7 @@ export class MemoryStore implements CompactableStore {
       this.views.add(view);
       return new MemoryRangeReader(this, pairs, view);
     } catch (error) {
-      return failedReader(asStoreError(error), (task) => this.later('read', task));
+      return failedReader(asStoreError(error), (task) => this.scheduleTask('read', task));
     }
   }
 
@@ -243,27 +243,27 @@ export class MemoryStore implements CompactableStore {
   }
 
   begin(): StoreBatch {
-    const taken: StoreOp[] = [];
+    const pendingOps: StoreOp[] = [];
     return {
       add: (ops) => {
-        for (const each of ops) taken.push(each);
+        for (const each of ops) pendingOps.push(each);
       },
-      write: (done) => this.write(taken, done),
-      drop: () => {},
+      write: (done) => this.write(pendingOps, done),
+      discard: () => {},
     };
   }
 
-  batchOf(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void {
+  batchFromPages(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void {
     writePages(this, pages, false, done);
   }
 
-  private write(taken: readonly StoreOp[], done: Done<void>): void {
-    const refused = this.state === 'open' ? null : closedError();
-    this.later('write', () => {
-      const refusal = refused ?? this.failure;
-      if (refusal !== null) return done(refusal, undefined);
+  private write(pendingOps: readonly StoreOp[], done: Done<void>): void {
+    const closedFailure = this.state === 'open' ? null : closedError();
+    this.scheduleTask('write', () => {
+      const failure = closedFailure ?? this.failure;
+      if (failure !== null) return done(failure, undefined);
       const fault = this.content.takeWriteFault();
-      if (fault?.extent !== 'once' && fault?.extent !== 'always') this.content.apply(taken);
+      if (fault?.extent !== 'once' && fault?.extent !== 'always') this.content.apply(pendingOps);
       this.failure = fault?.error ?? null;
       done(this.failure, undefined);
     });
@@ -273,19 +273,19 @@ export class MemoryStore implements CompactableStore {
 
   /** Deleted records take no space in memory. */
   bytes(_range: KeyRange | null, done: Done<number>): void {
-    this.later('read', () => done(null, 0));
+    this.scheduleTask('read', () => done(null, 0));
   }
 
   compact(_range: KeyRange, done: Done<void>): void {
-    this.later('read', () => done(null, undefined));
+    this.scheduleTask('read', () => done(null, undefined));
   }
 
   defer(task: () => void): void {
-    this.later('read', task);
+    this.scheduleTask('read', task);
   }
 
   open(done: Done<void>): void {
-    this.later('read', () => {
+    this.scheduleTask('read', () => {
       this.state = 'open';
       this.failure = null;
       done(null, undefined);
@@ -293,15 +293,15 @@ export class MemoryStore implements CompactableStore {
   }
 
   close(done: Done<void>): void {
-    this.later('write', () => {
+    this.scheduleTask('write', () => {
       this.state = 'closed';
-      this.closings += 1;
+      this.closeCount += 1;
       done(null, undefined);
     });
   }
 
   /** Runs `task` when the scheduler calls it, unless the process has crashed by then. */
-  later(kind: 'read' | 'write', task: () => void): void {
+  scheduleTask(kind: 'read' | 'write', task: () => void): void {
     this.schedule(() => {
       if (this.state !== 'crashed') task();
     }, kind);
@@ -311,7 +311,7 @@ export class MemoryStore implements CompactableStore {
    * Reads a record from a reader's snapshot.
    * @throws StoreError
    */
-  getIn(view: SnapshotView, key: Buffer): Buffer | undefined {
+  getFromView(view: SnapshotView, key: Buffer): Buffer | undefined {
     this.assertOpen();
     this.content.assertReadable();
     return view.get(keyText(key))?.[1];
@@ -333,19 +333,19 @@ function closedError(): StoreError {
 
 class MemoryRangeReader implements RangeReader {
   private position = 0;
-  private readonly closings: number;
+  private readonly closeCountAtOpen: number;
 
   constructor(
     private readonly store: MemoryStore,
     private readonly pairs: readonly Pair[],
     private readonly view: SnapshotView,
   ) {
-    this.closings = store.closings;
+    this.closeCountAtOpen = store.closeCount;
   }
 
   next(pairsMax: number, done: Done<readonly Pair[]>): void {
-    this.store.later('read', () => {
-      if (this.store.closings !== this.closings) return done(closedError(), []);
+    this.store.scheduleTask('read', () => {
+      if (this.store.closeCount !== this.closeCountAtOpen) return done(closedError(), []);
       const page: Pair[] = [];
       let bytes = 0;
       while (page.length < pairsMax && bytes <= RANGE_PAGE_BYTES) {
@@ -364,11 +364,11 @@ class MemoryRangeReader implements RangeReader {
   }
 
   getMany(keys: readonly Buffer[], done: Done<readonly (Buffer | undefined)[]>): void {
-    this.store.later('read', () => {
+    this.store.scheduleTask('read', () => {
       let found: readonly (Buffer | undefined)[] = [];
       let failure: Error | null = null;
       try {
-        found = keys.map((key) => this.store.getIn(this.view, key));
+        found = keys.map((key) => this.store.getFromView(this.view, key));
       } catch (error) {
         failure = asStoreError(error);
       }

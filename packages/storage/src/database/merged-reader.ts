@@ -5,7 +5,7 @@ import { type KeyCount, countPairs, type Pair, type RangeReader } from './ordere
 interface MergeInput {
   readonly reader: RangeReader;
   /** Sort key of the input's next pair. */
-  place: Buffer;
+  sortKey: Buffer;
   pairs: readonly Pair[];
   /** Index of the next pair. */
   position: number;
@@ -17,7 +17,7 @@ const NO_SORT_KEY = Buffer.alloc(0);
 const PAIRS_PER_READ_MIN = 16;
 
 export class MergedReader implements RangeReader {
-  private readonly parts: readonly MergeInput[];
+  private readonly inputs: readonly MergeInput[];
 
   /**
    * Takes at least one reader, in order of creation. Each must return its pairs in ascending order of their sort keys,
@@ -25,12 +25,12 @@ export class MergedReader implements RangeReader {
    */
   constructor(
     private readonly readers: readonly RangeReader[],
-    private readonly placeOf: (pair: Pair) => Buffer,
+    private readonly sortKeyOf: (pair: Pair) => Buffer,
     private readonly reverse: boolean,
   ) {
-    this.parts = readers.map((reader) => ({
+    this.inputs = readers.map((reader) => ({
       reader,
-      place: NO_SORT_KEY,
+      sortKey: NO_SORT_KEY,
       pairs: [],
       position: 0,
       ended: false,
@@ -38,15 +38,15 @@ export class MergedReader implements RangeReader {
   }
 
   next(pairsMax: number, done: Done<readonly Pair[]>): void {
-    const pairsPerRead = Math.max(PAIRS_PER_READ_MIN, Math.ceil(pairsMax / this.parts.length));
+    const pairsPerRead = Math.max(PAIRS_PER_READ_MIN, Math.ceil(pairsMax / this.inputs.length));
     const fill = (): void => {
-      const part = this.parts.find(needsRefill);
-      if (part === undefined) return done(null, this.take(pairsMax));
-      part.reader.next(pairsPerRead, (error, pairs) => {
+      const input = this.inputs.find(needsRefill);
+      if (input === undefined) return done(null, this.take(pairsMax));
+      input.reader.next(pairsPerRead, (error, pairs) => {
         if (error !== null) return done(error, []);
-        part.pairs = pairs;
-        part.ended = pairs.length === 0;
-        this.moveTo(part, 0);
+        input.pairs = pairs;
+        input.ended = pairs.length === 0;
+        this.moveTo(input, 0);
         fill();
       });
     };
@@ -70,32 +70,32 @@ export class MergedReader implements RangeReader {
   private take(pairsMax: number): readonly Pair[] {
     const taken: Pair[] = [];
     while (taken.length < pairsMax) {
-      const part = this.first();
-      if (part === null) break;
-      taken.push(part.pairs[part.position] as Pair);
-      this.moveTo(part, part.position + 1);
-      if (needsRefill(part)) break;
+      const input = this.nextInput();
+      if (input === null) break;
+      taken.push(input.pairs[input.position] as Pair);
+      this.moveTo(input, input.position + 1);
+      if (needsRefill(input)) break;
     }
     return taken;
   }
 
   /** The input that holds the next pair; null if all are exhausted. */
-  private first(): MergeInput | null {
+  private nextInput(): MergeInput | null {
     let first: MergeInput | null = null;
-    for (const part of this.parts)
-      if (!part.ended && (first === null || this.isBefore(part, first))) first = part;
+    for (const input of this.inputs)
+      if (!input.ended && (first === null || this.isBefore(input, first))) first = input;
     return first;
   }
 
   private isBefore(a: MergeInput, b: MergeInput): boolean {
-    const order = Buffer.compare(a.place, b.place);
+    const order = Buffer.compare(a.sortKey, b.sortKey);
     return this.reverse ? order > 0 : order < 0;
   }
 
-  private moveTo(part: MergeInput, position: number): void {
-    part.position = position;
-    const pair = part.pairs[position];
-    part.place = pair === undefined ? NO_SORT_KEY : this.placeOf(pair);
+  private moveTo(input: MergeInput, position: number): void {
+    input.position = position;
+    const pair = input.pairs[position];
+    input.sortKey = pair === undefined ? NO_SORT_KEY : this.sortKeyOf(pair);
   }
 }
 

@@ -12,7 +12,7 @@ export interface StoreOp {
   readonly key: Buffer;
   readonly value: Buffer | null;
   /** When deleting a value that is stored separately: its size, if known. */
-  readonly freed?: number;
+  readonly freedBytes?: number;
 }
 
 export type Pair = readonly [key: Buffer, value: Buffer];
@@ -70,7 +70,7 @@ export interface StoreBatch {
   add(ops: readonly StoreOp[]): void;
   /** Writes the batch atomically. It is on disk when `done` is called. */
   write(done: Done<void>): void;
-  drop(): void;
+  discard(): void;
 }
 
 export interface OrderedStore {
@@ -88,7 +88,7 @@ export interface OrderedStore {
    * Like batch(), for a batch that is slow to build. Yields to the event loop between pages. If building a page throws
    * an error, nothing is written.
    */
-  batchOf(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void;
+  batchFromPages(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void;
   /** Deletes the records that were marked for deletion, in the background. Failures are not reported. */
   sweep(): void;
   /** Calls `task` soon, but never before this call has returned. */
@@ -106,25 +106,25 @@ export interface CompactableStore extends OrderedStore {
   compact(range: KeyRange, done: Done<void>): void;
 }
 
-/** Writes all pages as one batch, for OrderedStore.batchOf. With `paced`, yields to the event loop between pages. */
+/** Writes all pages as one batch, for OrderedStore.batchFromPages. With `paced`, yields to the event loop between pages. */
 export function writePages(
   store: Pick<OrderedStore, 'begin' | 'defer'>,
   pages: Iterable<readonly StoreOp[]>,
   paced: boolean,
   done: Done<void>,
 ): void {
-  const rest = pages[Symbol.iterator]();
+  const iterator = pages[Symbol.iterator]();
   let batch: StoreBatch | null = null;
   const step = (): void => {
     try {
       batch ??= store.begin();
-      for (let page = rest.next(); page.done !== true; page = rest.next()) {
+      for (let page = iterator.next(); page.done !== true; page = iterator.next()) {
         batch.add(page.value);
         if (paced) return void setImmediate(step);
       }
     } catch (error) {
       // Building a page failed, or the store was closed in the meantime.
-      batch?.drop();
+      batch?.discard();
       return store.defer(() => done(asStoreError(error), undefined));
     }
     batch.write(done);
@@ -140,7 +140,7 @@ export function forEachPair(
   reader: RangeReader,
   visit: (pair: Pair) => void,
   done: Done<void>,
-  pause?: (goOn: () => void) => void,
+  pause?: (resume: () => void) => void,
 ): void {
   const step = (): void => {
     reader.next(pause ? 256 : 1024, (error, pairs) => {

@@ -19,12 +19,12 @@ export class Reclaimer {
   constructor(private readonly store: CompactableStore) {}
 
   /**
-   * Reclaims space in the background, one range at a time. `isWorthIt` receives the current size of the store,
+   * Reclaims space in the background, one range at a time. `shouldCompact` receives the current size of the store,
    * including deleted records. `done` receives the size afterwards, or null if nothing was done.
    */
   reclaim(
     range: KeyRange,
-    isWorthIt: (bytes: number) => boolean,
+    shouldCompact: (bytes: number) => boolean,
     done: (bytesLeft: number | null) => void,
   ): void {
     if (this.running) return done(null);
@@ -35,9 +35,9 @@ export class Reclaimer {
       done(bytesLeft);
     };
     this.store.bytes(null, (error, bytes) => {
-      if (error !== null || !isWorthIt(bytes)) return end(null);
-      this.compactFrom(range, (whole) => {
-        if (!whole) return end(null);
+      if (error !== null || !shouldCompact(bytes)) return end(null);
+      this.compactFrom(range, (isComplete) => {
+        if (!isComplete) return end(null);
         this.store.bytes(null, (failure, left) => end(failure === null ? left : null));
       });
     });
@@ -48,33 +48,33 @@ export class Reclaimer {
     this.stopped = true;
   }
 
-  private compactFrom(range: KeyRange, done: (whole: boolean) => void): void {
+  private compactFrom(range: KeyRange, done: (isComplete: boolean) => void): void {
     if (this.stopped) return done(false);
-    this.pieceOf(range, (piece, bytes) => {
-      if (piece === null) return done(false);
+    this.firstChunkOf(range, (chunk, bytes) => {
+      if (chunk === null) return done(false);
       const next = (error: Error | null): void => {
-        if (error !== null || piece.lt === range.lt) return done(error === null);
-        this.compactFrom({ gte: piece.lt, lt: range.lt }, done);
+        if (error !== null || chunk.lt === range.lt) return done(error === null);
+        this.compactFrom({ gte: chunk.lt, lt: range.lt }, done);
       };
       // Each compaction makes LevelDB flush its memtable, so empty chunks are skipped.
-      if (bytes > 0) this.store.compact(piece, next);
+      if (bytes > 0) this.store.compact(chunk, next);
       else next(null);
     });
   }
 
   /** Halves the range until the first part is small enough, and returns that part with its size. */
-  private pieceOf(range: KeyRange, done: (piece: KeyRange | null, bytes: number) => void): void {
+  private firstChunkOf(range: KeyRange, done: (chunk: KeyRange | null, bytes: number) => void): void {
     this.store.bytes(range, (error, bytes) => {
       if (error !== null) return done(null, 0);
-      const lt = middle(range.gte, range.lt);
+      const lt = midpoint(range.gte, range.lt);
       if (bytes <= CHUNK_BYTES || lt === null) done(range, bytes);
-      else this.pieceOf({ gte: range.gte, lt }, done);
+      else this.firstChunkOf({ gte: range.gte, lt }, done);
     });
   }
 }
 
 /** A key between the two; null if their prefixes are too close. */
-function middle(low: Buffer, high: Buffer): Buffer | null {
+function midpoint(low: Buffer, high: Buffer): Buffer | null {
   const between = (numberOf(low) + numberOf(high)) / 2n;
   if (between === numberOf(low)) return null;
   return Buffer.from(between.toString(16).padStart(2 * SPLIT_BYTES, '0'), 'hex');

@@ -6,8 +6,8 @@ import { constants, existsSync, readdirSync, rmSync } from 'node:fs';
 import { copyFile, link, mkdir, readFile, rm, writeFile } from 'node:fs/promises';
 import { basename, join } from 'node:path';
 import type { Database } from './level-database.js';
-import { liveTables, manifestOf } from './level-manifest.js';
-import { batchFromEnd, writeAheadFiles } from './level-log-file.js';
+import { liveTables, manifestPathOf } from './level-manifest.js';
+import { batchFromEnd, levelLogFiles } from './level-log-file.js';
 
 /** LevelDB ignores directories with such names. */
 const COPY_DIRECTORY = /^copy-\d+$/;
@@ -15,8 +15,8 @@ const COPY_DIRECTORY = /^copy-\d+$/;
  * Maximum number of attempts to link all tables. A concurrent compaction may remove some, but takes longer than linking
  * does.
  */
-const TRIES_MAX = 20;
-const LINKS_AT_ONCE = 64;
+const ATTEMPTS_MAX = 20;
+const LINK_CONCURRENCY = 64;
 
 /** Removes copies left behind by a crash. */
 export function removeCopies(location: string): void {
@@ -32,8 +32,8 @@ export class LevelCopy {
   private closing: Promise<void> | null = null;
 
   private constructor(
-    private readonly place: string,
-    private readonly openAt: (place: string) => Promise<Database>,
+    private readonly path: string,
+    private readonly openAt: (copyPath: string) => Promise<Database>,
     private readonly onClosed: (copy: LevelCopy) => void,
   ) {}
 
@@ -41,33 +41,33 @@ export class LevelCopy {
    * Copies the database as it was before its last `batches` batches, which must all be in the newest WAL file. Until
    * the copy is complete, nothing may be written and the memtable must not be replaced.
    */
-  static async make(
+  static async create(
     location: string,
     batches: number,
-    openAt: (place: string) => Promise<Database>,
+    openAt: (copyPath: string) => Promise<Database>,
     onClosed: (copy: LevelCopy) => void,
   ): Promise<LevelCopy> {
     LevelCopy.count += 1;
-    const place = join(location, `copy-${LevelCopy.count}`);
+    const copyPath = join(location, `copy-${LevelCopy.count}`);
     try {
-      await mkdir(place);
+      await mkdir(copyPath);
       // Copy the WAL files first: any data that leaves them is then in a table, and the MANIFEST lists that table.
-      await copyWriteAheadFiles(location, place, batches);
-      await linkTables(location, place);
+      await copyLogFiles(location, copyPath, batches);
+      await linkTables(location, copyPath);
     } catch (error) {
-      await rm(place, { recursive: true, force: true });
+      await rm(copyPath, { recursive: true, force: true });
       throw error;
     }
-    return new LevelCopy(place, openAt, onClosed);
+    return new LevelCopy(copyPath, openAt, onClosed);
   }
 
   /** Opens the copy lazily, on the first read. Many readers are closed without reading again. */
   open(): Promise<Database> {
-    this.database ??= this.openAt(this.place);
+    this.database ??= this.openAt(this.path);
     return this.database;
   }
 
-  hold(): void {
+  retain(): void {
     this.readers += 1;
   }
 
@@ -89,7 +89,7 @@ export class LevelCopy {
     } catch {
       // The copy could not be opened, and its readers have already received the error.
     }
-    await rm(this.place, { recursive: true, force: true }).catch(() => {});
+    await rm(this.path, { recursive: true, force: true }).catch(() => {});
     this.onClosed(this);
   }
 }
@@ -97,11 +97,11 @@ export class LevelCopy {
 /**
  * WAL files are copied, not linked, because LevelDB still appends to the newest one and replaces all of them on open.
  */
-async function copyWriteAheadFiles(location: string, place: string, batches: number): Promise<void> {
-  const names = writeAheadFiles(location);
+async function copyLogFiles(location: string, copyPath: string, batches: number): Promise<void> {
+  const names = levelLogFiles(location);
   const last = names.at(-1);
   for (const name of names) {
-    const [from, to] = [join(location, name), join(place, name)];
+    const [from, to] = [join(location, name), join(copyPath, name)];
     if (name !== last) {
       await ignoreMissing(copyFile(from, to, constants.COPYFILE_FICLONE));
       continue;
@@ -111,20 +111,20 @@ async function copyWriteAheadFiles(location: string, place: string, batches: num
   }
 }
 
-async function linkTables(location: string, place: string): Promise<void> {
-  for (let tries = 1; ; tries += 1) {
-    const manifest = manifestOf(location);
-    await copyFile(manifest, join(place, basename(manifest)));
-    await writeFile(join(place, 'CURRENT'), `${basename(manifest)}\n`);
-    const names = [...liveTables(place)].filter((name) => !existsSync(join(place, name)));
+async function linkTables(location: string, copyPath: string): Promise<void> {
+  for (let attempts = 1; ; attempts += 1) {
+    const manifest = manifestPathOf(location);
+    await copyFile(manifest, join(copyPath, basename(manifest)));
+    await writeFile(join(copyPath, 'CURRENT'), `${basename(manifest)}\n`);
+    const names = [...liveTables(copyPath)].filter((name) => !existsSync(join(copyPath, name)));
     try {
-      for (let start = 0; start < names.length; start += LINKS_AT_ONCE) {
-        const some = names.slice(start, start + LINKS_AT_ONCE);
-        await Promise.all(some.map((name) => linkOrCopy(join(location, name), join(place, name))));
+      for (let start = 0; start < names.length; start += LINK_CONCURRENCY) {
+        const group = names.slice(start, start + LINK_CONCURRENCY);
+        await Promise.all(group.map((name) => linkOrCopy(join(location, name), join(copyPath, name))));
       }
       return;
     } catch (error) {
-      if (!isMissing(error) || tries === TRIES_MAX) throw error;
+      if (!isMissing(error) || attempts === ATTEMPTS_MAX) throw error;
     }
   }
 }

@@ -14,12 +14,12 @@ export interface LevelStoreOptions {
   /** Size of LevelDB's tables. Default: 2 MiB, as LevelDB's. */
   readonly tableBytes?: number;
   /** Skips unreadable data in a corrupt database. By default, unreadable data is an error. */
-  readonly passesOver?: boolean;
+  readonly skipsCorruptData?: boolean;
   /** Default: the durability settings for this process's platform. */
   readonly durability?: Durability;
 }
 
-export interface Tables {
+export interface CompactionApi {
   approximateSize(start: Buffer, end: Buffer): Promise<number>;
   compactRange(start: Buffer, end: Buffer): Promise<void>;
 }

@@ -12,29 +12,29 @@ export function hasChecksum(bytes: Uint8Array, stored: number): boolean {
 }
 
 /** Reads numbers and bytes in order. Throws StoreError damaged if the bytes end too early. */
-export class LevelReader {
-  private at = 0;
+export class LevelByteReader {
+  private offset = 0;
 
   constructor(private readonly bytes: Buffer) {}
 
   get isAtEnd(): boolean {
-    return this.at === this.bytes.length;
+    return this.offset === this.bytes.length;
   }
 
   /** Reads a varint: seven bits per byte, least significant first. */
-  number(): number {
+  readVarint(): number {
     let value = 0;
     for (let factor = 1; ; factor *= 128) {
-      const byte = this.take(1).readUInt8();
+      const byte = this.readBytes(1).readUInt8();
       value += (byte % 128) * factor;
       if (byte < 128) return value;
     }
   }
 
-  take(length: number): Buffer {
-    const start = this.at;
+  readBytes(length: number): Buffer {
+    const start = this.offset;
     if (length > this.bytes.length - start) throw damaged('a LevelDB record is truncated');
-    this.at += length;
-    return this.bytes.subarray(start, this.at);
+    this.offset += length;
+    return this.bytes.subarray(start, this.offset);
   }
 }

@@ -5,7 +5,7 @@
 import { readdirSync } from 'node:fs';
 import type { StoreOp } from '../database/ordered-store.js';
 import { damaged } from '../errors.js';
-import { LevelReader } from './level-format.js';
+import { LevelByteReader } from './level-format.js';
 
 const NAME = /^(\d+)\.log$/;
 const BLOCK_BYTES = 32 * 1024;
@@ -18,7 +18,7 @@ const BATCH_HEADER_BYTES = 12;
 const DELETION = 0;
 
 /** Names of the WAL files numbered `from` or higher, in order. The last is the one in use. */
-export function writeAheadFiles(directory: string, from = 0): readonly string[] {
+export function levelLogFiles(directory: string, from = 0): readonly string[] {
   const numberOf = (name: string): number => Number(NAME.exec(name)?.[1]);
   return readdirSync(directory)
     .filter((name) => NAME.test(name) && numberOf(name) >= from)
@@ -67,13 +67,13 @@ export function* batchesIn(file: Buffer): Generator<WrittenBatch> {
 /** @throws StoreError damaged */
 export function operationsOf({ fragments }: WrittenBatch): readonly StoreOp[] {
   if (fragments.length === 0) return [];
-  const reader = new LevelReader(Buffer.concat(fragments));
-  reader.take(BATCH_HEADER_BYTES);
+  const reader = new LevelByteReader(Buffer.concat(fragments));
+  reader.readBytes(BATCH_HEADER_BYTES);
   const ops: StoreOp[] = [];
   while (!reader.isAtEnd) {
-    const isDeletion = reader.number() === DELETION;
-    const key = reader.take(reader.number());
-    ops.push({ key, value: isDeletion ? null : reader.take(reader.number()) });
+    const isDeletion = reader.readVarint() === DELETION;
+    const key = reader.readBytes(reader.readVarint());
+    ops.push({ key, value: isDeletion ? null : reader.readBytes(reader.readVarint()) });
   }
   return ops;
 }

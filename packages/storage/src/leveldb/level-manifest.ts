@@ -9,8 +9,8 @@ import { closeSync, openSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { damaged } from '../errors.js';
 import { readFully, readText, withReadRetries } from '../read-retry.js';
-import { hasChecksum, LevelReader } from './level-format.js';
-import { writeAheadFiles } from './level-log-file.js';
+import { hasChecksum, LevelByteReader } from './level-format.js';
+import { levelLogFiles } from './level-log-file.js';
 
 const CURRENT = /^MANIFEST-\d{1,20}\n$/;
 const BLOCK_BYTES = 32 * 1024;
@@ -21,7 +21,7 @@ const HEADER_BYTES = 7;
  */
 const FRAGMENT = { none: 0, full: 1, first: 2, last: 4 } as const;
 /** Tags of the fields of a version edit. */
-const CHANGE = {
+const EDIT_TAG = {
   comparator: 1,
   logNumber: 2,
   nextFileNumber: 3,
@@ -35,7 +35,7 @@ const CHANGE = {
 /**
  * Path of the MANIFEST. Checked here, because LevelDB accepts any name in CURRENT. @throws StoreError damaged
  */
-export function manifestOf(directory: string): string {
+export function manifestPathOf(directory: string): string {
   const current = readText('CURRENT', join(directory, 'CURRENT'), 'latin1');
   if (!CURRENT.test(current)) throw damaged('CURRENT does not name a MANIFEST');
   return join(directory, current.trimEnd());
@@ -52,7 +52,7 @@ export interface LiveTable {
 export interface ManifestContents {
   readonly tables: readonly LiveTable[];
   /** WAL files with lower numbers have already been flushed to tables. */
-  readonly firstWriteAhead: number;
+  readonly firstLogNumber: number;
 }
 
 /**
@@ -60,65 +60,65 @@ export interface ManifestContents {
  * @throws StoreError damaged, or a file system error
  */
 export function liveTables(directory: string): ReadonlySet<string> {
-  return new Set(contentsOf(directory).tables.map(({ name }) => name));
+  return new Set(readManifest(directory).tables.map(({ name }) => name));
 }
 
 /**
  * Names of the WAL files that LevelDB replays on open.
- * @throws the same errors as contentsOf
+ * @throws the same errors as readManifest
  */
-export function liveWriteAheadFiles(directory: string): readonly string[] {
-  const { firstWriteAhead } = contentsOf(directory);
-  return writeAheadFiles(directory, firstWriteAhead);
+export function liveLevelLogFiles(directory: string): readonly string[] {
+  const { firstLogNumber } = readManifest(directory);
+  return levelLogFiles(directory, firstLogNumber);
 }
 
 /** @throws StoreError damaged, or a file system error */
-export function contentsOf(directory: string): ManifestContents {
-  const manifest = manifestOf(directory);
+export function readManifest(directory: string): ManifestContents {
+  const manifest = manifestPathOf(directory);
   try {
-    const found = { tables: new Map<number, LiveTable>(), firstWriteAhead: 0 };
-    for (const record of recordsOf(manifest)) applyVersionEdit(found, new LevelReader(record));
-    return { tables: [...found.tables.values()], firstWriteAhead: found.firstWriteAhead };
+    const found = { tables: new Map<number, LiveTable>(), firstLogNumber: 0 };
+    for (const record of recordsOf(manifest)) applyVersionEdit(found, new LevelByteReader(record));
+    return { tables: [...found.tables.values()], firstLogNumber: found.firstLogNumber };
   } catch (error) {
     // If another process opened the database in the meantime, it replaced the MANIFEST.
-    if (manifestOf(directory) === manifest) throw error;
-    return contentsOf(directory);
+    if (manifestPathOf(directory) === manifest) throw error;
+    return readManifest(directory);
   }
 }
 
 function applyVersionEdit(
-  found: { readonly tables: Map<number, LiveTable>; firstWriteAhead: number },
-  record: LevelReader,
+  found: { readonly tables: Map<number, LiveTable>; firstLogNumber: number },
+  record: LevelByteReader,
 ): void {
   const { tables } = found;
   while (!record.isAtEnd) {
-    const kind = record.number();
+    const kind = record.readVarint();
     switch (kind) {
-      case CHANGE.comparator:
+      case EDIT_TAG.comparator:
         skipText(record);
         break;
-      case CHANGE.logNumber:
-        found.firstWriteAhead = record.number();
+      case EDIT_TAG.logNumber:
+        found.firstLogNumber = record.readVarint();
         break;
-      case CHANGE.previousLogNumber:
-      case CHANGE.nextFileNumber:
-      case CHANGE.lastSequence:
-        record.number();
+      case EDIT_TAG.previousLogNumber:
+      case EDIT_TAG.nextFileNumber:
+      case EDIT_TAG.lastSequence:
+        record.readVarint();
         break;
-      case CHANGE.compactPointer:
-        record.number();
+      case EDIT_TAG.compactPointer:
+        record.readVarint();
         skipText(record);
         break;
       // A table that moves to another level is first deleted and then added.
-      case CHANGE.deletedTable:
-        record.number();
-        tables.delete(record.number());
+      case EDIT_TAG.deletedTable:
+        record.readVarint();
+        tables.delete(record.readVarint());
         break;
-      case CHANGE.newTable: {
-        const level = record.number();
-        const number = record.number();
-        record.number();
-        const smallest = record.take(record.number());
+      case EDIT_TAG.newTable: {
+        const level = record.readVarint();
+        const number = record.readVarint();
+        record.readVarint();
+        const smallest = record.readBytes(record.readVarint());
         skipText(record);
         tables.set(number, { name: `${String(number).padStart(6, '0')}.ldb`, number, level, smallest });
         break;
@@ -129,8 +129,8 @@ function applyVersionEdit(
   }
 }
 
-function skipText(record: LevelReader): void {
-  record.take(record.number());
+function skipText(record: LevelByteReader): void {
+  record.readBytes(record.readVarint());
 }
 
 /** Skips a final record that was truncated by a crash, which is not corruption. */

@@ -24,7 +24,7 @@ const NO_PAIRS: readonly Pair[] = [];
 const NOTHING_COUNTED: KeyCount = { count: 0, last: null };
 const UNBOUNDED = 0xffffffff;
 
-interface Source {
+interface ReadSource {
   readonly database: Database;
   /** Absent for a copy, which is never written to. */
   readonly snapshot?: Snapshot;
@@ -32,7 +32,7 @@ interface Source {
 
 export class LevelRangeReader implements RangeReader {
   private readonly snapshot: Snapshot;
-  private readonly rest: KeyRange[];
+  private readonly remainingRanges: KeyRange[];
   private copy: LevelCopy | null = null;
   private failure: Error | null = null;
   /** Resolves when the page in flight is complete. A page may take two iterations over the same source. */
@@ -45,29 +45,29 @@ export class LevelRangeReader implements RangeReader {
   constructor(
     private readonly database: Database,
     ranges: readonly KeyRange[],
-    private readonly passesOver: boolean,
+    private readonly skipsCorruptData: boolean,
     private readonly onReleased: (reader: LevelRangeReader) => void,
   ) {
     this.snapshot = database.snapshot();
-    this.rest = [...ranges];
+    this.remainingRanges = [...ranges];
   }
 
   next(pairsMax: number, done: Done<readonly Pair[]>): void {
-    this.page(pairsMax).then(
+    this.readPage(pairsMax).then(
       (pairs) => done(null, pairs),
       (error: unknown) => done(readError(error), NO_PAIRS),
     );
   }
 
   count(keysMax: number, done: Done<KeyCount>): void {
-    this.counted(keysMax).then(
+    this.countKeys(keysMax).then(
       (counted) => done(null, counted),
       (error: unknown) => done(readError(error), NOTHING_COUNTED),
     );
   }
 
   getMany(keys: readonly Buffer[], done: Done<readonly (Buffer | undefined)[]>): void {
-    this.records(keys).then(
+    this.readRecords(keys).then(
       (records) => done(null, records),
       (error: unknown) => done(readError(error), []),
     );
@@ -84,7 +84,7 @@ export class LevelRangeReader implements RangeReader {
   /** Switches the reader to a copy with the same content as its snapshot. Resolves when the snapshot is released. */
   moveTo(copy: LevelCopy): Promise<void> {
     if (!this.isClosed) {
-      copy.hold();
+      copy.retain();
       this.copy = copy;
     }
     return this.releaseSnapshot();
@@ -103,50 +103,55 @@ export class LevelRangeReader implements RangeReader {
     this.onReleased(this);
   }
 
-  private async page(pairsMax: number): Promise<readonly Pair[]> {
+  private async readPage(pairsMax: number): Promise<readonly Pair[]> {
     // A page that hits the size limit has to be read twice, so aim below the limit.
-    const fitting = Math.floor((RANGE_PAGE_BYTES * 3) / 4 / Math.max(1, this.pairBytes));
-    const wanted = Math.min(pairsMax, Math.max(1, fitting));
-    const page = await this.turn((source, range) => pageOf(source, range, wanted, this.passesOver));
+    const pairsThatFit = Math.floor((RANGE_PAGE_BYTES * 3) / 4 / Math.max(1, this.pairBytes));
+    const wanted = Math.min(pairsMax, Math.max(1, pairsThatFit));
+    const page = await this.readFromNextRange((source, range) =>
+      pageOf(source, range, wanted, this.skipsCorruptData),
+    );
     if (page === null) return NO_PAIRS;
     this.pairBytes = page.bytes / page.count;
     return page.pairs;
   }
 
-  private async counted(keysMax: number): Promise<KeyCount> {
-    return (await this.turn((source, range) => countOf(source, range, keysMax))) ?? NOTHING_COUNTED;
+  private async countKeys(keysMax: number): Promise<KeyCount> {
+    return (
+      (await this.readFromNextRange((source, range) => countOf(source, range, keysMax))) ?? NOTHING_COUNTED
+    );
   }
 
   /** Reads a page from the next range that has data left. Returns null if all ranges are exhausted. */
-  private async turn<P extends Page>(
-    read: (source: Source, range: KeyRange) => Promise<P>,
+  private async readFromNextRange<P extends Page>(
+    read: (source: ReadSource, range: KeyRange) => Promise<P>,
   ): Promise<P | null> {
     for (;;) {
       // There must be no `await` between this line and the creation of the iterator: the snapshot could be closed in
       // between.
-      const source = this.copy === null ? this.source() : await this.copied(this.copy);
-      const [range] = this.rest;
+      const source = this.copy === null ? this.snapshotSource() : await this.copySource(this.copy);
+      const [range] = this.remainingRanges;
       if (this.isClosed || range === undefined) return null;
       const reading = read(source, range);
       this.pendingPage = reading.catch(() => {});
       const page = await reading;
-      if (page.next === null) this.rest.shift();
-      else this.rest[0] = page.next;
+      if (page.next === null) this.remainingRanges.shift();
+      else this.remainingRanges[0] = page.next;
       if (page.count > 0) return page;
     }
   }
 
-  private async records(keys: readonly Buffer[]): Promise<readonly (Buffer | undefined)[]> {
-    const { database, snapshot } = this.copy === null ? this.source() : await this.copied(this.copy);
+  private async readRecords(keys: readonly Buffer[]): Promise<readonly (Buffer | undefined)[]> {
+    const { database, snapshot } =
+      this.copy === null ? this.snapshotSource() : await this.copySource(this.copy);
     return database.getMany([...keys], { snapshot });
   }
 
-  private source(): Source {
+  private snapshotSource(): ReadSource {
     if (this.failure !== null) throw this.failure;
     return { database: this.database, snapshot: this.snapshot };
   }
 
-  private async copied(copy: LevelCopy): Promise<Source> {
+  private async copySource(copy: LevelCopy): Promise<ReadSource> {
     try {
       return { database: await copy.open() };
     } catch (error) {
@@ -174,21 +179,21 @@ interface PageOfPairs extends Page {
 }
 
 async function pageOf(
-  source: Source,
+  source: ReadSource,
   range: KeyRange,
   pairsMax: number,
-  passesOver: boolean,
+  skipsCorruptData: boolean,
 ): Promise<PageOfPairs> {
-  const pairs = await iterate(source, range, { limit: pairsMax, passesOver });
+  const pairs = await iterate(source, range, { limit: pairsMax, skipsCorruptData });
   const [last] = pairs.at(-1) ?? [];
   const bytes = pairs.reduce((sum, [key, value]) => sum + key.length + value.length, 0);
-  const isCut = bytes > RANGE_PAGE_BYTES;
-  if (last === undefined || (pairs.length < pairsMax && !isCut))
+  const hitSizeLimit = bytes > RANGE_PAGE_BYTES;
+  if (last === undefined || (pairs.length < pairsMax && !hitSizeLimit))
     return { pairs, bytes, count: pairs.length, next: null };
   const { gte, lt, reverse } = range;
   // The iteration stopped early at the size limit, so LevelDB did not report errors. Repeat it to its end, without
   // values.
-  if (isCut && !passesOver) {
+  if (hitSizeLimit && !skipsCorruptData) {
     const read = reverse ? { gte: last, lt } : { gte, lt: keyAfter(last) };
     const keys = await iterate(source, read, {
       values: false,
@@ -210,7 +215,7 @@ function restOf(range: KeyRange, last: Buffer): KeyRange {
  * Counts keys as strings, because allocating a buffer for each costs more than LevelDB's lookup. Only an ASCII string
  * is guaranteed to convert back to its key, so the scan resumes from such a key.
  */
-async function countOf(source: Source, range: KeyRange, keysMax: number): Promise<Page & KeyCount> {
+async function countOf(source: ReadSource, range: KeyRange, keysMax: number): Promise<Page & KeyCount> {
   const keys = await keyStrings(source, range, keysMax);
   for (let count = keys.length; count > 0; count -= 1) {
     const text = keys[count - 1] as string;
@@ -227,7 +232,11 @@ async function countOf(source: Source, range: KeyRange, keysMax: number): Promis
 
 const IS_ASCII = /^[\0-\x7f]*$/;
 
-async function keyStrings({ database, snapshot }: Source, range: KeyRange, limit: number): Promise<string[]> {
+async function keyStrings(
+  { database, snapshot }: ReadSource,
+  range: KeyRange,
+  limit: number,
+): Promise<string[]> {
   const options = { keyEncoding: 'utf8', values: false, highWaterMarkBytes: UNBOUNDED } as const;
   const iterator = database.iterator<string, Buffer>({
     ...options,
@@ -248,13 +257,13 @@ interface IterationOptions {
   readonly limit: number;
   readonly values?: boolean;
   readonly highWaterMarkBytes?: number;
-  readonly passesOver?: boolean;
+  readonly skipsCorruptData?: boolean;
 }
 
 async function iterate(
-  { database, snapshot }: Source,
+  { database, snapshot }: ReadSource,
   { gte, lt, reverse = false }: KeyRange,
-  { passesOver = false, ...options }: IterationOptions,
+  { skipsCorruptData = false, ...options }: IterationOptions,
 ): Promise<readonly Pair[]> {
   const iterator = database.iterator({
     highWaterMarkBytes: RANGE_PAGE_BYTES,
@@ -264,7 +273,7 @@ async function iterate(
     reverse,
     snapshot,
   });
-  if (!passesOver) readBeyondLimit(iterator);
+  if (!skipsCorruptData) readBeyondLimit(iterator);
   try {
     return await iterator.nextv(options.limit);
   } finally {

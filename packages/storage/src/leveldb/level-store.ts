@@ -16,9 +16,9 @@ import { DriveFlusher, DURABILITY } from '../durability.js';
 import { asStoreError } from '../errors.js';
 import { writeAll } from '../as-promise.js';
 import { removeCopies } from './level-copy.js';
-import { type Database, databaseAt, type LevelStoreOptions, type Tables } from './level-database.js';
+import { type Database, databaseAt, type LevelStoreOptions, type CompactionApi } from './level-database.js';
 import { closedError, LevelRangeReader } from './level-range-reader.js';
-import { LevelReaders, lastWriteAheadFile } from './reader-barrier.js';
+import { ReaderBarrier, lastLevelLogFile } from './reader-barrier.js';
 import { memtableBytesOf } from './memtable-estimate.js';
 import { isInOrder, markInOrder, misorderedVersions } from './misordered-versions.js';
 
@@ -28,8 +28,8 @@ const POLL_MS_MAX = 16;
 
 export class LevelStore implements CompactableStore {
   private readonly db: Database;
-  private readonly readers: LevelReaders;
-  private readonly drive: DriveFlusher;
+  private readonly readerBarrier: ReaderBarrier;
+  private readonly driveFlusher: DriveFlusher;
   private readonly writes = new SerialQueue();
   /** The first failure of a write since the database was opened. */
   private failure: Error | null = null;
@@ -39,9 +39,9 @@ export class LevelStore implements CompactableStore {
     private readonly options: LevelStoreOptions,
   ) {
     this.db = databaseAt(location, options);
-    this.drive = new DriveFlusher(location, options.durability ?? DURABILITY);
-    this.readers = new LevelReaders(location, options.writeBufferBytes, async (place) => {
-      const copy = databaseAt(place, { ...options, createIfMissing: false });
+    this.driveFlusher = new DriveFlusher(location, options.durability ?? DURABILITY);
+    this.readerBarrier = new ReaderBarrier(location, options.writeBufferBytes, async (copyPath) => {
+      const copy = databaseAt(copyPath, { ...options, createIfMissing: false });
       await copy.open();
       return copy;
     });
@@ -52,12 +52,13 @@ export class LevelStore implements CompactableStore {
     let store: LevelStore | null = null;
     try {
       const inOrder = isInOrder(location);
-      // Read before the database object is created, because that opens the database automatically. With `passesOver`
+      // Read before the database object is created, because that opens the database automatically. With `skipsCorruptData`
       // the database is corrupt, and is opened only to salvage what is left.
-      const misordered = inOrder || options.passesOver === true ? [] : await misorderedVersions(location);
+      const misordered =
+        inOrder || options.skipsCorruptData === true ? [] : await misorderedVersions(location);
       store = new LevelStore(location, options);
       // A process that was killed may have left a batch that is readable, but was never flushed.
-      await store.drive.after(store.db.open());
+      await store.driveFlusher.after(store.db.open());
       removeCopies(location);
       if (misordered !== null) await store.repairVersionOrder(misordered);
       return store;
@@ -69,7 +70,7 @@ export class LevelStore implements CompactableStore {
 
   private async repairVersionOrder(misordered: readonly StoreOp[]): Promise<void> {
     await writeAll(this, misordered);
-    if (this.options.passesOver !== true) markInOrder(this.location);
+    if (this.options.skipsCorruptData !== true) markInOrder(this.location);
   }
 
   get(key: Buffer): Buffer | undefined {
@@ -83,11 +84,11 @@ export class LevelStore implements CompactableStore {
   range(...ranges: readonly KeyRange[]): RangeReader {
     if (this.db.status !== 'open')
       return failedReader(closedError(this.location), (task) => this.defer(task));
-    const { passesOver = false } = this.options;
-    const reader = new LevelRangeReader(this.db, ranges, passesOver, (released) =>
-      this.readers.remove(released),
+    const { skipsCorruptData = false } = this.options;
+    const reader = new LevelRangeReader(this.db, ranges, skipsCorruptData, (released) =>
+      this.readerBarrier.remove(released),
     );
-    this.readers.add(reader);
+    this.readerBarrier.add(reader);
     return reader;
   }
 
@@ -112,11 +113,11 @@ export class LevelStore implements CompactableStore {
         bytes += addToBatch(batch, ops);
       },
       write: (done) => this.write(batch, bytes, done),
-      drop: () => void batch.close().catch(() => {}),
+      discard: () => void batch.close().catch(() => {}),
     };
   }
 
-  batchOf(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void {
+  batchFromPages(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void {
     writePages(this, pages, true, done);
   }
 
@@ -139,17 +140,17 @@ export class LevelStore implements CompactableStore {
         release();
         return this.defer(() => done(failure, undefined));
       }
-      this.readers.beforeReplacing(() => {
-        const before = lastWriteAheadFile(this.location);
+      this.readerBarrier.beforeMemtableSwitch(() => {
+        const before = lastLevelLogFile(this.location);
         const compacted = this.tables.compactRange(gte, lt);
         settle(compacted, done);
-        void this.untilReplaced(before, compacted).then(release);
+        void this.waitForMemtableSwitch(before, compacted).then(release);
       });
     });
   }
 
   /** Waits for a new WAL file, which signals a new memtable. */
-  private async untilReplaced(before: string | null, compacted: Promise<void>): Promise<void> {
+  private async waitForMemtableSwitch(before: string | null, compacted: Promise<void>): Promise<void> {
     let hasEnded = false;
     const end = (): void => {
       hasEnded = true;
@@ -157,13 +158,13 @@ export class LevelStore implements CompactableStore {
     compacted.then(end, end);
     for (let ms = 1; !hasEnded; ms = Math.min(2 * ms, POLL_MS_MAX)) {
       await setTimeout(ms);
-      const last = lastWriteAheadFile(this.location);
-      if (before !== null && last !== null && last !== before) return this.readers.replaced();
+      const last = lastLevelLogFile(this.location);
+      if (before !== null && last !== null && last !== before) return this.readerBarrier.onMemtableReplaced();
     }
   }
 
-  private get tables(): Tables {
-    return this.db as unknown as Tables;
+  private get tables(): CompactionApi {
+    return this.db as unknown as CompactionApi;
   }
 
   defer(task: () => void): void {
@@ -179,8 +180,8 @@ export class LevelStore implements CompactableStore {
 
   private async reopen(): Promise<void> {
     const inOrder = isInOrder(this.location);
-    await this.drive.after(this.db.open({ createIfMissing: false }));
-    this.readers.replaced();
+    await this.driveFlusher.after(this.db.open({ createIfMissing: false }));
+    this.readerBarrier.onMemtableReplaced();
     if (inOrder) markInOrder(this.location);
   }
 
@@ -197,8 +198,8 @@ export class LevelStore implements CompactableStore {
     try {
       await this.db.close();
     } finally {
-      this.drive.close();
-      await this.readers.close();
+      this.driveFlusher.close();
+      await this.readerBarrier.close();
     }
   }
 
@@ -211,7 +212,7 @@ export class LevelStore implements CompactableStore {
   private write(batch: ChainedBatch, bytes: number, done: Done<void>): void {
     this.writes.run((release) => {
       const write = (): void => this.writeNow(batch, bytes, release, done);
-      if (this.failure === null) this.readers.beforeWrite(write);
+      if (this.failure === null) this.readerBarrier.beforeWrite(write);
       else write();
     });
   }
@@ -222,11 +223,11 @@ export class LevelStore implements CompactableStore {
     const options: { sync: boolean } = { sync: true };
     const written =
       failure === null
-        ? this.drive.after(batch.write(options))
+        ? this.driveFlusher.after(batch.write(options))
         : batch.close().then(() => Promise.reject(failure));
-    this.readers.writeBegins();
+    this.readerBarrier.onWriteStart();
     settle(written, (error) => {
-      this.readers.writeEnded(bytes);
+      this.readerBarrier.onWriteEnd(bytes);
       this.failure ??= error;
       release();
       done(error, undefined);

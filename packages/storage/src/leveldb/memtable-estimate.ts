@@ -10,7 +10,7 @@
 const BLOCK_BYTES = 4096;
 const LARGE_BYTES = BLOCK_BYTES / 4;
 /** Worst-case overhead factor: the size of a block and its pointer, divided by the minimum that is used of it. */
-const WASTE = (BLOCK_BYTES + 8) / (BLOCK_BYTES - LARGE_BYTES);
+const OVERHEAD_FACTOR = (BLOCK_BYTES + 8) / (BLOCK_BYTES - LARGE_BYTES);
 /** Sequence number and lengths. */
 const ENTRY_BYTES = 18;
 /** The average is 27, in every table: nodes have random heights, and nearly all are 1 or 2. */
@@ -18,7 +18,7 @@ const NODE_BYTES = 40;
 
 export function memtableBytesOf(keyBytes: number, valueBytes: number): number {
   const entry = keyBytes + valueBytes + ENTRY_BYTES;
-  return (entry > LARGE_BYTES ? entry + 8 : entry * WASTE) + NODE_BYTES * WASTE;
+  return (entry > LARGE_BYTES ? entry + 8 : entry * OVERHEAD_FACTOR) + NODE_BYTES * OVERHEAD_FACTOR;
 }
 
 export class MemtableEstimate {
@@ -35,7 +35,7 @@ export class MemtableEstimate {
     this.bytes += bytes;
   }
 
-  replaced(): void {
+  reset(): void {
     this.bytes = 2 * BLOCK_BYTES;
   }
 }

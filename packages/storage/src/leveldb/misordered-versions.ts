@@ -16,9 +16,9 @@ import { setImmediate } from 'node:timers/promises';
 import type { StoreOp } from '../database/ordered-store.js';
 import { StoreError } from '../errors.js';
 import { isUnreadable, readText } from '../read-retry.js';
-import { contentsOf, type LiveTable } from './level-manifest.js';
+import { readManifest, type LiveTable } from './level-manifest.js';
 import { entriesIn, blockHandlesIn, TableFile } from './table-file.js';
-import { batchesIn, operationsOf, writeAheadFiles } from './level-log-file.js';
+import { batchesIn, operationsOf, levelLogFiles } from './level-log-file.js';
 
 /** LevelDB ignores files with such names. */
 const IN_ORDER_FILE = 'IN-ORDER';
@@ -31,7 +31,7 @@ const KEYS_PER_YIELD = 10_000;
 
 /**
  * True if the state must be checked record by record. A newer version may already be lost, which only the records
- * themselves can show. The log is read in full at every startup anyway. Stays true until `stateWasChecked` is called,
+ * themselves can show. The log is read in full at every startup anyway. Stays true until `markStateChecked` is called,
  * even across a crash.
  */
 export function mustCheckState(directory: string): boolean {
@@ -40,15 +40,15 @@ export function mustCheckState(directory: string): boolean {
   return existsSync(unchecked);
 }
 
-export function stateWasChecked(directory: string): void {
+export function markStateChecked(directory: string): void {
   rmSync(join(directory, UNCHECKED), { force: true });
 }
 
 /** True if only programs that follow the rule have used the database since it was created or scanned. */
 export function isInOrder(directory: string): boolean {
   if (!existsSync(join(directory, 'CURRENT'))) return true;
-  const note = join(directory, IN_ORDER_FILE);
-  return existsSync(note) && readInOrderFile(note) === manifestNameOf(directory);
+  const markerPath = join(directory, IN_ORDER_FILE);
+  return existsSync(markerPath) && readInOrderFile(markerPath) === manifestNameOf(directory);
 }
 
 /** An unreadable marker file counts as missing. */
@@ -95,7 +95,7 @@ export async function misorderedVersions(directory: string): Promise<readonly St
 }
 
 async function readMisordered(directory: string): Promise<readonly StoreOp[]> {
-  const { tables, firstWriteAhead } = contentsOf(directory);
+  const { tables, firstLogNumber } = readManifest(directory);
   const found = new Map<string, StoreOp>();
   let keys = 0;
   for (const versions of versionsByKey(directory, tables)) {
@@ -112,7 +112,7 @@ async function readMisordered(directory: string): Promise<readonly StoreOp[]> {
   }
   // Versions in a WAL file are newer, and become the topmost table.
   if (found.size > 0)
-    for (const name of writeAheadFiles(directory, firstWriteAhead))
+    for (const name of levelLogFiles(directory, firstLogNumber))
       for (const batch of batchesIn(readFileSync(join(directory, name))))
         for (const { key } of operationsOf(batch)) found.delete(key.toString('latin1'));
   return [...found.values()];
@@ -181,8 +181,8 @@ function* versionsIn(directory: string, tables: readonly LiveTable[]): Generator
     const file = openSync(join(directory, table.name), 'r');
     try {
       const blocks = new TableFile(file);
-      for (const place of blockHandlesIn(blocks.block(blocks.footer().index)))
-        for (const { key, value } of entriesIn(blocks.block(place)))
+      for (const handle of blockHandlesIn(blocks.block(blocks.footer().index)))
+        for (const { key, value } of entriesIn(blocks.block(handle)))
           yield { key: userKey(key), trailer: trailerOf(key), value, table };
     } finally {
       closeSync(file);

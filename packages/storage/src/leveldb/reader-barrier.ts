@@ -31,7 +31,7 @@ import { LevelCopy } from './level-copy.js';
 import type { Database } from './level-database.js';
 import { type LevelRangeReader, readInterruptedError } from './level-range-reader.js';
 import { MemtableEstimate } from './memtable-estimate.js';
-import { batchFromEnd, operationsOf, writeAheadFiles } from './level-log-file.js';
+import { batchFromEnd, operationsOf, levelLogFiles } from './level-log-file.js';
 
 /** A page of a scan takes a few milliseconds. */
 const READER_WAIT_MS = 200;
@@ -43,17 +43,17 @@ interface ReaderPosition {
   /** Number of writes that had completed when the reader was created. */
   readonly writes: number;
   /** True if a write was in flight, which the reader may or may not see. */
-  readonly isUnsure: boolean;
+  readonly wasWriteInFlight: boolean;
 }
 
-export class LevelReaders {
-  private readonly open = new Map<LevelRangeReader, ReaderPosition>();
+export class ReaderBarrier {
+  private readonly positions = new Map<LevelRangeReader, ReaderPosition>();
   private readonly copies = new Set<LevelCopy>();
   private writes = 0;
   private isWriting = false;
-  private readonly memory: MemtableEstimate;
+  private readonly memtable: MemtableEstimate;
   /** The newest WAL file; tracked only while the memtable may be full. */
-  private file: string | null = null;
+  private logFile: string | null = null;
   /** Set while a write waits for readers to finish. Called whenever a reader is removed. */
   private onRemoved: (() => void) | null = null;
 
@@ -63,74 +63,77 @@ export class LevelReaders {
     writeBufferBytes: number,
     private readonly openCopy: (place: string) => Promise<Database>,
   ) {
-    this.memory = new MemtableEstimate(writeBufferBytes);
+    this.memtable = new MemtableEstimate(writeBufferBytes);
   }
 
   add(reader: LevelRangeReader): void {
-    this.open.set(reader, { writes: this.writes, isUnsure: this.isWriting });
+    this.positions.set(reader, { writes: this.writes, wasWriteInFlight: this.isWriting });
   }
 
   remove(reader: LevelRangeReader): void {
-    this.open.delete(reader);
+    this.positions.delete(reader);
     this.onRemoved?.();
   }
 
   /** Calls `task` as soon as the rule allows a write, usually immediately. No other write may be in flight. */
   beforeWrite(task: () => void): void {
-    if (this.memory.mayBeFull) this.beforeReplacing(task);
+    if (this.memtable.mayBeFull) this.beforeMemtableSwitch(task);
     else task();
   }
 
   /** Calls `task` as soon as the rule allows an operation that replaces the memtable. */
-  beforeReplacing(task: () => void): void {
-    if (this.late().length === 0) task();
-    else void this.clear().then(task);
+  beforeMemtableSwitch(task: () => void): void {
+    if (this.staleReaders().length === 0) task();
+    else void this.drainStaleReaders().then(task);
   }
 
-  writeBegins(): void {
+  onWriteStart(): void {
     this.isWriting = true;
-    if (this.memory.mayBeFull) this.file ??= lastWriteAheadFile(this.location);
+    if (this.memtable.mayBeFull) this.logFile ??= lastLevelLogFile(this.location);
   }
 
   /**
    * Called after each write, including a failed one, which may be partly on disk. `bytes` is the sum of `memtableBytesOf()`.
    */
-  writeEnded(bytes: number): void {
+  onWriteEnd(bytes: number): void {
     this.isWriting = false;
     // An empty batch is not written.
     if (bytes > 0) this.writes += 1;
     // LevelDB starts a new WAL file with each new memtable.
-    if (this.file !== null && (lastWriteAheadFile(this.location) ?? this.file) !== this.file) this.replaced();
-    this.memory.add(bytes);
+    if (this.logFile !== null && (lastLevelLogFile(this.location) ?? this.logFile) !== this.logFile)
+      this.onMemtableReplaced();
+    this.memtable.add(bytes);
   }
 
   /** Called when LevelDB has switched to a new memtable. */
-  replaced(): void {
-    this.memory.replaced();
-    this.file = null;
+  onMemtableReplaced(): void {
+    this.memtable.reset();
+    this.logFile = null;
   }
 
   /** Called when the database is closed. */
   async close(): Promise<void> {
-    this.open.clear();
+    this.positions.clear();
     await Promise.all([...this.copies].map((copy) => copy.close()));
   }
 
   /** Readers whose snapshots are older than the last write. */
-  private late(): readonly LevelRangeReader[] {
-    if (this.open.size === 0) return [];
-    return [...this.open].filter(([, { writes }]) => writes < this.writes).map(([reader]) => reader);
+  private staleReaders(): readonly LevelRangeReader[] {
+    if (this.positions.size === 0) return [];
+    return [...this.positions].filter(([, { writes }]) => writes < this.writes).map(([reader]) => reader);
   }
 
-  private async clear(): Promise<void> {
+  private async drainStaleReaders(): Promise<void> {
     await this.waitForStaleReaders(READER_WAIT_MS);
-    const late = this.late();
-    if (late.length === 0) return;
+    const stale = this.staleReaders();
+    if (stale.length === 0) return;
     try {
-      await this.move(late);
+      await this.moveToCopies(stale);
     } catch (error) {
       await this.waitForStaleReaders(READER_WAIT_WITHOUT_COPY_MS);
-      await Promise.all(this.late().map((reader) => reader.fail(readInterruptedError(asStoreError(error)))));
+      await Promise.all(
+        this.staleReaders().map((reader) => reader.fail(readInterruptedError(asStoreError(error)))),
+      );
     }
   }
 
@@ -143,32 +146,33 @@ export class LevelReaders {
       };
       const timer = setTimeout(end, timeoutMs);
       this.onRemoved = () => {
-        if (this.late().length === 0) end();
+        if (this.staleReaders().length === 0) end();
       };
     });
   }
 
-  private async move(late: readonly LevelRangeReader[]): Promise<void> {
-    const name = lastWriteAheadFile(this.location);
+  private async moveToCopies(stale: readonly LevelRangeReader[]): Promise<void> {
+    const name = lastLevelLogFile(this.location);
     const written = name === null ? Buffer.alloc(0) : await readFile(join(this.location, name));
     const byPosition = new Map<number, LevelRangeReader[]>();
-    for (const reader of late) {
-      const place = this.open.get(reader);
+    for (const reader of stale) {
+      const place = this.positions.get(reader);
       if (place === undefined) continue;
       const next = batchFromEnd(written, this.writes - place.writes);
-      const writes = place.writes + (place.isUnsure && (await sees(reader, operationsOf(next))) ? 1 : 0);
-      this.open.set(reader, { writes, isUnsure: false });
+      const writes =
+        place.writes + (place.wasWriteInFlight && (await seesWrite(reader, operationsOf(next))) ? 1 : 0);
+      this.positions.set(reader, { writes, wasWriteInFlight: false });
       // The reader has seen all writes, so it needs no copy.
       if (writes === this.writes) continue;
       byPosition.set(writes, [...(byPosition.get(writes) ?? []), reader]);
     }
     for (const [writes, readers] of byPosition) {
-      const copy = await LevelCopy.make(this.location, this.writes - writes, this.openCopy, (closed) =>
+      const copy = await LevelCopy.create(this.location, this.writes - writes, this.openCopy, (closed) =>
         this.copies.delete(closed),
       );
       this.copies.add(copy);
       // Hold a reference while the readers move, so that the copy is removed if they were all closed in the meantime.
-      copy.hold();
+      copy.retain();
       await Promise.all(readers.map((reader) => reader.moveTo(copy)));
       copy.release();
     }
@@ -178,7 +182,7 @@ export class LevelReaders {
 /**
  * True if the reader sees the effects of a write. Also true if the write changed nothing, which makes no difference.
  */
-async function sees(reader: LevelRangeReader, written: readonly StoreOp[]): Promise<boolean> {
+async function seesWrite(reader: LevelRangeReader, written: readonly StoreOp[]): Promise<boolean> {
   const last = new Map<string, StoreOp>();
   for (const op of written) last.set(op.key.toString('latin1'), op);
   const ops = [...last.values()];
@@ -195,9 +199,9 @@ async function sees(reader: LevelRangeReader, written: readonly StoreOp[]): Prom
 }
 
 /** Null if the directory cannot be read, or the database is closed. */
-export function lastWriteAheadFile(location: string): string | null {
+export function lastLevelLogFile(location: string): string | null {
   try {
-    return writeAheadFiles(location).at(-1) ?? null;
+    return levelLogFiles(location).at(-1) ?? null;
   } catch {
     return null;
   }

@@ -26,7 +26,7 @@ export async function checkTables(
   onTable: (name: string) => void = () => undefined,
 ): Promise<void> {
   for (const name of liveTables(directory)) {
-    const began = performance.now();
+    const startMs = performance.now();
     onTable(name);
     try {
       checkTable(join(directory, name));
@@ -35,7 +35,7 @@ export async function checkTables(
       if (liveTables(directory).has(name)) throw withTableName(error, `${basename(directory)}/${name}`);
     }
     // Yield to the event loop, so that timers can fire.
-    await (pauseFactor === 0 ? setImmediate() : setTimeout(pauseFactor * (performance.now() - began)));
+    await (pauseFactor === 0 ? setImmediate() : setTimeout(pauseFactor * (performance.now() - startMs)));
   }
 }
 
@@ -45,9 +45,9 @@ export function checkTable(path: string): void {
   try {
     const table = new TableFile(file);
     const { metaIndex, index } = table.footer();
-    for (const place of blockHandlesIn(table.block(index))) table.block(place);
+    for (const handle of blockHandlesIn(table.block(index))) table.block(handle);
     // The only other block in our tables is the filter.
-    for (const place of blockHandlesIn(table.block(metaIndex))) table.block(place);
+    for (const handle of blockHandlesIn(table.block(metaIndex))) table.block(handle);
   } finally {
     closeSync(file);
   }

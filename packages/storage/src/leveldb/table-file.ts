@@ -6,7 +6,7 @@ import { fstatSync } from 'node:fs';
 import { uncompress } from 'snappyjs';
 import { damaged } from '../errors.js';
 import { readFully, withReadRetries } from '../read-retry.js';
-import { hasChecksum, LevelReader } from './level-format.js';
+import { hasChecksum, LevelByteReader } from './level-format.js';
 
 /** Two block handles, padded with zeros, and the magic number. */
 const FOOTER_BYTES = 48;
@@ -31,8 +31,8 @@ export interface TableBlock {
 export class TableFile {
   private readonly size: number;
   /** The read-ahead buffer, and its offset in the file. */
-  private piece = Buffer.alloc(0);
-  private start = 0;
+  private buffer = Buffer.alloc(0);
+  private bufferOffset = 0;
 
   constructor(private readonly file: number) {
     this.size = fstatSync(file).size;
@@ -43,8 +43,8 @@ export class TableFile {
     const footer = this.read(this.size - FOOTER_BYTES, FOOTER_BYTES);
     if (!footer.subarray(-MAGIC.length).equals(MAGIC))
       throw damaged('its footer lacks the magic number of a table');
-    const places = new LevelReader(footer);
-    return { metaIndex: readBlockHandle(places), index: readBlockHandle(places) };
+    const handles = new LevelByteReader(footer);
+    return { metaIndex: readBlockHandle(handles), index: readBlockHandle(handles) };
   }
 
   /** Valid until the next block is read. */
@@ -59,20 +59,20 @@ export class TableFile {
   }
 
   private read(offset: number, length: number): Buffer {
-    const from = offset - this.start;
-    if (from >= 0 && from + length <= this.piece.length) return this.piece.subarray(from, from + length);
-    const piece = Buffer.allocUnsafeSlow(Math.min(Math.max(length, READ_AHEAD_BYTES), this.size - offset));
-    const read = withReadRetries('it', () => readFully(this.file, piece, offset));
+    const from = offset - this.bufferOffset;
+    if (from >= 0 && from + length <= this.buffer.length) return this.buffer.subarray(from, from + length);
+    const buffer = Buffer.allocUnsafeSlow(Math.min(Math.max(length, READ_AHEAD_BYTES), this.size - offset));
+    const read = withReadRetries('it', () => readFully(this.file, buffer, offset));
     if (read < length) throw damaged('it was truncated while being read');
-    this.piece = piece.subarray(0, read);
-    this.start = offset;
-    return this.piece.subarray(0, length);
+    this.buffer = buffer.subarray(0, read);
+    this.bufferOffset = offset;
+    return this.buffer.subarray(0, length);
   }
 }
 
 /** The block handles in an index or metaindex block. */
 export function blockHandlesIn(block: TableBlock): readonly BlockHandle[] {
-  return [...entriesIn(block)].map(({ value }) => readBlockHandle(new LevelReader(value)));
+  return [...entriesIn(block)].map(({ value }) => readBlockHandle(new LevelByteReader(value)));
 }
 
 export interface TableEntry {
@@ -83,18 +83,18 @@ export interface TableEntry {
 export function* entriesIn({ content, compression }: TableBlock): Generator<TableEntry> {
   const block = compression === SNAPPY ? uncompress(content) : content;
   const restarts = block.readUInt32LE(block.length - 4);
-  const entries = new LevelReader(block.subarray(0, block.length - 4 * (restarts + 1)));
+  const entries = new LevelByteReader(block.subarray(0, block.length - 4 * (restarts + 1)));
   let key = Buffer.alloc(0);
   while (!entries.isAtEnd) {
     // Prefix compression: the prefix that a key shares with the previous key is not stored again.
-    const shared = entries.number();
-    const keyBytes = entries.number();
-    const valueBytes = entries.number();
-    key = Buffer.concat([key.subarray(0, shared), entries.take(keyBytes)]);
-    yield { key, value: entries.take(valueBytes) };
+    const shared = entries.readVarint();
+    const keyBytes = entries.readVarint();
+    const valueBytes = entries.readVarint();
+    key = Buffer.concat([key.subarray(0, shared), entries.readBytes(keyBytes)]);
+    yield { key, value: entries.readBytes(valueBytes) };
   }
 }
 
-function readBlockHandle(reader: LevelReader): BlockHandle {
-  return { offset: reader.number(), size: reader.number() };
+function readBlockHandle(reader: LevelByteReader): BlockHandle {
+  return { offset: reader.readVarint(), size: reader.readVarint() };
 }

@@ -12,13 +12,13 @@ import { damaged } from '../errors.js';
 import { readFully, withReadRetries } from '../read-retry.js';
 
 const SECTOR_BYTES = 512;
-const SIDE_FILE_BYTES = 2 * SECTOR_BYTES;
+const ACK_FILE_BYTES = 2 * SECTOR_BYTES;
 const MAGIC = Buffer.from('KVDS');
 const VERSION = 1;
 const NUMBER_OFFSET = MAGIC.length + 1;
 const CRC_OFFSET = NUMBER_OFFSET + U53_BYTES;
 
-export interface SideFile {
+export interface AckFile {
   /** Writes to the page cache, synchronously. Throws on a file system error. */
   write(marker: number): void;
   /** @throws StoreError damaged: neither sector is valid */
@@ -27,18 +27,18 @@ export interface SideFile {
 }
 
 /** The initial content of an ack file. */
-export function formatSide(marker: number): Buffer {
+export function formatAckFile(marker: number): Buffer {
   return Buffer.concat([encodeSector(marker), encodeSector(marker)]);
 }
 
 /** The higher number of the valid sectors. @throws StoreError damaged: neither is valid */
-export function decodeSide(bytes: Buffer): number {
+export function decodeAckFile(bytes: Buffer): number {
   const numbers = [decodeSector(bytes, 0), decodeSector(bytes, SECTOR_BYTES)].filter((n) => n !== null);
   if (numbers.length === 0) throw damaged('neither sector of the side file is valid');
   return Math.max(...numbers);
 }
 
-export class DiskSideFile implements SideFile {
+export class DiskAckFile implements AckFile {
   private readonly fd: number;
   private readonly sector = Buffer.alloc(SECTOR_BYTES);
 
@@ -52,9 +52,9 @@ export class DiskSideFile implements SideFile {
   }
 
   read(): number {
-    const bytes = Buffer.alloc(SIDE_FILE_BYTES);
+    const bytes = Buffer.alloc(ACK_FILE_BYTES);
     withReadRetries('the ack file', () => readFully(this.fd, bytes, 0));
-    return decodeSide(bytes);
+    return decodeAckFile(bytes);
   }
 
   close(): void {
@@ -63,7 +63,7 @@ export class DiskSideFile implements SideFile {
 }
 
 /** The ack file in memory. `bytes` survives a crash of the process, as the page cache does. */
-export class MemorySideFile implements SideFile {
+export class MemoryAckFile implements AckFile {
   bytes: Buffer;
 
   constructor(bytes: Buffer) {
@@ -75,7 +75,7 @@ export class MemorySideFile implements SideFile {
   }
 
   read(): number {
-    return decodeSide(this.bytes);
+    return decodeAckFile(this.bytes);
   }
 
   close(): void {}

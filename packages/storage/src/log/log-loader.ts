@@ -21,7 +21,7 @@ import {
   IDENTITY_KEY,
   keyNumber,
   MARKERS_END,
-  type Marker,
+  type LogMarker,
   markerKey,
   sealHead,
   sealIdentity,
@@ -44,7 +44,7 @@ const FIRST_MARKER = 1;
 
 /** The first batch of a new log. */
 export function formatLogOps(identity: Identity): StoreOp[] {
-  const marker: Marker = {
+  const marker: LogMarker = {
     promised: ZERO_BALLOT,
     oldestMarker: FIRST_MARKER,
     slots: [],
@@ -54,16 +54,16 @@ export function formatLogOps(identity: Identity): StoreOp[] {
   };
   return [
     { key: IDENTITY_KEY, value: sealIdentity(FIRST_MARKER, identity) },
-    { key: HEAD_KEY, value: sealHead(FIRST_MARKER, freshHead()) },
+    { key: HEAD_KEY, value: sealHead(FIRST_MARKER, emptyHead()) },
     { key: markerKey(FIRST_MARKER), value: sealMarker(FIRST_MARKER, marker) },
   ];
 }
 
 /** What loadLog returns after formatLogOps were written. */
-export function freshLog(identity: Identity): LoadedLog {
+export function emptyLog(identity: Identity): LoadedLog {
   const series = new MarkerSeries(FIRST_MARKER);
   series.add({ slots: [], identity: true, configurations: false });
-  const head = freshHead();
+  const head = emptyHead();
   const recovered: RecoveredLog = {
     identity,
     marker: FIRST_MARKER,
@@ -80,7 +80,7 @@ export function freshLog(identity: Identity): LoadedLog {
 export function loadLog(
   store: OrderedStore,
   done: Done<LoadedLog | null>,
-  onMarker: (number: MarkerNumber, marker: Marker) => void = () => {},
+  onMarker: (number: MarkerNumber, marker: LogMarker) => void = () => {},
 ): void {
   const fail = (error: unknown): void => {
     const failure = error instanceof Error ? error : damaged(String(error));
@@ -95,13 +95,13 @@ export function loadLog(
         const { identity, configurations } = readMeta(store, series);
         readAccepted(store, head, series, (failure, accepted) => {
           if (failure !== null) return done(failure, null);
-          const { promised, chosenThrough, cutThrough, installedThrough } = head;
+          const { promised, chosenThrough, truncatedThrough, installedThrough } = head;
           const recovered = {
             identity,
             marker: last,
             promised,
             chosenThrough,
-            cutThrough,
+            cutThrough: truncatedThrough,
             installedThrough,
             configurations,
             accepted,
@@ -119,7 +119,7 @@ export function loadLog(
 
 /** The head, with the number of the last write. @throws StoreError damaged */
 export function readHead(store: OrderedStore): ReturnType<typeof unsealHead> {
-  return unsealHead(required(store, HEAD_KEY, 'head'));
+  return unsealHead(requireRecord(store, HEAD_KEY, 'head'));
 }
 
 /** Returns a `damaged` error if the log ends before `acknowledged`, the number in the ack file; otherwise null. */
@@ -142,11 +142,11 @@ export function checkedEntry(series: MarkerSeries, [key, record]: Pair): LogEntr
   return entry;
 }
 
-function freshHead(): StoredLogHead {
+function emptyHead(): StoredLogHead {
   return {
     promised: ZERO_BALLOT,
     chosenThrough: 0,
-    cutThrough: 0,
+    truncatedThrough: 0,
     lastSlot: 0,
     oldestMarker: FIRST_MARKER,
     installedThrough: 0,
@@ -156,16 +156,16 @@ function freshHead(): StoredLogHead {
 function readSeries(
   store: OrderedStore,
   head: StoredLogHead,
-  onMarker: (number: MarkerNumber, marker: Marker) => void,
+  onMarker: (number: MarkerNumber, marker: LogMarker) => void,
   done: Done<MarkerSeries | null>,
 ): void {
   const series = new MarkerSeries(head.oldestMarker);
-  let last: Marker | null = null;
+  let last: LogMarker | null = null;
   const visit = ([key, record]: Pair): void => {
     const number = keyNumber(key);
     if (number !== series.last + 1) throw damaged(`marker ${series.last + 1} is missing, ${number} is there`);
     last = unsealMarker(key, record);
-    const slots = last.slots.filter((slot) => slot > head.cutThrough);
+    const slots = last.slots.filter((slot) => slot > head.truncatedThrough);
     series.add({ slots, identity: last.identity, configurations: last.configurations });
     onMarker(number, last);
   };
@@ -185,7 +185,7 @@ function readSeries(
 function checkSeries(series: MarkerSeries, last: MarkerNumber, head: StoredLogHead): void {
   if (series.last !== last)
     throw damaged(`the head was written by marker ${last}, the last one is ${series.last}`);
-  for (let slot = head.cutThrough + 1; slot <= head.chosenThrough; slot += 1) {
+  for (let slot = head.truncatedThrough + 1; slot <= head.chosenThrough; slot += 1) {
     if (series.ownerOf(slot) === undefined) throw damaged(`slot ${slot} is chosen, but no marker names it`);
   }
 }
@@ -194,11 +194,11 @@ function readMeta(
   store: OrderedStore,
   series: MarkerSeries,
 ): Pick<RecoveredLog, 'identity' | 'configurations'> {
-  const identity = unsealIdentity(required(store, IDENTITY_KEY, 'identity'));
+  const identity = unsealIdentity(requireRecord(store, IDENTITY_KEY, 'identity'));
   if (identity.marker !== series.identityOwner)
     throw damaged('the identity is not the one that was written last');
   if (series.configurationsOwner === 0) return { identity: identity.identity, configurations: [] };
-  const configurations = unsealConfigurations(required(store, CONFIGURATIONS_KEY, 'configurations'));
+  const configurations = unsealConfigurations(requireRecord(store, CONFIGURATIONS_KEY, 'configurations'));
   if (configurations.marker !== series.configurationsOwner) {
     throw damaged('the configurations are not the ones written last');
   }
@@ -212,23 +212,23 @@ function readAccepted(
   done: Done<readonly LogEntry[]>,
 ): void {
   const accepted: LogEntry[] = [];
-  let named = 0;
-  for (const [slot] of series.ownedSlots()) if (slot > head.chosenThrough) named += 1;
+  let expectedCount = 0;
+  for (const [slot] of series.ownedSlots()) if (slot > head.chosenThrough) expectedCount += 1;
   const range = { gte: entryKey(head.chosenThrough + 1), lt: entryKey(Number.MAX_SAFE_INTEGER) };
   forEachPair(
     store.range(range),
     (pair) => accepted.push(checkedEntry(series, pair)),
     (error) => {
       if (error !== null) return done(error, []);
-      if (accepted.length !== named) {
-        return done(damaged(`${named} accepted entries are named, ${accepted.length} found`), []);
+      if (accepted.length !== expectedCount) {
+        return done(damaged(`${expectedCount} accepted entries are named, ${accepted.length} found`), []);
       }
       done(null, accepted);
     },
   );
 }
 
-function required(store: OrderedStore, key: Buffer, what: string): Buffer {
+function requireRecord(store: OrderedStore, key: Buffer, what: string): Buffer {
   const record = store.get(key);
   if (record === undefined) throw damaged(`the ${what} is missing`);
   return record;

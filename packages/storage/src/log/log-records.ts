@@ -21,7 +21,7 @@ import {
 } from '@kvd/replica';
 import { numberKey, readU53 } from '../bytes/bytes.js';
 import { extendedRecord } from '../bytes/extended-record.js';
-import { decodeBody, decodeRecord, nameOf, seal, unseal } from '../bytes/record-envelope.js';
+import { decodeBody, decodeRecord, formatKey, seal, unseal } from '../bytes/record-envelope.js';
 import { damaged } from '../errors.js';
 
 export const CONFIGURATIONS_KEY = Buffer.from('c');
@@ -45,7 +45,7 @@ const INCARNATION_BYTES = 32;
 export interface StoredLogHead {
   readonly promised: Ballot;
   readonly chosenThrough: Slot;
-  readonly cutThrough: Slot;
+  readonly truncatedThrough: Slot;
   /** Slots up to here were replaced by the most recently installed snapshot; 0 if none was installed. */
   readonly installedThrough: Slot;
   /** No entry has a higher slot. */
@@ -55,7 +55,7 @@ export interface StoredLogHead {
 }
 
 /** The commit record of one write: lists what it wrote, apart from the head and the marker itself. */
-export interface Marker {
+export interface LogMarker {
   readonly promised: Ballot;
   readonly oldestMarker: MarkerNumber;
   readonly slots: readonly Slot[];
@@ -70,16 +70,16 @@ const HEAD = extendedRecord(
   {
     promised: ballotCodec,
     chosenThrough: uint('chosenThrough'),
-    cutThrough: uint('cutThrough'),
+    truncatedThrough: uint('cutThrough'),
     lastSlot: uint('last slot'),
     oldestMarker: uint('oldest marker'),
   },
   // Older directories lack this field (identity-file.ts).
   { installedThrough: uint('installed through') },
-  ({ cutThrough }) => ({ installedThrough: cutThrough }),
+  ({ truncatedThrough }) => ({ installedThrough: truncatedThrough }),
 );
 
-const MARKER = record<Marker>('marker', {
+const MARKER = record<LogMarker>('marker', {
   promised: ballotCodec,
   oldestMarker: uint('oldest marker'),
   identity: bool('identity'),
@@ -102,13 +102,13 @@ export function unsealHead(record: Buffer): { readonly marker: MarkerNumber; rea
   return { marker, head: decodeRecord(HEAD_KEY, body, HEAD) };
 }
 
-export function sealMarker(number: MarkerNumber, marker: Marker): Buffer {
+export function sealMarker(number: MarkerNumber, marker: LogMarker): Buffer {
   return seal(markerKey(number), number, encodeAs(MARKER, marker));
 }
 
-export function unsealMarker(key: Buffer, record: Buffer): Marker {
+export function unsealMarker(key: Buffer, record: Buffer): LogMarker {
   const { marker, body } = unseal(key, record);
-  if (marker !== keyNumber(key)) throw damaged(`marker ${nameOf(key)} carries the number ${marker}`);
+  if (marker !== keyNumber(key)) throw damaged(`marker ${formatKey(key)} carries the number ${marker}`);
   return decodeRecord(key, body, MARKER);
 }
 
@@ -123,7 +123,7 @@ export function unsealEntry(
   const { marker, body } = unseal(key, record);
   const entry = decodeBody(key, body, decodeLogEntry);
   if (entry.slot !== keyNumber(key))
-    throw damaged(`entry ${nameOf(key)} says that it is of slot ${entry.slot}`);
+    throw damaged(`entry ${formatKey(key)} says that it is of slot ${entry.slot}`);
   return { marker, entry };
 }
 

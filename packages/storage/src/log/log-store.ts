@@ -9,7 +9,7 @@
 import {
   type ConfigurationAt,
   type LogEntry,
-  levelOf,
+  clusterVersionOf,
   type MarkerNumber,
   type Persist,
   type RecoveredLog,
@@ -40,21 +40,21 @@ import {
   unsealMarker,
 } from './log-records.js';
 import type { MarkerSeries } from './marker-series.js';
-import type { SideFile } from './ack-file.js';
+import type { AckFile } from './ack-file.js';
 import { WriteAheadLog } from './write-ahead-log.js';
 
 export interface LogStoreDependencies {
   readonly store: CompactableStore;
-  readonly side: SideFile;
+  readonly ackFile: AckFile;
   /** The write-ahead log (WAL) file. Without it, every write goes to the database. */
-  readonly ahead?: WalFile;
+  readonly walFile?: WalFile;
   /** Verifies the closed database as at startup. Called by a reload after a failed write. */
   readonly verify: (done: Done<void>) => void;
   /**
    * Called before each write, with the cluster version of its configurations. Records that version in the identity
    * file, which an older release checks before it opens the log. Returns the cluster version in the file.
    */
-  readonly noteLevel?: (level: number) => number;
+  readonly recordClusterVersion?: (clusterVersion: number) => number;
   /**
    * Deleted entries may take this much disk space, plus half of the log's size after the last compaction. Default: 64
    * MiB.
@@ -63,7 +63,7 @@ export interface LogStoreDependencies {
 }
 
 /** The chosen slots and configurations that are durably recorded. */
-export type DurableMark = Pick<RecoveredLog, 'chosenThrough' | 'configurations'>;
+export type DurableProgress = Pick<RecoveredLog, 'chosenThrough' | 'configurations'>;
 
 /** Identity and configurations are rewritten at this age, so that old markers can be deleted. */
 const META_AGE_MAX = 64;
@@ -71,18 +71,18 @@ const META_AGE_MAX = 64;
 const MARKERS_SLACK = 4096;
 const DEAD_BYTES_MAX = 64 * 1024 * 1024;
 /** Growth of the log, relative to its size after the last compaction, that makes another one worthwhile. */
-const GROWTH = 1.5;
+const GROWTH_FACTOR = 1.5;
 
 export class OrderedLogStore implements LogStore {
   recovered: RecoveredLog;
   /** State after the last successful write. */
-  durable: DurableMark;
-  readonly parts: LogStoreDependencies;
-  ahead: WriteAheadLog;
+  durable: DurableProgress;
+  readonly dependencies: LogStoreDependencies;
+  wal: WriteAheadLog;
   private head: StoredLogHead;
   private series: MarkerSeries;
   private configurations: readonly ConfigurationAt[];
-  private poison: Error | null = null;
+  private failure: Error | null = null;
   private writing = false;
   /** Slots up to here may be gone, because a write in flight may truncate them. */
   private truncationFloor: Slot;
@@ -96,16 +96,16 @@ export class OrderedLogStore implements LogStore {
   /** Size of the log after its last compaction; 0 before the first one of this process. */
   private compactedBytes = 0;
 
-  constructor(parts: LogStoreDependencies, loaded: LoadedLog) {
-    this.parts = parts;
-    this.ahead = new WriteAheadLog(parts.store, parts.ahead);
+  constructor(dependencies: LogStoreDependencies, loaded: LoadedLog) {
+    this.dependencies = dependencies;
+    this.wal = new WriteAheadLog(dependencies.store, dependencies.walFile);
     this.recovered = loaded.recovered;
     this.durable = loaded.recovered;
     this.head = loaded.head;
     this.series = loaded.series;
     this.configurations = loaded.recovered.configurations;
-    this.truncationFloor = loaded.head.cutThrough;
-    this.reclaimer = new Reclaimer(parts.store);
+    this.truncationFloor = loaded.head.truncatedThrough;
+    this.reclaimer = new Reclaimer(dependencies.store);
   }
 
   /**
@@ -117,42 +117,42 @@ export class OrderedLogStore implements LogStore {
    */
   write(batch: Persist, done: Done<MarkerNumber>): void {
     if (this.writing) throw new Error('S1: another log write is still in flight');
-    const { store, side } = this.parts;
-    if (this.poison !== null) {
-      const { poison } = this;
-      store.defer(() => done(poison, 0));
+    const { store, ackFile } = this.dependencies;
+    if (this.failure !== null) {
+      const { failure } = this;
+      store.defer(() => done(failure, 0));
       return;
     }
     this.writing = true;
     const fail = (error: unknown): void => {
-      this.poison = asStoreError(error);
-      this.writeEnded();
-      done(this.poison, 0);
+      this.failure = asStoreError(error);
+      this.onWriteEnd();
+      done(this.failure, 0);
     };
     try {
-      const level = this.parts.noteLevel?.(levelIn(batch)) ?? 0;
-      const { ops, head } = this.plan(batch);
+      const clusterVersion = this.dependencies.recordClusterVersion?.(clusterVersionIn(batch)) ?? 0;
+      const { ops, head } = this.planWrite(batch);
       const marker = this.series.last;
-      const truncates = head.cutThrough > this.head.cutThrough;
+      const truncates = head.truncatedThrough > this.head.truncatedThrough;
       const written = (error: Error | null): void => {
         if (error !== null) return fail(error);
         try {
-          side.write(marker);
+          ackFile.write(marker);
         } catch (thrown) {
           return fail(thrown);
         }
         this.head = head;
         this.durable = { chosenThrough: head.chosenThrough, configurations: this.configurations };
-        this.writeEnded();
+        this.onWriteEnd();
         // LevelDB would not reclaim the space by itself: new slots have higher keys, so the old ones are never
         // compacted.
-        if (truncates) this.reclaimSpace(head.cutThrough);
+        if (truncates) this.reclaimSpace(head.truncatedThrough);
         done(null, marker);
       };
       // A truncation goes straight to the database: its purpose is to free space, and readers do not look for deletions
       // in the WAL.
-      if (truncates) this.ahead.endRound(marker, ops, level, written);
-      else this.ahead.write(marker, ops, level, written);
+      if (truncates) this.wal.checkpoint(marker, ops, clusterVersion, written);
+      else this.wal.write(marker, ops, clusterVersion, written);
     } catch (error) {
       store.defer(() => fail(error));
     }
@@ -168,19 +168,19 @@ export class OrderedLogStore implements LogStore {
     this.readNow(fromSlot, throughSlot, bytesMax, (error, entries) => {
       this.reads -= 1;
       done(error, entries);
-      if (this.reads === 0) this.readsEnded();
+      if (this.reads === 0) this.onReadsEnd();
     });
   }
 
   private readNow(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void {
-    const { store } = this.parts;
+    const { store } = this.dependencies;
     if (fromSlot <= this.truncationFloor || throughSlot < fromSlot) {
       store.defer(() => done(null, []));
       return;
     }
     const mustHaveThrough = Math.min(throughSlot, this.head.chosenThrough);
     const reader = store.range({ gte: entryKey(fromSlot), lt: entryKey(throughSlot + 1) });
-    const { waiting } = this.ahead;
+    const { pendingOps: walOps } = this.wal;
     const entries: LogEntry[] = [];
     let bytes = 0;
     let full = false;
@@ -196,7 +196,7 @@ export class OrderedLogStore implements LogStore {
     /** Takes the next entries for as long as the WAL has them. They are newer than those in the database. */
     const takeFromWal = (): boolean => {
       for (let slot = fromSlot + entries.length; slot <= throughSlot; slot += 1) {
-        const op = waiting.get(keyText(entryKey(slot)));
+        const op = walOps.get(keyText(entryKey(slot)));
         if (!op?.value) break;
         if (!take([op.key, op.value])) return false;
       }
@@ -232,10 +232,10 @@ export class OrderedLogStore implements LogStore {
       this.reloading = true;
       this.whenNotReading(() => {
         this.reopen((error, loaded) => {
-          if (loaded !== null) this.adopt(loaded);
-          else this.poison = error;
+          if (loaded !== null) this.resetTo(loaded);
+          else this.failure = error;
           this.reloading = false;
-          this.writeEnded();
+          this.onWriteEnd();
           done(error, this.recovered);
           for (const read of this.afterReload.splice(0)) read();
         });
@@ -244,37 +244,37 @@ export class OrderedLogStore implements LogStore {
   }
 
   defer(task: () => void): void {
-    this.parts.store.defer(task);
+    this.dependencies.store.defer(task);
   }
 
   close(done: Done<void>): void {
     this.reclaimer.stop();
     this.whenNotWriting(() => {
-      this.poison ??= new StoreError('closed', 'the log is closed');
-      this.parts.store.close((error) => {
-        this.parts.side.close();
-        this.parts.ahead?.close();
+      this.failure ??= new StoreError('closed', 'the log is closed');
+      this.dependencies.store.close((error) => {
+        this.dependencies.ackFile.close();
+        this.dependencies.walFile?.close();
         done(error, undefined);
       });
     });
   }
 
-  private adopt(loaded: LoadedLog): void {
-    this.ahead = new WriteAheadLog(this.parts.store, this.parts.ahead);
+  private resetTo(loaded: LoadedLog): void {
+    this.wal = new WriteAheadLog(this.dependencies.store, this.dependencies.walFile);
     this.recovered = loaded.recovered;
     this.durable = loaded.recovered;
     this.head = loaded.head;
     this.series = loaded.series;
     this.configurations = loaded.recovered.configurations;
-    this.truncationFloor = loaded.head.cutThrough;
-    this.poison = null;
+    this.truncationFloor = loaded.head.truncatedThrough;
+    this.failure = null;
   }
 
   /** Closes the database, verifies it if a write had failed, opens it again and loads it. */
   private reopen(done: Done<LoadedLog | null>): void {
     this.reclaimer.stop();
-    const { store, side, ahead, verify } = this.parts;
-    const suspicious = this.poison !== null;
+    const { store, ackFile, walFile, verify } = this.dependencies;
+    const needsVerification = this.failure !== null;
     const unlessFailed =
       (next: () => void): Done<void> =>
       (error) =>
@@ -283,29 +283,29 @@ export class OrderedLogStore implements LogStore {
       loadLog(store, (failure, loaded) => {
         if (loaded === null) return done(failure, null);
         try {
-          const lost = lostTailError(loaded, side.read());
+          const lost = lostTailError(loaded, ackFile.read());
           if (lost !== null) throw lost;
         } catch (thrown) {
           return done(asStoreError(thrown), null);
         }
         done(null, loaded);
       });
-    const open = (): void => store.open(unlessFailed(() => this.ahead.replay(unlessFailed(load))));
-    ahead?.close();
-    store.close(unlessFailed(() => (suspicious ? verify(unlessFailed(open)) : open())));
+    const open = (): void => store.open(unlessFailed(() => this.wal.replay(unlessFailed(load))));
+    walFile?.close();
+    store.close(unlessFailed(() => (needsVerification ? verify(unlessFailed(open)) : open())));
   }
 
   /** The operations of a batch. Also adds its marker to the series. */
-  private plan(batch: Persist): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead } {
+  private planWrite(batch: Persist): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead } {
     const number = this.series.last + 1;
-    const cutThrough = Math.max(batch.cutThrough ?? 0, this.head.cutThrough);
+    const truncatedThrough = Math.max(batch.cutThrough ?? 0, this.head.truncatedThrough);
     const ops: StoreOp[] = [];
     const writeIdentity = this.isStale(this.series.identityOwner, number);
     const writeConfigurations =
       batch.configurations !== undefined || this.isStale(this.series.configurationsOwner, number);
     this.configurations = batch.configurations ?? this.configurations;
 
-    const records = this.entryRecords(batch, number, cutThrough);
+    const records = this.entryRecords(batch, number, truncatedThrough);
     let checksum = 0;
     let lastSlot = this.head.lastSlot;
     for (const [slot, op] of records) {
@@ -317,10 +317,11 @@ export class OrderedLogStore implements LogStore {
     if (writeConfigurations) {
       ops.push({ key: CONFIGURATIONS_KEY, value: sealConfigurations(number, this.configurations) });
     }
-    this.cut(cutThrough, ops);
+    this.truncate(truncatedThrough, ops);
     const slots = [...records.keys()];
     this.series.add({ slots, identity: writeIdentity, configurations: writeConfigurations });
-    for (const dropped of this.series.dropHead(number)) ops.push({ key: markerKey(dropped), value: null });
+    for (const dropped of this.series.dropUnusedOldest(number))
+      ops.push({ key: markerKey(dropped), value: null });
 
     const promised = batch.promised ?? this.head.promised;
     const chosenThrough = Math.max(batch.chosenThrough ?? 0, this.head.chosenThrough);
@@ -329,7 +330,7 @@ export class OrderedLogStore implements LogStore {
     const head: StoredLogHead = {
       promised,
       chosenThrough,
-      cutThrough,
+      truncatedThrough,
       lastSlot,
       oldestMarker,
       installedThrough,
@@ -348,47 +349,47 @@ export class OrderedLogStore implements LogStore {
   }
 
   /** The entries to write, each slot once: those of the batch, and old ones whose marker is to be removed. */
-  private entryRecords(batch: Persist, number: MarkerNumber, cutThrough: Slot): Map<Slot, StoreOp> {
+  private entryRecords(batch: Persist, number: MarkerNumber, truncatedThrough: Slot): Map<Slot, StoreOp> {
     const records = new Map<Slot, StoreOp>();
     const add = (entry: LogEntry): void => {
-      if (entry.slot <= cutThrough) return;
+      if (entry.slot <= truncatedThrough) return;
       const key = entryKey(entry.slot);
       records.set(entry.slot, { key, value: sealEntry(number, key, entry) });
     };
     for (const entry of batch.entries) add(entry);
-    const { oldest, slots } = this.series;
-    if (number - oldest <= MARKERS_SLACK + 2 * slots) return records;
-    const record = this.ahead.get(markerKey(oldest));
+    const { oldest, slotCount } = this.series;
+    if (number - oldest <= MARKERS_SLACK + 2 * slotCount) return records;
+    const record = this.wal.get(markerKey(oldest));
     if (record === undefined) throw damaged(`marker ${oldest} is missing`);
     for (const slot of unsealMarker(markerKey(oldest), record).slots) {
       if (this.series.ownerOf(slot) !== oldest || records.has(slot)) continue;
       const key = entryKey(slot);
-      const value = this.ahead.get(key);
+      const value = this.wal.get(key);
       if (value === undefined) throw damaged(`slot ${slot} is missing`);
       add(checkedEntry(this.series, [key, value]));
     }
     return records;
   }
 
-  private reclaimSpace(cutThrough: Slot): void {
-    const deadBytesMax = this.parts.deadBytesMax ?? DEAD_BYTES_MAX;
+  private reclaimSpace(truncatedThrough: Slot): void {
+    const deadBytesMax = this.dependencies.deadBytesMax ?? DEAD_BYTES_MAX;
     this.reclaimer.reclaim(
-      { gte: entryKey(0), lt: entryKey(cutThrough + 1) },
-      (bytes) => bytes >= deadBytesMax + this.compactedBytes * GROWTH,
+      { gte: entryKey(0), lt: entryKey(truncatedThrough + 1) },
+      (bytes) => bytes >= deadBytesMax + this.compactedBytes * GROWTH_FACTOR,
       (bytesLeft) => {
         this.compactedBytes = bytesLeft ?? this.compactedBytes;
       },
     );
   }
 
-  private cut(cutThrough: Slot, ops: StoreOp[]): void {
-    const through = Math.min(cutThrough, this.head.lastSlot);
-    for (let slot = this.head.cutThrough + 1; slot <= through; slot += 1) {
+  private truncate(truncatedThrough: Slot, ops: StoreOp[]): void {
+    const through = Math.min(truncatedThrough, this.head.lastSlot);
+    for (let slot = this.head.truncatedThrough + 1; slot <= through; slot += 1) {
       if (this.series.ownerOf(slot) === undefined) continue;
       ops.push({ key: entryKey(slot), value: null });
-      this.series.cut(slot);
+      this.series.truncate(slot);
     }
-    this.truncationFloor = cutThrough;
+    this.truncationFloor = truncatedThrough;
   }
 
   /** True if the record prevents the oldest markers from being deleted. */
@@ -398,7 +399,7 @@ export class OrderedLogStore implements LogStore {
 
   private whenNotWriting(task: () => void): void {
     if (this.writing) this.afterWrite.push(task);
-    else this.parts.store.defer(task);
+    else this.dependencies.store.defer(task);
   }
 
   /** Runs `task` when no read is in flight. */
@@ -407,24 +408,26 @@ export class OrderedLogStore implements LogStore {
     else this.afterReads = task;
   }
 
-  private readsEnded(): void {
+  private onReadsEnd(): void {
     const task = this.afterReads;
     this.afterReads = null;
     task?.();
   }
 
-  private writeEnded(): void {
+  private onWriteEnd(): void {
     this.writing = false;
     const next = this.afterWrite.shift();
-    if (next !== undefined) this.parts.store.defer(next);
+    if (next !== undefined) this.dependencies.store.defer(next);
   }
 }
 
 /** The highest cluster version among the configurations in a batch. */
-function levelIn({ entries, configurations = [] }: Persist): number {
-  let level = 0;
-  for (const { configuration } of configurations) level = Math.max(level, levelOf(configuration));
+function clusterVersionIn({ entries, configurations = [] }: Persist): number {
+  let clusterVersion = 0;
+  for (const { configuration } of configurations)
+    clusterVersion = Math.max(clusterVersion, clusterVersionOf(configuration));
   for (const { value } of entries)
-    if (value.type === 'configuration') level = Math.max(level, levelOf(value.configuration));
-  return level;
+    if (value.type === 'configuration')
+      clusterVersion = Math.max(clusterVersion, clusterVersionOf(value.configuration));
+  return clusterVersion;
 }

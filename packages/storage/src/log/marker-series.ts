@@ -5,7 +5,7 @@
  * The series has no gaps from `oldest` to `last`. Only leading markers that own nothing are removed.
  */
 import type { MarkerNumber, Slot } from '@kvd/paxos';
-import type { Marker } from './log-records.js';
+import type { LogMarker } from './log-records.js';
 
 export class MarkerSeries {
   oldest: MarkerNumber;
@@ -15,7 +15,7 @@ export class MarkerSeries {
   configurationsOwner: MarkerNumber = 0;
   private readonly ownerOfSlot = new Map<Slot, MarkerNumber>();
   /** How many records each marker owns. A marker that owns none is absent. */
-  private readonly owned = new Map<MarkerNumber, number>();
+  private readonly ownedCounts = new Map<MarkerNumber, number>();
 
   /** An empty series whose first marker will be `first`. */
   constructor(first: MarkerNumber) {
@@ -24,12 +24,12 @@ export class MarkerSeries {
   }
 
   /** Number of entries in the log. */
-  get slots(): number {
+  get slotCount(): number {
     return this.ownerOfSlot.size;
   }
 
   /** Adds the next marker, which now owns the records that it lists. */
-  add(marker: Pick<Marker, 'slots' | 'identity' | 'configurations'>): void {
+  add(marker: Pick<LogMarker, 'slots' | 'identity' | 'configurations'>): void {
     this.last += 1;
     for (const slot of marker.slots) {
       this.release(this.ownerOfSlot.get(slot));
@@ -54,14 +54,14 @@ export class MarkerSeries {
   }
 
   /** Records that the slot's entry was truncated. */
-  cut(slot: Slot): void {
+  truncate(slot: Slot): void {
     this.release(this.ownerOfSlot.get(slot));
     this.ownerOfSlot.delete(slot);
   }
 
   /** How many records the marker owns. */
-  ownedBy(marker: MarkerNumber): number {
-    return this.owned.get(marker) ?? 0;
+  ownedCount(marker: MarkerNumber): number {
+    return this.ownedCounts.get(marker) ?? 0;
   }
 
   ownedSlots(): IterableIterator<[Slot, MarkerNumber]> {
@@ -69,9 +69,9 @@ export class MarkerSeries {
   }
 
   /** Removes the leading markers that own nothing, up to `before`, and returns their numbers. */
-  dropHead(before: MarkerNumber): MarkerNumber[] {
+  dropUnusedOldest(before: MarkerNumber): MarkerNumber[] {
     const dropped: MarkerNumber[] = [];
-    while (this.oldest < before && this.ownedBy(this.oldest) === 0) {
+    while (this.oldest < before && this.ownedCount(this.oldest) === 0) {
       dropped.push(this.oldest);
       this.oldest += 1;
     }
@@ -79,13 +79,13 @@ export class MarkerSeries {
   }
 
   private acquire(): void {
-    this.owned.set(this.last, this.ownedBy(this.last) + 1);
+    this.ownedCounts.set(this.last, this.ownedCount(this.last) + 1);
   }
 
   private release(marker: MarkerNumber | undefined): void {
     if (marker === undefined || marker === 0) return;
-    const left = this.ownedBy(marker) - 1;
-    if (left > 0) this.owned.set(marker, left);
-    else this.owned.delete(marker);
+    const left = this.ownedCount(marker) - 1;
+    if (left > 0) this.ownedCounts.set(marker, left);
+    else this.ownedCounts.delete(marker);
   }
 }

@@ -39,7 +39,7 @@ export interface WalFile {
   /** Null if there is no file. @throws StoreError damaged: the disk cannot read it */
   read(): Buffer | null;
   /** Creates or recreates the file, filled with zeros. Synced. */
-  make(): void;
+  create(): void;
   /** The sectors are on disk when `done` is called. */
   write(sectors: Buffer, position: number, done: Done<void>): void;
   close(): void;
@@ -50,12 +50,12 @@ export class DiskWalFile implements WalFile {
   private readonly path: string;
   private fd: number | null = null;
 
-  /** `folder` is the directory of the log's database, so copying, moving or removing a log includes the WAL file. */
+  /** `directory` is the directory of the log's database, so copying, moving or removing a log includes the WAL file. */
   constructor(
-    folder: string,
+    directory: string,
     private readonly durability: Durability = DURABILITY,
   ) {
-    this.path = join(folder, 'AHEAD');
+    this.path = join(directory, 'AHEAD');
   }
 
   read(): Buffer | null {
@@ -68,7 +68,7 @@ export class DiskWalFile implements WalFile {
     }
   }
 
-  make(): void {
+  create(): void {
     writeSynced(this.path, Buffer.alloc(this.bytes));
     syncDirectory(dirname(this.path));
   }
@@ -94,13 +94,13 @@ export class DiskWalFile implements WalFile {
 }
 
 /** Encodes the write with this number as sectors. */
-export function sectorsOf(number: number, ops: readonly StoreOp[]): Buffer {
+export function encodeWalWrite(number: number, ops: readonly StoreOp[]): Buffer {
   const bytes = encodeAs(OPS, ops);
   const sectors: Buffer[] = [];
-  const piece = Buffer.allocUnsafe(SECTOR_PAYLOAD_BYTES);
+  const payload = Buffer.allocUnsafe(SECTOR_PAYLOAD_BYTES);
   for (let at = 0; at < bytes.length; at += SECTOR_PAYLOAD_BYTES) {
-    piece.fill(0).set(bytes.subarray(at, at + SECTOR_PAYLOAD_BYTES));
-    sectors.push(sealNumbered(WAL_KEY, number, bytes.length, piece));
+    payload.fill(0).set(bytes.subarray(at, at + SECTOR_PAYLOAD_BYTES));
+    sectors.push(sealNumbered(WAL_KEY, number, bytes.length, payload));
   }
   return Buffer.concat(sectors);
 }
@@ -108,7 +108,10 @@ export function sectorsOf(number: number, ops: readonly StoreOp[]): Buffer {
 /**
  * The writes in the file whose numbers are above `after`, in order. A write that lacks a sector has null operations.
  */
-export function writesIn(file: Buffer, after: number): (readonly [number, readonly StoreOp[] | null])[] {
+export function decodeWalWrites(
+  file: Buffer,
+  after: number,
+): (readonly [number, readonly StoreOp[] | null])[] {
   const bodies = new Map<number, Buffer[]>();
   for (let at = 0; at < file.length; at += SECTOR_BYTES) {
     try {
@@ -118,7 +121,7 @@ export function writesIn(file: Buffer, after: number): (readonly [number, readon
       // The sector was never written, or is torn or corrupt. The caller decides whether the missing write matters.
     }
   }
-  return [...bodies].sort(([a], [b]) => a - b).map(([number, some]) => [number, opsIn(some)]);
+  return [...bodies].sort(([a], [b]) => a - b).map(([number, sectorBodies]) => [number, opsIn(sectorBodies)]);
 }
 
 function opsIn(bodies: readonly Buffer[]): readonly StoreOp[] | null {

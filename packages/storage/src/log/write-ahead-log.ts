@@ -14,14 +14,14 @@ import { keyText } from '../bytes/bytes.js';
 import { seal } from '../bytes/record-envelope.js';
 import type { OrderedStore, StoreOp } from '../database/ordered-store.js';
 import { asStoreError, damaged } from '../errors.js';
-import { WAL_KEY, type WalFile, sectorsOf, writesIn } from './wal-file.js';
+import { WAL_KEY, type WalFile, encodeWalWrite, decodeWalWrites } from './wal-file.js';
 import { readHead } from './log-loader.js';
 
 /**
  * Older releases do not read the WAL file. They reject a directory at this cluster version, and below it there is no
  * WAL file.
  */
-export const WRITE_AHEAD_LEVEL = 6;
+export const WAL_VERSION = 6;
 /**
  * A write larger than this fraction of the file goes straight to the database, because it is not worth writing twice.
  */
@@ -32,7 +32,7 @@ export class WriteAheadLog {
    * Operations that are only in the WAL file, by key string. Each round has a new map, so that a reader can keep the
    * one it started with.
    */
-  waiting = new Map<string, StoreOp>();
+  pendingOps = new Map<string, StoreOp>();
   /**
    * File offset of the next write; null if it goes to the database, as it does after every startup and every failure.
    * That way no write number appears in the file twice, and a replica whose disk was full records no vote until the
@@ -46,20 +46,20 @@ export class WriteAheadLog {
   ) {}
 
   get(key: Buffer): Buffer | undefined {
-    const op = this.waiting.get(keyText(key));
+    const op = this.pendingOps.get(keyText(key));
     return op === undefined ? this.store.get(key) : (op.value ?? undefined);
   }
 
   /** Writes to the WAL file if the write fits. Only one write at a time, and none after a failed one. */
-  write(number: MarkerNumber, ops: readonly StoreOp[], level: number, done: Done<void>): void {
+  write(number: MarkerNumber, ops: readonly StoreOp[], clusterVersion: number, done: Done<void>): void {
     const { file, position } = this;
     if (file === undefined || position === null || bytesOf(ops) > file.bytes * WRITE_FRACTION_MAX)
-      return this.endRound(number, ops, level, done);
-    const sectors = sectorsOf(number, ops);
-    if (position + sectors.length > file.bytes) return this.endRound(number, ops, level, done);
+      return this.checkpoint(number, ops, clusterVersion, done);
+    const sectors = encodeWalWrite(number, ops);
+    if (position + sectors.length > file.bytes) return this.checkpoint(number, ops, clusterVersion, done);
     file.write(sectors, position, (error) => {
       if (error === null) {
-        for (const op of ops) this.waiting.set(keyText(op.key), op);
+        for (const op of ops) this.pendingOps.set(keyText(op.key), op);
         this.position = position + sectors.length;
       }
       done(error, undefined);
@@ -67,20 +67,20 @@ export class WriteAheadLog {
   }
 
   /**
-   * Checkpoint: writes `ops` to the database together with all buffered writes. `level` is the cluster version in the
+   * Checkpoint: writes `ops` to the database together with all buffered writes. `clusterVersion` is the cluster version in the
    * identity file. The database records that there is a WAL file after the file is created, and before anything is
    * written to it.
    */
-  endRound(number: MarkerNumber, ops: readonly StoreOp[], level: number, done: Done<void>): void {
-    const file = level >= WRITE_AHEAD_LEVEL ? this.file : undefined;
-    const all = [...this.waiting.values(), ...ops];
+  checkpoint(number: MarkerNumber, ops: readonly StoreOp[], clusterVersion: number, done: Done<void>): void {
+    const file = clusterVersion >= WAL_VERSION ? this.file : undefined;
+    const all = [...this.pendingOps.values(), ...ops];
     if (file !== undefined && this.position === null && this.store.get(WAL_KEY) === undefined) {
-      file.make();
+      file.create();
       all.push({ key: WAL_KEY, value: seal(WAL_KEY, number, Buffer.of()) });
     }
     this.store.batch(all, (error) => {
       if (error === null) {
-        this.waiting = new Map();
+        this.pendingOps = new Map();
         this.position = file === undefined ? null : 0;
       }
       done(error, undefined);
@@ -97,7 +97,7 @@ export class WriteAheadLog {
   replay(done: Done<void>): void {
     let ops: readonly StoreOp[];
     try {
-      ops = this.unwritten();
+      ops = this.opsToReplay();
     } catch (error) {
       return this.store.defer(() => done(asStoreError(error), undefined));
     }
@@ -105,13 +105,13 @@ export class WriteAheadLog {
     else done(null, undefined);
   }
 
-  unwritten(): readonly StoreOp[] {
+  opsToReplay(): readonly StoreOp[] {
     const bytes = this.file?.read() ?? null;
     if (this.store.get(WAL_KEY) !== undefined && bytes?.length !== this.file?.bytes)
       throw damaged(`the write-ahead file ${bytes === null ? 'is missing' : `has ${bytes.length} bytes`}`);
     if (bytes === null) return [];
     let last = readHead(this.store).marker;
-    return writesIn(bytes, last).flatMap(([number, ops]) => {
+    return decodeWalWrites(bytes, last).flatMap(([number, ops]) => {
       if (number !== last + 1)
         throw damaged(`write ${last + 1} is missing, the write-ahead file has ${number}`);
       if (ops !== null) last = number;

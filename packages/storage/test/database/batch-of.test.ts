@@ -43,7 +43,7 @@ for (const [name, open] of [
     const store = await open(scratch(t));
     const before: number[] = [];
     await call<void>((done) =>
-      store.batchOf(
+      store.batchFromPages(
         pages(() => before.push(holds(store))),
         done,
       ),
@@ -59,7 +59,7 @@ for (const [name, open] of [
       if (i === PAGES - 1) throw new Error('no page');
     });
     await t.rejects(
-      call<void>((done) => store.batchOf(failing, done)),
+      call<void>((done) => store.batchFromPages(failing, done)),
       /no page/,
     );
     t.equal(holds(store), 0);
@@ -78,7 +78,7 @@ test('LevelDB: building a batch yields to the event loop', async (t) => {
   };
   setImmediate(other);
   await call<void>((done) =>
-    store.batchOf(
+    store.batchFromPages(
       pages(() => (made += 1)),
       done,
     ),

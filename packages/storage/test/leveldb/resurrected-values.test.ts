@@ -12,12 +12,12 @@ import {
   RANGE_PAGE_BYTES,
   type StoreOp,
 } from '../../src/database/ordered-store.js';
-import { type Database, databaseAt, type Tables } from '../../src/leveldb/level-database.js';
+import { type Database, databaseAt, type CompactionApi } from '../../src/leveldb/level-database.js';
 import { LevelRangeReader } from '../../src/leveldb/level-range-reader.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
 import { MemtableEstimate, memtableBytesOf } from '../../src/leveldb/memtable-estimate.js';
 import { isInOrder, misorderedVersions } from '../../src/leveldb/misordered-versions.js';
-import { writeAheadFiles } from '../../src/leveldb/level-log-file.js';
+import { levelLogFiles } from '../../src/leveldb/level-log-file.js';
 import { call, randomFrom, scratch } from '../../../state/test/helpers.js';
 
 const OPTIONS = {
@@ -74,7 +74,7 @@ async function unprotected(path: string): Promise<Driven> {
       database.batch(
         ops.map(({ key, value }) => (value === null ? { type: 'del', key } : { type: 'put', key, value })),
       ),
-    compact: ({ gte, lt }) => (database as unknown as Tables).compactRange(gte, lt),
+    compact: ({ gte, lt }) => (database as unknown as CompactionApi).compactRange(gte, lt),
     get: (key) => database.getSync(key),
     reader() {
       const iterator = database.iterator(ALL);
@@ -310,7 +310,7 @@ test('LevelDB switches its memtable only when the estimate says that it may be f
     const memory = new MemtableEstimate(writeBufferBytes);
     let [replaced, free, n] = [0, 0, 0];
     while (replaced < 3) {
-      const [file] = writeAheadFiles(path).slice(-1);
+      const [file] = levelLogFiles(path).slice(-1);
       const isForeseen = memory.mayBeFull;
       const batch = Array.from({ length: 16 }, () => {
         n += 1;
@@ -321,10 +321,10 @@ test('LevelDB switches its memtable only when the estimate says that it may be f
         } as const;
       });
       await database.batch(batch);
-      if (writeAheadFiles(path).at(-1) !== file) {
+      if (levelLogFiles(path).at(-1) !== file) {
         if (!isForeseen) t.fail(`values up to ${valueBytes} B: after ${n} keys`);
         replaced += 1;
-        memory.replaced();
+        memory.reset();
       } else if (!isForeseen) free += 1;
       for (const { key, value } of batch) memory.add(memtableBytesOf(key.length, value.length));
     }

@@ -24,7 +24,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import type { Pair } from '../../src/database/ordered-store.js';
 import { checkTablesInChild, openDirectory } from '@kvd/directory';
-import { liveTables, manifestOf } from '../../src/leveldb/level-manifest.js';
+import { liveTables, manifestPathOf } from '../../src/leveldb/level-manifest.js';
 import { LevelStore, type LevelStoreOptions } from '../../src/leveldb/level-store.js';
 import { checkTable, checkTables } from '../../src/leveldb/table-check.js';
 import { call, FOUNDING, flush, put, randomFrom, run, scratch } from '../../../state/test/helpers.js';
@@ -165,7 +165,7 @@ test('only live LevelDB tables are checked', async (t) => {
   }
   await call<void>((done) => store.compact(ALL, done));
   await close(store);
-  t.ok(statSync(manifestOf(directory)).size > 64 * KIB);
+  t.ok(statSync(manifestPathOf(directory)).size > 64 * KIB);
   t.strictSame([...liveTables(directory)].sort(), tablesOf(directory));
   await checkTables(directory);
 
@@ -182,7 +182,7 @@ test('only live LevelDB tables are checked', async (t) => {
 
 test('a MANIFEST truncated by a crash is not corruption, but a flipped bit in it is', async (t) => {
   const { directory } = await oneTable(t, true);
-  const manifest = manifestOf(directory);
+  const manifest = manifestPathOf(directory);
   const content = readFileSync(manifest);
   const tables = liveTables(directory);
   for (const tail of [Buffer.alloc(3, 1), Buffer.alloc(100), Buffer.from('00000000ff7f0100', 'hex')]) {

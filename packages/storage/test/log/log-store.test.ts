@@ -16,13 +16,13 @@ import {
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import type { KeyRange, OrderedStore } from '../../src/database/ordered-store.js';
-import { createMemoryLog, levelOptions, verifyLogPart } from '@kvd/directory';
+import { createMemoryLog, levelDbOptions, verifyLogPart } from '@kvd/directory';
 import { MemoryContent, MemoryStore } from '../../src/database/memory-store.js';
 import { OrderedLogStore } from '../../src/log/log-store.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
-import { formatLogOps, freshLog, type LoadedLog, loadLog } from '../../src/log/log-loader.js';
+import { formatLogOps, emptyLog, type LoadedLog, loadLog } from '../../src/log/log-loader.js';
 import { entryKey, markerKey } from '../../src/log/log-records.js';
-import { DiskSideFile, formatSide, MemorySideFile, type SideFile } from '../../src/log/ack-file.js';
+import { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from '../../src/log/ack-file.js';
 import {
   BALLOT,
   call,
@@ -39,32 +39,37 @@ const KINDS = ['a memory store', 'LevelDB'] as const;
 interface Rig {
   readonly log: OrderedLogStore;
   readonly store: OrderedStore;
-  readonly side: SideFile;
+  readonly side: AckFile;
 }
 
 async function rig(t: Test, kind: (typeof KINDS)[number]): Promise<Rig> {
   if (kind === 'a memory store') return memoryRig();
   const path = scratch(t);
-  const store = await LevelStore.open(join(path, 'log'), { ...levelOptions('log'), createIfMissing: true });
+  const store = await LevelStore.open(join(path, 'log'), { ...levelDbOptions('log'), createIfMissing: true });
   t.teardown(() => call<void>((done) => store.close(done)));
   await call<void>((done) => store.batch(formatLogOps(IDENTITY), done));
-  writeFileSync(join(path, 'side'), formatSide(1));
-  const side = new DiskSideFile(join(path, 'side'));
+  writeFileSync(join(path, 'side'), formatAckFile(1));
+  const ackFile = new DiskAckFile(join(path, 'side'));
   const log = new OrderedLogStore(
-    { store, side, verify: (done) => done(null, undefined) },
-    freshLog(IDENTITY),
+    { store, ackFile, verify: (done) => done(null, undefined) },
+    emptyLog(IDENTITY),
   );
-  return { log, store, side };
+  return { log, store, side: ackFile };
 }
 
-function memoryRig(): Rig & { readonly content: MemoryContent; readonly side: MemorySideFile } {
+function memoryRig(): Rig & { readonly content: MemoryContent; readonly side: MemoryAckFile } {
   const content = new MemoryContent();
   content.apply(formatLogOps(IDENTITY));
   const store = new MemoryStore(content);
-  const side = new MemorySideFile(formatSide(1));
+  const ackFile = new MemoryAckFile(formatAckFile(1));
   const verify = (done: (error: Error | null, result: void) => void): void =>
-    verifyLogPart(new MemoryStore(content), side, undefined, done);
-  return { content, store, side, log: new OrderedLogStore({ store, side, verify }, freshLog(IDENTITY)) };
+    verifyLogPart(new MemoryStore(content), ackFile, undefined, done);
+  return {
+    content,
+    store,
+    side: ackFile,
+    log: new OrderedLogStore({ store, ackFile, verify }, emptyLog(IDENTITY)),
+  };
 }
 
 const write = (log: OrderedLogStore, batch: Persist): Promise<number> =>
@@ -247,9 +252,9 @@ test('truncated entries are compacted once the log has grown enough', async (t) 
   const content = new MemoryContent();
   content.apply(formatLogOps(IDENTITY));
   const store = new SizedStore(content);
-  const side = new MemorySideFile(formatSide(1));
+  const ackFile = new MemoryAckFile(formatAckFile(1));
   const verify = (done: Done<void>): void => done(null, undefined);
-  const log = new OrderedLogStore({ store, side, verify, deadBytesMax: 100 }, freshLog(IDENTITY));
+  const log = new OrderedLogStore({ store, ackFile, verify, deadBytesMax: 100 }, emptyLog(IDENTITY));
   let slot = 0;
   const cutAt = async (size: number): Promise<number> => {
     slot += 1;
@@ -385,7 +390,7 @@ test('an entry overwritten by an older version of itself is detected', async (t)
 });
 
 test('the ack file survives one torn sector, but not two', (t) => {
-  const side = new MemorySideFile(formatSide(1));
+  const side = new MemoryAckFile(formatAckFile(1));
   for (const marker of [2, 3, 4]) side.write(marker);
   t.equal(side.read(), 4);
   side.bytes.fill(0x55, 0, 100);
@@ -410,14 +415,14 @@ test('the memory store never invokes a callback synchronously', async (t) => {
 test('a last write torn at any byte is dropped, and everything acknowledged is kept', async (t) => {
   const path = scratch(t);
   const live = join(path, 'log');
-  const options = levelOptions('log');
+  const options = levelDbOptions('log');
   const store = await LevelStore.open(live, { ...options, createIfMissing: true });
   await call<void>((done) => store.batch(formatLogOps(IDENTITY), done));
   const sidePath = join(path, 'side');
-  writeFileSync(sidePath, formatSide(1));
+  writeFileSync(sidePath, formatAckFile(1));
   const log = new OrderedLogStore(
-    { store, side: new DiskSideFile(sidePath), verify: (done) => done(null, undefined) },
-    freshLog(IDENTITY),
+    { store, ackFile: new DiskAckFile(sidePath), verify: (done) => done(null, undefined) },
+    emptyLog(IDENTITY),
   );
   for (let slot = 1; slot <= 3; slot += 1)
     await write(log, persist([entry(slot, `value ${slot}`)], { chosenThrough: slot - 1 }));
@@ -440,7 +445,7 @@ test('a last write torn at any byte is dropped, and everything acknowledged is k
     truncateSync(join(copy, walName), end);
     const torn = await LevelStore.open(copy, options);
     // This write was never acknowledged: the ack file does not have its number.
-    const side = new MemorySideFile(acknowledged.side);
+    const side = new MemoryAckFile(acknowledged.side);
     await call<void>((done) => verifyLogPart(torn, side, undefined, done));
     const loaded = await call<LoadedLog | null>((done) => loadLog(torn, done));
     const slots = slotsOf(loaded?.recovered.accepted ?? []);
@@ -450,7 +455,7 @@ test('a last write torn at any byte is dropped, and everything acknowledged is k
     if (whole) kept += 1;
     else lost += 1;
     // With the newer ack file the write counts as acknowledged, so its loss must be detected.
-    const ahead = new MemorySideFile(readFileSync(sidePath));
+    const ahead = new MemoryAckFile(readFileSync(sidePath));
     const verdict = call<void>((done) => verifyLogPart(torn, ahead, undefined, done));
     if (whole) await verdict;
     else await t.rejects(verdict, /was acknowledged/);

@@ -7,7 +7,7 @@ import { cpSync, existsSync, readFileSync, rmSync, symlinkSync, truncateSync, wr
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
 import {
-  levelOptions,
+  levelDbOptions,
   MemoryDisk,
   openDirectory,
   type OpenedDirectory,
@@ -15,11 +15,11 @@ import {
 } from '@kvd/directory';
 import { openRecovery, salvageLog } from '@kvd/recovery';
 import { StoreError } from '../../src/errors.js';
-import { WRITE_AHEAD_LEVEL } from '../../src/log/write-ahead-log.js';
+import { WAL_VERSION } from '../../src/log/write-ahead-log.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
 import { HEAD_KEY } from '../../src/log/log-records.js';
-import { DiskWalFile, SECTOR_BYTES, sectorsOf, writesIn } from '../../src/log/wal-file.js';
-import { formatSide } from '../../src/log/ack-file.js';
+import { DiskWalFile, SECTOR_BYTES, encodeWalWrite, decodeWalWrites } from '../../src/log/wal-file.js';
+import { formatAckFile } from '../../src/log/ack-file.js';
 import {
   BALLOT,
   batch,
@@ -44,12 +44,12 @@ const contents = (entries: readonly LogEntry[]): string[] =>
   entries.map(({ value }) => (value.type === 'batch' ? text(value.bytes) : value.type));
 const fileOf = (path: string): string => join(path, 'log', 'AHEAD');
 const numbersIn = (path: string): number[] =>
-  writesIn(readFileSync(fileOf(path)), 0).map(([number]) => number);
+  decodeWalWrites(readFileSync(fileOf(path)), 0).map(([number]) => number);
 const inMemory = (disk: MemoryDisk): Promise<OpenedDirectory> =>
   openMemoryDirectory(disk, { ...REQUEST, newIncarnation: () => INCARNATION });
 
 /** The write of a founding configuration with the given cluster version, in slot 1. */
-function founding({ identity }: OpenedDirectory, level = WRITE_AHEAD_LEVEL): Persist {
+function founding({ identity }: OpenedDirectory, level = WAL_VERSION): Persist {
   const members = [{ ...identity, role: 'voter' as const, address: '127.0.0.1:1' }];
   const configuration = { clusterId: CLUSTER, alpha: 16, replaces: 0, members, acceptQuorum: 0, level };
   const entries = [{ ...entry(1, ''), value: { type: 'configuration' as const, configuration } }];
@@ -94,17 +94,20 @@ function used(owner: Test): string {
 async function start(path: string): Promise<{ slots: number[]; setAside: string }> {
   const opened = await openDirectory(path, REQUEST);
   await opened.close();
-  return { slots: opened.log.recovered.accepted.map(({ slot }) => slot), setAside: opened.setAside.join() };
+  return {
+    slots: opened.log.recovered.accepted.map(({ slot }) => slot),
+    setAside: opened.repairNotices.join(),
+  };
 }
 
 test('no WAL file is created until the identity file records its cluster version, so a downgrade remains possible', async (t) => {
   const path = scratch(t);
   const opened = await openDirectory(path, REQUEST);
-  await write(opened, founding(opened, WRITE_AHEAD_LEVEL - 1));
+  await write(opened, founding(opened, WAL_VERSION - 1));
   await write(opened, persist([entry(2, 'a')]));
   t.equal(existsSync(fileOf(path)), false);
   await write(opened, founding(opened));
-  t.match(JSON.parse(readFileSync(join(path, 'identity.json'), 'utf8')), { level: WRITE_AHEAD_LEVEL });
+  t.match(JSON.parse(readFileSync(join(path, 'identity.json'), 'utf8')), { level: WAL_VERSION });
   t.same(numbersIn(path), [], 'the write that notes the file goes to the database');
   const number = await write(opened, persist([entry(3, 'b')]));
   t.same(numbersIn(path), [number]);
@@ -122,9 +125,9 @@ test('startup recovers writes that were only in the WAL, also from a copy of the
 test('a torn last write is dropped if it was not acknowledged, and its number is not written to the WAL again', async (t) => {
   const path = used(t);
   flip(path, 3);
-  writeFileSync(join(path, 'acknowledged'), formatSide(4));
+  writeFileSync(join(path, 'acknowledged'), formatAckFile(4));
   const opened = await openDirectory(path, REQUEST);
-  t.same([opened.setAside, opened.log.recovered.marker], [[], 4]);
+  t.same([opened.repairNotices, opened.log.recovered.marker], [[], 4]);
   const before = readFileSync(fileOf(path));
   t.equal(await write(opened, persist([entry(4, 'd'.repeat(1000))])), 5);
   t.ok(readFileSync(fileOf(path)).equals(before));
@@ -138,7 +141,7 @@ const DAMAGES: readonly (readonly [string, (path: string) => void, RegExp])[] = 
     'a bit flips in an earlier write, and the ack file is behind',
     (path) => {
       flip(path, 1);
-      writeFileSync(join(path, 'acknowledged'), formatSide(1));
+      writeFileSync(join(path, 'acknowledged'), formatAckFile(1));
     },
     /write 4 is missing/,
   ],
@@ -146,7 +149,7 @@ const DAMAGES: readonly (readonly [string, (path: string) => void, RegExp])[] = 
     'the file is gone, and the ack file is behind',
     (path) => {
       rmSync(fileOf(path));
-      writeFileSync(join(path, 'acknowledged'), formatSide(1));
+      writeFileSync(join(path, 'acknowledged'), formatAckFile(1));
     },
     /the write-ahead file is missing/,
   ],
@@ -186,7 +189,7 @@ test('without a log head, salvage does not overwrite a later vote with one from 
   for (const each of [entry(3, 'a'), entry(2, 'old'), entry(2, large), entry(4, 'only in the file')])
     await write(opened, persist([each]));
   await opened.close();
-  const store = await LevelStore.open(join(path, 'log'), levelOptions('log'));
+  const store = await LevelStore.open(join(path, 'log'), levelDbOptions('log'));
   await call<void>((done) => store.batch([{ key: HEAD_KEY, value: Buffer.from('damaged') }], done));
   store.batch = () => t.fail('a damaged database may refuse writes');
   const found: LogEntry[] = [];
@@ -205,12 +208,13 @@ test('the WAL file counts as missing only if it does not exist, not on other err
 });
 
 test('a value that looks like a sector of a later write is not mistaken for one', (t) => {
-  const forged = sectorsOf(9, [{ key: Buffer.from('h'), value: null }]);
+  const forged = encodeWalWrite(9, [{ key: Buffer.from('h'), value: null }]);
   for (let shift = 0; shift < SECTOR_BYTES; shift += 1) {
     const value = Buffer.concat([Buffer.alloc(shift), forged]);
-    if (writesIn(sectorsOf(3, [{ key: Buffer.from('e'), value }]), 3).length > 0) t.fail(`at ${shift}`);
+    if (decodeWalWrites(encodeWalWrite(3, [{ key: Buffer.from('e'), value }]), 3).length > 0)
+      t.fail(`at ${shift}`);
   }
-  t.equal(writesIn(forged, 3).length, 1);
+  t.equal(decodeWalWrites(forged, 3).length, 1);
   t.end();
 });
 
@@ -266,7 +270,7 @@ test('reads see the latest entries of the WAL and the database, across many WAL 
       const wanted = values.slice(from, bytesMax === 2000 ? from + Math.max(1, found.length) : through + 1);
       if (found.join() !== wanted.join()) return void t.fail(`step ${step}: slots ${from} to ${through}`);
     }
-    t.same(opened.setAside, []);
+    t.same(opened.repairNotices, []);
     await opened.close();
   }
 });

@@ -6,22 +6,29 @@ import { number } from '../option-kinds.js';
 const TIMEOUT_MS_MAX = 3_600_000;
 const GROUP = 'Global options:';
 
-export const TLS = ['tls-ca', 'tls-cert', 'tls-key'] as const;
-const KEYS = ['hex', 'base64'] as const;
-export const VALUED = ['endpoints', ...TLS, 'timeout', 'consistency', 'principal', 'reason'] as const;
-export const GLOBALS = [...VALUED, ...KEYS] as const;
-export type GlobalOption = (typeof GLOBALS)[number];
+export const TLS_OPTIONS = ['tls-ca', 'tls-cert', 'tls-key'] as const;
+const ENCODING_OPTIONS = ['hex', 'base64'] as const;
+export const VALUE_OPTIONS = [
+  'endpoints',
+  ...TLS_OPTIONS,
+  'timeout',
+  'consistency',
+  'principal',
+  'reason',
+] as const;
+export const GLOBAL_OPTIONS = [...VALUE_OPTIONS, ...ENCODING_OPTIONS] as const;
+export type GlobalOption = (typeof GLOBAL_OPTIONS)[number];
 
 /**
  * The option sets of commands that connect to replicas, that read, and that write, followed by the same sets for
  * commands that take keys.
  */
-export const CONNECTS: readonly GlobalOption[] = ['endpoints', ...TLS, 'timeout'];
-export const READS: readonly GlobalOption[] = [...CONNECTS, 'consistency'];
-export const CHANGES: readonly GlobalOption[] = [...CONNECTS, 'principal', 'reason'];
-export const CONNECTS_KEYS: readonly GlobalOption[] = [...CONNECTS, ...KEYS];
-export const READS_KEYS: readonly GlobalOption[] = [...READS, ...KEYS];
-export const CHANGES_KEYS: readonly GlobalOption[] = [...CHANGES, ...KEYS];
+export const CONNECTION_OPTIONS: readonly GlobalOption[] = ['endpoints', ...TLS_OPTIONS, 'timeout'];
+export const READ_OPTIONS: readonly GlobalOption[] = [...CONNECTION_OPTIONS, 'consistency'];
+export const WRITE_OPTIONS: readonly GlobalOption[] = [...CONNECTION_OPTIONS, 'principal', 'reason'];
+export const KEY_CONNECTION_OPTIONS: readonly GlobalOption[] = [...CONNECTION_OPTIONS, ...ENCODING_OPTIONS];
+export const KEY_READ_OPTIONS: readonly GlobalOption[] = [...READ_OPTIONS, ...ENCODING_OPTIONS];
+export const KEY_WRITE_OPTIONS: readonly GlobalOption[] = [...WRITE_OPTIONS, ...ENCODING_OPTIONS];
 
 /** An option whose value is determined automatically if it is omitted. */
 export const AUTO: Options = { default: 'auto', requiresArg: true };
@@ -83,7 +90,7 @@ export function defineGlobals(cli: Argv, used: readonly GlobalOption[]): Argv<Gl
   if (!used.includes('endpoints')) cli.hide('e');
   cli.group(['help', 'version'], 'Options:');
   for (const [name, each] of Object.entries(options())) {
-    const hidden = GLOBALS.some((each) => each === name) && !used.some((each) => each === name);
+    const hidden = GLOBAL_OPTIONS.some((each) => each === name) && !used.some((each) => each === name);
     cli.option(name, { ...each, global: true, hidden, group: GROUP });
   }
   return cli as unknown as Argv<GlobalArgs>;

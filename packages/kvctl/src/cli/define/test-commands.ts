@@ -8,17 +8,17 @@ import { usage } from '../../errors.js';
 import {
   flag,
   fraction,
-  maybe,
+  optionalText,
   number,
-  numberOr,
+  integerOr,
   oneOf,
   read,
-  readOr,
+  parsedOr,
   secondsAsMs,
   text,
 } from '../option-kinds.js';
-import { command, late, type CommandRows } from '../command-table.js';
-import { AUTO, READS } from './globals.js';
+import { command, lazy, type CommandRows } from '../command-table.js';
+import { AUTO, READ_OPTIONS } from './globals.js';
 
 const DAY_SECONDS = 86_400;
 const DAY_MS = 1_000 * DAY_SECONDS;
@@ -32,82 +32,82 @@ const WATCHERS_MAX = 100_000;
 
 const drills = () => import('../../commands/drill.js');
 
-const report = maybe('write an HTML page to this file');
+const report = optionalText('write an HTML page to this file');
 const seconds =
   (minMs: number, maxMs: number) =>
-  (given: string, name: string): number =>
-    secondsAsMs(name, given, minMs, maxMs);
+  (input: string, name: string): number =>
+    secondsAsMs(name, input, minMs, maxMs);
 
-function timeLimitOf(given: string): number {
-  const value = /^\d+(\.\d+)?$/.test(given) ? Number(given) : Number.NaN;
+function timeLimitOf(input: string): number {
+  const value = /^\d+(\.\d+)?$/.test(input) ? Number(input) : Number.NaN;
   if (value > 0 && value <= DAY_SECONDS) return value;
-  throw usage(`--time-limit: '${given}' is not a number of seconds up to ${DAY_SECONDS}`);
+  throw usage(`--time-limit: '${input}' is not a number of seconds up to ${DAY_SECONDS}`);
 }
 
-export const TRIALS: CommandRows = {
+export const TEST_COMMANDS: CommandRows = {
   'drill list': command({
-    about: 'list the drills',
-    uses: [],
-    run: late(drills, 'drillList'),
+    summary: 'list the drills',
+    globalOptions: [],
+    run: lazy(drills, 'drillList'),
   }),
   'drill run <name>': command({
-    about: 'run a drill',
-    uses: [],
-    has: {
+    summary: 'run a drill',
+    globalOptions: [],
+    options: {
       name: text('a drill that kvctl drill list shows, or all'),
       replicas: number('number of replicas, 3 to 9 [depends on the drill]', 3, 9),
       seed: number('random seed for the faults and the client requests [random]', 0, SEED_MAX),
-      duration: numberOr('inject faults for this many seconds in each drill [10]', 10, 1, 3_600),
-      clients: numberOr('run this many clients; half of them are pinned to one replica [8]', 8, 1, 100),
+      duration: integerOr('inject faults for this many seconds in each drill [10]', 10, 1, 3_600),
+      clients: integerOr('run this many clients; half of them are pinned to one replica [8]', 8, 1, 100),
       report,
     },
-    more: 'Exits with 1 when a drill failed.',
-    run: late(drills, 'drillRun'),
+    epilogue: 'Exits with 1 when a drill failed.',
+    run: lazy(drills, 'drillRun'),
   }),
   'bench <workload>': command({
-    about: 'measure throughput and latency',
-    uses: [...READS, 'principal'],
-    has: {
+    summary: 'measure throughput and latency',
+    globalOptions: [...READ_OPTIONS, 'principal'],
+    options: {
       workload: oneOf(WORKLOAD_NAMES, 'what to measure, as listed below'),
       rate: number('start this many operations per second (open loop) [closed loop]', 1, RATE_MAX),
-      connections: numberOr('open this many connections [1]', 1, 1, CONNECTIONS_MAX),
+      connections: integerOr('open this many connections [1]', 1, 1, CONNECTIONS_MAX),
       'in-flight': number(
         'keep at most this many operations in flight [64; with --rate 1024]',
         1,
         IN_FLIGHT_MAX,
       ),
       'value-size': number('write values of this many bytes [100; YCSB 1000]', 0, VALUE_BYTES_MAX),
-      keys: numberOr('load this many keys first [10000]', 10_000, 1, KEYS_MAX),
+      keys: integerOr('load this many keys first [10000]', 10_000, 1, KEYS_MAX),
       duration: read(
         'measure for this many seconds [10, or until --count]',
         seconds(DURATION_MS_MIN, DAY_MS),
       ),
       count: number('measure this many operations [until --duration]', 1, COUNT_MAX),
-      'warm-up': readOr('run this many seconds before measuring [2]', '2', seconds(0, DAY_MS)),
-      seed: numberOr('random seed for the operations and their keys [1]', 1, 0, SEED_MAX),
+      'warm-up': parsedOr('run this many seconds before measuring [2]', '2', seconds(0, DAY_MS)),
+      seed: integerOr('random seed for the operations and their keys [1]', 1, 0, SEED_MAX),
       reads: fraction('fraction of gets in the mixed workload, 0 to 1 [0.5]'),
       watchers: number('number of watches of all keys in the watch workload [1]', 1, WATCHERS_MAX),
       keep: flag('do not delete the keys afterwards'),
     },
-    more: [
+    epilogue: [
       'Its keys are under bench/ and are removed afterwards.\n',
       'Workloads:',
-      ...WORKLOAD_NAMES.map((name) => `  ${name.padEnd(8)}${workloadOf(name, undefined).about}`),
+      ...WORKLOAD_NAMES.map((name) => `  ${name.padEnd(8)}${workloadOf(name, undefined).description}`),
     ].join('\n'),
-    run: late(() => import('../../commands/bench.js'), 'bench'),
+    run: lazy(() => import('../../commands/bench.js'), 'bench'),
   }),
   'check <file>': command({
-    about: 'check a recorded history for consistency violations',
-    uses: [],
-    has: {
+    summary: 'check a recorded history for consistency violations',
+    globalOptions: [],
+    options: {
       file: text('the history; - reads it from stdin'),
       format: oneOf(FORMATS, `read the history as ${FORMATS.join(', ')} [auto: by its first line]`, AUTO),
       report,
-      'time-limit': readOr('give up after this many seconds, undecided [60]', '60', timeLimitOf),
+      'time-limit': parsedOr('give up after this many seconds, undecided [60]', '60', timeLimitOf),
     },
-    more:
+    epilogue:
       'Exits with 0 when the history is valid, 1 when it has a violation, 5 when undecided.\n' +
       'docs/internals/CHECKER.md describes the formats.',
-    run: late(() => import('../../commands/check.js'), 'check'),
+    run: lazy(() => import('../../commands/check.js'), 'check'),
   }),
 };

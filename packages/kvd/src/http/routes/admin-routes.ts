@@ -11,7 +11,7 @@ import type { Fields } from '../../log/fields.js';
 import { integerIn } from '../../options/integer-schema.js';
 import { CHAOS_MS_MAX, PAXOS_ROLES } from '../../options/option-table.js';
 import type { TlsStatus } from '../../tls/tls-settings.js';
-import { type Call, validateBody } from '../call.js';
+import { type HttpCall, validateBody } from '../call.js';
 import { httpErrorResponse, type HttpResponse, jsonResponse, OK } from '../respond.js';
 
 /** The daemon's information about itself. */
@@ -73,7 +73,7 @@ export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
     logKeptFrom = Number.POSITIVE_INFINITY,
     stateBytesOf = () => 0,
   } = info;
-  const more = {
+  const daemonFields = {
     version,
     uptimeMs,
     exposure,
@@ -85,12 +85,12 @@ export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
     ...(isLocal && { local: true }),
     ...(tls !== null && { tls }),
   };
-  const { copying, ...known } = status;
+  const { copying, ...replicaFields } = status;
   return {
-    ...known,
+    ...replicaFields,
     reachable: true,
-    ...more,
-    ...(copying && { copying: progressOf(copying, stateBytesOf) }),
+    ...daemonFields,
+    ...(copying && { copying: transferProgressOf(copying, stateBytesOf) }),
   };
 }
 
@@ -102,7 +102,7 @@ export function withoutAdminDetails(status: ReplicaStatus): ReplicaStatus {
 }
 
 /** The progress of a state transfer from another replica. `ofBytes` and `leftMs` are estimates, or null if unknown. */
-function progressOf(
+function transferProgressOf(
   { from, bytes, ms }: NonNullable<ReplicaStatus['copying']>,
   stateBytesOf: (id: number) => number,
 ): Fields {
@@ -151,9 +151,9 @@ export function readinessResponse(status: ReplicaStatus, info: DaemonInfo): Http
   if (status.ready && catchingUp === undefined) return OK;
   if (status.needsToken) return httpErrorResponse('KVD_UNAVAILABLE', 'not ready');
   if (status.ready) return httpErrorResponse('KVD_UNAVAILABLE', catchingUp ?? '');
-  const why =
+  const cause =
     status.leader === 0 ? 'no leader is known' : `the leader, replica ${status.leader}, is not responding`;
-  return httpErrorResponse('KVD_UNAVAILABLE', status.reason === '' ? why : status.reason);
+  return httpErrorResponse('KVD_UNAVAILABLE', status.reason === '' ? cause : status.reason);
 }
 
 export function chaosResponse(chaos: Chaos, status: ReplicaStatus): HttpResponse {
@@ -161,7 +161,7 @@ export function chaosResponse(chaos: Chaos, status: ReplicaStatus): HttpResponse
 }
 
 /** PUT /v1/chaos. Omitted settings are left unchanged. */
-export async function setChaos(chaos: Chaos, call: Call): Promise<void> {
+export async function setChaos(chaos: Chaos, call: HttpCall): Promise<void> {
   const hint = ` (the settings are ${Object.keys(CHAOS_SETTINGS.entries).join(', ')})`;
   const settings = { ...chaos.settings, ...validateBody(CHAOS_SETTINGS, await call.json(), hint) };
   chaos.configure({ ...settings, roles: [...new Set(settings.roles)] });

@@ -20,14 +20,14 @@ import {
   bytesField,
   type Grant,
   JsonObject,
-  type ExtendedRights,
+  type ExtendedPermissions,
   prefixEnd,
   type QuotaUpdate,
   type RangeGrant,
   readArray,
-  refuseAt,
+  rejectField,
   type ReportedToken,
-  type RightsUpdate,
+  type PermissionsUpdate,
   type Role,
   ROOT_ROLE,
   timeJson,
@@ -35,17 +35,17 @@ import {
 } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
 import { insecureMembers, insecureMembersMessage } from '../../auth/insecure-members.js';
-import type { Call } from '../call.js';
-import { type Mutation, readMutation } from '../mutations.js';
-import { bad } from '../query.js';
+import type { HttpCall } from '../call.js';
+import { type Mutation, prepareMutation } from '../mutations.js';
+import { badRequest } from '../query.js';
 import { type HttpResponse, jsonResponse } from '../respond.js';
 
-const RIGHTS_FIELDS = ['admin', 'read', 'write', 'ranges', 'roles'];
+const PERMISSION_FIELDS = ['admin', 'read', 'write', 'ranges', 'roles'];
 const QUOTA_FIELDS = ['maxKeys', 'maxBytes', 'rateBytes'];
-const TOKEN_FIELDS = [...RIGHTS_FIELDS, 'ends', 'rate', ...QUOTA_FIELDS].join(', ');
-const SAME_QUOTA: QuotaUpdate = { maxKeys: null, maxBytes: null, rateBytes: null };
+const TOKEN_FIELDS = [...PERMISSION_FIELDS, 'ends', 'rate', ...QUOTA_FIELDS].join(', ');
+const UNCHANGED_QUOTA: QuotaUpdate = { maxKeys: null, maxBytes: null, rateBytes: null };
 
-export async function getAuth(call: Call): Promise<HttpResponse> {
+export async function getAuth(call: HttpCall): Promise<HttpResponse> {
   const query = call.query('tokens', 'consistency');
   const list = query.flag('tokens');
   const { report } = await call.read('auth', { type: 'auth', consistency: query.consistency(), list });
@@ -53,43 +53,43 @@ export async function getAuth(call: Call): Promise<HttpResponse> {
 }
 
 export async function postAuth(
-  call: Call,
+  call: HttpCall,
   { members, needsToken }: Pick<ReplicaStatus, 'members' | 'needsToken'>,
 ): Promise<HttpResponse> {
-  const send = readMutation(call);
+  const send = prepareMutation(call);
   const body = new JsonObject(await call.json(), 'request', '');
-  const mutation = readOne(body);
+  const mutation = readAuthMutation(body);
   body.end('one of enable, disable, create, update, rotate, revoke');
   // If authentication is already enabled, the state machine rejects the request. An unauthenticated client must not be
   // able to make this replica connect to others.
-  const open = mutation.type === 'auth-enable' && !needsToken ? await insecureMembers(members) : [];
-  if (open.length > 0) throw bad(insecureMembersMessage(open));
+  const insecure = mutation.type === 'auth-enable' && !needsToken ? await insecureMembers(members) : [];
+  if (insecure.length > 0) throw badRequest(insecureMembersMessage(insecure));
   return send(mutation);
 }
 
-function readOne(body: JsonObject): Mutation {
-  if (body.has('enable')) return { type: 'auth-enable', ...readNamed(body, 'enable') };
-  if (body.has('rotate')) return { type: 'token-rotate', ...readNamed(body, 'rotate') };
-  if (body.has('create')) return readToken(new JsonObject(body.take('create'), 'create'));
-  if (body.has('update')) return readUpdate(new JsonObject(body.take('update'), 'update'));
-  if (body.has('revoke')) return { type: 'token-revoke', name: readText(body, 'revoke') };
+function readAuthMutation(body: JsonObject): Mutation {
+  if (body.has('enable')) return { type: 'auth-enable', ...readNameAndId(body, 'enable') };
+  if (body.has('rotate')) return { type: 'token-rotate', ...readNameAndId(body, 'rotate') };
+  if (body.has('create')) return readTokenCreate(new JsonObject(body.take('create'), 'create'));
+  if (body.has('update')) return readTokenUpdate(new JsonObject(body.take('update'), 'update'));
+  if (body.has('revoke')) return { type: 'token-revoke', name: readString(body, 'revoke') };
   if (body.take('disable') === true) return { type: 'auth-disable' };
-  return refuseAt('request', 'must contain one of enable, disable, create, update, rotate, revoke');
+  return rejectField('request', 'must contain one of enable, disable, create, update, rotate, revoke');
 }
 
-function readNamed(body: JsonObject, field: string): { readonly name: string; readonly token: TokenId } {
+function readNameAndId(body: JsonObject, field: string): { readonly name: string; readonly token: TokenId } {
   const named = new JsonObject(body.take(field), field);
-  const read = { name: readText(named, 'name'), token: readId(named) };
+  const read = { name: readString(named, 'name'), token: readId(named) };
   named.end('name, id');
   return read;
 }
 
-function readToken(fields: JsonObject): Mutation {
-  const { endsMs, rate, ...rights } = readRights(fields);
-  const more = readMore(fields);
+function readTokenCreate(fields: JsonObject): Mutation {
+  const { endsMs, rate, ...rights } = readPermissions(fields);
+  const more = readRangesAndRoles(fields);
   const mutation: Mutation = {
     type: 'token-create',
-    name: readText(fields, 'name'),
+    name: readString(fields, 'name'),
     token: readId(fields),
     rights: { ...rights, endsMs: endsMs ?? 0, rate: rate ?? 0 },
     ...more,
@@ -99,19 +99,19 @@ function readToken(fields: JsonObject): Mutation {
   return mutation;
 }
 
-function readUpdate(fields: JsonObject): Mutation {
-  const hasRights = RIGHTS_FIELDS.some((field) => fields.has(field));
-  const name = readText(fields, 'name');
-  const rights = readRights(fields);
-  const rest = { ...readMore(fields), ...readQuota(fields) };
+function readTokenUpdate(fields: JsonObject): Mutation {
+  const hasPermissions = PERMISSION_FIELDS.some((field) => fields.has(field));
+  const name = readString(fields, 'name');
+  const rights = readPermissions(fields);
+  const rest = { ...readRangesAndRoles(fields), ...readQuota(fields) };
   fields.end(`name, ${TOKEN_FIELDS}`);
   const { endsMs, rate } = rights;
-  if (hasRights || (rate === null && rest.quota === undefined))
+  if (hasPermissions || (rate === null && rest.quota === undefined))
     return { type: 'token-update', name, rights, ...rest };
-  return { type: 'token-limit', name, limits: { endsMs, rate }, quota: rest.quota ?? SAME_QUOTA };
+  return { type: 'token-limit', name, limits: { endsMs, rate }, quota: rest.quota ?? UNCHANGED_QUOTA };
 }
 
-function readRights(fields: JsonObject): RightsUpdate {
+function readPermissions(fields: JsonObject): PermissionsUpdate {
   const prefixes = (access: Grant['access']): Grant[] =>
     listIn(fields, access, (prefix, path) => ({
       access,
@@ -134,56 +134,61 @@ function readQuota(fields: JsonObject): { readonly quota?: QuotaUpdate } {
 }
 
 function numberIn(fields: JsonObject, name: string): number | null {
-  return fields.has(name) ? fields.wholeNumber(name) : null;
+  return fields.has(name) ? fields.nonNegativeInteger(name) : null;
 }
 
 /** Omitted if there are no ranges or roles, because older members do not support them. */
-function readMore(fields: JsonObject): { readonly more?: ExtendedRights } {
+function readRangesAndRoles(fields: JsonObject): { readonly more?: ExtendedPermissions } {
   const ranges = listIn(fields, 'ranges', (range, path) => readRange(new JsonObject(range, path)));
-  const roles = listIn(fields, 'roles', asText);
+  const roles = listIn(fields, 'roles', asString);
   return ranges.length + roles.length === 0 ? {} : { more: { ranges, roles } };
 }
 
 function readRange(fields: JsonObject): RangeGrant {
   const access = fields.take('access');
   if (access !== 'read' && access !== 'write' && access !== 'write-only')
-    return refuseAt(fields.at('access'), 'must be read, write or write-only');
+    return rejectField(fields.pathOf('access'), 'must be read, write or write-only');
   const [from, to] = [fields.bytes('from'), fields.bytes('to')];
   fields.end('access, from, to');
   if (to.length > 0 && Buffer.compare(from, to) >= 0)
-    return refuseAt(fields.at('to'), "must be greater than from, or '' for no upper bound");
+    return rejectField(fields.pathOf('to'), "must be greater than from, or '' for no upper bound");
   return { access, from, to };
 }
 
 /** An omitted list is empty. */
 function listIn<T>(fields: JsonObject, name: string, read: (item: unknown, path: string) => T): T[] {
-  return fields.has(name) ? readArray(fields.take(name), fields.at(name), read) : [];
+  return fields.has(name) ? readArray(fields.take(name), fields.pathOf(name), read) : [];
 }
 
-function readText(fields: JsonObject, name: string): string {
-  return asText(fields.take(name), fields.at(name));
+function readString(fields: JsonObject, name: string): string {
+  return asString(fields.take(name), fields.pathOf(name));
 }
 
-function asText(text: unknown, path: string): string {
-  return typeof text === 'string' ? text : refuseAt(path, 'must be a string');
+function asString(text: unknown, path: string): string {
+  return typeof text === 'string' ? text : rejectField(path, 'must be a string');
 }
 
 function readId(fields: JsonObject): TokenId {
-  const id = readText(fields, 'id');
-  return /^[0-9a-f]{32}$/.test(id) ? id : refuseAt(fields.at('id'), 'must be 32 hex digits');
+  const id = readString(fields, 'id');
+  return /^[0-9a-f]{32}$/.test(id) ? id : rejectField(fields.pathOf('id'), 'must be 32 hex digits');
 }
 
 function reportJson({ enabled, name, tokens, roles = [] }: AuthReport, list: boolean): object {
-  const who = name === '' ? {} : { name };
+  const nameField = name === '' ? {} : { name };
   // Members running older releases do not report the token's permissions.
-  const [own] = tokens;
-  if (!list) return { enabled, ...who, ...(own && { ...rightsJson(own, roles), ...limitsJson(own) }) };
+  const [ownToken] = tokens;
+  if (!list)
+    return {
+      enabled,
+      ...nameField,
+      ...(ownToken && { ...permissionsJson(ownToken, roles), ...limitsJson(ownToken) }),
+    };
   return {
     enabled,
-    ...who,
+    ...nameField,
     tokens: tokens.map((token) => ({
       name: token.name,
-      ...rightsJson(token, roles),
+      ...permissionsJson(token, roles),
       created: timeJson(token.createdMs),
       ...(token.rights.endsMs === 0 ? {} : { ends: timeJson(token.rights.endsMs) }),
       ...limitsJson(token),
@@ -203,16 +208,16 @@ function limitsJson({ rights: { rate }, quota, used }: ReportedToken): object {
  * All permissions of the token, including those from its roles. `grants` holds the prefix permissions, which every
  * client understands; all others are in `ranges`.
  */
-function rightsJson({ rights, more }: ReportedToken, roles: readonly Role[]): object {
-  const ofRoles = roles.filter(({ name }) => more?.roles.includes(name)).flatMap(({ ranges }) => ranges);
-  const ranges = [...(more?.ranges ?? []), ...ofRoles];
+function permissionsJson({ rights, more }: ReportedToken, roles: readonly Role[]): object {
+  const roleRanges = roles.filter(({ name }) => more?.roles.includes(name)).flatMap(({ ranges }) => ranges);
+  const ranges = [...(more?.ranges ?? []), ...roleRanges];
   const grants = [...rights.grants, ...ranges.flatMap(asGrant)];
-  const others = ranges.filter((range) => asGrant(range).length === 0);
+  const nonPrefixRanges = ranges.filter((range) => asGrant(range).length === 0);
   return {
     admin: rights.admin || more?.roles.includes(ROOT_ROLE) === true,
     grants: grants.map(({ access, prefix }) => ({ access, ...bytesField('prefix', prefix) })),
-    ...(others.length > 0 && {
-      ranges: others.map(({ access, from, to }) => ({
+    ...(nonPrefixRanges.length > 0 && {
+      ranges: nonPrefixRanges.map(({ access, from, to }) => ({
         access,
         ...bytesField('from', from),
         ...bytesField('to', to),

@@ -12,13 +12,13 @@ import {
   journalPrefix,
   type JournalRequest,
   type JournalsPage,
-  readJournalOn,
+  readJournalAcrossGap,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
-import type { Call } from '../call.js';
-import { type Lines, sendJsonLines } from '../json-lines.js';
-import { readMutation } from '../mutations.js';
-import { bad, percentDecode } from '../query.js';
+import type { HttpCall } from '../call.js';
+import { type LineSource, sendJsonLines } from '../json-lines.js';
+import { prepareMutation } from '../mutations.js';
+import { badRequest, percentDecode } from '../query.js';
 import { type HttpResponse, jsonResponse } from '../respond.js';
 import type { WatchStreams } from './kv/watch-routes.js';
 
@@ -34,9 +34,9 @@ interface JournalReadParams {
 }
 
 /** POST /v1/journals/NAME: the body is the entry. */
-export async function appendEntry(call: Call): Promise<HttpResponse> {
+export async function appendEntry(call: HttpCall): Promise<HttpResponse> {
   const journal = nameOf(call.rawKey);
-  const mutate = readMutation(call);
+  const mutate = prepareMutation(call);
   const value = await call.body(VALUE_BYTES_MAX);
   const success = [{ type: 'append', journal, value }] as const;
   return mutate({ type: 'txn', compares: [], success, failure: [] }, (result) => {
@@ -47,7 +47,7 @@ export async function appendEntry(call: Call): Promise<HttpResponse> {
 }
 
 /** GET /v1/journals/NAME[?from=N][&follow][&limit=N][&details]. */
-export async function readEntries(call: Call, watches: WatchStreams): Promise<void> {
+export async function readEntries(call: HttpCall, watches: WatchStreams): Promise<void> {
   const journal = nameOf(call.rawKey);
   const query = call.query('from', 'follow', 'limit', 'details', 'consistency');
   const limit = query.limit();
@@ -56,23 +56,23 @@ export async function readEntries(call: Call, watches: WatchStreams): Promise<vo
     timeoutMs: call.timeoutMs,
     consistency: query.consistency(),
     journal,
-    from: query.wholeNumber('from') ?? 0,
+    from: query.integer('from') ?? 0,
     limit: Math.min(limit || PAGE_ENTRIES, PAGE_ENTRIES),
   };
   const params = { request, limit, follow: query.flag('follow'), details: query.flag('details') };
   // HTTP/1.0 does not support streaming responses.
   if (params.follow && (call.request.method === 'HEAD' || call.request.httpVersionMinor === 0))
-    throw bad('follow requires GET and HTTP/1.1');
-  if (params.follow) watches.enter(call);
+    throw badRequest('follow requires GET and HTTP/1.1');
+  if (params.follow) watches.acquireStream(call);
   const first = await call.read('journal', request, call.request.socket);
-  const lines: Lines = () => linesOf(pagesOf(watches, call, params, first), params, first.last);
+  const lines: LineSource = () => linesOf(pagesOf(watches, call, params, first), params, first.last);
   await sendJsonLines(call, first.revision, lines, { 'X-Accel-Buffering': 'no' });
 }
 
 /** Works like the client's readJournal(). read-journal.ts explains why no entry is missed or duplicated. */
 async function* pagesOf(
   watches: WatchStreams,
-  call: Call,
+  call: HttpCall,
   { request, follow }: JournalReadParams,
   first: JournalPage,
 ): AsyncGenerator<JournalPage, void, undefined> {
@@ -94,16 +94,16 @@ async function* pagesOf(
         from: Buffer.from(prefix + journalDigits(from)),
         to: Buffer.from(prefix + JOURNAL_END),
       };
-      const watched = { ...range, fromRevision: page.revision + 1, previous: false };
-      const [event] = await watches.change(call, watched);
+      const watchRequest = { ...range, fromRevision: page.revision + 1, previous: false };
+      const [event] = await watches.nextChange(call, watchRequest);
       appendedIndex =
         event?.type === 'put' ? journalIndex(prefix, Buffer.from(event.entry.key).toString()) : null;
       if (response.destroyed) return;
     }
-    const how = follow ? ({ timeoutMs: FOLLOW_TIMEOUT_MS, consistency: 'stale' } as const) : {};
+    const readOptions = follow ? ({ timeoutMs: FOLLOW_TIMEOUT_MS, consistency: 'stale' } as const) : {};
     const read = (first: number): Promise<JournalPage> =>
-      call.read('journal', { ...request, ...how, from: first }, socket);
-    page = await readJournalOn(read, from, appendedIndex);
+      call.read('journal', { ...request, ...readOptions, from: first }, socket);
+    page = await readJournalAcrossGap(read, from, appendedIndex);
   }
 }
 
@@ -113,17 +113,17 @@ async function* linesOf(
   { limit, follow, details }: JournalReadParams,
   last: number,
 ): AsyncGenerator<Iterable<object>> {
-  let left = limit === 0 ? Number.POSITIVE_INFINITY : limit;
+  let remaining = limit === 0 ? Number.POSITIVE_INFINITY : limit;
   for await (const { entries } of pages) {
-    const wanted = entries.filter(({ index }) => follow || index <= last).slice(0, left);
-    left -= wanted.length;
-    yield wanted.map((entry) => journalEntryJson(entry, details));
-    if (left === 0 || wanted.length < entries.length) return;
+    const selected = entries.filter(({ index }) => follow || index <= last).slice(0, remaining);
+    remaining -= selected.length;
+    yield selected.map((entry) => journalEntryJson(entry, details));
+    if (remaining === 0 || selected.length < entries.length) return;
   }
 }
 
 /** GET /v1/journals: one line per journal. */
-export async function listJournals(call: Call): Promise<void> {
+export async function listJournals(call: HttpCall): Promise<void> {
   const consistency = call.query('consistency').consistency();
   const read = (after: string): Promise<JournalsPage> =>
     call.read('journals', { type: 'journals', consistency, after });

@@ -6,19 +6,19 @@ import {
   leaseJson,
   type LeasesPage,
   parseLease,
-  refuseAt,
+  rejectField,
 } from '@kvd/protocol';
-import type { Call } from '../call.js';
+import type { HttpCall } from '../call.js';
 import { sendJsonLines } from '../json-lines.js';
-import { readMutation, sendIdempotent } from '../mutations.js';
+import { prepareMutation, sendIdempotent } from '../mutations.js';
 import { leaseOf } from '../query.js';
 import { type HttpResponse, jsonResponse } from '../respond.js';
 
 /** POST /v1/leases {"ttlMs":N}, with "lease":"ID" to choose the id. */
-export async function grantLease(call: Call): Promise<HttpResponse> {
-  const mutate = readMutation(call);
+export async function grantLease(call: HttpCall): Promise<HttpResponse> {
+  const mutate = prepareMutation(call);
   const fields = await call.fields();
-  const ttlMs = fields.wholeNumber('ttlMs');
+  const ttlMs = fields.nonNegativeInteger('ttlMs');
   const id = fields.has('lease') ? readLeaseId(fields) : undefined;
   fields.end('ttlMs, lease');
   return mutate({ type: 'lease-grant', ttlMs, ...(id !== undefined && { id }) });
@@ -26,14 +26,14 @@ export async function grantLease(call: Call): Promise<HttpResponse> {
 
 /** The id is limited to 2^53 - 1, because the HTTP API identifies the lease by that number from then on. */
 function readLeaseId(fields: JsonObject): bigint {
-  const given = fields.take('lease');
-  const lease = typeof given === 'string' ? parseLease(given) : null;
-  if (lease === null) return refuseAt('lease', 'must be an integer from 1 to 2^53 - 1, as a string');
+  const value = fields.take('lease');
+  const lease = typeof value === 'string' ? parseLease(value) : null;
+  if (lease === null) return rejectField('lease', 'must be an integer from 1 to 2^53 - 1, as a string');
   return BigInt(lease);
 }
 
 /** GET /v1/leases: one line per lease, without its keys. */
-export async function listLeases(call: Call): Promise<void> {
+export async function listLeases(call: HttpCall): Promise<void> {
   const first = await readLeases(call, 0, 0);
   async function* lines(): AsyncGenerator<readonly object[]> {
     for (let page = first; ; ) {
@@ -52,7 +52,7 @@ export async function listLeases(call: Call): Promise<void> {
 }
 
 /** GET /v1/leases/ID: one lease with its keys. */
-export async function showLease(call: Call): Promise<HttpResponse> {
+export async function showLease(call: HttpCall): Promise<HttpResponse> {
   const id = leaseOf(call.rawKey);
   const { leases, more } = await readLeases(call, id, 0);
   const [lease] = leases;
@@ -64,17 +64,17 @@ export async function showLease(call: Call): Promise<HttpResponse> {
 }
 
 /** DELETE /v1/leases/ID: revokes the lease and deletes its keys. */
-export function revokeLease(call: Call): Promise<HttpResponse> {
+export function revokeLease(call: HttpCall): Promise<HttpResponse> {
   const lease = leaseOf(call.rawKey);
-  return readMutation(call)({ type: 'lease-revoke', lease });
+  return prepareMutation(call)({ type: 'lease-revoke', lease });
 }
 
 /** POST /v1/leases/ID/keep-alive. */
-export function keepLeaseAlive(call: Call): Promise<HttpResponse> {
+export function keepLeaseAlive(call: HttpCall): Promise<HttpResponse> {
   return sendIdempotent(call, { type: 'lease-keep-alive', lease: leaseOf(call.rawKey) });
 }
 
-function readLeases(call: Call, lease: LeaseId, after: LeaseId): Promise<LeasesPage> {
+function readLeases(call: HttpCall, lease: LeaseId, after: LeaseId): Promise<LeasesPage> {
   return call.read('leases', {
     type: 'leases',
     consistency: call.query('consistency').consistency(),

@@ -4,19 +4,19 @@
  * may safely retry it.
  */
 import { MEMBERS_JSON_BYTES_MAX, type MembersQuery, readMembersQuery } from '@kvd/protocol';
-import { type Call, expectResponse } from '../call.js';
-import { errorOf } from '../mutations.js';
+import { type HttpCall, expectResponse } from '../call.js';
+import { writeErrorResponse } from '../mutations.js';
 import { type HttpResponse, jsonResponse } from '../respond.js';
 
 /** A query that lists the members and changes nothing. */
 export const LIST_MEMBERS: MembersQuery = { change: null, plan: false, force: false };
 
-export async function members(call: Call): Promise<HttpResponse> {
+export async function serveMembers(call: HttpCall): Promise<HttpResponse> {
   const { timeoutMs, request, requester } = call;
   const query =
     request.method === 'POST' ? readMembersQuery(await call.json(MEMBERS_JSON_BYTES_MAX)) : LIST_MEMBERS;
   const response = await requester.request({ type: 'members', timeoutMs, ...query });
-  const changes = query.change !== null && !query.plan;
-  if (changes && response.type === 'error') return errorOf(response);
+  const isChange = query.change !== null && !query.plan;
+  if (isChange && response.type === 'error') return writeErrorResponse(response);
   return jsonResponse(200, expectResponse(response, 'members').report);
 }

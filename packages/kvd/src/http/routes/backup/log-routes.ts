@@ -18,12 +18,12 @@ import { encodeLogItem, LOG_MAGIC } from '@kvd/recovery';
 import type { KvState } from '@kvd/state';
 import type { ArchiveSpool } from '../../../archive/archive-spool.js';
 import type { LogReaders } from '../../../archive/log-readers.js';
-import { type LogSource, originOf } from '../../../archive/log-source.js';
+import { type LogSource, encodeOriginBlock } from '../../../archive/log-source.js';
 import { ReaderCheckpoint } from '../../../archive/reader-checkpoint.js';
 import { yieldToOtherStreams } from '../../../flow-control/stream-scheduler.js';
 import { readLog } from '../../../storage/read-log.js';
 import { every, systemClock } from '../../../time/clock.js';
-import { type Call, expectResponse } from '../../call.js';
+import { type HttpCall, expectResponse } from '../../call.js';
 import { drained, writeChunk } from '../../json-lines.js';
 import { COMMON_HEADERS } from '../../respond.js';
 import { LIST_MEMBERS } from '../member-routes.js';
@@ -42,17 +42,17 @@ interface LogPorts extends LogSource {
   readonly state: Pick<KvState, 'durable'> | null;
 
   /** The archive spool: chosen slots that were truncated from the log and are retained for archivers. */
-  readonly kept: Pick<ArchiveSpool, 'has' | 'read'>;
-  readonly readers: Pick<LogReaders, 'isAt' | 'placeOf'>;
+  readonly spool: Pick<ArchiveSpool, 'has' | 'read'>;
+  readonly readers: Pick<LogReaders, 'setPosition' | 'positionOf'>;
 
   /** Sends a request on behalf of this process. */
-  readonly ask: (request: Request) => Promise<Response>;
+  readonly request: (request: Request) => Promise<Response>;
   /** Returns why the token is no longer authorized to read the log, or null if it is. */
   readonly refusalOf: (token: TokenId) => Refusal | null;
 }
 
 export class LogStreams {
-  #open = 0;
+  #openStreams = 0;
 
   constructor(private readonly ports: LogPorts) {}
 
@@ -60,35 +60,35 @@ export class LogStreams {
    * Streams the log until the client disconnects.
    * @throws KvdError before anything is sent
    */
-  async serve(call: Call): Promise<void> {
+  async serve(call: HttpCall): Promise<void> {
     const { response, token } = call;
     const query = call.query('from', 'reader');
-    const from = query.wholeNumber('from');
+    const from = query.integer('from');
     const reader = query.name('reader');
-    const { ask, held, kept, readers } = this.ports;
+    const { request, storedSlots, spool, readers } = this.ports;
     const state = requireState(this.ports.state);
-    if (this.#open >= READERS_MAX)
+    if (this.#openStreams >= READERS_MAX)
       throw new KvdError('KVD_OVERLOADED', `too many concurrent log readers (limit: ${READERS_MAX})`);
     // Like every read, this is rejected while the state may be corrupt.
-    expectResponse(await ask({ ...MINIMAL_READ, timeoutMs: LEADER_CHECK_TIMEOUT_MS }), 'page');
+    expectResponse(await request({ ...MINIMAL_READ, timeoutMs: LEADER_CHECK_TIMEOUT_MS }), 'page');
     const firstSlot = from ?? state.durable.slot + 1;
-    const { cutThrough } = held();
-    if (firstSlot <= cutThrough && !kept.has(firstSlot))
+    const { cutThrough } = storedSlots();
+    if (firstSlot <= cutThrough && !spool.has(firstSlot))
       throw new KvdError('KVD_COMPACTED', `the log of this replica begins with slot ${cutThrough + 1}`);
     // What the reader received on its previous connection may not be on its disk yet.
-    const savedFrom = from === undefined || reader === undefined ? firstSlot : readers.placeOf(reader);
-    const place = new ReaderCheckpoint(Math.min(firstSlot, savedFrom), performance.now());
-    const note = (): void => {
-      if (reader !== undefined) readers.isAt(reader, place.saved);
+    const savedFrom = from === undefined || reader === undefined ? firstSlot : readers.positionOf(reader);
+    const checkpoint = new ReaderCheckpoint(Math.min(firstSlot, savedFrom), performance.now());
+    const savePosition = (): void => {
+      if (reader !== undefined) readers.setPosition(reader, checkpoint.savedPosition);
     };
     response.writeHead(200, { ...COMMON_HEADERS, 'Content-Type': 'application/octet-stream' });
     response.write(LOG_MAGIC);
-    this.#open += 1;
+    this.#openStreams += 1;
     try {
-      await new LogStream(response, this.ports, state, firstSlot, token, place, note).run();
+      await new LogStream(response, this.ports, state, firstSlot, token, checkpoint, savePosition).run();
     } finally {
-      this.#open -= 1;
-      note();
+      this.#openStreams -= 1;
+      savePosition();
     }
   }
 }
@@ -98,7 +98,7 @@ class LogStream {
    * The last slot that the leader reported as chosen, and when. Null if the client has already been notified, or if no
    * leader has responded.
    */
-  #chosen: { readonly slot: Slot; readonly atMs: number } | null = null;
+  #completenessTarget: { readonly slot: Slot; readonly atMs: number } | null = null;
   /** The last slot for which the state hash was sent. */
   #lastHashedSlot: Slot = 0;
   /** Whether the origin block has been sent, which marks the following entries as coming from this replica's log. */
@@ -109,23 +109,23 @@ class LogStream {
     private readonly ports: LogPorts,
     private readonly state: Pick<KvState, 'durable'>,
     /** The slot to be sent next. */
-    private next: Slot,
+    private nextSlot: Slot,
     private readonly token: TokenId,
-    private readonly place: ReaderCheckpoint,
+    private readonly checkpoint: ReaderCheckpoint,
     /** Records the reader's saved position. */
-    private readonly note: () => void,
+    private readonly savePosition: () => void,
   ) {}
 
   async run(): Promise<void> {
     const { response } = this;
     const timers = [
-      every(systemClock, LEADER_CHECK_MS, this.note),
+      every(systemClock, LEADER_CHECK_MS, this.savePosition),
       every(systemClock, LEADER_CHECK_MS, () => this.#checkWithLeader()),
     ];
     try {
-      this.note();
+      this.savePosition();
       void this.#checkWithLeader();
-      while (!response.destroyed && (await this.#sendMore()));
+      while (!response.destroyed && (await this.#sendNextPage()));
     } finally {
       for (const timer of timers) timer.cancel();
       // Close the connection. A client that wants to continue sends a new request, and then gets the error.
@@ -134,40 +134,40 @@ class LogStream {
   }
 
   /** Returns false if this replica cannot continue the stream. */
-  async #sendMore(): Promise<boolean> {
+  async #sendNextPage(): Promise<boolean> {
     const { response, ports } = this;
     const { slot, revision, stateHash } = this.state.durable;
-    const { cutThrough, chosenThrough } = ports.held();
-    this.place.onTaken(this.next, performance.now());
-    if (this.next <= cutThrough) return this.#sendFromSpool();
-    if (!this.#hasSentOrigin) response.write(originOf(ports, this.next));
+    const { cutThrough, chosenThrough } = ports.storedSlots();
+    this.checkpoint.onConsumed(this.nextSlot, performance.now());
+    if (this.nextSlot <= cutThrough) return this.#sendFromSpool();
+    if (!this.#hasSentOrigin) response.write(encodeOriginBlock(ports, this.nextSlot));
     this.#hasSentOrigin = true;
     const through = Math.min(slot, chosenThrough);
-    const isMore = this.next <= through;
-    if (isMore) {
-      const entries = await readLog(ports.log, this.next, through, PAGE_BYTES);
-      if (entries[0]?.slot !== this.next) return false;
+    const hasNewEntries = this.nextSlot <= through;
+    if (hasNewEntries) {
+      const entries = await readLog(ports.log, this.nextSlot, through, PAGE_BYTES);
+      if (entries[0]?.slot !== this.nextSlot) return false;
       const blocks = entries.map((entry) => encodeLogItem({ type: 'entry', ...entry }));
-      this.next += entries.length;
+      this.nextSlot += entries.length;
       if (!response.write(Buffer.concat(blocks))) await drained(response);
     }
-    if (this.next - 1 === slot && this.#lastHashedSlot !== slot) {
+    if (this.nextSlot - 1 === slot && this.#lastHashedSlot !== slot) {
       this.#lastHashedSlot = slot;
       response.write(encodeLogItem({ type: 'state', slot, revision, stateHash }));
     }
-    if (this.#chosen !== null && this.#chosen.slot < this.next) {
-      const agoMs = Math.ceil(performance.now() - this.#chosen.atMs);
-      this.#chosen = null;
+    if (this.#completenessTarget !== null && this.#completenessTarget.slot < this.nextSlot) {
+      const agoMs = Math.ceil(performance.now() - this.#completenessTarget.atMs);
+      this.#completenessTarget = null;
       response.write(encodeLogItem({ type: 'complete', agoMs }));
     }
-    if (isMore) await yieldToOtherStreams();
+    if (hasNewEntries) await yieldToOtherStreams();
     else await sleep(POLL_MS);
     return true;
   }
 
   /** Sends one part from the archive spool. Returns false if the spool does not have the next slot. */
   async #sendFromSpool(): Promise<boolean> {
-    const { response, next } = this;
+    const { response, nextSlot } = this;
     let page: Buffer[] = [];
     let bytes = 0;
     const send = async (): Promise<void> => {
@@ -176,26 +176,26 @@ class LogStream {
       bytes = 0;
     };
     this.#hasSentOrigin = false;
-    for await (const read of this.ports.kept.read(next)) {
+    for await (const read of this.ports.spool.read(nextSlot)) {
       if (response.destroyed) return false;
-      if (read.item.type === 'entry') this.next = read.item.slot + 1;
+      if (read.item.type === 'entry') this.nextSlot = read.item.slot + 1;
       page.push(read.bytes);
       bytes += read.bytes.length;
       if (bytes >= PAGE_BYTES) await send();
     }
     await send();
-    return this.next > next;
+    return this.nextSlot > nextSlot;
   }
 
   async #checkWithLeader(): Promise<void> {
     const { response, ports, token } = this;
     const atMs = performance.now();
     const timeoutMs = LEADER_CHECK_TIMEOUT_MS;
-    const page = await ports.ask({ ...MINIMAL_READ, timeoutMs });
+    const page = await ports.request({ ...MINIMAL_READ, timeoutMs });
     // By now the token may have been revoked, or the state may no longer be trusted.
     if (page.type !== 'page' || ports.refusalOf(token) !== null) response.destroy();
-    const members = await ports.ask({ type: 'members', timeoutMs, ...LIST_MEMBERS });
+    const members = await ports.request({ type: 'members', timeoutMs, ...LIST_MEMBERS });
     // Keep the first target until it is reached: a newer one might always stay ahead of a slow disk.
-    if (members.type === 'members') this.#chosen ??= { slot: members.report.chosenThrough, atMs };
+    if (members.type === 'members') this.#completenessTarget ??= { slot: members.report.chosenThrough, atMs };
   }
 }

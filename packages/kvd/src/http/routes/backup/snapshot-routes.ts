@@ -16,7 +16,7 @@ import { type KvState, PLAIN_SCAN, type StateSnapshot } from '@kvd/state';
 import { asPromise } from '@kvd/storage';
 import { messageOf } from '../../../log/error-message.js';
 import type { Requester } from '../../../requests/requester.js';
-import { type Call, expectResponse } from '../../call.js';
+import { type HttpCall, expectResponse } from '../../call.js';
 import { drained } from '../../json-lines.js';
 import { COMMON_HEADERS } from '../../respond.js';
 import { LIST_MEMBERS } from '../member-routes.js';
@@ -50,7 +50,7 @@ export interface SnapshotPorts {
 }
 
 export class SnapshotStreams {
-  #open = 0;
+  #openStreams = 0;
 
   constructor(private readonly ports: SnapshotPorts) {}
 
@@ -58,17 +58,17 @@ export class SnapshotStreams {
    * Streams a snapshot until it is complete or the client disconnects.
    * @throws KvdError before anything is sent
    */
-  async serve(call: Call, requester: Requester): Promise<void> {
+  async serve(call: HttpCall, requester: Requester): Promise<void> {
     const query = call.query('consistency', 'archive');
     const consistency = query.consistency();
     const forArchive = query.flag('archive');
     const { response, timeoutMs } = call;
     const state = requireState(this.ports.state);
-    if (this.#open >= SNAPSHOTS_MAX)
+    if (this.#openStreams >= SNAPSHOTS_MAX)
       throw new KvdError('KVD_OVERLOADED', `too many concurrent snapshots (limit: ${SNAPSHOTS_MAX})`);
-    this.#open += 1;
+    this.#openStreams += 1;
     response.once('close', () => {
-      this.#open -= 1;
+      this.#openStreams -= 1;
     });
     if (consistency === 'linearizable') await this.#catchUp(state, timeoutMs, requester);
     // Like every read, this is rejected while the state may be corrupt.

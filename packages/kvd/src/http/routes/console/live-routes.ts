@@ -5,7 +5,7 @@
 import type { ServerResponse } from 'node:http';
 import { KvdError, type Refusal, type TokenId } from '@kvd/protocol';
 import type { LiveHub, LiveSink } from '../../../live/live-hub.js';
-import type { Call } from '../../call.js';
+import type { HttpCall } from '../../call.js';
 import { EVENT_STREAM_HEADERS } from '../../respond.js';
 
 const STREAMS_MAX = 16;
@@ -25,7 +25,7 @@ export class LiveStreams {
   ) {}
 
   /** Streams events until either side closes the stream. The caller has checked the permissions. */
-  serve({ response, token }: Call): void {
+  serve({ response, token }: HttpCall): void {
     if (this.hub.watchers >= STREAMS_MAX)
       throw new KvdError('KVD_OVERLOADED', `too many concurrent live streams (limit: ${STREAMS_MAX})`);
     response.writeHead(200, EVENT_STREAM_HEADERS);
@@ -33,9 +33,9 @@ export class LiveStreams {
     const authTimer = setInterval(() => void this.#reauthorize(stream, token), REAUTHORIZE_MS);
     response.once('close', () => {
       clearInterval(authTimer);
-      this.hub.close(stream);
+      this.hub.removeSink(stream);
     });
-    this.hub.open(stream);
+    this.hub.addSink(stream);
   }
 
   async #reauthorize(stream: LiveStream, token: TokenId): Promise<void> {
@@ -45,7 +45,7 @@ export class LiveStreams {
 }
 
 class LiveStream implements LiveSink {
-  #missed = 0;
+  #droppedEvents = 0;
   #fullSinceMs: number | null = null;
 
   constructor(
@@ -53,19 +53,19 @@ class LiveStream implements LiveSink {
     private readonly replicaId: number,
   ) {}
 
-  tell(event: string, json: string): void {
+  send(event: string, json: string): void {
     const { destroyed, writableEnded, writableLength } = this.response;
     if (destroyed || writableEnded) return;
     if (writableLength > BUFFERED_BYTES_MAX) {
-      this.#missed += 1;
+      this.#droppedEvents += 1;
       this.#fullSinceMs ??= performance.now();
       if (performance.now() - this.#fullSinceMs > STALLED_MS) this.response.destroy();
       return;
     }
     this.#fullSinceMs = null;
-    if (this.#missed > 0) {
-      const lost = { replica: this.replicaId, count: this.#missed };
-      this.#missed = 0;
+    if (this.#droppedEvents > 0) {
+      const lost = { replica: this.replicaId, count: this.#droppedEvents };
+      this.#droppedEvents = 0;
       this.#write('lost', JSON.stringify(lost));
     }
     this.#write(event, json);

@@ -15,14 +15,14 @@ import type { SlowLog } from '../../../faults/slow-log.js';
 import type { Fields } from '../../../log/fields.js';
 import { integerIn } from '../../../options/integer-schema.js';
 import { PAXOS_ROLES } from '../../../options/option-table.js';
-import { type Call, validateBody } from '../../call.js';
+import { type HttpCall, validateBody } from '../../call.js';
 import { isThirdPartyRequest } from '../../origin-check.js';
 import { COMMON_HEADERS, type HttpResponse, jsonResponse, OK } from '../../respond.js';
 
 const SLOW_MS_MAX = 60_000;
 /** How long a drill injects its faults by default. */
-const DRILL_S = 10;
-const DRILL_S_MAX = 600;
+const DRILL_SECONDS = 10;
+const DRILL_SECONDS_MAX = 600;
 /** A drill loads the machine so heavily that two at once would distort each other's results. */
 const DRILLS_MAX = 1;
 
@@ -30,26 +30,26 @@ const replica = integerIn(1);
 const role = v.picklist(PAXOS_ROLES);
 const slowMs = integerIn(0, SLOW_MS_MAX);
 /** Network partitions heal automatically after this time, unless the request specifies another. */
-const CUT_S = 30;
-const CUT_S_MAX = 300;
-const seconds = integerIn(1, CUT_S_MAX);
+const PARTITION_SECONDS = 30;
+const PARTITION_SECONDS_MAX = 300;
+const seconds = integerIn(1, PARTITION_SECONDS_MAX);
 const side = v.pipe(v.array(replica), v.minLength(1));
-const PROCESS = ['kill', 'restart', 'pause', 'resume', 'cut-off', 'reconnect', 'wipe'] as const;
+const PROCESS_ACTIONS = ['kill', 'restart', 'pause', 'resume', 'cut-off', 'reconnect', 'wipe'] as const;
 
 const ACTION = v.variant('do', [
-  v.strictObject({ do: v.picklist(PROCESS), replica }),
+  v.strictObject({ do: v.picklist(PROCESS_ACTIONS), replica }),
   v.strictObject({ do: v.picklist(['kill-role', 'restore-role']), replica, role }),
   v.strictObject({ do: v.literal('slow-disk'), replica, ms: slowMs }),
   v.strictObject({
     do: v.literal('cut'),
     sides: v.pipe(v.array(side), v.minLength(2)),
-    seconds: v.optional(seconds, CUT_S),
+    seconds: v.optional(seconds, PARTITION_SECONDS),
   }),
   v.strictObject({ do: v.literal('mend') }),
 ]);
 const DRILL = v.strictObject({
   drill: v.pipe(v.string(), v.regex(/^[a-z0-9][a-z0-9-]*$/)),
-  seconds: v.optional(integerIn(1, DRILL_S_MAX), DRILL_S),
+  seconds: v.optional(integerIn(1, DRILL_SECONDS_MAX), DRILL_SECONDS),
 });
 /** Omitted faults are left unchanged. */
 const FAULTS = v.partial(
@@ -57,7 +57,7 @@ const FAULTS = v.partial(
     /** If true, the replica is isolated from the other replicas. Clients can still reach it. */
     cutOff: v.boolean(),
     /** Cuts the network links to these replicas. The links heal automatically. */
-    cut: v.strictObject({ from: v.array(replica), ms: integerIn(1, CUT_S_MAX * 1000) }),
+    cut: v.strictObject({ from: v.array(replica), ms: integerIn(1, PARTITION_SECONDS_MAX * 1000) }),
     /** Heals all links cut with `cut` ahead of time. */
     mend: v.literal(true),
     /** The latency added to each log write. */
@@ -68,14 +68,14 @@ const FAULTS = v.partial(
 );
 
 /** These actions may terminate this replica, so the response is sent first. */
-const ENDS_REPLICA: ReadonlySet<string> = new Set(['kill', 'restart', 'pause', 'wipe']);
+const TERMINATING_ACTIONS: ReadonlySet<string> = new Set(['kill', 'restart', 'pause', 'wipe']);
 
 interface LocalRoutesPorts {
   readonly replicaId: number;
   readonly cluster: LocalCluster;
-  readonly mesh: Pick<PeerMesh, 'isCutOff'>;
-  readonly cuts: LinkFaults;
-  readonly log: SlowLog;
+  readonly mesh: Pick<PeerMesh, 'isIsolated'>;
+  readonly linkFaults: LinkFaults;
+  readonly slowLog: SlowLog;
   readonly chaos: Chaos;
   /** Whether other machines can reach this replica. */
   readonly isReachable: () => boolean;
@@ -84,52 +84,52 @@ interface LocalRoutesPorts {
 export class LocalRoutes {
   readonly #drills = new Set<{ kill(): void }>();
 
-  constructor(private readonly parts: LocalRoutesPorts) {}
+  constructor(private readonly ports: LocalRoutesPorts) {}
 
   /**
    * Returns false if other machines can reach this replica, in which case fault injection is disabled.
    * @throws KvdError KVD_FORBIDDEN for a page that was not served by a replica
    */
-  isThereFor({ response }: Call): boolean {
-    if (this.parts.isReachable()) return false;
+  isAvailableFor({ response }: HttpCall): boolean {
+    if (this.ports.isReachable()) return false;
     if (isThirdPartyRequest(response))
       throw new KvdError('KVD_FORBIDDEN', 'only pages served by a replica may inject faults');
     return true;
   }
 
   async show(): Promise<HttpResponse> {
-    return jsonResponse(200, await this.parts.cluster.ask({}));
+    return jsonResponse(200, await this.ports.cluster.request({}));
   }
 
   stop(): void {
     for (const drill of this.#drills) drill.kill();
-    this.parts.cluster.close();
+    this.ports.cluster.close();
   }
 
   /** Sets the faults that the replica injects into itself, for `kvctl cluster`. */
-  async setFaults(call: Call): Promise<HttpResponse> {
-    const { mesh, cuts, log, chaos } = this.parts;
+  async setFaults(call: HttpCall): Promise<HttpResponse> {
+    const { mesh, linkFaults, slowLog, chaos } = this.ports;
     const { cutOff, cut, mend, slowDiskMs, kill, restore } = validateBody(FAULTS, await call.json());
-    if (cutOff !== undefined) mesh.isCutOff = cutOff;
-    if (mend !== undefined) cuts.mend();
-    if (cut !== undefined) cuts.cut(cut.from, cut.ms);
-    log.delayMs = slowDiskMs ?? log.delayMs;
+    if (cutOff !== undefined) mesh.isIsolated = cutOff;
+    if (mend !== undefined) linkFaults.heal();
+    if (cut !== undefined) linkFaults.cut(cut.from, cut.ms);
+    slowLog.delayMs = slowDiskMs ?? slowLog.delayMs;
     if (kill !== undefined) chaos.kill(kill);
     if (restore !== undefined) chaos.restore(restore);
     return this.showFaults();
   }
 
   showFaults(): HttpResponse {
-    const { mesh, cuts, log, chaos } = this.parts;
+    const { mesh, linkFaults, slowLog, chaos } = this.ports;
     return jsonResponse(200, {
-      cutOff: mesh.isCutOff,
-      cutFrom: cuts.ids,
-      slowDiskMs: log.delayMs,
+      cutOff: mesh.isIsolated,
+      cutFrom: linkFaults.ids,
+      slowDiskMs: slowLog.delayMs,
       down: chaos.down,
     });
   }
 
-  async act(call: Call): Promise<HttpResponse | void> {
+  async runAction(call: HttpCall): Promise<HttpResponse | void> {
     const { request, response } = call;
     const body = await call.json();
     if (typeof body === 'object' && body !== null && 'drill' in body)
@@ -138,12 +138,16 @@ export class LocalRoutes {
     const { authorization } = request.headers;
     const command: Fields = { ...action, ...(authorization !== undefined && { authorization }) };
 
-    if ('replica' in action && action.replica === this.parts.replicaId && ENDS_REPLICA.has(action.do)) {
+    if (
+      'replica' in action &&
+      action.replica === this.ports.replicaId &&
+      TERMINATING_ACTIONS.has(action.do)
+    ) {
       // The action terminates this replica, so it is forwarded after the response. If that fails, the reason is logged.
-      response.once('close', () => void this.parts.cluster.ask(command).catch(() => undefined));
+      response.once('close', () => void this.ports.cluster.request(command).catch(() => undefined));
       return { ...OK, headers: { ...OK.headers, Connection: 'close' } };
     }
-    await this.parts.cluster.ask(command);
+    await this.ports.cluster.request(command);
     return OK;
   }
 
@@ -151,15 +155,15 @@ export class LocalRoutes {
   #runDrill(response: ServerResponse, { drill: name, seconds }: v.InferOutput<typeof DRILL>): void {
     if (this.#drills.size >= DRILLS_MAX)
       throw new KvdError('KVD_OVERLOADED', 'another drill is running: wait until it has finished');
-    const drill = this.parts.cluster.run('drill', 'run', name, '--duration', String(seconds));
+    const drill = this.ports.cluster.run('drill', 'run', name, '--duration', String(seconds));
     this.#drills.add(drill);
     response.writeHead(200, { ...COMMON_HEADERS, 'Content-Type': 'application/x-ndjson' });
     const sendLine = (line: object): void => void response.write(`${JSON.stringify(line)}\n`);
     let hasVerdict = false;
-    let last = '';
+    let lastMessage = '';
     createInterface(drill.stderr).on('line', (line) => {
-      last = messageIn(line);
-      sendLine({ progress: last });
+      lastMessage = messageIn(line);
+      sendLine({ progress: lastMessage });
     });
     createInterface(drill.stdout).on('line', (line) => {
       const report = JSON.parse(line) as Fields;
@@ -169,7 +173,7 @@ export class LocalRoutes {
     response.once('close', () => drill.kill());
     drill.once('close', () => {
       this.#drills.delete(drill);
-      if (!hasVerdict) sendLine({ verdict: 'failed', report: { reason: last } });
+      if (!hasVerdict) sendLine({ verdict: 'failed', report: { reason: lastMessage } });
       response.end();
     });
   }

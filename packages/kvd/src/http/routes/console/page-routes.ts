@@ -12,12 +12,12 @@ import { gzip } from 'node:zlib';
 import type { HttpResponse } from '../../respond.js';
 
 const PAGE_DIRECTORY = fileURLToPath(new URL('../../../../../console/page', import.meta.url));
-const FILES = '/console/';
+const FILES_PREFIX = '/console/';
 const PAGE = 'index.html';
 /** The service worker, which lets the page reload while its replica is not responding. */
 const WORKER = 'worker.js';
 
-const TYPES: Readonly<Record<string, string>> = {
+const CONTENT_TYPES: Readonly<Record<string, string>> = {
   '.html': 'text/html; charset=utf-8',
   '.js': 'text/javascript; charset=utf-8',
   '.css': 'text/css; charset=utf-8',
@@ -29,7 +29,7 @@ const TYPES: Readonly<Record<string, string>> = {
  * it can fail over to any other replica when this one dies. The members are not listed, because unauthenticated clients
  * get the page too.
  */
-const POLICY = [
+const CONTENT_SECURITY_POLICY = [
   "default-src 'none'",
   "script-src 'self'",
   "style-src 'self'",
@@ -43,7 +43,7 @@ const POLICY = [
 
 interface PageFile {
   readonly plain: Uint8Array;
-  readonly packed: Uint8Array;
+  readonly gzipped: Uint8Array;
   readonly headers: Readonly<Record<string, string>>;
 }
 
@@ -55,7 +55,7 @@ export async function pageResponse(
   path: string,
   { accept = '', 'accept-encoding': encodings = '' }: IncomingHttpHeaders,
 ): Promise<HttpResponse | null> {
-  const name = path === '/' ? PAGE : path.startsWith(FILES) ? path.slice(FILES.length) : '';
+  const name = path === '/' ? PAGE : path.startsWith(FILES_PREFIX) ? path.slice(FILES_PREFIX.length) : '';
   if (name === '' || (path === '/' && !accept.includes('text/html'))) return null;
   files ??= readFiles();
   const file = (await files).get(name);
@@ -65,10 +65,10 @@ export async function pageResponse(
     status: 200,
     headers: {
       ...file.headers,
-      'Content-Security-Policy': POLICY,
+      'Content-Security-Policy': CONTENT_SECURITY_POLICY,
       ...(acceptsGzip && { 'Content-Encoding': 'gzip' }),
     },
-    body: acceptsGzip ? file.packed : file.plain,
+    body: acceptsGzip ? file.gzipped : file.plain,
   };
 }
 
@@ -82,11 +82,11 @@ async function readPageFile(name: string): Promise<PageFile> {
   // The other files have a hash in their name, or content that never changes.
   const isImmutable = extname(name) !== '.html' && name !== WORKER;
   const headers = {
-    'Content-Type': TYPES[extname(name)] ?? 'application/octet-stream',
+    'Content-Type': CONTENT_TYPES[extname(name)] ?? 'application/octet-stream',
     'Referrer-Policy': 'no-referrer',
     'Cache-Control': isImmutable ? 'max-age=31536000, immutable' : 'no-store',
     ...(name === WORKER && { 'Service-Worker-Allowed': '/' }),
     Vary: 'Accept, Accept-Encoding',
   };
-  return { plain, packed: await promisify(gzip)(plain), headers };
+  return { plain, gzipped: await promisify(gzip)(plain), headers };
 }

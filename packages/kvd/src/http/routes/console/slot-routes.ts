@@ -8,12 +8,12 @@ import { alignTimelines } from '../../../live/align-timelines.js';
 import type { SlotTimesCollector, SlotTimesReport } from '../../../live/slot-times-collector.js';
 import type { SlotReader } from '../../../live/slot-reader.js';
 import type { SlotTimes } from '../../../live/slot-times.js';
-import type { Call } from '../../call.js';
+import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
-import { bad, type Query } from '../../query.js';
+import { badRequest, type Query } from '../../query.js';
 
-const LAST = 50;
-const LAST_MAX = 500;
+const DEFAULT_SLOT_COUNT = 50;
+const SLOT_COUNT_MAX = 500;
 /** The number of commands shown per slot when several slots are listed. */
 const COMMANDS_SHOWN = 16;
 const PARAMETERS = ['last', 'slot', 'revision', 'key', 'operation'];
@@ -21,31 +21,31 @@ const PARAMETERS = ['last', 'slot', 'revision', 'key', 'operation'];
 interface SlotSources {
   readonly status: () => ReplicaStatus;
   readonly times: SlotTimes;
-  readonly inquiry: SlotTimesCollector;
+  readonly collector: SlotTimesCollector;
   readonly reader: SlotReader;
 }
 
 export class SlotRoutes {
   constructor(private readonly sources: SlotSources) {}
 
-  async serve(call: Call): Promise<void> {
+  async serve(call: HttpCall): Promise<void> {
     const query = call.query(...PARAMETERS);
     if (PARAMETERS.filter((name) => query.bytes(name) !== undefined).length > 1)
-      throw bad(`only one of ${PARAMETERS.join(', ')} can be given`);
+      throw badRequest(`only one of ${PARAMETERS.join(', ')} can be given`);
     const lines = await this.#find(call, query);
     await sendJsonLines(call, null, () => [lines]);
   }
 
-  async #find(call: Call, query: Query): Promise<readonly JsonFields[]> {
-    const { times, inquiry, reader, status } = this.sources;
+  async #find(call: HttpCall, query: Query): Promise<readonly JsonFields[]> {
+    const { times, collector, reader, status } = this.sources;
     const newest = Math.max(times.newest, status().chosenThrough);
-    const one = query.wholeNumber('slot');
-    if (one !== undefined) return this.#describe(one, one);
+    const requestedSlot = query.integer('slot');
+    if (requestedSlot !== undefined) return this.#describe(requestedSlot, requestedSlot);
     const operation = query.text('operation');
     if (operation !== undefined) {
       if (parseOperationId(operation) === null)
-        throw bad('operation must be the id of an operation, SESSION.NUMBER');
-      const slot = await reader.slotWith(operation, newest, status().cutThrough + 1);
+        throw badRequest('operation must be the id of an operation, SESSION.NUMBER');
+      const slot = await reader.findSlotOf(operation, newest, status().cutThrough + 1);
       if (slot === null)
         throw new KvdError(
           'KVD_NOT_FOUND',
@@ -54,30 +54,30 @@ export class SlotRoutes {
       return this.#describe(slot, slot);
     }
     const key = query.bytes('key');
-    const change = key === undefined ? query.wholeNumber('revision') : await newestChange(call, key);
+    const change = key === undefined ? query.integer('revision') : await lastChangeRevision(call, key);
     if (change === undefined) {
-      const last = query.wholeNumber('last', 1, LAST_MAX) ?? LAST;
+      const last = query.integer('last', 1, SLOT_COUNT_MAX) ?? DEFAULT_SLOT_COUNT;
       return this.#describe(Math.max(1, newest - last + 1), newest);
     }
-    const remembered = await inquiry.slotOf(change);
-    if (remembered !== null) return this.#describe(remembered, remembered, change);
-    const done = await historyOf(call, change);
-    const found = await reader.slotWith(done.operation, newest, status().cutThrough + 1);
-    return found === null ? [done.line] : this.#describe(found, found, change);
+    const recordedSlot = await collector.slotOf(change);
+    if (recordedSlot !== null) return this.#describe(recordedSlot, recordedSlot, change);
+    const historyEntry = await historyOf(call, change);
+    const found = await reader.findSlotOf(historyEntry.operation, newest, status().cutThrough + 1);
+    return found === null ? [historyEntry.line] : this.#describe(found, found, change);
   }
 
   /** @param revision the requested revision, if any */
   async #describe(from: number, through: number, revision?: number): Promise<readonly JsonFields[]> {
-    const { inquiry, reader, times } = this.sources;
+    const { collector, reader, times } = this.sources;
     const slots = Array.from({ length: through - from + 1 }, (_, index) => from + index);
-    const answers = await inquiry.timesOf(slots);
+    const reports = await collector.timesOf(slots);
     const commandsMax = slots.length === 1 ? Number.POSITIVE_INFINITY : COMMANDS_SHOWN;
     const contents = await reader.read(from, through, commandsMax);
     const queries = slots.map((slot) => ({ slot, ballot: ballotOf(contents.get(slot)) }));
-    const aligned = await alignTimelines(queries, answers);
+    const aligned = await alignTimelines(queries, reports);
     return slots.map((slot, index) => ({
       ...(contents.get(slot) ?? { slot, ballot: null, value: null, commands: [], bytes: null }),
-      revision: revision ?? times.revisionMadeIn(slot),
+      revision: revision ?? times.revisionCreatedIn(slot),
       replicas: aligned.map((replica) => timesIn(replica, index)),
     }));
   }
@@ -104,13 +104,13 @@ function timesIn({ id, times }: SlotTimesReport, index: number): JsonFields {
  * Returns the revision that last modified or deleted a key.
  * @throws KvdError KVD_NOT_FOUND if the key neither exists nor appears in the history
  */
-async function newestChange(call: Call, key: Uint8Array): Promise<number> {
-  if (key.length === 0) throw bad('the key is empty');
+async function lastChangeRevision(call: HttpCall, key: Uint8Array): Promise<number> {
+  if (key.length === 0) throw badRequest('the key is empty');
   const { entry } = await call.read('entry', { type: 'get', key, revision: 0 });
   if (entry !== null) return entry.modRevision;
   const before = { revision: 0, index: 0 };
-  const back = await call.read('history', { type: 'history-back', ...rangeOfKey(key), before, limit: 1 });
-  const [last] = back.revisions;
+  const page = await call.read('history', { type: 'history-back', ...rangeOfKey(key), before, limit: 1 });
+  const [last] = page.revisions;
   if (last !== undefined) return last.revision;
   throw new KvdError('KVD_NOT_FOUND', 'key not found, neither in the current state nor in the history');
 }
@@ -120,21 +120,21 @@ async function newestChange(call: Call, key: Uint8Array): Promise<number> {
  * operation, if it had one.
  */
 async function historyOf(
-  call: Call,
+  call: HttpCall,
   revision: number,
 ): Promise<{ readonly line: JsonFields; readonly operation: string }> {
   const all = { from: new Uint8Array(0), to: new Uint8Array(0) };
   const start = { revision, index: 0 };
   const page = await call.read('history', { type: 'history', ...all, start, limit: 1 });
-  const [done] = page.revisions;
-  if (done?.revision !== revision)
+  const [historyEntry] = page.revisions;
+  if (historyEntry?.revision !== revision)
     throw new KvdError('KVD_NOT_FOUND', `revision ${revision} is not in the history`);
-  const { time, ...who } = noteJson(done.note);
-  const commands = done.events.slice(0, COMMANDS_SHOWN).map((event) => {
+  const { time, ...attribution } = noteJson(historyEntry.note);
+  const commands = historyEntry.events.slice(0, COMMANDS_SHOWN).map((event) => {
     const key = event.type === 'put' ? event.entry.key : event.key;
-    return { kind: event.type, ...bytesField('key', key), ...who };
+    return { kind: event.type, ...bytesField('key', key), ...attribution };
   });
   const unknown = { slot: null, ballot: null, bytes: null, replicas: [] };
-  const operation = typeof who.operation === 'string' ? who.operation : '';
+  const operation = typeof attribution.operation === 'string' ? attribution.operation : '';
   return { line: { ...unknown, value: 'batch', time, commands, revision }, operation };
 }

@@ -5,9 +5,9 @@
 import { isUtf8 } from 'node:buffer';
 import { bytesField, type Entry, entryJson, prefixEnd, type ScanPage, type ScanRequest } from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
-import type { Call } from '../../call.js';
+import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
-import { bad } from '../../query.js';
+import { badRequest } from '../../query.js';
 import { scanOf, rangeParamsOf, readNextPage } from './scan-routes.js';
 
 /**
@@ -29,7 +29,7 @@ interface FolderListingParams {
   readonly limit: number;
 }
 
-export async function folders(call: Call): Promise<void> {
+export async function listFolder(call: HttpCall): Promise<void> {
   const query = call.query(
     'prefix',
     'delimiter',
@@ -41,7 +41,7 @@ export async function folders(call: Call): Promise<void> {
     'consistency',
   );
   const delimiter = query.bytes('delimiter') ?? Buffer.from('/');
-  if (delimiter.length === 0) throw bad('the delimiter is empty');
+  if (delimiter.length === 0) throw badRequest('the delimiter is empty');
   const scan = scanOf(call, { ...rangeParamsOf(query), limit: PAGE_MIN, keysOnly: !query.flag('details') });
   const limit = query.limit() || Number.POSITIVE_INFINITY;
   const params = { scan, start: query.bytes('prefix')?.length ?? 0, delimiter, limit };
@@ -53,13 +53,13 @@ export async function folders(call: Call): Promise<void> {
  * Yields the contents of the folder. If the limit cuts the listing short, the last line has the key to continue from.
  */
 async function* folderLines(
-  call: Call,
+  call: HttpCall,
   { scan, start, delimiter, limit }: FolderListingParams,
   firstPage: ScanPage,
 ): AsyncGenerator<Iterable<object>> {
   let page = firstPage;
-  let left = limit;
-  let size = scan.limit;
+  let remaining = limit;
+  let pageSize = scan.limit;
   /** The first key after the last folder. */
   let after: Uint8Array = new Uint8Array(0);
   let lines: object[] = [];
@@ -68,11 +68,11 @@ async function* folderLines(
     let hasFolder = false;
     for (const entry of page.entries) {
       if (Buffer.compare(entry.key, after) < 0) continue;
-      if (left === 0) {
+      if (remaining === 0) {
         yield [...lines, { more: true, ...bytesField('next', entry.key) }];
         return;
       }
-      left -= 1;
+      remaining -= 1;
       found += 1;
       const folder = folderOf(entry, start, delimiter);
       if (folder === null)
@@ -90,9 +90,9 @@ async function* folderLines(
       lines = [];
     }
     if (page.next === null || isLast) return;
-    size = found > 1 ? Math.min(size * 2, PAGE_MAX) : PAGE_MIN;
+    pageSize = found > 1 ? Math.min(pageSize * 2, PAGE_MAX) : PAGE_MIN;
     const from = Buffer.compare(page.next, after) < 0 ? after : page.next;
-    page = await readNextPage(call, { ...scan, from, limit: size, revision: page.revision });
+    page = await readNextPage(call, { ...scan, from, limit: pageSize, revision: page.revision });
   }
 }
 

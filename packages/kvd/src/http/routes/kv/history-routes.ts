@@ -10,10 +10,10 @@ import {
   type RevisionEvents,
   revisionJson,
 } from '@kvd/protocol';
-import { compacted } from '@kvd/state';
-import type { Call } from '../../call.js';
+import { compactedError } from '@kvd/state';
+import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
-import { readMutation, sendIdempotent } from '../../mutations.js';
+import { prepareMutation, sendIdempotent } from '../../mutations.js';
 import type { HttpResponse } from '../../respond.js';
 
 interface HistorySelection {
@@ -23,7 +23,7 @@ interface HistorySelection {
   readonly newest: Revision;
 }
 
-export async function history(call: Call): Promise<void> {
+export async function getHistory(call: HttpCall): Promise<void> {
   const query = call.query(
     'key',
     'prefix',
@@ -35,8 +35,8 @@ export async function history(call: Call): Promise<void> {
     'reverse',
     'consistency',
   );
-  const oldest = query.wholeNumber('from_revision') ?? 0;
-  const newest = query.wholeNumber('to_revision', 1, Number.MAX_SAFE_INTEGER - 1);
+  const oldest = query.integer('from_revision') ?? 0;
+  const newest = query.integer('to_revision', 1, Number.MAX_SAFE_INTEGER - 1);
   const common = {
     timeoutMs: call.timeoutMs,
     consistency: query.consistency(),
@@ -52,7 +52,7 @@ export async function history(call: Call): Promise<void> {
     : { ...common, type: 'history', start: { revision: oldest, index: 0 } };
   const page = await call.read('history', request);
   const { revision, compactRevision } = page;
-  if (oldest > 0 && oldest <= compactRevision) throw compacted(oldest, compactRevision + 1);
+  if (oldest > 0 && oldest <= compactRevision) throw compactedError(oldest, compactRevision + 1);
   const selection = { request, oldest, newest: newest ?? Number.POSITIVE_INFINITY };
   await sendJsonLines(call, revision, () => linesOf(call, selection, page), {
     'Kvd-Compact-Revision': String(compactRevision),
@@ -64,20 +64,20 @@ export async function history(call: Call): Promise<void> {
  * because merging them could use unbounded memory. It counts once against the limit and is always sent completely.
  */
 async function* linesOf(
-  call: Call,
+  call: HttpCall,
   { request, oldest, newest }: HistorySelection,
   firstPage: HistoryPage,
 ): AsyncGenerator<Iterable<object>> {
   let page = firstPage;
-  let left = request.limit === 0 ? Number.POSITIVE_INFINITY : request.limit;
+  let remaining = request.limit === 0 ? Number.POSITIVE_INFINITY : request.limit;
   let last = 0;
   for (;;) {
     const lines: RevisionEvents[] = [];
     for (const line of page.revisions) {
       if (line.revision < oldest || line.revision > newest) break;
       if (line.revision !== last) {
-        if (left === 0) break;
-        left -= 1;
+        if (remaining === 0) break;
+        remaining -= 1;
         last = line.revision;
       }
       lines.push(line);
@@ -88,8 +88,8 @@ async function* linesOf(
     const isSplit = next.index > 0 && next.revision === last;
     const isBeyond =
       request.type === 'history' ? next.revision > newest : next.revision <= oldest && next.index === 0;
-    if ((left === 0 && !isSplit) || isBeyond) return;
-    const limit = request.limit === 0 ? 0 : left + 1;
+    if ((remaining === 0 && !isSplit) || isBeyond) return;
+    const limit = request.limit === 0 ? 0 : remaining + 1;
     const nextRequest =
       request.type === 'history' ? { ...request, start: next } : { ...request, before: next };
     page = await call.read('history', { ...nextRequest, limit });
@@ -100,17 +100,17 @@ async function* linesOf(
  * With {"revision":N}, compacts the history up to that revision now. With {"keepRevisions":N,"keepMs":M}, sets the
  * retention policy.
  */
-export async function postCompact(call: Call): Promise<HttpResponse> {
-  const mutate = readMutation(call);
-  const known = 'revision, or keepRevisions and keepMs';
+export async function postCompact(call: HttpCall): Promise<HttpResponse> {
+  const mutate = prepareMutation(call);
+  const expectedFields = 'revision, or keepRevisions and keepMs';
   const fields = await call.fields();
   if (!fields.has('keepRevisions') && !fields.has('keepMs')) {
-    const revision = fields.wholeNumber('revision');
-    fields.end(known);
+    const revision = fields.nonNegativeInteger('revision');
+    fields.end(expectedFields);
     return sendIdempotent(call, { type: 'compact', revision });
   }
-  const bound = (name: string): number => (fields.has(name) ? fields.wholeNumber(name) : 0);
+  const bound = (name: string): number => (fields.has(name) ? fields.nonNegativeInteger(name) : 0);
   const retention = { keepRevisions: bound('keepRevisions'), keepMs: bound('keepMs') };
-  fields.end(known);
+  fields.end(expectedFields);
   return mutate({ type: 'set-retention', ...retention });
 }

@@ -11,16 +11,16 @@ import {
   type TxnOperation,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
-import { type Call, expectResponse } from '../../call.js';
-import { type Mutation, readMutation, type Success } from '../../mutations.js';
-import { bad, idempotencyKeyOf, percentDecode, type Query } from '../../query.js';
+import { type HttpCall, expectResponse } from '../../call.js';
+import { type Mutation, prepareMutation, type SuccessResult } from '../../mutations.js';
+import { badRequest, idempotencyKeyOf, percentDecode, type Query } from '../../query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 import { scanOf } from './scan-routes.js';
 
 function decodeKey(rawKey: string): Uint8Array {
   const key = percentDecode(rawKey);
   if (key.length === 0) {
-    throw bad('the key is empty; for the keys "." and ".." use /v1/kv?key=..');
+    throw badRequest('the key is empty; for the keys "." and ".." use /v1/kv?key=..');
   }
   if (key.length > KEY_BYTES_MAX) {
     throw new KvdError('KVD_TOO_LARGE', `the key has ${key.length} bytes; the limit is ${KEY_BYTES_MAX}`);
@@ -29,14 +29,14 @@ function decodeKey(rawKey: string): Uint8Array {
 }
 
 /** PUT /v1/kv/KEY, or /v1/kv?key=KEY: [?lease=ID | ?keep_lease][&if_absent | &if_revision=N]. */
-export async function putKey(call: Call): Promise<HttpResponse> {
+export async function putKey(call: HttpCall): Promise<HttpResponse> {
   const key = decodeKey(call.rawKey);
   const query = call.query('lease', 'keep_lease', 'if_absent', 'if_revision');
   const condition = readCondition(query);
   const lease = query.lease();
   const keepLease = query.flag('keep_lease');
-  if (keepLease && lease !== 0) throw bad('lease and keep_lease are mutually exclusive');
-  const mutate = readMutation(call);
+  if (keepLease && lease !== 0) throw badRequest('lease and keep_lease are mutually exclusive');
+  const mutate = prepareMutation(call);
   const value = await call.body(VALUE_BYTES_MAX);
   if (condition === null && lease === 0 && !keepLease) return mutate({ type: 'put', key, value });
   const put = { type: 'put', key, value, lease, ...(keepLease && { keepLease }) } as const;
@@ -47,10 +47,10 @@ export async function putKey(call: Call): Promise<HttpResponse> {
 }
 
 /** DELETE /v1/kv/KEY[?if_revision=N]. */
-export async function deleteKey(call: Call): Promise<HttpResponse> {
+export async function deleteKey(call: HttpCall): Promise<HttpResponse> {
   const key = decodeKey(call.rawKey);
   const condition = readCondition(call.query('if_revision'));
-  const mutate = readMutation(call);
+  const mutate = prepareMutation(call);
   if (condition === null) return mutate({ type: 'delete', key });
   const command = conditional(key, condition, { type: 'delete', key });
   return mutate(command, (result) =>
@@ -65,31 +65,31 @@ export async function deleteKey(call: Call): Promise<HttpResponse> {
  * DELETE /v1/kv?prefix=P[&limit=N]. With a limit, only the first N keys are deleted, and `more` indicates whether
  * others remain.
  */
-export async function deletePrefix(call: Call): Promise<HttpResponse> {
+export async function deletePrefix(call: HttpCall): Promise<HttpResponse> {
   const query = call.query('prefix', 'limit');
   const from = query.bytes('prefix');
   if (from === undefined || from.length === 0) {
-    throw bad('DELETE /v1/kv needs a prefix of at least one byte');
+    throw badRequest('DELETE /v1/kv needs a prefix of at least one byte');
   }
   const limit = query.limit();
   const to = prefixEnd(from);
-  const mutate = readMutation(call);
+  const mutate = prepareMutation(call);
   if (limit === 0) {
-    const answer = await mutate({ type: 'delete-range', from, to });
-    return answer.status === ERRORS.KVD_TOO_LARGE.httpStatus
+    const response = await mutate({ type: 'delete-range', from, to });
+    return response.status === ERRORS.KVD_TOO_LARGE.httpStatus
       ? httpErrorResponse('KVD_TOO_LARGE', TOO_MANY_KEYS)
-      : answer;
+      : response;
   }
   if (idempotencyKeyOf(call.request) !== undefined) {
     // A retry would delete the next batch of keys.
-    throw bad('a DELETE with a limit cannot have an Idempotency-Key: repeat it until "more" is false');
+    throw badRequest('a DELETE with a limit cannot have an Idempotency-Key: repeat it until "more" is false');
   }
   const { next } = await call.read(
     'page',
     scanOf(call, { from, to, limit, keysOnly: true, countOnly: true }),
   );
   return mutate({ type: 'delete-range', from, to: next ?? to }, (result) => {
-    const { revision, deleted } = result as Extract<Success, { type: 'deleted' }>;
+    const { revision, deleted } = result as Extract<SuccessResult, { type: 'deleted' }>;
     return jsonResponse(200, { revision, deleted, more: next !== null });
   });
 }
@@ -98,7 +98,7 @@ const TOO_MANY_KEYS =
   'more than 100,000 keys or 64 MiB have this prefix, and nothing was deleted. &limit=10000 deletes the first 10,000 ' +
   'of them; repeat it until the response has "more":false';
 
-export async function getKey(call: Call): Promise<HttpResponse> {
+export async function getKey(call: HttpCall): Promise<HttpResponse> {
   const key = decodeKey(call.rawKey);
   const query = call.query('consistency', 'revision');
   const consistency = query.consistency();
@@ -132,10 +132,10 @@ function entryResponse(entry: Entry): HttpResponse {
 
 /** Returns the mod revision that the key must have, 0 if it must be absent, or null if there is no condition. */
 function readCondition(query: Query): Revision | null {
-  const revision = query.wholeNumber('if_revision', 0);
+  const revision = query.integer('if_revision', 0);
   if (!query.flag('if_absent')) return revision ?? null;
   if (revision !== undefined) {
-    throw bad('if_absent and if_revision are mutually exclusive');
+    throw badRequest('if_absent and if_revision are mutually exclusive');
   }
   return 0;
 }
@@ -147,12 +147,13 @@ function conditional(key: Uint8Array, condition: Revision | null, operation: Txn
 }
 
 function conditionalResponse(
-  result: Success,
+  result: SuccessResult,
   condition: Revision | null,
-  toJson: (txn: Extract<Success, { type: 'txn' }>) => object,
+  toJson: (txn: Extract<SuccessResult, { type: 'txn' }>) => object,
 ): HttpResponse {
   if (result.type !== 'txn') return jsonResponse(200, resultJson(result));
   if (result.succeeded) return jsonResponse(200, toJson(result));
-  const why = condition === 0 ? 'the key already exists' : `the mod revision of the key is not ${condition}`;
-  return httpErrorResponse('KVD_CONDITION_FALSE', why);
+  const message =
+    condition === 0 ? 'the key already exists' : `the mod revision of the key is not ${condition}`;
+  return httpErrorResponse('KVD_CONDITION_FALSE', message);
 }

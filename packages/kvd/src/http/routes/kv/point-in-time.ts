@@ -3,8 +3,8 @@
  * for the history. The `Kvd-Time` response header has the time of the change that was found.
  */
 import { parseTime, type Revision } from '@kvd/protocol';
-import type { Call } from '../../call.js';
-import { bad, percentDecode } from '../../query.js';
+import type { HttpCall } from '../../call.js';
+import { badRequest, percentDecode } from '../../query.js';
 
 const PARAMETER = /^(at|from_time|to_time)=(.*)$/;
 const REVISION_OF: Readonly<Record<string, string>> = { from_time: 'from_revision', to_time: 'to_revision' };
@@ -13,7 +13,7 @@ const REVISION_OF: Readonly<Record<string, string>> = { from_time: 'from_revisio
  * Replaces the times in the query with revisions.
  * @throws KvdError as revisionAt()
  */
-export async function findRevisions(call: Call): Promise<void> {
+export async function resolveTimesToRevisions(call: HttpCall): Promise<void> {
   if (!/(^|&)(at|from_time|to_time)=/.test(call.rawQuery)) return;
   const parts: string[] = [];
   for (const part of call.rawQuery.split('&')) {
@@ -34,16 +34,16 @@ export async function findRevisions(call: Call): Promise<void> {
  * Returns the last revision at or before a time, or with `isBefore` the last one strictly before it.
  * @throws KvdError KVD_BAD_REQUEST if the time is invalid or could mean several revisions; KVD_COMPACTED
  */
-export async function revisionAt(call: Call, time: string, isBefore = false): Promise<Revision> {
+export async function revisionAt(call: HttpCall, time: string, isBefore = false): Promise<Revision> {
   const atMs = /(Z|[+-]\d\d:?\d\d)$/.test(time) ? parseTime(time) : null;
   if (atMs === null)
-    throw bad(`invalid time ${JSON.stringify(time)}: expected a time such as 2026-01-31T12:00:00Z`);
+    throw badRequest(`invalid time ${JSON.stringify(time)}: expected a time such as 2026-01-31T12:00:00Z`);
   const found = await call.read('revision-at', {
     type: 'revision-at',
     nowMs: 0,
     atMs: atMs - (isBefore ? 1 : 0),
   });
-  if (found.revision === 0 && !isBefore) throw bad(`nothing had been stored yet at ${time}`);
+  if (found.revision === 0 && !isBefore) throw badRequest(`nothing had been stored yet at ${time}`);
   if (!isBefore) call.response.setHeader('Kvd-Time', new Date(found.madeMs).toISOString());
   return found.revision;
 }

@@ -9,10 +9,10 @@ import {
   type HistoryPage,
   type HistoryPosition,
   type JsonObject,
-  noRestoreCounts,
+  emptyRestoreCounts,
   prefixEnd,
   rangeOfKey,
-  refuseAt,
+  rejectField,
   restoreChangeJson,
   restoreCountsJson,
   restoreParts,
@@ -22,11 +22,11 @@ import {
   type ScanPage,
   type ScanRequest,
 } from '@kvd/protocol';
-import { type Call, expectResponse } from '../../call.js';
+import { type HttpCall, expectResponse } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
-import { readMutation, type Success } from '../../mutations.js';
+import { prepareMutation, type SuccessResult } from '../../mutations.js';
 import { revisionAt } from './point-in-time.js';
-import { bad, idempotencyKeyOf, type KeyRange } from '../../query.js';
+import { badRequest, idempotencyKeyOf, type KeyRange } from '../../query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse, OK } from '../../respond.js';
 import { firstPage, followPages, scanOf } from './scan-routes.js';
 
@@ -39,51 +39,53 @@ interface RestoreParams {
   readonly parts: boolean;
 }
 
-export async function restore(call: Call): Promise<HttpResponse | void> {
+export async function restore(call: HttpCall): Promise<HttpResponse | void> {
   const params = await readParams(call);
-  const { read, since } = await open(call, params);
+  const { read, since } = await openSource(call, params);
   return params.plan
     ? sendJsonLines(call, since, () => linesOf(read(), since))
-    : change(call, params, since, read());
+    : applyRestore(call, params, since, read());
 }
 
-async function readParams(call: Call): Promise<RestoreParams> {
+async function readParams(call: HttpCall): Promise<RestoreParams> {
   const fields = await call.fields();
   const flag = (name: string): boolean => {
     const value = fields.take(name) ?? false;
-    return typeof value === 'boolean' ? value : refuseAt(name, 'must be true or false');
+    return typeof value === 'boolean' ? value : rejectField(name, 'must be true or false');
   };
   const range = rangeOf(fields);
   const at = fields.has('at') ? fields.take('at') : undefined;
   if (at !== undefined && (typeof at !== 'string' || fields.has('revision')))
-    refuseAt('at', 'must be a time such as 2026-01-31T12:00:00Z, and cannot be combined with revision');
-  const revision = typeof at === 'string' ? await revisionAt(call, at) : fields.wholeNumber('revision');
-  if (revision === 0) refuseAt('revision', 'must be 1 or more');
-  const ifUnchangedSince = fields.has('ifUnchangedSince') ? fields.wholeNumber('ifUnchangedSince') : 0;
+    rejectField('at', 'must be a time such as 2026-01-31T12:00:00Z, and cannot be combined with revision');
+  const revision =
+    typeof at === 'string' ? await revisionAt(call, at) : fields.nonNegativeInteger('revision');
+  if (revision === 0) rejectField('revision', 'must be 1 or more');
+  const ifUnchangedSince = fields.has('ifUnchangedSince') ? fields.nonNegativeInteger('ifUnchangedSince') : 0;
   const params = { range, revision, ifUnchangedSince, plan: flag('plan'), parts: flag('parts') };
   fields.end('key or prefix, revision or at, ifUnchangedSince, plan, parts');
   return params;
 }
 
 function rangeOf(fields: JsonObject): KeyRange {
-  if (fields.hasBytes('key') && fields.hasBytes('prefix')) refuseAt('key', 'cannot be combined with prefix');
+  if (fields.hasBytes('key') && fields.hasBytes('prefix'))
+    rejectField('key', 'cannot be combined with prefix');
   if (!fields.hasBytes('key')) {
     const prefix = fields.bytes('prefix');
     return { from: prefix, to: prefixEnd(prefix) };
   }
   const key = fields.bytes('key');
-  fields.checked('key', () => checkKey(key));
+  fields.validate('key', () => checkKey(key));
   return rangeOfKey(key);
 }
 
 /** Reads the first page at each of the two revisions, which verifies that both are readable. */
-async function open(
-  call: Call,
+async function openSource(
+  call: HttpCall,
   { range, revision, ifUnchangedSince }: RestoreParams,
 ): Promise<{ readonly read: () => RestoreSource; readonly since: Revision }> {
   const scanAt = (at: Revision): ScanRequest => scanOf(call, { ...range, revision: at });
   const past = await firstPage(call, scanAt(revision));
-  const present = await firstPage(call, scanAt(ifUnchangedSince));
+  const current = await firstPage(call, scanAt(ifUnchangedSince));
   const hasLease = async (lease: number): Promise<boolean> => {
     const { requester, timeoutMs } = call;
     const response = await requester.request({
@@ -99,10 +101,10 @@ async function open(
   };
   const read = (): RestoreSource => ({
     past: entriesOf(followPages(call, scanAt(revision), past)),
-    present: entriesOf(followPages(call, scanAt(present.revision), present)),
+    present: entriesOf(followPages(call, scanAt(current.revision), current)),
     hasLease,
   });
-  return { read, since: present.revision };
+  return { read, since: current.revision };
 }
 
 async function* entriesOf(pages: AsyncIterable<ScanPage>): AsyncGenerator<Entry, void, void> {
@@ -114,19 +116,19 @@ async function* entriesOf(pages: AsyncIterable<ScanPage>): AsyncGenerator<Entry,
  * request's idempotency key: the request is then a retry, and gets its original response.
  */
 async function* keysChanged(
-  call: Call,
+  call: HttpCall,
   range: KeyRange,
   since: Revision,
 ): AsyncGenerator<Uint8Array, void, void> {
-  const own = idempotencyKeyOf(call.request);
+  const idempotencyKey = idempotencyKeyOf(call.request);
   const keys: Uint8Array[] = [];
   for (let start: HistoryPosition | null = { revision: since + 1, index: 0 }; start !== null; ) {
     const page: HistoryPage = await call.read('history', { type: 'history', ...range, start, limit: 0 });
     for (const { note, events } of page.revisions) {
-      if (own !== undefined && Buffer.compare(note.idempotencyKey, own) === 0) return;
+      if (idempotencyKey !== undefined && Buffer.compare(note.idempotencyKey, idempotencyKey) === 0) return;
       keys.push(...events.map((event) => (event.type === 'put' ? event.entry.key : event.key)));
     }
-    if (own === undefined) yield* keys.splice(0);
+    if (idempotencyKey === undefined) yield* keys.splice(0);
     start = page.next;
   }
   yield* keys;
@@ -134,7 +136,7 @@ async function* keysChanged(
 
 /** Yields one line per key that would change, followed by a line with the totals. */
 async function* linesOf(source: RestoreSource, since: Revision): AsyncGenerator<Iterable<object>> {
-  const counts = noRestoreCounts();
+  const counts = emptyRestoreCounts();
   let transactions = 0;
   for await (const { keys } of restoreParts(source, counts, true)) {
     transactions += 1;
@@ -143,47 +145,48 @@ async function* linesOf(source: RestoreSource, since: Revision): AsyncGenerator<
   yield [{ ...restoreCountsJson(counts), transactions, ifUnchangedSince: since }];
 }
 
-async function change(
-  call: Call,
-  { range, revision: wanted, parts, ifUnchangedSince }: RestoreParams,
+async function applyRestore(
+  call: HttpCall,
+  { range, revision: targetRevision, parts, ifUnchangedSince }: RestoreParams,
   since: Revision,
   source: RestoreSource,
 ): Promise<HttpResponse> {
   // Without ifUnchangedSince, a retry would compute a different plan, and therefore a different transaction.
   if (idempotencyKeyOf(call.request) !== undefined && (parts || ifUnchangedSince === 0))
-    throw bad('an Idempotency-Key requires ifUnchangedSince, and cannot be combined with parts');
-  const mutate = readMutation(call, (given) => given || restoreReason(wanted));
+    throw badRequest('an Idempotency-Key requires ifUnchangedSince, and cannot be combined with parts');
+  const mutate = prepareMutation(call, (clientReason) => clientReason || restoreReason(targetRevision));
   const refusal = async (): Promise<HttpResponse | null> => {
     const changed = await changedSince(since, keysChanged(call, range, since));
     return changed === null ? null : httpErrorResponse('KVD_CONDITION_FALSE', `${changed}; nothing was done`);
   };
-  const early = ifUnchangedSince === 0 ? null : await refusal();
-  if (early !== null) return early;
-  const counts = noRestoreCounts();
+  const earlyRefusal = ifUnchangedSince === 0 ? null : await refusal();
+  if (earlyRefusal !== null) return earlyRefusal;
+  const counts = emptyRestoreCounts();
   let transactions = 0;
   let revision = since;
-  let isChanged = false;
-  const render = (result: Success): HttpResponse => {
+  let hasConflict = false;
+  const render = (result: SuccessResult): HttpResponse => {
     if (result.type !== 'txn' || !result.succeeded) {
-      isChanged = true;
-      return httpErrorResponse('KVD_CONDITION_FALSE', CHANGED);
+      hasConflict = true;
+      return httpErrorResponse('KVD_CONDITION_FALSE', CONFLICT_MESSAGE);
     }
     ({ revision } = result);
     return OK;
   };
   for await (const { txn } of restoreParts(source, counts, parts)) {
-    let answer = await mutate({ type: 'txn', ...txn }, render);
-    if (isChanged) answer = (await refusal()) ?? answer;
-    if (answer.status !== 200) return transactions === 0 ? answer : afterParts(answer, transactions);
+    let response = await mutate({ type: 'txn', ...txn }, render);
+    if (hasConflict) response = (await refusal()) ?? response;
+    if (response.status !== 200)
+      return transactions === 0 ? response : partialFailureResponse(response, transactions);
     transactions += 1;
   }
   return jsonResponse(200, { revision, ...restoreCountsJson(counts), ...(parts && { transactions }) });
 }
 
-const CHANGED = 'one of the keys was changed since the plan was made; this transaction did nothing';
+const CONFLICT_MESSAGE = 'one of the keys was changed since the plan was made; this transaction did nothing';
 
-function afterParts(answer: HttpResponse, transactions: number): HttpResponse {
-  const { code, message } = JSON.parse(answer.body.toString()) as { code: 'KVD_INTERNAL'; message: string };
+function partialFailureResponse(response: HttpResponse, transactions: number): HttpResponse {
+  const { code, message } = JSON.parse(response.body.toString()) as { code: 'KVD_INTERNAL'; message: string };
   return httpErrorResponse(
     code,
     `${message}; ${transactions} transactions were already applied: repeat the request to restore the rest`,

@@ -5,7 +5,7 @@
  */
 import { entryJson, type ScanPage, type ScanRequest } from '@kvd/protocol';
 import { PLAIN_SCAN } from '@kvd/state';
-import type { Call } from '../../call.js';
+import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
 import type { Query } from '../../query.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
@@ -13,7 +13,7 @@ import { type HttpResponse, jsonResponse } from '../../respond.js';
 /** With dozens of clients scanning, larger pages would create more garbage than a leader can collect. */
 const PAGE_ENTRIES = 1024;
 
-export async function scan(call: Call): Promise<HttpResponse | void> {
+export async function scan(call: HttpCall): Promise<HttpResponse | void> {
   const query = call.query(
     'prefix',
     'from',
@@ -40,9 +40,9 @@ export async function scan(call: Call): Promise<HttpResponse | void> {
   return jsonResponse(200, { count }, { 'Kvd-Revision': String(page.revision) });
 }
 
-/** Builds a scan request. It is linearizable and covers all keys, unless `given` overrides that. */
-export function scanOf({ timeoutMs }: Call, given: Partial<ScanRequest>): ScanRequest {
-  return { ...PLAIN_SCAN, timeoutMs, consistency: 'linearizable', ...given };
+/** Builds a scan request. It is linearizable and covers all keys, unless `overrides` overrides that. */
+export function scanOf({ timeoutMs }: HttpCall, overrides: Partial<ScanRequest>): ScanRequest {
+  return { ...PLAIN_SCAN, timeoutMs, consistency: 'linearizable', ...overrides };
 }
 
 /** Parses the parameters that all range queries accept. */
@@ -50,35 +50,35 @@ export function rangeParamsOf(query: Query): Partial<ScanRequest> {
   return { consistency: query.consistency(), ...query.range(), revision: query.revision() };
 }
 
-/** `left` is the number of entries still wanted, or 0 for all. */
-function onePage(scan: ScanRequest, left: number): ScanRequest {
+/** `remaining` is the number of entries still wanted, or 0 for all. */
+function pageRequestOf(scan: ScanRequest, remaining: number): ScanRequest {
   return scan.countOnly
-    ? { ...scan, limit: left }
-    : { ...scan, limit: Math.min(left || PAGE_ENTRIES, PAGE_ENTRIES) };
+    ? { ...scan, limit: remaining }
+    : { ...scan, limit: Math.min(remaining || PAGE_ENTRIES, PAGE_ENTRIES) };
 }
 
 /** The first page of entries, for followPages(). */
-export function firstPage(call: Call, scan: ScanRequest): Promise<ScanPage> {
-  return call.read('page', onePage(scan, scan.limit));
+export function firstPage(call: HttpCall, scan: ScanRequest): Promise<ScanPage> {
+  return call.read('page', pageRequestOf(scan, scan.limit));
 }
 
 /** Yields the first page and the following ones, until the end or the limit. */
 export async function* followPages(
-  call: Call,
+  call: HttpCall,
   first: ScanRequest,
   firstPage: ScanPage,
 ): AsyncGenerator<ScanPage, void, undefined> {
   let page = firstPage;
-  let left = first.limit;
+  let remaining = first.limit;
   for (;;) {
     yield page;
     if (page.next === null) return;
     if (first.limit > 0) {
-      left -= first.countOnly ? page.count : page.entries.length;
-      if (left <= 0) return;
+      remaining -= first.countOnly ? page.count : page.entries.length;
+      if (remaining <= 0) return;
     }
     const rest = first.reverse ? { to: page.next } : { from: page.next };
-    page = await call.read('page', { ...onePage(first, left), ...rest, revision: page.revision });
+    page = await call.read('page', { ...pageRequestOf(first, remaining), ...rest, revision: page.revision });
   }
 }
 
@@ -95,7 +95,7 @@ function* jsonOf(entries: ScanPage['entries'], keysOnly: boolean): Generator<obj
  * Reads a further page at the revision of the first. Tries a local read first: this replica usually has that revision,
  * which saves a round trip to the leader per page.
  */
-export async function readNextPage(call: Call, scan: ScanRequest): Promise<ScanPage> {
-  const here = await call.requester.request({ ...scan, consistency: 'stale' });
-  return here.type === 'page' ? here : call.read('page', scan);
+export async function readNextPage(call: HttpCall, scan: ScanRequest): Promise<ScanPage> {
+  const localPage = await call.requester.request({ ...scan, consistency: 'stale' });
+  return localPage.type === 'page' ? localPage : call.read('page', scan);
 }

@@ -6,17 +6,17 @@ import {
   bytesField,
   type Entry,
   entryJson,
-  refuseAt,
+  rejectField,
   type ScanPage,
   type ScanRequest,
   type ScanPrefilter,
 } from '@kvd/protocol';
-import type { Call } from '../../call.js';
+import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
-import { bad } from '../../query.js';
+import { badRequest } from '../../query.js';
 import { rangeParamsOf, firstPage, readNextPage, scanOf } from './scan-routes.js';
 import { yieldToOtherStreams } from '../../../flow-control/stream-scheduler.js';
-import { type Find, finderOf, excerptOf } from './text-search.js';
+import { type Matcher, matcherOf, excerptOf } from './text-search.js';
 
 /** Keys per page. The replica does nothing else while it builds a page. */
 const PAGE_ENTRIES = 1024;
@@ -34,21 +34,21 @@ type SearchScope = 'keys' | 'values' | 'both';
 interface SearchParams {
   readonly scan: ScanRequest;
   /** All of these must match, in the key or in the value. */
-  readonly finds: readonly Find[];
+  readonly matchers: readonly Matcher[];
   /** Whether every hit includes an excerpt of its value. */
   readonly showsValues: boolean;
-  readonly place: SearchScope;
+  readonly scope: SearchScope;
   /** The maximum number of hits. */
   readonly limit: number;
 }
 
-export async function search(call: Call): Promise<void> {
+export async function search(call: HttpCall): Promise<void> {
   const params = readSearch(call);
   const page = await firstPage(call, params.scan);
   await sendJsonLines(call, page.revision, () => linesOf(call, params, page));
 }
 
-function readSearch(call: Call): SearchParams {
+function readSearch(call: HttpCall): SearchParams {
   const query = call.query(
     'text',
     'words',
@@ -61,26 +61,32 @@ function readSearch(call: Call): SearchParams {
     'consistency',
   );
   const text = query.bytes('text');
-  if (text === undefined || text.length === 0) throw bad('the text parameter is missing or empty');
+  if (text === undefined || text.length === 0) throw badRequest('the text parameter is missing or empty');
   const ignoresCase = query.flag('ignore_case');
   const bytesMax = ignoresCase ? IGNORE_CASE_BYTES_MAX : TEXT_BYTES_MAX;
-  if (text.length > bytesMax) refuseAt('text', `must have at most ${bytesMax} bytes`);
-  const place = query.text('in') ?? 'both';
-  if (place !== 'keys' && place !== 'values' && place !== 'both')
-    refuseAt('in', 'must be keys, values or both');
-  const scan = scanOf(call, { ...rangeParamsOf(query), limit: PAGE_ENTRIES, keysOnly: place === 'keys' });
+  if (text.length > bytesMax) rejectField('text', `must have at most ${bytesMax} bytes`);
+  const scope = query.text('in') ?? 'both';
+  if (scope !== 'keys' && scope !== 'values' && scope !== 'both')
+    rejectField('in', 'must be keys, values or both');
+  const scan = scanOf(call, { ...rangeParamsOf(query), limit: PAGE_ENTRIES, keysOnly: scope === 'keys' });
   const isWords = query.flag('words');
   // The longest word is the most selective, so it is matched first.
   const texts = isWords ? wordsIn(text).sort((a, b) => b.length - a.length) : [text];
-  const findLongest = finderOf(texts[0] ?? text, ignoresCase);
-  const finds = [findLongest, ...texts.slice(1).map((each) => finderOf(each, ignoresCase))];
-  const sieve: ScanPrefilter = {
-    inKeys: place !== 'values',
-    inValues: place !== 'keys',
-    finds: (bytes, start) => findLongest(bytes, start) !== null,
+  const findLongest = matcherOf(texts[0] ?? text, ignoresCase);
+  const matchers = [findLongest, ...texts.slice(1).map((each) => matcherOf(each, ignoresCase))];
+  const prefilter: ScanPrefilter = {
+    inKeys: scope !== 'values',
+    inValues: scope !== 'keys',
+    matches: (bytes, start) => findLongest(bytes, start) !== null,
   };
-  const showsValues = isWords && place !== 'keys';
-  return { scan: { ...scan, sieve }, finds, showsValues, place, limit: query.limit() || DEFAULT_LIMIT };
+  const showsValues = isWords && scope !== 'keys';
+  return {
+    scan: { ...scan, prefilter },
+    matchers,
+    showsValues,
+    scope,
+    limit: query.limit() || DEFAULT_LIMIT,
+  };
 }
 
 const SPACE = 32;
@@ -88,25 +94,26 @@ const SPACE = 32;
 function wordsIn(text: Uint8Array): Uint8Array[] {
   const words: Uint8Array[] = [];
   for (let start = 0; start < text.length; ) {
-    const blank = text.indexOf(SPACE, start);
-    const end = blank < 0 ? text.length : blank;
+    const spaceIndex = text.indexOf(SPACE, start);
+    const end = spaceIndex < 0 ? text.length : spaceIndex;
     if (end > start) words.push(text.subarray(start, end));
     start = end + 1;
   }
-  if (words.length === 0 || words.length > WORDS_MAX) throw bad(`a search must have 1 to ${WORDS_MAX} words`);
+  if (words.length === 0 || words.length > WORDS_MAX)
+    throw badRequest(`a search must have 1 to ${WORDS_MAX} words`);
   return words;
 }
 
 /** Yields the hits. Unless the end was reached, the last line has the key to continue from. */
 async function* linesOf(
-  call: Call,
+  call: HttpCall,
   params: SearchParams,
-  firstOne: ScanPage,
+  initialPage: ScanPage,
 ): AsyncGenerator<Iterable<object>> {
   const { scan, limit } = params;
-  let page = firstOne;
+  let page = initialPage;
   let { from } = scan;
-  let left = limit;
+  let remaining = limit;
   let keys = 0;
   let bytes = 0;
   for (;;) {
@@ -116,13 +123,13 @@ async function* linesOf(
       const hit = hitIn(entry, params);
       if (hit === null) continue;
       hits.push(hit);
-      left -= 1;
-      if (left > 0) continue;
-      const more = page.entries.slice(i + 1).find((each) => hitIn(each, params) !== null);
-      const next = more?.key ?? page.next;
+      remaining -= 1;
+      if (remaining > 0) continue;
+      const nextHit = page.entries.slice(i + 1).find((each) => hitIn(each, params) !== null);
+      const next = nextHit?.key ?? page.next;
       if (next === null) return yield hits;
       const before = { ...scan, from, to: next, revision: page.revision, countOnly: true, limit: 0 };
-      const { count } = more === undefined ? page : await readNextPage(call, before);
+      const { count } = nextHit === undefined ? page : await readNextPage(call, before);
       return yield [...hits, continuationLine(next, keys + count)];
     }
     keys += page.count;
@@ -145,10 +152,10 @@ function continuationLine(next: Uint8Array, keys: number): object {
  * Returns the entry without its value, plus an excerpt around the match if that is in the value. Returns null if the
  * entry does not match.
  */
-function hitIn(entry: Entry, { place, finds, showsValues }: SearchParams): object | null {
-  const inValue = place === 'keys' ? [] : finds.map((find) => find(entry.value));
-  const isHit = finds.every(
-    (find, i) => (inValue[i] ?? null) !== null || (place !== 'values' && find(entry.key) !== null),
+function hitIn(entry: Entry, { scope, matchers, showsValues }: SearchParams): object | null {
+  const inValue = scope === 'keys' ? [] : matchers.map((find) => find(entry.value));
+  const isHit = matchers.every(
+    (find, i) => (inValue[i] ?? null) !== null || (scope !== 'values' && find(entry.key) !== null),
   );
   if (!isHit) return null;
   const at = inValue.find((hit) => hit !== null) ?? (showsValues ? { start: 0, end: 0 } : null);

@@ -2,27 +2,27 @@
  * POST /v1/txn runs a transaction written in JSON. POST /v1/outcome reports the outcome of an earlier request. See
  * docs/TRANSACTIONS.md and docs/ERRORS.md.
  */
-import { parseOperationId, parseTxnBody, readTxnJson, refuseAt, REQUEST_BYTES_MAX } from '@kvd/protocol';
-import type { Call } from '../../call.js';
-import { readMutation, sendIdempotent } from '../../mutations.js';
+import { parseOperationId, parseTxnBody, readTxnJson, rejectField, REQUEST_BYTES_MAX } from '@kvd/protocol';
+import type { HttpCall } from '../../call.js';
+import { prepareMutation, sendIdempotent } from '../../mutations.js';
 import type { HttpResponse } from '../../respond.js';
 
 /** The JSON is larger than the encoded request, which has its own limit. */
 const TXN_BODY_BYTES_MAX = 2 * REQUEST_BYTES_MAX;
 
-export async function postTxn(call: Call): Promise<HttpResponse> {
-  const mutate = readMutation(call);
+export async function postTxn(call: HttpCall): Promise<HttpResponse> {
+  const mutate = prepareMutation(call);
   const parts = readTxnJson(await call.json(TXN_BODY_BYTES_MAX, parseTxnBody));
   return mutate({ type: 'txn', ...parts });
 }
 
-export async function postOutcome(call: Call): Promise<HttpResponse> {
+export async function postOutcome(call: HttpCall): Promise<HttpResponse> {
   const fields = await call.fields();
   const idempotencyKey = fields.hasBytes('idempotencyKey') ? fields.bytes('idempotencyKey') : null;
   const operation = idempotencyKey ?? fields.take('operation');
   fields.end('operation or idempotencyKey');
   if (idempotencyKey !== null) return sendIdempotent(call, { type: 'keyed-outcome', idempotencyKey });
   const id = typeof operation === 'string' ? parseOperationId(operation) : null;
-  if (id === null) refuseAt('operation', 'must be SESSION.NUMBER, unless idempotencyKey is specified');
+  if (id === null) rejectField('operation', 'must be SESSION.NUMBER, unless idempotencyKey is specified');
   return sendIdempotent(call, { type: 'outcome', ...id });
 }

@@ -23,11 +23,11 @@ import {
   type WatchRequest,
 } from '@kvd/protocol';
 import type { ReplicaApi, WatchSink } from '@kvd/replica';
-import type { ReadLog } from '../../../auth/read-audit-log.js';
+import type { ReadAuditLog } from '../../../auth/read-audit-log.js';
 import { CapacityLimiter } from '../../../flow-control/capacity-limiter.js';
-import type { Call } from '../../call.js';
+import type { HttpCall } from '../../call.js';
 import { lastEventIdOf } from '../../query.js';
-import { dropWhenStalled, EVENT_STREAM_HEADERS, httpErrorResponse, jsonResponse } from '../../respond.js';
+import { disconnectIfStalled, EVENT_STREAM_HEADERS, httpErrorResponse, jsonResponse } from '../../respond.js';
 
 /** Each watch counts as an in-flight request. Most of that capacity is left for other requests. */
 const STREAMS_MAX = 512;
@@ -40,23 +40,26 @@ type ProgressMessage = Extract<WatchMessage, { type: 'progress' }>;
 type EndedMessage = Extract<WatchMessage, { type: 'ended' }>;
 
 export class WatchStreams {
-  readonly #open: CapacityLimiter;
+  readonly #openStreams: CapacityLimiter;
 
   constructor(
-    private readonly replica: Pick<ReplicaApi, 'watch' | 'forgetWatches'>,
+    private readonly replica: Pick<ReplicaApi, 'watch' | 'dropWatches'>,
     streamsMax = STREAMS_MAX,
   ) {
-    this.#open = new CapacityLimiter(streamsMax);
+    this.#openStreams = new CapacityLimiter(streamsMax);
   }
 
   /**
    * Counts an endless response against the stream limit.
    * @throws KvdError KVD_OVERLOADED if there are too many
    */
-  enter({ token, response }: Call): void {
-    if (!this.#open.hasRoom(token))
-      throw new KvdError('KVD_OVERLOADED', `too many concurrent HTTP watches (limit: ${this.#open.max})`);
-    response.once('close', this.#open.take(token));
+  acquireStream({ token, response }: HttpCall): void {
+    if (!this.#openStreams.hasCapacity(token))
+      throw new KvdError(
+        'KVD_OVERLOADED',
+        `too many concurrent HTTP watches (limit: ${this.#openStreams.max})`,
+      );
+    response.once('close', this.#openStreams.acquire(token));
   }
 
   /**
@@ -64,35 +67,35 @@ export class WatchStreams {
    * disconnected.
    * @throws KvdError if the watch was rejected or ended
    */
-  async change({ token, response }: Call, watched: WatchRequest): Promise<readonly KvEvent[]> {
+  async nextChange({ token, response }: HttpCall, request: WatchRequest): Promise<readonly KvEvent[]> {
     let sink: WatchSink | null = null;
-    let gone = (): void => undefined;
+    let onDisconnect = (): void => undefined;
     try {
       return await new Promise<readonly KvEvent[]>((resolve, reject) => {
-        gone = () => resolve([]);
-        response.once('close', gone);
-        if (response.destroyed) return gone();
-        const tell = (_: number, message: WatchMessage): void => {
+        onDisconnect = () => resolve([]);
+        response.once('close', onDisconnect);
+        if (response.destroyed) return onDisconnect();
+        const onMessage = (_: number, message: WatchMessage): void => {
           if (message.type === 'events') resolve(message.events);
           else if (message.type === 'ended' && message.code === 'KVD_COMPACTED') resolve([]);
           else if (message.type === 'ended') reject(new KvdError(message.code, message.message));
         };
-        sink = { token, bufferedBytes: 0, tell };
-        this.replica.watch(sink, WATCH_ID, watched);
+        sink = { token, bufferedBytes: 0, notify: onMessage };
+        this.replica.watch(sink, WATCH_ID, request);
       });
     } finally {
-      response.off('close', gone);
-      if (sink !== null) this.replica.forgetWatches(sink);
+      response.off('close', onDisconnect);
+      if (sink !== null) this.replica.dropWatches(sink);
     }
   }
 
   /** Streams events until either side closes the stream. */
-  serve(call: Call, reads: ReadLog | null = null): void {
+  serve(call: HttpCall, auditLog: ReadAuditLog | null = null): void {
     const request = readWatch(call);
-    this.enter(call);
+    this.acquireStream(call);
     const stream = new WatchStream(call);
-    call.response.once('close', () => this.replica.forgetWatches(stream));
-    reads?.onWatch(call.token, call.remoteAddress, request);
+    call.response.once('close', () => this.replica.dropWatches(stream));
+    auditLog?.onWatch(call.token, call.remoteAddress, request);
     this.replica.watch(stream, WATCH_ID, request);
   }
 }
@@ -103,7 +106,7 @@ class WatchStream implements WatchSink {
   readonly #response: ServerResponse;
   readonly #sendsProgressEvents: boolean;
 
-  constructor(private readonly call: Call) {
+  constructor(private readonly call: HttpCall) {
     this.token = call.token;
     this.#response = call.response;
     this.#sendsProgressEvents = /\btext\/event-stream\b/i.test(call.request.headers.accept ?? '');
@@ -114,7 +117,7 @@ class WatchStream implements WatchSink {
     return this.#response.writableLength;
   }
 
-  tell(_watchId: number, message: WatchMessage): void {
+  notify(_watchId: number, message: WatchMessage): void {
     if (this.#response.destroyed) return;
     switch (message.type) {
       case 'created':
@@ -149,7 +152,7 @@ class WatchStream implements WatchSink {
       return;
     }
     this.#response.end(`event: ended\ndata: ${JSON.stringify(ending)}\n\n`);
-    dropWhenStalled(this.#response);
+    disconnectIfStalled(this.#response);
   }
 }
 
@@ -173,14 +176,14 @@ function revisionOf(event: KvEvent): Revision {
   return event.type === 'put' ? event.entry.modRevision : event.modRevision;
 }
 
-function readWatch(call: Call): WatchRequest {
+function readWatch(call: HttpCall): WatchRequest {
   const query = call.query('key', 'prefix', 'from', 'to', 'from_revision', 'previous');
   const range = query.keyOrRange();
   if (range.from.length > KEY_BYTES_MAX) {
     const message = `the start of the range has ${range.from.length} bytes; the limit for a key is ${KEY_BYTES_MAX}`;
     throw new KvdError('KVD_TOO_LARGE', message);
   }
-  const requestedRevision = query.wholeNumber('from_revision') ?? 0;
+  const requestedRevision = query.integer('from_revision') ?? 0;
   const previous = query.flag('previous');
   // A client that reconnects repeats its query, and reports in this header how far it got.
   const lastEventId = lastEventIdOf(call.request);

@@ -8,7 +8,7 @@ import {
   op,
   parseRecordJson,
   prefixEnd,
-  STRICT_QUEUES_LEVEL,
+  STRICT_QUEUES_VERSION,
   type StoredJob,
   writeJson,
 } from '@kvd/protocol';
@@ -35,7 +35,7 @@ export async function stepsOf(queue: QueueCall, job: StoredJob): Promise<Map<str
 }
 
 export function storeProgress(queue: QueueCall, job: StoredJob, progress: string): Promise<HttpResponse> {
-  return changeNotes(queue, job, (notes) => notes.set('progress', progress));
+  return updateNotes(queue, job, (notes) => notes.set('progress', progress));
 }
 
 /** Stores the result of a step. The first stored result wins. */
@@ -47,7 +47,7 @@ export async function storeStep(
 ): Promise<HttpResponse> {
   if ((await stepsOf(queue, job)).has(name)) return jsonResponse(200, { id: job.id });
   if (!(await hasStepKeys(queue)))
-    return changeNotes(queue, job, (notes) => {
+    return updateNotes(queue, job, (notes) => {
       const steps = jsonMembers(notes.get('steps') ?? '');
       if (!steps.has(name)) notes.set('steps', joinJsonMembers(steps.set(name, result)));
     });
@@ -60,7 +60,7 @@ export async function storeStep(
 
 async function hasStepKeys({ call }: QueueCall): Promise<boolean> {
   try {
-    return (await call.read('cluster-version', { type: 'cluster-version' })).version >= STRICT_QUEUES_LEVEL;
+    return (await call.read('cluster-version', { type: 'cluster-version' })).version >= STRICT_QUEUES_VERSION;
   } catch (error) {
     if (error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW') return false;
     throw error;
@@ -68,12 +68,12 @@ async function hasStepKeys({ call }: QueueCall): Promise<boolean> {
 }
 
 /** Reads the notes key itself, because `job.notes` also contains the steps that are stored under their own keys. */
-async function changeNotes(
+async function updateNotes(
   queue: QueueCall,
   job: StoredJob,
   change: (notes: Map<string, string>) => void,
 ): Promise<HttpResponse> {
-  const key = queue.keys.of('notes', job.id);
+  const key = queue.keys.keyOf('notes', job.id);
   const { entry } = await queue.call.read('entry', { type: 'get', key: Buffer.from(key), revision: 0 });
   const notes = entry === null ? new Map<string, string>() : membersOf(entry.value);
   change(notes);
@@ -90,14 +90,14 @@ async function putUnlessChanged(
   value: string,
   modRevision: number,
 ): Promise<HttpResponse> {
-  const change = queue.keys.whileHeld(id, claim, op.put(key, value));
-  const asRead: Compare = {
+  const change = queue.keys.ifClaimed(id, claim, op.put(key, value));
+  const unchangedSinceRead: Compare = {
     key: Buffer.from(key),
     target: 'mod-revision',
     comparison: '=',
     number: modRevision,
   };
-  if (await queue.commit({ ...change, compares: [...change.compares, asRead] }))
+  if (await queue.commit({ ...change, compares: [...change.compares, unchangedSinceRead] }))
     return jsonResponse(200, { id });
   throw new KvdError(
     'KVD_UNAVAILABLE',

@@ -9,8 +9,8 @@ import {
   readPlainText,
   type TxnParts,
 } from '@kvd/protocol';
-import type { Call } from '../../call.js';
-import { type Mutation, readMutation, send, type Success } from '../../mutations.js';
+import type { HttpCall } from '../../call.js';
+import { type Mutation, prepareMutation, sendMutation, type SuccessResult } from '../../mutations.js';
 import { percentDecode, type Query } from '../../query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 
@@ -21,7 +21,7 @@ export class QueueCall {
   /** The first of those segments: a job id or a schedule id. */
   readonly id: string;
 
-  constructor(readonly call: Call) {
+  constructor(readonly call: HttpCall) {
     const [queue = '', ...path] = call.rawKey.split('/').map((part) => percentDecode(part).toString());
     this.keys = new QueueKeys(queue);
     this.path = path;
@@ -47,7 +47,7 @@ export class QueueCall {
    * Reads jobs, by default the job named in the path.
    * @throws KvdError KVD_LEVEL_TOO_LOW if the cluster version does not support job dispatch
    */
-  async ask(overrides: Partial<JobsRequest> = {}): Promise<JobsPage> {
+  async readJobs(overrides: Partial<JobsRequest> = {}): Promise<JobsPage> {
     const { call, keys, id } = this;
     const defaults = { of: 'one', name: id, after: 0, limit: 0, consistency: 'linearizable' } as const;
     const request = {
@@ -60,18 +60,18 @@ export class QueueCall {
     return call.read('jobs', request, call.request.socket);
   }
 
-  /** Performs the requested write. Responds with `json`, or with "there is no `thing`" if a condition is false. */
-  async answer(
+  /** Performs the requested write. Responds with `json`, or with "there is no `resourceName`" if a condition is false. */
+  async commitAndRespond(
     parts: TxnParts,
     json: object,
-    thing = '',
-    reason?: (given: string) => string,
+    resourceName = '',
+    reason?: (clientReason: string) => string,
   ): Promise<HttpResponse> {
-    const mutate = readMutation(this.call, reason);
+    const mutate = prepareMutation(this.call, reason);
     // Check the cluster version first, because older replicas would not honor the write.
-    await this.ask();
+    await this.readJobs();
     return mutate({ type: 'txn', ...parts }, (result) =>
-      thing === '' || succeeded(result) ? jsonResponse(200, json) : this.notFound(thing),
+      resourceName === '' || succeeded(result) ? jsonResponse(200, json) : this.notFound(resourceName),
     );
   }
 
@@ -79,25 +79,25 @@ export class QueueCall {
    * Performs one of the several writes of a request.
    * @throws KvdError if it was not executed, or its outcome is unknown
    */
-  async change(command: Mutation): Promise<Success> {
-    const response = await send(this.call, command);
+  async mutate(command: Mutation): Promise<SuccessResult> {
+    const response = await sendMutation(this.call, command);
     if (response.type === 'error') throw new KvdError(response.code, response.message, response.outcome);
     if (response.type !== 'result') throw new Error(`unexpected response to a write: "${response.type}"`);
     if (response.result.type === 'error') throw new KvdError(response.result.code, response.result.message);
     return response.result;
   }
 
-  /** Like change(), but returns whether the conditions held. */
+  /** Like mutate(), but returns whether the conditions held. */
   async commit(parts: TxnParts): Promise<boolean> {
-    return succeeded(await this.change({ type: 'txn', ...parts }));
+    return succeeded(await this.mutate({ type: 'txn', ...parts }));
   }
 
-  notFound(thing: string): HttpResponse {
-    return httpErrorResponse('KVD_NOT_FOUND', `there is no ${thing} '${this.id}'`);
+  notFound(resourceName: string): HttpResponse {
+    return httpErrorResponse('KVD_NOT_FOUND', `there is no ${resourceName} '${this.id}'`);
   }
 }
 
-const succeeded = (result: Success): boolean => result.type === 'txn' && result.succeeded;
+const succeeded = (result: SuccessResult): boolean => result.type === 'txn' && result.succeeded;
 
 export const rawJsonResponse = (json: string): HttpResponse => ({
   ...jsonResponse(200, {}),

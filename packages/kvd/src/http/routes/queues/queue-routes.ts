@@ -18,16 +18,16 @@ import {
   type StoredJob,
   TIMEOUT_MS_MAX,
   type Timetable,
-  whyCancelled,
+  cancellationReason,
 } from '@kvd/protocol';
-import type { Call } from '../../call.js';
+import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
-import { readMutation } from '../../mutations.js';
+import { prepareMutation } from '../../mutations.js';
 import type { Query } from '../../query.js';
 import { QueueCall, rawJsonResponse } from './queue-call.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
-import { fail, finish, keepAlive, progress, step, take } from './worker-routes.js';
+import { failJob, finishJob, keepJobAlive, setJobProgress, storeJobStep, takeJob } from './worker-routes.js';
 
 /** Maps the query parameters of jobs and schedules to their options. */
 const JOB_PARAMETERS = {
@@ -39,42 +39,44 @@ const JOB_PARAMETERS = {
 } as const;
 const ENQUEUE_PARAMETERS = { delay_ms: 'delayMs', start_ms: 'startMs', ...JOB_PARAMETERS } as const;
 
-type Handler = (queue: QueueCall) => Promise<HttpResponse | void>;
+type QueueHandler = (queue: QueueCall) => Promise<HttpResponse | void>;
 
 /** Handlers by method and by the path after the queue name. */
-const QUEUES: Readonly<Record<string, Handler>> = {
+const QUEUES: Readonly<Record<string, QueueHandler>> = {
   GET: listJobs,
   POST: addJob,
-  'POST /take': take,
-  'POST /pause': (queue) => pause(queue, true),
-  'POST /resume': (queue) => pause(queue, false),
-  'POST /limit': limit,
+  'POST /take': takeJob,
+  'POST /pause': (queue) => setPaused(queue, true),
+  'POST /resume': (queue) => setPaused(queue, false),
+  'POST /limit': setRateLimit,
   'POST /retry': retryAll,
   'GET /ID': getJob,
-  'DELETE /ID': (queue) => queue.answer(queue.keys.remove(queue.id), { id: queue.id }, 'job', whyCancelled),
+  'DELETE /ID': (queue) =>
+    queue.commitAndRespond(queue.keys.remove(queue.id), { id: queue.id }, 'job', cancellationReason),
   'POST /ID/retry': retry,
-  'POST /ID/finish': finish,
-  'POST /ID/fail': fail,
-  'POST /ID/progress': progress,
-  'POST /ID/step': step,
-  'POST /ID/keep-alive': keepAlive,
+  'POST /ID/finish': finishJob,
+  'POST /ID/fail': failJob,
+  'POST /ID/progress': setJobProgress,
+  'POST /ID/step': storeJobStep,
+  'POST /ID/keep-alive': keepJobAlive,
 };
-const SCHEDULES: Readonly<Record<string, Handler>> = {
+const SCHEDULES: Readonly<Record<string, QueueHandler>> = {
   GET: listSchedules,
   'PUT /ID': putSchedule,
-  'DELETE /ID': (queue) => queue.answer(queue.keys.unschedule(queue.id), { id: queue.id }, 'schedule'),
+  'DELETE /ID': (queue) =>
+    queue.commitAndRespond(queue.keys.unschedule(queue.id), { id: queue.id }, 'schedule'),
 };
 
 const routeBy =
   (handlers: typeof QUEUES) =>
-  async (call: Call): Promise<HttpResponse | void> => {
+  async (call: HttpCall): Promise<HttpResponse | void> => {
     const queue = new QueueCall(call);
     const method = call.request.method === 'HEAD' ? 'GET' : call.request.method;
-    const named = (path: readonly string[]) => handlers[`${method} ${['', ...path].join('/')}`.trim()];
-    const handler = named(queue.path) ?? named(['ID', ...queue.path.slice(1)]);
+    const handlerFor = (path: readonly string[]) => handlers[`${method} ${['', ...path].join('/')}`.trim()];
+    const handler = handlerFor(queue.path) ?? handlerFor(['ID', ...queue.path.slice(1)]);
     if (handler !== undefined) return handler(queue);
-    const known = Object.keys(handlers).join(', ');
-    return httpErrorResponse('KVD_NOT_FOUND', `no such path; the routes below a queue name are ${known}`);
+    const routes = Object.keys(handlers).join(', ');
+    return httpErrorResponse('KVD_NOT_FOUND', `no such path; the routes below a queue name are ${routes}`);
   };
 
 export const queueRoute = routeBy(QUEUES);
@@ -82,8 +84,8 @@ export const scheduleRoute = routeBy(SCHEDULES);
 
 /** With wait_ms, waits until the job has ended. */
 async function getJob(queue: QueueCall): Promise<HttpResponse> {
-  const waitMs = queue.query('wait_ms').wholeNumber('wait_ms', 1, TIMEOUT_MS_MAX);
-  const { jobs, next } = await queue.ask(waitMs === undefined ? {} : { after: 1, timeoutMs: waitMs });
+  const waitMs = queue.query('wait_ms').integer('wait_ms', 1, TIMEOUT_MS_MAX);
+  const { jobs, next } = await queue.readJobs(waitMs === undefined ? {} : { after: 1, timeoutMs: waitMs });
   if (jobs[0] !== undefined) return rawJsonResponse(jobJson(jobs[0]));
   return next === null
     ? queue.notFound('job')
@@ -95,15 +97,15 @@ async function listJobs(queue: QueueCall): Promise<void> {
   const state = query.name('state') as JobState | undefined;
   if (state !== undefined && !LISTED_STATES.includes(state))
     throw new KvdError('KVD_BAD_REQUEST', `state must be one of ${LISTED_STATES.join(', ')}`);
-  const [most, consistency] = [query.limit() || Number.POSITIVE_INFINITY, query.consistency()];
-  const { revision } = await queue.ask({ consistency });
+  const [maxJobs, consistency] = [query.limit() || Number.POSITIVE_INFINITY, query.consistency()];
+  const { revision } = await queue.readJobs({ consistency });
   await sendJsonLines(queue.call, revision, async function* lines() {
-    let left = most;
+    let remaining = maxJobs;
     for (const of of state === undefined ? LISTED_STATES : [state])
-      for await (const jobs of pagesOf(queue, of, { consistency, limit: Math.min(most, JOB_PAGE_MAX) })) {
-        yield jobs.slice(0, left).map((job) => jobJson(job));
-        left -= jobs.length;
-        if (left <= 0) return;
+      for await (const jobs of pagesOf(queue, of, { consistency, limit: Math.min(maxJobs, JOB_PAGE_MAX) })) {
+        yield jobs.slice(0, remaining).map((job) => jobJson(job));
+        remaining -= jobs.length;
+        if (remaining <= 0) return;
       }
   });
 }
@@ -111,10 +113,10 @@ async function listJobs(queue: QueueCall): Promise<void> {
 async function* pagesOf(
   queue: QueueCall,
   of: JobState,
-  how: Partial<JobsRequest> = {},
+  overrides: Partial<JobsRequest> = {},
 ): AsyncGenerator<readonly StoredJob[]> {
   for (let name: string | null = ''; name !== null; ) {
-    const page: JobsPage = await queue.ask({ of, name, ...how });
+    const page: JobsPage = await queue.readJobs({ of, name, ...overrides });
     yield page.jobs;
     name = page.next;
   }
@@ -123,61 +125,61 @@ async function* pagesOf(
 /** The body is the job data: JSON, or else a string. */
 async function addJob(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('id', ...Object.keys(ENQUEUE_PARAMETERS));
-  const mutate = readMutation(queue.call);
+  const mutate = prepareMutation(queue.call);
   const options = { ...optionsIn(query, ENQUEUE_PARAMETERS), id: query.bytes('id')?.toString() };
   const job = op.enqueue(queue.keys.queue, (await queue.body()) ?? null, options);
   return mutate({ type: 'txn', compares: [], success: [job], failure: [] }, (result) => {
-    const [done] = result.type === 'txn' ? result.results : [];
-    return jsonResponse(200, done?.type === 'enqueued' ? { id: done.id, added: done.added } : {});
+    const [first] = result.type === 'txn' ? result.results : [];
+    return jsonResponse(200, first?.type === 'enqueued' ? { id: first.id, added: first.added } : {});
   });
 }
 
 function optionsIn(query: Query, names: Readonly<Record<string, keyof EnqueueOptions>>): EnqueueOptions {
-  const given = Object.entries(names).flatMap(([name, option]) => {
+  const entries = Object.entries(names).flatMap(([name, option]) => {
     const value = query.bytes(name)?.toString();
     if (value === undefined) return [];
     if (!/^-?\d{1,16}$/.test(value)) throw new KvdError('KVD_BAD_REQUEST', `${name} must be an integer`);
     return [[option, Number(value)]];
   });
-  return Object.fromEntries(given) as EnqueueOptions;
+  return Object.fromEntries(entries) as EnqueueOptions;
 }
 
 /** Retries a failed job, with its attempts reset. */
 function retry(queue: QueueCall): Promise<HttpResponse> {
   queue.query();
-  return queue.answer(queue.keys.retry(queue.id), { id: queue.id }, 'failed job');
+  return queue.commitAndRespond(queue.keys.retry(queue.id), { id: queue.id }, 'failed job');
 }
 
 async function retryAll(queue: QueueCall): Promise<HttpResponse> {
   queue.query();
   let retried = 0;
   for await (const jobs of pagesOf(queue, 'failed')) {
-    const answers = await Promise.all(jobs.map(({ id }) => queue.commit(queue.keys.retry(id))));
-    retried += answers.filter(Boolean).length;
+    const results = await Promise.all(jobs.map(({ id }) => queue.commit(queue.keys.retry(id))));
+    retried += results.filter(Boolean).length;
   }
   return jsonResponse(200, { retried });
 }
 
-function pause(queue: QueueCall, paused: boolean): Promise<HttpResponse> {
+function setPaused(queue: QueueCall, paused: boolean): Promise<HttpResponse> {
   queue.query();
-  return queue.answer(queue.keys.pause(paused), { paused });
+  return queue.commitAndRespond(queue.keys.pause(paused), { paused });
 }
 
 /** Sets the rate limit shared by all workers: ?jobs=N&per_ms=N. Without parameters, removes it. */
-function limit(queue: QueueCall): Promise<HttpResponse> {
+function setRateLimit(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('jobs', 'per_ms');
-  const [jobs, perMs] = ['jobs', 'per_ms'].map((name) => query.wholeNumber(name, 1, Number.MAX_SAFE_INTEGER));
-  const wanted = jobs && perMs ? { jobs, perMs } : null;
-  if (wanted === null && (jobs ?? perMs))
+  const [jobs, perMs] = ['jobs', 'per_ms'].map((name) => query.integer(name, 1, Number.MAX_SAFE_INTEGER));
+  const rateLimit = jobs && perMs ? { jobs, perMs } : null;
+  if (rateLimit === null && (jobs ?? perMs))
     throw new KvdError('KVD_BAD_REQUEST', 'jobs and per_ms must be specified together');
-  return queue.answer(queue.keys.limit(wanted), { limit: wanted });
+  return queue.commitAndRespond(queue.keys.limit(rateLimit), { limit: rateLimit });
 }
 
 /** Returns all schedules of the queue in one response. */
 async function listSchedules(queue: QueueCall): Promise<HttpResponse> {
   const consistency = queue.query('consistency').consistency();
   const valuesOf = async (kind: 'schedule' | 'scheduled'): Promise<ReadonlyMap<string, string>> => {
-    const from = Buffer.from(queue.keys.of(kind));
+    const from = Buffer.from(queue.keys.keyOf(kind));
     const scan = scanOf(queue.call, { from, to: prefixEnd(from), consistency });
     const values = new Map<string, string>();
     for await (const { entries } of followPages(queue.call, scan, await firstPage(queue.call, scan)))
@@ -196,20 +198,20 @@ async function putSchedule(queue: QueueCall): Promise<HttpResponse> {
   const { keys, id } = queue;
   const query = queue.query('cron', 'time_zone', 'every_ms', ...Object.keys(JOB_PARAMETERS));
   const [cron, timeZone] = ['cron', 'time_zone'].map((name) => query.bytes(name)?.toString());
-  const timetable = { cron, timeZone, everyMs: query.wholeNumber('every_ms', 1, Number.MAX_SAFE_INTEGER) };
+  const timetable = { cron, timeZone, everyMs: query.integer('every_ms', 1, Number.MAX_SAFE_INTEGER) };
   const data = (await queue.body()) ?? null;
-  const declare = keys.schedule(
+  const upsert = keys.schedule(
     id,
     timetable as Timetable,
     data,
     optionsIn(query, JOB_PARAMETERS),
     Date.now(),
   );
-  const key = Buffer.from(keys.of('schedule', id));
+  const key = Buffer.from(keys.keyOf('schedule', id));
   const { entry } = await queue.call.read('entry', { type: 'get', key, revision: 0 });
   const stored = entry === null ? undefined : Buffer.from(entry.value).toString();
   checkUnambiguousZone(timetable as Timetable, stored);
   const reopen = keys.reopenSchedule(id, stored);
   if (reopen !== null) await queue.commit(reopen);
-  return queue.answer(declare, { id });
+  return queue.commitAndRespond(upsert, { id });
 }

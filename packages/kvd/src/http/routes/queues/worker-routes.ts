@@ -32,21 +32,21 @@ import { sendIdempotent } from '../../mutations.js';
 import { type QueueCall, rawJsonResponse } from './queue-call.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
 
-const TTL_MS = 30_000;
+const DEFAULT_TTL_MS = 30_000;
 
 /**
  * POST …/take[?wait_ms=N][&ttl_ms=N]: returns the next job with a claim, or 204. The worker's lease expires after
  * ttl_ms.
  */
-export async function take(queue: QueueCall): Promise<HttpResponse> {
+export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('wait_ms', 'ttl_ms');
-  const untilMs = performance.now() + (query.wholeNumber('wait_ms', 0, TIMEOUT_MS_MAX) ?? 0);
-  const ttlMs = query.wholeNumber('ttl_ms', LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX) ?? TTL_MS;
-  await queue.ask();
-  const granted = await queue.change({ type: 'lease-grant', ttlMs });
+  const deadlineMs = performance.now() + (query.integer('wait_ms', 0, TIMEOUT_MS_MAX) ?? 0);
+  const ttlMs = query.integer('ttl_ms', LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX) ?? DEFAULT_TTL_MS;
+  await queue.readJobs();
+  const granted = await queue.mutate({ type: 'lease-grant', ttlMs });
   const lease = granted.type === 'lease' ? granted.lease : 0;
   for (;;) {
-    const job = await nextJob(queue, lease, ttlMs, untilMs);
+    const job = await nextJob(queue, lease, ttlMs, deadlineMs);
     if (job === undefined) break;
     if (queue.call.response.destroyed) {
       await releaseJob(queue, job, { to: 'waiting' });
@@ -59,7 +59,7 @@ export async function take(queue: QueueCall): Promise<HttpResponse> {
     }
     await releaseJob(queue, job, { to: 'failed', value: LAST_WORKER_GONE });
   }
-  await queue.change({ type: 'lease-revoke', lease });
+  await queue.mutate({ type: 'lease-revoke', lease });
   return { status: 204, headers: {}, body: '' };
 }
 
@@ -71,29 +71,33 @@ async function nextJob(
   queue: QueueCall,
   lease: number,
   ttlMs: number,
-  untilMs: number,
+  deadlineMs: number,
 ): Promise<StoredJob | undefined> {
   const worker = { of: 'worker', name: lease.toString(16) } as const;
-  const setConcurrency = (room: number) => {
-    const success = [op.put(queue.keys.of('worker', worker.name), JSON.stringify({ room }), { lease })];
-    return queue.change({ type: 'txn', compares: [], success, failure: [] });
+  const setConcurrency = (concurrency: number) => {
+    const success = [
+      op.put(queue.keys.keyOf('worker', worker.name), JSON.stringify({ room: concurrency }), { lease }),
+    ];
+    return queue.mutate({ type: 'txn', compares: [], success, failure: [] });
   };
   const renew = () => sendIdempotent(queue.call, { type: 'lease-keep-alive', lease });
-  const made = await setConcurrency(1);
-  let after = made.type === 'txn' ? made.revision - 1 : 0;
-  while (performance.now() < untilMs && !queue.call.response.destroyed) {
-    const timeoutMs = Math.max(1, Math.ceil(Math.min(untilMs - performance.now(), ttlMs / 3)));
+  const registered = await setConcurrency(1);
+  let after = registered.type === 'txn' ? registered.revision - 1 : 0;
+  while (performance.now() < deadlineMs && !queue.call.response.destroyed) {
+    const timeoutMs = Math.max(1, Math.ceil(Math.min(deadlineMs - performance.now(), ttlMs / 3)));
     // Even after an error, the worker must reset its concurrency to zero.
-    const page = await queue.ask({ ...worker, after, timeoutMs, consistency: 'stale' }).catch(() => null);
+    const page = await queue
+      .readJobs({ ...worker, after, timeoutMs, consistency: 'stale' })
+      .catch(() => null);
     if (page === null || page.jobs.length > 0 || page.next === WORKER_GONE) break;
     if (page.next !== null) await renew();
     after = Math.max(after, page.revision);
   }
   await Promise.all([setConcurrency(0), renew()]);
-  const [job] = (await queue.ask(worker)).jobs;
+  const [job] = (await queue.readJobs(worker)).jobs;
   if (job === undefined || job.record.length > 0) return job;
   // The job is too large for a worker's page.
-  return (await queue.ask({ name: job.id })).jobs.find(({ claim }) => claim === job.claim);
+  return (await queue.readJobs({ name: job.id })).jobs.find(({ claim }) => claim === job.claim);
 }
 
 /** A record that was corrupted by a manual edit is treated as having no attempts. */
@@ -103,10 +107,10 @@ function recordOf({ record }: StoredJob): JobRecord {
 }
 
 /** Releases the worker's claim on the job. Returns false if the worker had already lost it. */
-function releaseJob(queue: QueueCall, { id, claim }: StoredJob, leaving: JobTransition): Promise<boolean> {
+function releaseJob(queue: QueueCall, { id, claim }: StoredJob, transition: JobTransition): Promise<boolean> {
   const { keys } = queue;
-  const { to, ...options } = leaving;
-  return queue.commit(keys.whileHeld(id, claim, op.moveJob(keys.queue, id, to, options)));
+  const { to, ...options } = transition;
+  return queue.commit(keys.ifClaimed(id, claim, op.moveJob(keys.queue, id, to, options)));
 }
 
 interface ClaimedJob {
@@ -119,15 +123,15 @@ interface ClaimedJob {
  * @throws KvdError KVD_LOCK_LOST
  */
 async function claimedJob(queue: QueueCall, query = queue.query('claim')): Promise<ClaimedJob> {
-  const given = query.bytes('claim')?.toString() ?? '';
-  const [, claim, lease] = /^(\d{1,16})\.(\d{1,16})$/.exec(given) ?? [];
+  const claimText = query.bytes('claim')?.toString() ?? '';
+  const [, claim, lease] = /^(\d{1,16})\.(\d{1,16})$/.exec(claimText) ?? [];
   if (lease === undefined)
     throw new KvdError(
       'KVD_BAD_REQUEST',
       'claim is missing or invalid: pass the claim that take returned, as in ?claim=12.34',
     );
-  const [job] = (await queue.ask()).jobs;
-  if (job?.state !== 'running' || job.claim !== Number(claim)) throw lost(queue);
+  const [job] = (await queue.readJobs()).jobs;
+  if (job?.state !== 'running' || job.claim !== Number(claim)) throw claimLostError(queue);
   const record = recordOf(job);
   const { attemptTimeoutMs = Number.POSITIVE_INFINITY } = record;
   if (Date.now() <= job.startMs + attemptTimeoutMs) return { job, lease: Number(lease) };
@@ -136,43 +140,43 @@ async function claimedJob(queue: QueueCall, query = queue.query('claim')): Promi
     job,
     afterFailure(record, countedAttempt(job), `the attempt took longer than ${attemptTimeoutMs} ms`),
   );
-  throw lost(queue);
+  throw claimLostError(queue);
 }
 
-const lost = ({ id }: QueueCall): KvdError =>
+const claimLostError = ({ id }: QueueCall): KvdError =>
   new KvdError(
     'KVD_LOCK_LOST',
     `job '${id}' is no longer claimed by this worker: the claim expired, or the job was canceled`,
   );
 
-async function end(
+async function endAttempt(
   queue: QueueCall,
   { job, lease }: ClaimedJob,
-  leaving: JobTransition,
+  transition: JobTransition,
 ): Promise<HttpResponse> {
-  if (!(await releaseJob(queue, job, leaving))) throw lost(queue);
+  if (!(await releaseJob(queue, job, transition))) throw claimLostError(queue);
   // If this fails, the lease expires with its TTL.
-  void queue.change({ type: 'lease-revoke', lease }).catch(() => undefined);
-  return jsonResponse(200, { id: job.id, state: leaving.to });
+  void queue.mutate({ type: 'lease-revoke', lease }).catch(() => undefined);
+  return jsonResponse(200, { id: job.id, state: transition.to });
 }
 
 /** POST …/ID/finish?claim=C. The body is the result. */
-export async function finish(queue: QueueCall): Promise<HttpResponse> {
+export async function finishJob(queue: QueueCall): Promise<HttpResponse> {
   const value = await queue.body();
   const claimed = await claimedJob(queue);
-  return end(queue, claimed, { to: 'done', value, keepMs: recordOf(claimed.job).keepMs ?? 0 });
+  return endAttempt(queue, claimed, { to: 'done', value, keepMs: recordOf(claimed.job).keepMs ?? 0 });
 }
 
 /** POST …/ID/fail?claim=C. The body is the error. */
-export async function fail(queue: QueueCall): Promise<HttpResponse> {
+export async function failJob(queue: QueueCall): Promise<HttpResponse> {
   const body = (await queue.body()) ?? 'it failed';
   const claimed = await claimedJob(queue);
   const error = typeof body === 'string' ? body : body.text;
   const failure = afterFailure(recordOf(claimed.job), countedAttempt(claimed.job), error);
-  return failWithinQuota(failure, (leaving) => end(queue, claimed, leaving));
+  return failWithinQuota(failure, (transition) => endAttempt(queue, claimed, transition));
 }
 
-export async function keepAlive(queue: QueueCall): Promise<HttpResponse> {
+export async function keepJobAlive(queue: QueueCall): Promise<HttpResponse> {
   const { lease } = await claimedJob(queue);
   return sendIdempotent(queue.call, { type: 'lease-keep-alive', lease }, (result) =>
     jsonResponse(200, { id: queue.id, ttlMs: result.type === 'lease' ? result.ttlMs : 0 }),
@@ -180,7 +184,7 @@ export async function keepAlive(queue: QueueCall): Promise<HttpResponse> {
 }
 
 /** POST …/ID/progress?claim=C: sets the progress that `get` shows for a running job. */
-export async function progress(queue: QueueCall): Promise<HttpResponse> {
+export async function setJobProgress(queue: QueueCall): Promise<HttpResponse> {
   const json = writeJson((await queue.body()) ?? null, 'progress');
   return storeProgress(queue, (await claimedJob(queue)).job, json);
 }
@@ -189,7 +193,7 @@ export async function progress(queue: QueueCall): Promise<HttpResponse> {
  * POST …/ID/step?claim=C&name=N. The body is the step's result. The first stored result wins, and later attempts
  * receive it with the job.
  */
-export async function step(queue: QueueCall): Promise<HttpResponse> {
+export async function storeJobStep(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('claim', 'name');
   const name = query.bytes('name')?.toString();
   if (name === undefined)
