@@ -19,7 +19,7 @@ import {
 import { decodePeerFrame, encodePeerMessage, type PeerMessage } from '@kvd/replica';
 import { test } from 'tap';
 import { defaultOptions } from './support/default-options.js';
-import { type PendingResponse, ManualCluster } from './support/hand-cluster.js';
+import { type PendingResponse, ManualCluster } from './support/manual-cluster.js';
 
 const bytes = (text: string): Uint8Array => Buffer.from(text);
 const put = (value: string, key = 'k'): Command => ({

@@ -9,7 +9,7 @@ import { decodePeerFrame, encodePeerMessage } from '@kvd/replica';
 import { KvState } from '@kvd/state';
 import { test } from 'tap';
 import { defaultOptions } from './support/default-options.js';
-import { type PendingResponse, ManualCluster } from './support/hand-cluster.js';
+import { type PendingResponse, ManualCluster } from './support/manual-cluster.js';
 
 const HOUR_MS = 3_600_000;
 

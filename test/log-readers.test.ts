@@ -1,7 +1,7 @@
 /** The log is retained for an archive that is briefly disconnected, but not indefinitely. */
 import { type Command, NO_ORIGIN } from '@kvd/protocol';
 import { test } from 'tap';
-import { startWithRoles } from './support/cast.js';
+import { startWithRoles } from './support/cluster-roles.js';
 
 const PUT: Command = { type: 'put', origin: NO_ORIGIN, key: Buffer.from('k'), value: Buffer.from('v') };
 

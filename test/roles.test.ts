@@ -7,8 +7,8 @@ import { type Command, NO_ORIGIN } from '@kvd/protocol';
 import { decodePeerFrame } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
 import { type Test, test } from 'tap';
-import { type ClusterRoles, startWithRoles } from './support/cast.js';
-import type { ManualCluster } from './support/hand-cluster.js';
+import { type ClusterRoles, startWithRoles } from './support/cluster-roles.js';
+import type { ManualCluster } from './support/manual-cluster.js';
 
 const bytes = (text: string): Uint8Array => Buffer.from(text);
 const put = (key: string, value = '1'): Command => ({

@@ -6,8 +6,8 @@
 import type { ReplicaId } from '@kvd/paxos';
 import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
 import { test } from 'tap';
-import { startWithRoles } from './support/cast.js';
-import type { PendingResponse, ManualCluster } from './support/hand-cluster.js';
+import { startWithRoles } from './support/cluster-roles.js';
+import type { PendingResponse, ManualCluster } from './support/manual-cluster.js';
 
 const KB = 1000;
 const MB = 1000 * KB;

@@ -6,7 +6,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'tap';
 import { CLUSTER_VERSION } from '@kvd/protocol';
-import { MixedLoad, runArchiveScenario } from '../support/archive-story.js';
+import { MixedLoad, runArchiveScenario } from '../support/archive-scenario.js';
 import { Archiver, contentOf, restored } from '../support/archiver.js';
 import {
   jsonLines,

@@ -6,7 +6,7 @@ import t from 'tap';
 import { KvdClient } from '../../packages/client/src/client.js';
 import { openSocket } from '../../packages/client/src/connection/link.js';
 import { startCluster } from '../support/cluster.js';
-import { type ThrottledProxy, startThrottledProxy } from '../support/narrow-line.js';
+import { type ThrottledProxy, startThrottledProxy } from '../support/throttled-proxy.js';
 
 /** At this rate, transferring a maximum-size value takes longer than the timeout for a silent replica. */
 const LINE_BYTES_PER_S = 400_000;

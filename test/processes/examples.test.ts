@@ -9,7 +9,7 @@ import { readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import t from 'tap';
 import { root, runProgram, startCluster } from '../support/cluster.js';
-import { docExamples } from '../support/shown-programs.js';
+import { docExamples } from '../support/doc-examples.js';
 
 /** Lines that each program writes to stdout. */
 const expected: Readonly<Record<string, readonly string[]>> = {

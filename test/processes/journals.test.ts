@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { compare, type KvdClient, KvdError, op } from '@kvd/client';
 import t, { type Test } from 'tap';
 import { jsonLines, kvctlBin, runProgram, startCluster, type TestCluster } from '../support/cluster.js';
-import { type ObservedEntry, journalViolations } from '../support/journal-judge.js';
+import { type ObservedEntry, journalViolations } from '../support/journal-checker.js';
 
 t.setTimeout(280_000);
 

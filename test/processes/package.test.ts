@@ -9,7 +9,7 @@ import path from 'node:path';
 import { test } from 'tap';
 import { root } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
-import { docExamples } from '../support/shown-programs.js';
+import { docExamples } from '../support/doc-examples.js';
 
 /** TypeScript's `module` and `moduleResolution` settings, each with the extension of the file to compile. */
 const COMPILERS = [

@@ -3,7 +3,7 @@ import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'nod
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { test } from 'tap';
-import { runArchiveScenario } from '../../../test/support/archive-story.js';
+import { runArchiveScenario } from '../../../test/support/archive-scenario.js';
 import { Archiver, contentOf, restored } from '../../../test/support/archiver.js';
 import { jsonLines, kvctlBin, kvdBin, runProgram, startCluster } from '../../../test/support/cluster.js';
 import { http, until } from '../../../test/support/kvd-process.js';

@@ -96,7 +96,7 @@ interface Route {
   readonly DELETE?: RouteHandler;
   /**
    * The permissions required for routes that this process serves by itself. Other requests go to the replica, which
-   * authorizes them based on their content (RIGHTS.md).
+   * authorizes them based on their content (AUTH.md).
    */
   readonly requiredPermissions?: readonly RequiredPermission[];
   /**

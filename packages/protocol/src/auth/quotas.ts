@@ -1,4 +1,4 @@
-/** Quotas: limits on how much a token may store and write (RIGHTS.md, "Quotas"). */
+/** Quotas: limits on how much a token may store and write (AUTH.md, "Quotas"). */
 import { KvdError } from '../errors.js';
 import { type Decoded, optional, record, uint } from '../msgpack/codec.js';
 

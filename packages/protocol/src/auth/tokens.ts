@@ -1,4 +1,4 @@
-/** How a token is identified: by the hash of its secret, by a certificate, or as an owner of resources (RIGHTS.md). */
+/** How a token is identified: by the hash of its secret, by a certificate, or as an owner of resources (AUTH.md). */
 import { createHash } from 'node:crypto';
 import { TOKEN_IDENTITY_VERSION } from '../cluster-version.js';
 import { TOKEN_NAME_BYTES_MAX } from '../limits.js';

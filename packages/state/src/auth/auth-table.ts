@@ -1,7 +1,7 @@
 /**
  * The authentication and authorization table: tokens, their permissions, and whether authentication is enabled. The
  * table is part of the replicated state and depends only on the log. It is held in memory, and flushes write what
- * changed. The rules are in RIGHTS.md. The error texts are replicated, so they must never change.
+ * changed. The rules are in AUTH.md. The error texts are replicated, so they must never change.
  */
 import {
   type Principal,

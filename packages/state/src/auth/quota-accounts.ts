@@ -1,5 +1,5 @@
 /**
- * Storage quotas: tracks the keys and bytes that each token uses, and enforces its quota (RIGHTS.md, "Quotas"). A token
+ * Storage quotas: tracks the keys and bytes that each token uses, and enforces its quota (AUTH.md, "Quotas"). A token
  * has one account for each range that it has written to, and a key's record refers to the account of its last writer.
  *
  * Rule: an account holds the totals of the live records that refer to it. An account number is never reused.

@@ -15,7 +15,7 @@ import {
 } from '@kvd/protocol';
 import { test } from 'tap';
 import { bytes, keyed, put } from '../helpers.js';
-import { Cluster, WALL } from '../guarded-cluster.js';
+import { Cluster, WALL } from '../auth-cluster.js';
 
 const DAY = 86_400_000;
 const DONE = { type: 'done' } as const;

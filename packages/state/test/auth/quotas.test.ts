@@ -27,7 +27,7 @@ import {
   scanAll,
   text,
 } from '../helpers.js';
-import { Cluster, WALL } from '../guarded-cluster.js';
+import { Cluster, WALL } from '../auth-cluster.js';
 
 const SAME = { maxKeys: null, maxBytes: null, rateBytes: null };
 const grantsOf = (prefixes: readonly string[]) =>

@@ -14,7 +14,7 @@ import {
 } from '@kvd/protocol';
 import { test } from 'tap';
 import { bytes, put } from '../helpers.js';
-import { Cluster, WALL } from '../guarded-cluster.js';
+import { Cluster, WALL } from '../auth-cluster.js';
 
 const origin = NO_ORIGIN;
 const DONE = { type: 'done' } as const;

@@ -23,7 +23,7 @@ import {
 } from '@kvd/protocol';
 import { test } from 'tap';
 import { bytes, call, scanAll, text } from '../helpers.js';
-import { Cluster } from '../guarded-cluster.js';
+import { Cluster } from '../auth-cluster.js';
 
 const keys = new QueueKeys('q');
 const txn = (...success: readonly TxnOperation[]): Command => {

@@ -2,7 +2,7 @@
 import type { KvdOptions } from '@kvd/kvd';
 import type { ReplicaId } from '@kvd/paxos';
 import { defaultOptions } from './default-options.js';
-import { ManualCluster } from './hand-cluster.js';
+import { ManualCluster } from './manual-cluster.js';
 
 export interface ClusterRoles {
   readonly cluster: ManualCluster;
