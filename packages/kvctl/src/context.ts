@@ -68,7 +68,7 @@ export class Context {
   readonly encoding: Encoding;
   /** The author recorded in the history for changes. Empty records none. */
   readonly principal: string;
-  /** The reason for changes, if one was given. */
+  /** Options to pass to every write: the --reason to record in the history, if one was given. */
   readonly changeOptions: { readonly reason?: string };
 
   /** @throws CliError usage if options conflict */
@@ -255,6 +255,7 @@ function asFlag(message: string): string {
 
 /** Adds a hint to the error if nothing listens at the default address, or if a token is missing. */
 export function withHint(error: unknown, context: Context): unknown {
+  // This is the cluster's message for a missing or invalid token (auth/authorize.ts in @kvd/protocol).
   if (error instanceof KvdError && error.message.includes('asks for a token'))
     error.message = `${error.message}; pass one with --token-file or KVCTL_TOKEN`;
   const isConnectionRefused = error instanceof Error && /ECONNREFUSED|connection refused/.test(error.message);

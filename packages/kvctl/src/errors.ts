@@ -4,6 +4,10 @@ import { errorMessage } from '@kvd/protocol';
 
 export { fsErrorReason } from '@kvd/protocol';
 
+/**
+ * `negative`: the command worked, but the answer is no, as for a missing key. `unknown`: a write may or may not have
+ * been applied.
+ */
 export const EXIT = { done: 0, negative: 1, usage: 2, unavailable: 3, refused: 4, unknown: 5 } as const;
 /** A value of EXIT, or the exit code of a program that kvctl ran. */
 export type ExitCode = number;

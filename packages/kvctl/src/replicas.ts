@@ -39,7 +39,7 @@ export interface ReplicaReport {
   readonly status: JsonFields;
 }
 
-/** The status of the leader, or else of any replica. Empty when none answers. */
+/** The status of the leader, or else of any replica. Empty when none responds. */
 export async function anyStatus({
   endpoints,
   timeoutMs,
@@ -205,11 +205,13 @@ async function fetchNotReadyReason(
   return typeof message === 'string' ? { reason: message } : {};
 }
 
+/** A field of the replica's status as text. Empty if it is missing. */
 export function textOf(report: ReplicaReport, field: string): string {
   const value = report.status[field];
   return typeof value === 'string' || typeof value === 'number' ? String(value) : '';
 }
 
+/** A numeric field of the replica's status. 0 if it is missing. */
 export function numberOf(report: ReplicaReport, field: string): number {
   const value = report.status[field];
   return typeof value === 'number' ? value : 0;
@@ -221,7 +223,7 @@ function membersOf({ status }: ReplicaReport): { id: number; address: string }[]
   );
 }
 
-/** The id of the leader, or 0 when none answers. */
+/** The id of the leader, or 0 when none responds. */
 export function leaderOf(reports: readonly ReplicaReport[]): number {
   return reports.find((report) => textOf(report, 'role') === 'leader')?.id ?? 0;
 }

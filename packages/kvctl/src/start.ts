@@ -104,7 +104,7 @@ class ForegroundCluster {
     const startMs = performance.now();
     await pollUntil(Number.POSITIVE_INFINITY, () => {
       const isSettled = ready.size + failures.length === ids.length;
-      // Founding requires all replicas. If one has exited, the cluster will never become ready.
+      // Bootstrapping requires all replicas. If one has exited, the cluster will never become ready.
       if (failures.length > 0 && ready.size === 0 && (isSettled || !this.cluster.layout.sampleLoaded))
         throw failures[0];
       return (

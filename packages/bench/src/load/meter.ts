@@ -60,7 +60,7 @@ export class Meter {
     return Number.isFinite(this.openedMs) ? this.closedMs - this.openedMs : 0;
   }
 
-  /** The kinds that occurred, in the order of KINDS. */
+  /** The kinds that occurred, in the order of `OPERATION_KINDS`. */
   get kinds(): OperationKind[] {
     return OPERATION_KINDS.filter((kind) => this.series.has(kind));
   }

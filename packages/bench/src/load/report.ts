@@ -10,7 +10,7 @@ export interface BenchTarget {
   readonly reachable: number;
   /** Null when no leader was known. */
   readonly leader: number | null;
-  /** The different versions of the replicas that answered. */
+  /** The different versions of the replicas that responded. */
   readonly versions: readonly string[];
 }
 

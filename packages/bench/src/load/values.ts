@@ -2,7 +2,7 @@
 
 /** Values are slices of one buffer, so generating one is free, as in db_bench. */
 const POOL_BYTES = 1024 * 1024;
-/** The length of the timestamp at the start of a stamped value. */
+/** The length of the timestamp at the start of a timestamped value. */
 export const TIMESTAMP_BYTES = 8;
 
 export class ValueGenerator {

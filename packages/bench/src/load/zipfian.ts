@@ -6,12 +6,12 @@
  * Serving Systems with YCSB, SoCC 2010). Ranks 0 and 1 have exactly that probability, higher ranks approximately.
  */
 
-/** The value of YCSB. */
+/** The skew of the distribution, as in YCSB. */
 export const THETA = 0.99;
 
 /**
- * YCSB draws from this many ranks and folds them onto the keys, so that the same keys are popular however
- * many there are. The sum over so many terms takes a minute, hence the constant.
+ * YCSB draws from this many ranks and folds them onto the keys, so that the same keys are popular however many there
+ * are. The sum over so many terms takes a minute, so `SCATTERED_ZETA` is precomputed.
  */
 const SCATTERED_RANKS = 1e10;
 const SCATTERED_ZETA = 26.46902820178302;

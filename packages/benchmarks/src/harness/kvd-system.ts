@@ -1,4 +1,4 @@
-/** kvd, as built in this checkout. */
+/** How the benchmarks start and probe kvd, as built in this checkout. */
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';

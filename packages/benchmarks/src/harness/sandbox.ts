@@ -1,4 +1,6 @@
-/** Owns the temporary directory, the child processes and the ports of a benchmark run, and cleans up however it ends. */
+/**
+ * Owns the temporary directory, the child processes and the ports of a benchmark run, and cleans up however it ends.
+ */
 import { type ChildProcess, execFile, fork, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { closeSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs';

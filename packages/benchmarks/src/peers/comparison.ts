@@ -1,4 +1,7 @@
-/** The state of one run of the `peers` benchmark, which all of its parts share. */
+/**
+ * The state of one run of the `peers` benchmark, which compares kvd with other systems. All its measurements (parts/)
+ * share it.
+ */
 import { type Cluster, withCluster } from '../harness/cluster.js';
 import { messageOf } from '../harness/errors.js';
 import type { Sandbox } from '../harness/sandbox.js';

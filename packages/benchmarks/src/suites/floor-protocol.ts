@@ -1,4 +1,4 @@
-/** What the client and the replicas of the `floor` benchmark share. */
+/** The wire protocol of the `floor` benchmark (floor.ts), which measures replication without a consensus protocol. */
 import { once } from 'node:events';
 import { WebSocket } from 'ws';
 

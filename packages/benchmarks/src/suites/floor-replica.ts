@@ -1,6 +1,7 @@
 /**
- * A replica process of the `floor` benchmark (floor.ts). Its arguments are a directory and, for the leader, the ports of
- * the followers. It sends its own port to its parent when it is ready.
+ * A replica process of the `floor` benchmark (floor.ts): minimal replication with a fixed leader, as a baseline for
+ * kvd. Its arguments are a directory and, for the leader, the ports of the followers. It sends its own port to its
+ * parent when it is ready.
  */
 import { Decoder, Encoder } from '@msgpack/msgpack';
 import { Level } from 'level';

@@ -33,7 +33,10 @@ const VALUE = randomBytes(100);
 const BALLOT = { counter: 3, replicaId: 1, incarnation: 'ab'.repeat(16) };
 const SLOT = 100_000;
 const MARKER = 100_000;
-/** The same number is used as puts per slot in the estimate. The cost per put hardly depends on it above a few dozen. */
+/**
+ * Concurrent puts. The estimate uses the same number as puts per slot. The cost per put hardly depends on it above a
+ * few dozen.
+ */
 const IN_FLIGHT = [1, 1_024];
 
 const encoder = new Encoder();

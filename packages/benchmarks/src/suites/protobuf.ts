@@ -1,7 +1,7 @@
 /**
  * Compares the Protocol Buffers codec of kvd's etcd API with protobufjs: the CPU time to decode typical requests, to
- * encode typical responses, and to load each codec in a new process. protobufjs reads etcd's own .proto files, which the
- * etcd3 package contains.
+ * encode typical responses, and to load each codec in a new process. protobufjs reads etcd's own .proto files, which
+ * the etcd3 package contains.
  */
 import { PutRequest, PutResponse, RangeRequest, RangeResponse, WatchResponse } from '@kvd/etcd/messages';
 import { randomBytes } from 'node:crypto';

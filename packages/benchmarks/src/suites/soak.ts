@@ -1,6 +1,6 @@
 /**
- * A soak test: checks for memory leaks. One client sends puts and gets (3 to 1) to three local replicas at a fixed rate,
- * and the resident memory of each replica is printed periodically.
+ * A soak test: checks for memory leaks. One client sends puts and gets (3 to 1) to three local replicas at a fixed
+ * rate, and the resident memory of each replica is printed periodically.
  */
 import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';

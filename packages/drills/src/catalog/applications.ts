@@ -99,7 +99,7 @@ export const APPLICATION_DRILLS: readonly DrillDefinition[] = [
 /** Starts and controls a process that takes the lock (lock-holder.ts). */
 class LockHolderProcess {
   readonly child: ChildProcess;
-  /** Writes since the last call of writes() or acquire(). */
+  /** Writes since the last call of waitForWrites() or acquire(). */
   private written = 0;
   private rejection: WriteRejection | null = null;
   private readonly exited: Promise<unknown>;

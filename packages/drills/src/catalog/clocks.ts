@@ -16,7 +16,10 @@ const OPERATION_MS = 10_000;
 const LEASE_TTL_MS = 2_000;
 /** How late the lease may expire. Expiry requires a leader, and a busy machine needs time. */
 const LATE_MS_MAX = 30_000;
-/** The cluster's clock moves in ticks of 20 ms, and one may come right after the request was sent. */
+/**
+ * The cluster's clock moves in ticks of 20 ms, and one may come right after the request was sent, so a lease may appear
+ * to expire that much early.
+ */
 const TICK_MS = 20;
 
 export const CLOCK_DRILLS: readonly DrillDefinition[] = [

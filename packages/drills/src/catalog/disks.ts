@@ -21,6 +21,7 @@ const FLIPS = 3;
 const FILE_BYTES_MIN = 1_024;
 const SMALL_DISK_MB = 64;
 const CHUNK = Buffer.alloc(64 * 1024);
+/** Time for responses that are in flight to arrive. */
 const IN_FLIGHT_MS = 300;
 
 export const DISK_DRILLS: readonly DrillDefinition[] = [
@@ -77,6 +78,7 @@ export const DISK_DRILLS: readonly DrillDefinition[] = [
       const logOffset = context.cluster.log(victim).length;
       await flipBits(context, victim, 'log');
       await checkVotesAgain(context, victim, before);
+      // This log event means that the replica has quarantined its damaged directory.
       const wasDetected = context.cluster.log(victim).includes('directory-set-aside', logOffset);
       context.check(
         'the damage was noticed',
@@ -128,7 +130,10 @@ async function incarnationOf({ cluster }: DrillContext, id: number): Promise<str
   return (await cluster.states([id]))[0]?.incarnation ?? '';
 }
 
-/** Kills a replica and removes its data, as if its disk were lost. Returns the incarnation that it had. */
+/**
+ * Kills a replica and removes its data, as if its disk were lost. Returns the incarnation (data directory id) that it
+ * had.
+ */
 async function wipe(context: DrillContext, id: number): Promise<string> {
   const before = await incarnationOf(context, id);
   context.recordInjection(`kill -9 of replica ${id}, and its disk wiped`);

@@ -8,8 +8,8 @@ import { type DrillDefinition, repeatedly } from '../drill.js';
 
 const NARROW_BYTES_PER_S = 2_000_000;
 /**
- * Length of a large value. It is plain text, because JSON needs six bytes for a control character, which would
- * keep all processes busy.
+ * Length of a large value. Its content is plain text: JSON escapes a control character as six bytes, so binary data
+ * would keep all processes busy.
  */
 const LARGE_BYTES = 500_000;
 const LARGE_COUNT = 8;

@@ -2,6 +2,9 @@
  * The invariant checker for transactions and watchers. It replays the cluster's own history (`kv.history`), with all
  * keys and revisions, and checks that the bank and the counter always match the results that clients received, that no
  * operation took two revisions, and that every watcher saw exactly these events.
+ *
+ * The bank is a set of accounts between which clients transfer money, so its total never changes. The counter is a key
+ * that clients increment (load/workload.ts). The ledger holds the results that they received (ledger.ts).
  */
 import type { Operation } from '@kvd/checker';
 import type { HistoryRevision } from '@kvd/client';
@@ -26,7 +29,7 @@ export interface DataFinding {
   readonly text: string;
 }
 
-/** A watcher of either kind. */
+/** A `StreamWatcher` or a `ClientWatcher` (load/watchers.ts). */
 interface Watcher {
   /** Its human-readable name. */
   readonly name: string;
@@ -42,7 +45,10 @@ export interface DataReport {
   readonly isChecked: boolean;
   /** The last revision of the cluster. */
   readonly revision: number;
-  /** Surplus revisions: beyond the first one of an operation, or more than all operations can have taken. */
+  /**
+   * The number of revisions that indicate an operation applied twice: a second revision of one operation, or more
+   * revisions than all operations can account for.
+   */
   readonly repeated: number;
   /** `transfers` counts those that were applied: the acknowledged ones, plus `unknownDone` of the `unknown` ones. */
   readonly bank: Readonly<

@@ -10,7 +10,7 @@ import type { Transfer, TxnCall } from '../load/workload.js';
 export interface OperationFailure {
   readonly outcome: 'fail' | 'unknown';
   readonly error: string;
-  /** The name under which its outcome can be queried. */
+  /** The operation id or idempotency key under which its outcome can be queried. */
   readonly name?: OperationName | undefined;
 }
 
@@ -24,6 +24,7 @@ interface AppliedTxn {
 
 export type TxnCompletion = (AppliedTxn & { readonly outcome: 'ok' }) | OperationFailure;
 
+/** The result of an audit: a scan of all bank accounts. */
 export interface AuditResult {
   /** 0 for a scan at the current revision. */
   readonly revision: number;
@@ -47,7 +48,9 @@ export class Ledger {
   readonly audits: AuditResult[] = [];
   /** The revisions of transfers, in the order in which they were acknowledged. */
   readonly transferRevisions: number[] = [];
+  /** The number of transactions whose comparison was false. */
   conflicts = 0;
+  /** The number of transactions that failed and were definitely not applied. */
   refused = 0;
   /** The highest revision of an acknowledged transaction. */
   highestRevision = 0;
@@ -56,7 +59,9 @@ export class Ledger {
   /** The transactions with an unknown outcome that can be queried from the cluster. */
   private readonly unresolved = new Map<OperationName, TxnCall>();
 
-  /** Records a transaction. `floor` is the value of `highestRevision` when it began, so its revision must be greater. */
+  /**
+   * Records a transaction. `floor` is the value of `highestRevision` when it began, so its revision must be greater.
+   */
   recordTxn(call: TxnCall, completion: TxnCompletion, floor = 0): void {
     if (completion.outcome === 'ok') {
       if (!this.recordApplied(call, completion)) return;

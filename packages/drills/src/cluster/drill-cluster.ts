@@ -33,7 +33,7 @@ export interface ReplicaState {
   readonly stateHash: string;
   readonly incarnation: string;
   readonly ready: boolean;
-  /** The roles that chaos keeps down. */
+  /** The Paxos roles that fault injection (chaos) has stopped. */
   readonly down?: readonly string[];
 }
 
@@ -105,7 +105,10 @@ export class DrillCluster {
       cpSync(path.join(templateDir, `replica-${id}`), this.dataDir(id), { recursive: true, filter });
   }
 
-  /** Starts a replica without waiting for it. `dial` is the value of --dial, if any. */
+  /**
+   * Starts a replica without waiting for it. `dial` is the value of kvd's --dial, which routes peer traffic through the
+   * link proxies (network.ts).
+   */
   start(id: number, dial = ''): void {
     if (this.isRunning(id)) throw new Error(`replica ${id} is already running`);
     const others = this.ids.filter((other) => other !== id).map((other) => this.address(other));
@@ -173,7 +176,7 @@ export class DrillCluster {
     if (this.paused.delete(id)) this.child(id).kill('SIGCONT');
   }
 
-  /** Returns the states of the replicas that answer within a second. */
+  /** Returns the states of the replicas that respond within a second. */
   async states(ids: readonly number[] = this.ids): Promise<ReplicaState[]> {
     const responsive = ids.filter((id) => this.isRunning(id) && !this.paused.has(id));
     const replies = await Promise.all(

@@ -50,7 +50,7 @@ export class LoadGenerator {
   readonly counts = { ok: 0, fail: 0, unknown: 0 };
   /** The time of each success, ascending. */
   readonly successes: number[] = [];
-  /** The number of refusals by error code. */
+  /** The number of operations that failed or had an unknown outcome, by error code. */
   readonly errors = new Map<string, number>();
   /** The watchers that can be disconnected and moved to another replica. */
   streams: readonly StreamWatcher[] = [];

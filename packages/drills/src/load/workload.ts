@@ -87,14 +87,17 @@ export type TxnCall = Transfer | { readonly op: 'add' };
 /** An audit scans the accounts as of `revision`, or the current state if it is 0. */
 export type DataCall = TxnCall | { readonly op: 'audit'; readonly revision: number };
 
-/** The share of these operations. */
+/** The share of bank and counter operations among all operations. */
 const DATA_SHARE = 0.22;
-/** The share of each kind of them. The rest are transfers. */
+/** The share of each kind among the bank and counter operations. The rest are transfers. */
 const AUDITS = 0.25;
 const INCREMENTS = 0.25;
 const HALF = 0.5;
 
-/** Returns the next operation, or null when it is one of `Workload`. `revisions` lists revisions of the bank. */
+/**
+ * Returns a bank or counter operation, or null if the next operation should come from `Workload` instead. `revisions`
+ * lists the revisions of past transfers, at which an audit may read.
+ */
 export function nextDataCall(random: () => number, revisions: readonly number[]): DataCall | null {
   if (random() >= DATA_SHARE) return null;
   const below = (count: number): number => Math.floor(random() * count);

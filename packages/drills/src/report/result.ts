@@ -18,6 +18,7 @@ export interface DrillCheck {
   readonly detail: string;
 }
 
+/** The parameters of one run of a drill. `about` is its one-sentence description. */
 export interface DrillSetting {
   readonly name: string;
   readonly about: string;
@@ -44,7 +45,7 @@ export interface FinishedDrill extends DrillSetting {
   readonly report: HistoryReport;
   /** The verdict on transactions, counter, watchers and the cluster's own history. */
   readonly data: DataReport;
-  /** The number of refusals by error code. */
+  /** The number of operations that failed or had an unknown outcome, by error code. */
   readonly errors: ReadonlyMap<string, number>;
   /**
    * The hash of the state that all replicas share at the end. Null if they differ, or if a replica did not

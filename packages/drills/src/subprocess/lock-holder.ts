@@ -1,7 +1,7 @@
 /**
  * A process that acquires a lock and writes under it, for the drill lock-holder-paused, which pauses it. It queues for
- * the lock on each message from its parent, and reports the result of its writes: `wrote`, or a Refusal. Its arguments
- * are the endpoints, the lock name, the key to write, and the lease TTL in ms.
+ * the lock on each message from its parent, and reports the result of its writes: `wrote`, or a `WriteRejection`. Its
+ * arguments are the endpoints, the lock name, the key to write, and the lease TTL in ms.
  */
 import { compare, connect, KvdError, op } from '@kvd/client';
 import { setTimeout as sleep } from 'node:timers/promises';

@@ -1,6 +1,9 @@
 /**
  * Continuous archiving for point-in-time recovery: streams the log from a replica, fails over to another when needed,
  * and takes new base snapshots. All state is in the archive directory, so the process can be killed at any time.
+ *
+ * A base snapshot is a full backup from which the archived log is replayed. A recovery window is a range of the log
+ * without gaps, together with its base snapshots. A gap starts a new window.
  */
 import { KvdError } from '@kvd/client';
 import type { JsonFields } from '@kvd/protocol';
@@ -21,8 +24,8 @@ import type { ArchiveMetrics } from './metrics-port.js';
 import { type Source, SourceSelector } from './sources.js';
 
 /**
- * Idle timeout. If a replica sends nothing for this long, not even a `complete` item, the follower switches to another
- * replica.
+ * Idle timeout. If a replica sends nothing for this long, not even a heartbeat (a `complete` item of the log stream),
+ * the follower switches to another replica.
  */
 const IDLE_TIMEOUT_MS = 20_000;
 const RETRY_MS = 1_000;
@@ -32,7 +35,9 @@ const MAINTENANCE_INTERVAL_MS = 60_000;
  * truncated. The others keep truncating, so a longer wait may widen the gap.
  */
 const GAP_TIMEOUT_MS = 20_000;
-/** A log of this size is replayed within a minute or two. */
+/**
+ * Log growth triggers a new base snapshot only above this size. A log of this size is replayed within a minute or two.
+ */
 const LOG_BYTES_MIN = 128 * 1024 * 1024;
 /** Interval between attempts to take a base snapshot. */
 const BASE_RETRY_MS = 30_000;
@@ -56,7 +61,7 @@ export class ArchiveFollower {
   readonly #options: FollowerOptions;
   readonly #sources: SourceSelector;
   readonly #log: LogWriter;
-  /** The latest base snapshot of the current stretch (a range of the log without gaps). */
+  /** The latest base snapshot of the current recovery window. */
   #base: BaseBackup | null;
   #isTakingBase = false;
   /** The earliest time for the next attempt to take a base snapshot. */
@@ -66,8 +71,9 @@ export class ArchiveFollower {
   /** True if the `following` event has been reported since the last failure. */
   #isFollowing = false;
   #gaps = 0;
+  /** The time since which no reachable replica has had the next slot, or null if one has it. */
   #truncatedSinceMs: number | null = null;
-  /** The time since which the current stretch has had no base snapshot, and so nothing to restore. */
+  /** The time since which the current recovery window has had no base snapshot, and so nothing to restore. */
   #withoutBaseSinceMs = Date.now();
   #maintenance: Promise<void> | null = null;
   #lastMaintenanceMs = Number.NEGATIVE_INFINITY;
@@ -217,6 +223,7 @@ export class ArchiveFollower {
     }
   }
 
+  /** Handles a heartbeat of the log stream. Starts a base snapshot or archive maintenance if one is due. */
   async #onComplete(source: Source, version: string): Promise<void> {
     if (!this.#isFollowing) {
       const { address } = source;

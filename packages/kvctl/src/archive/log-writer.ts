@@ -1,4 +1,4 @@
-/** Buffers chosen log entries and writes them to the archive as a part (a log segment) every few seconds. */
+/** Buffers chosen log entries and writes them to the archive as a log segment every few seconds. */
 import type {
   ArchiveDirectory,
   ArchiveProgress,
@@ -8,16 +8,16 @@ import type {
 } from '@kvd/recovery';
 import type { RecoveryModule } from '../backup/with-recovery.js';
 
-/** How often a part is written. This bounds how much of the latest changes can be missing from the archive. */
+/** How often a segment is written. This bounds how much of the latest changes can be missing from the archive. */
 const PART_MS = 3_000;
-/** A part normally ends at a slot whose state hash is known. After this long it is written without one. */
+/** A segment normally ends at a slot whose state hash is known. After this long it is written without one. */
 const PART_MS_MAX = 5_000;
 const PART_BYTES = 16 * 1024 * 1024;
 
 export class LogWriter {
-  /** The next expected slot. Null if any slot is acceptable because a new stretch begins. */
+  /** The next expected slot. Null if any slot is acceptable because a new recovery window begins. */
   nextSlot: number | null;
-  /** The first slot of the current stretch. */
+  /** The first slot of the current recovery window (a range of the log without gaps). */
   firstSlot: number;
   /** The last slot written to the archive's disk. */
   savedThrough = 0;
@@ -29,13 +29,16 @@ export class LogWriter {
   #partSinceMs = 0;
   /** True if the state hash after the last entry is known. */
   #hasStateHash = false;
+  /**
+   * The wall-clock time up to which the log is known to be complete, from the last `complete` item. 0 before the first.
+   */
   #completeMs = 0;
   #revision = 0;
 
   constructor(
     private readonly recovery: RecoveryModule,
     private readonly directory: ArchiveDirectory,
-    /** The last stretch of the archive, or null for a new archive. */
+    /** The last recovery window of the archive, or null for a new archive. */
     stretch: RecoveryWindow | null,
     progress: ArchiveProgress | null,
   ) {
@@ -48,7 +51,10 @@ export class LogWriter {
     this.progress = progress;
   }
 
-  /** Consumes one item of a replica's log stream. Resolves when the writer is ready for more (backpressure). */
+  /**
+   * Consumes one item of a replica's log stream: `origin` (the header), `entry` (a chosen slot), `state` (the revision
+   * and state hash so far) or `complete` (a heartbeat). Resolves when the writer is ready for more (backpressure).
+   */
   async consume(decoded: DecodedLogItem): Promise<void> {
     const { item } = decoded;
     switch (item.type) {

@@ -72,6 +72,7 @@ export class SourceSelector {
     return { type: 'cut', source, missing };
   }
 
+  /** Lower is better. In order of importance: no recent failure, ready and not lagging, not the leader. */
   #rank(report: ReplicaReport, newest: number): number {
     const failedMs = this.#failedMs.get(report.address) ?? Number.NEGATIVE_INFINITY;
     const hasFailedRecently = performance.now() - failedMs < FAILURE_PENALTY_MS;
@@ -81,7 +82,10 @@ export class SourceSelector {
   }
 }
 
-/** The first slot that the replica can send. */
+/**
+ * The first slot that the replica can send: the start of its archive spool (`logKeptFrom`), or else the slot after the
+ * point where its log is truncated (`cutThrough`).
+ */
 function firstSlotOf(report: ReplicaReport): number {
   return numberOf(report, 'logKeptFrom') || numberOf(report, 'cutThrough') + 1;
 }

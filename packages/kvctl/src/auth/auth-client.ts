@@ -1,6 +1,6 @@
 /**
- * A client for reading and changing a cluster's tokens and permissions, either over HTTP or as the owner of a replica's
- * machine (tokens.ts in @kvd/protocol).
+ * A client for reading and changing a cluster's tokens and permissions, over HTTP. If the admin token is lost, it can
+ * also be reset through a file in a replica's data directory.
  */
 import {
   type JsonFields,

@@ -1,6 +1,10 @@
 /**
  * Formats a disaster recovery plan: the surviving replicas, what is proven chosen, what may be lost, and what is kept.
  * Programs depend on the JSON fields, so add new ones but never change existing ones. Pure.
+ *
+ * In a plan, `unseen` refers to values that may have been chosen but that no survivor has, and `outOfReach` to slots
+ * that are known to be chosen but are missing from the recovered state. `RecoveryPlan` in @kvd/recovery documents all
+ * fields.
  */
 import { bytesField, type JsonFields, operationId } from '@kvd/protocol';
 import type { DescribedCommand, PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from '@kvd/recovery';

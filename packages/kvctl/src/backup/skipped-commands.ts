@@ -1,4 +1,9 @@
-/** Parses `kvctl recover --skip` and formats the commands that a recovery skips. Pure. */
+/**
+ * Parses `kvctl recover --skip` and formats the commands that a recovery skips. Pure.
+ *
+ * A command whose apply fails stops every replica, so recovery has to leave it out. It is named SLOT:INDEX, by its
+ * position in the slot's batch. SLOT:clock names the advance of the cluster clock in that slot.
+ */
 import { applyErrorText, loggedCommandText } from '@kvd/health';
 import type { JsonFields } from '@kvd/protocol';
 import type { SkippedCommand, SkipRequest } from '@kvd/recovery';

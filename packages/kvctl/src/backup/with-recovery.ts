@@ -7,7 +7,8 @@ export type RecoveryModule = typeof StoreModule;
 /**
  * Loads @kvd/recovery lazily, because it pulls in LevelDB. Its errors are converted to refusals (exit code 4).
  *
- * @param about the middle word of the error codes. Defaults to the kind of file that the error concerns.
+ * @param errorCategory the middle word of the error code, as BACKUP in KVCTL_BACKUP_…. Defaults to the kind of file
+ * that the error concerns.
  */
 export async function withRecoveryModule<T>(
   work: (recovery: RecoveryModule) => Promise<T>,

@@ -12,6 +12,7 @@ export type { OptionKind };
 
 type OptionKinds = Readonly<Record<string, OptionKind<unknown>>>;
 
+/** Converts a kebab-case string type to camel case. */
 type Camel<S> = S extends `${infer A}-${infer B}` ? `${A}${Capitalize<Camel<B>>}` : S;
 /** The parsed arguments of a command, by camel-case name: keepLease for --keep-lease. */
 export type Args<K extends OptionKinds> = {
@@ -60,6 +61,9 @@ export type RunCommand = (
 /** Rows keyed by usage string, such as `put <key> <value>`. */
 export type CommandRows = Readonly<Record<string, AnyCommandRow>>;
 
+/**
+ * Defines a row. Infers the argument types of `run` from `options`, then erases them so that all rows fit one table.
+ */
 export function command<K extends OptionKinds>(row: CommandRow<K>): AnyCommandRow {
   return row as unknown as AnyCommandRow;
 }
@@ -80,7 +84,9 @@ export const commandName = (words: string): string => words.replace(/ [<[].*/, '
 
 export type RunRow = (row: AnyCommandRow, args: Arguments<GlobalArgs>) => Promise<void>;
 
-/** `groups` has the help text of each command group (commands with a common first word). */
+/**
+ * Registers the rows with yargs. `groups` has the help text of each command group (commands with a common first word).
+ */
 export function defineRows(
   cli: Argv<GlobalArgs>,
   rows: CommandRows,

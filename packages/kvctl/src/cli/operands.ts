@@ -1,6 +1,6 @@
 /**
  * Separates options from operands (keys, values, files, and the program to run). yargs treats every word that begins
- * with a dash as an option, so such operands are escaped ("shielded") before parsing. Pure.
+ * with a dash as an option, so such operands are escaped before parsing. Pure.
  */
 import type { Arguments } from 'yargs';
 import { usage } from '../errors.js';
@@ -8,9 +8,9 @@ import { commandNamed } from './commands.js';
 import { VALUE_OPTIONS } from './define/globals.js';
 import { commandLength, unknownOption } from './usage-errors.js';
 
-/** The escape prefix of shielded words. No process argument can contain this character. */
+/** The prefix of escaped words. No process argument can contain this character. */
 const ESCAPE = '\0';
-/** The program to run is packed into one word with this prefix. Its arguments are joined by SHIELD. */
+/** The program to run is packed into one word with this prefix. Its arguments are joined by `ESCAPE`. */
 const PROGRAM = ESCAPE + ESCAPE;
 /** Options common to all commands that take the next word as their value. */
 const WITH_VALUE = [
@@ -54,8 +54,8 @@ export function splitFlags(
 }
 
 /**
- * Escapes every word that cannot be an option, and all words after '--'. unescapeOperands() restores them for the command. A
- * program to run is packed into one word.
+ * Escapes every word that cannot be an option, and all words after '--'. unescapeOperands() restores them for the
+ * command. A program to run is packed into one word.
  *
  * @throws CliError usage for a single-dash word that is not an option
  */
@@ -150,7 +150,7 @@ function unescaped(value: unknown): unknown {
   return typeof value === 'string' && value.startsWith(ESCAPE) ? value.slice(ESCAPE.length) : value;
 }
 
-/** Restores shielded words in a message. */
+/** Restores escaped words in a message. */
 export function unescapeMessage(text: string): string {
   return text.replace(/(^|[\s'"])\0+/g, '$1').replaceAll(ESCAPE, ' ');
 }

@@ -12,6 +12,7 @@ export interface OptionKind<T> {
   readonly yargs: (name: string) => Options;
   /** True if repeated values accumulate. Otherwise the last one wins. */
   readonly isList?: true;
+  /** Never set. It only carries `T` for type inference. */
   readonly type?: T;
 }
 
@@ -36,7 +37,10 @@ export const oneOf = <T extends string>(
   options: Options = { demandOption: true },
 ): OptionKind<T> => kind({ choices, describe, ...options });
 
-/** An optional value, parsed by `read`, which also receives the option name (such as --limit) for error messages. */
+/**
+ * An optional value, parsed by the given function, which also receives the option name (such as --limit) for error
+ * messages.
+ */
 export function read<T>(
   describe: string,
   read: (text: string, name: string) => T,
@@ -122,7 +126,10 @@ export function parseLeaseId(input: string, name: string): number {
   return lease;
 }
 
-/** @param instead the revision option that conflicts with this one */
+/**
+ * An optional point in time, parsed into ms since 1970.
+ * @param conflictingOption the revision option that cannot be combined with this one
+ */
 export const timeOption = (
   describe: string,
   conflictingOption = 'revision',
@@ -131,6 +138,7 @@ export const timeOption = (
   return { yargs: (name) => ({ ...yargs(name), conflicts: conflictingOption }) };
 };
 
+/** The --scratch option of the commands that read an archive. */
 export const scratch = read(
   'working directory for restoring the archived state [the temporary directory]',
   parseScratchDirectory,

@@ -40,9 +40,10 @@ function parseMember(part: string): BootstrapMember {
   return { replicaId, address: `${host}:${Number(port)}`, role: isWitness ? 'witness' : 'voter' };
 }
 
-/** A cluster's revision can be stepped past this value only once. */
+/** Revisions must stay below 2^53, so a cluster's revision can be advanced by this much only once. */
 const REVISION_STEP_MAX = 2 ** 52;
 
+/** The options shared by `snapshot restore`, `archive restore` and `recover apply`. */
 export const NEW_CLUSTER = {
   data: text('create replica-1, replica-2, … in this new or empty directory (required)'),
   peers: parsedOr(

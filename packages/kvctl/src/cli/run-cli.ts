@@ -102,7 +102,7 @@ async function keysFor(words: readonly string[], contextOf: ContextFactory): Pro
   return context.withClient((client) => completeKeys(client, typed, context.encoding));
 }
 
-/** Creates the parser for the shielded `argv`. It calls `run` for the matched command. */
+/** Creates the parser for the escaped `argv` (operands.ts). It calls `run` for the matched command. */
 function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
   /** The command and its operands, once yargs has seen them. Some errors come before that. */
   let { words } = commandOf(argv);

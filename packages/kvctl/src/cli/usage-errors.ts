@@ -154,7 +154,7 @@ export function globalOptionsOf(command: string): readonly GlobalOption[] {
     : GLOBAL_OPTIONS.filter((name) => rows.some(([, { globalOptions }]) => globalOptions.includes(name)));
 }
 
-/** The global options among the typed words, in the order of GLOBALS. */
+/** The global options among the typed words, in the order of `GLOBAL_OPTIONS`. */
 export function globalOptionsIn(words: readonly string[]): readonly GlobalOption[] {
   const typed = new Set(
     words.map((word) =>
@@ -165,7 +165,7 @@ export function globalOptionsIn(words: readonly string[]): readonly GlobalOption
 }
 
 /**
- * @param words the typed words, shielded so that only options begin with a dash
+ * @param words the typed words, escaped (operands.ts) so that only options begin with a dash
  * @param args the same words as parsed by yargs
  * @throws CliError usage for an option that has no effect on this command
  */

@@ -18,8 +18,10 @@ const ELECTION_MS = 10_000;
 export type ReplicaSelector = number | 'leader';
 
 /**
- * @param former set for a command that undoes another, as `reconnect` undoes `cut-off`. `leader` then means the former
- *   leader, which is the replica in this state, since another one leads by now.
+ * Resolves a replica id or `leader` to a replica id.
+ *
+ * @param formerState set for a command that undoes another, as `reconnect` undoes `cut-off`. `leader` then means the
+ * former leader, which is the replica in this state, since another one leads by now.
  * @throws CliError if there is no such replica, or no leader
  */
 export async function findReplica(

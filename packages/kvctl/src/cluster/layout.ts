@@ -15,7 +15,7 @@ export interface JoinedReplica {
 
 export interface Layout {
   readonly version: 1;
-  /** The number of founding members. Their ids begin at 1. */
+  /** The number of initial members. Their ids begin at 1. */
   readonly replicas: number;
   /** In the order in which they were added. */
   readonly joined: readonly JoinedReplica[];

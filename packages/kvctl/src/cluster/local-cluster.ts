@@ -108,7 +108,7 @@ export class LocalCluster {
     const isDone = await pollUntil(AUTH_ENABLED_TIMEOUT_MS, async () => {
       if (this.processOf(id).state !== 'running') return true;
       const { role, needsToken } = await this.status(id).catch((): JsonFields => ({}));
-      // A witness, or a replica that is still founding, has no state in which this would be recorded.
+      // A witness, or a replica that is still bootstrapping, has no state in which this would be recorded.
       return needsToken === true || role === 'witness' || role === 'learner';
     });
     if (!isDone) throw unavailable(`replica ${id} does not require authentication yet`);
@@ -233,7 +233,8 @@ export class LocalCluster {
       try {
         const response = await this.httpGet(id, '/readyz');
         const { role, clusterId, starting, ready } = await this.status(id);
-        // Until a replica has the founding configuration, the cluster cannot tolerate the loss of any member.
+        // Until a replica has the initial membership (its role is `founding` until then), the cluster cannot tolerate
+        // the loss of any member.
         if (response.status === 200 && role !== 'founding') return;
         // It responds, but is lagging or has no vote. With --readmit manual, that may need an operator.
         if (ready === true && role !== 'founding')
@@ -407,7 +408,7 @@ export class LocalCluster {
   }
 }
 
-/** kvd options that apply only when a cluster is founded. A joining replica rejects or ignores them. */
+/** kvd options that apply only when a cluster is bootstrapped. A joining replica rejects or ignores them. */
 const FOUNDING_OPTIONS = ['--accept-quorum', '--alpha'];
 
 function withoutFounding(flags: readonly string[]): string[] {

@@ -1,6 +1,6 @@
 /**
- * Queries a replica of a local cluster for the process states of the other replicas, so that advice to the user is
- * accurate.
+ * Queries a replica of a local cluster for the process states of the other replicas, so that `kvctl status` can tell a
+ * stopped replica from a paused or partitioned one, and suggest the right command.
  */
 import type { TlsDialler } from '@kvd/client';
 import type { ReplicaHealth } from '@kvd/health';

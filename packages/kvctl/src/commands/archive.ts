@@ -35,6 +35,7 @@ export const ARCHIVE_COMMANDS: CommandRows = {
         const { endpoints, timeoutMs, tls, out } = context;
         const { ArchiveFollower: Follower } = await import('../archive/follower.js');
         const archiveDirectory = new recovery.ArchiveDirectory(archivePath);
+        // Throws if the directory is neither empty nor a valid archive.
         await archiveDirectory.clusterId();
         await archiveDirectory.create();
         const unlock = await recovery.lockArchive(archivePath);

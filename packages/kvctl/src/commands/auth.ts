@@ -191,7 +191,7 @@ function hasPermissions(args: Args<typeof tokenOptions>): boolean {
   return args.admin || [args.read, args.write, args.writeOnly, args.range, args.role].flat().length > 0;
 }
 
-/** The name and limits of the token, in the format of /v1/auth. */
+/** The name and limits of the token, in the format of /v1/auth. `ends` is its expiry time. */
 function limitsIn({ name, ttl, rate, rateBytes, maxKeys, maxBytes }: Args<typeof tokenOptions>): JsonFields {
   if (ttl !== undefined && parseDurationMs(ttl) === 0)
     throw usage(`--ttl: expected a duration such as 90d, 12h, 30m or 60s, got '${ttl}'`);

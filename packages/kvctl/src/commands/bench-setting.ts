@@ -5,6 +5,7 @@ import { workloadOf } from '@kvd/bench';
 import { type BenchSettings, TIMESTAMP_BYTES, type Workload, type WorkloadName } from '@kvd/bench/load';
 
 export const DURATION_MS = 10_000;
+/** The default of --in-flight for a closed loop, and for an open loop (with --rate). */
 const IN_FLIGHT = { closed: 64, open: 1_024 };
 /**
  * The bytes of keys and values that a connection may have in flight or queued, less an allowance for the keys

@@ -7,6 +7,9 @@
  *     {"id":3,"do":"kill","replica":9}      {"id":3,"refused":"there is no replica 9; …"}
  *
  * When stdin closes, requests in progress are completed, although the replica that sent them may be gone by then.
+ *
+ * The action `cut` creates a network partition, and `mend` heals it. Other actions apply to one replica
+ * (cluster/faults.ts).
  */
 import type { JsonFields } from '@kvd/protocol';
 import { DRILLS } from '@kvd/drills';

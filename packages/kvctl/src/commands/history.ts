@@ -21,6 +21,7 @@ import { RESTORE_COMMANDS } from './restore.js';
 /** `log --last` holds this many revisions in memory. */
 const LAST_MAX = 100_000;
 
+/** The exit code and the explanation for each status that `kvctl outcome` can report. */
 const OUTCOMES = {
   applied: [EXIT.done, 'the operation was applied exactly once'],
   never: [EXIT.negative, 'the operation was not applied, and never will be'],
@@ -193,8 +194,8 @@ function changesKey(change: SlotCommand, key: Uint8Array): boolean {
 }
 
 /**
- * The first read goes back this many revisions for each one requested. Each further read multiplies the distance by
- * this factor.
+ * For `log --last N`, the first read starts N times this many revisions back. Each further read multiplies the distance
+ * by this factor.
  */
 const LOOK_BACK = 4;
 

@@ -92,7 +92,10 @@ export const LOAD_COMMANDS: CommandRows = {
   }),
 };
 
-/** Each loaded key creates a revision. One key takes roughly at least this many bytes of a file. */
+/**
+ * A rough minimum of the bytes that one key takes in a file. Used to estimate the revisions that a load creates, one
+ * per key.
+ */
 const KEY_BYTES_MIN = 20;
 /** For smaller files, the history check is not worth a request to the cluster. */
 const LARGE_BYTES = 256 * 1024;

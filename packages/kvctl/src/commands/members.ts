@@ -74,7 +74,8 @@ export async function memberChange(
     const report = await waitUntilDone(context, client, { change, initialReport, waitMs, stop });
     if (report === null) return stop.receivedSignal === null ? EXIT.negative : stop.exitCode;
     const { message, steps } = initialReport;
-    // The replica may have been removed earlier, or the id may be a typo.
+    // The message is 'chosen' only if a change went into the log. Otherwise the replica may have been removed earlier,
+    // or the id may be a typo.
     const wasNotMember = change.type === 'remove' && steps.length === 0 && message !== 'chosen';
     const done = wasNotMember ? `${message}: nothing was changed` : doneText(change, report);
     const text = `${done}\n${toleranceText(report.tolerance)}`;

@@ -69,7 +69,7 @@ function jobOptionsOf({ attempts, backoff, priority, attemptTimeout, keep }: Job
   return { attempts, backoffMs: backoff, priority, attemptTimeoutMs: attemptTimeout, keepMs: keep };
 }
 
-/** Data that is not JSON counts as text. It is read before connecting, as in put(). */
+/** Data that is not JSON counts as text. It is read before connecting, as in `kvctl put`. */
 async function dataOf({ encoding }: Context, { data }: JobOptionArgs): Promise<JsonText | string> {
   const bytes = data === '-' ? await readValue(encoding) : parseBytes(data, encoding);
   if (!isUtf8(bytes)) throw usage('job data must be UTF-8 text');

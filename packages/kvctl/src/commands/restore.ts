@@ -54,6 +54,7 @@ export const RESTORE_COMMANDS: CommandRows = {
           out.log(`as of ${pointInTimeText(source.revision, source.changedMs, args.at)}`);
         await context.withClient(async (client) => {
           const revision = source?.revision ?? (await revisionOf(context, client, args)) ?? 0;
+          // True if the backup or archive comes from another cluster, whose lease ids refer to different leases.
           const isForeign = source !== null && source.clusterId !== (await clusterIdOf(context));
           let restored = 0;
           const onPart = async (keys: readonly KeyToRestore[]): Promise<void> => {

@@ -1,4 +1,6 @@
-/** `kvctl run` runs a script, once or repeatedly, in one worker or several. `kvctl shell` runs lines as they are typed. */
+/**
+ * `kvctl run` runs a script, once or repeatedly, in one worker or several. `kvctl shell` runs lines as they are typed.
+ */
 import type { KvdClient } from '@kvd/client';
 import type { JsonFields } from '@kvd/protocol';
 import { WRITE_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';

@@ -18,7 +18,11 @@ import {
 } from '../replicas.js';
 import { unlessAborted } from '../stop.js';
 
-/** Fields that a replica reports only when they are relevant. */
+/**
+ * Fields that a replica reports only when they are relevant. `roomLeftBytes` is its free disk space once it has
+ * released its reserve, `twins` lists duplicate incarnations, `copying` is a snapshot transfer in progress, and
+ * `busiest` lists the most active tokens.
+ */
 const OPTIONAL_FIELDS = [
   'applyFailure',
   'roomLeftBytes',
@@ -30,7 +34,10 @@ const OPTIONAL_FIELDS = [
   'history',
   'busiest',
 ] as const;
-/** All other JSON fields, in this order. They are null for a replica that cannot be reached. */
+/**
+ * All other JSON fields, in this order. They are null for a replica that cannot be reached. `level` is the cluster
+ * version, and `exposure` says why unauthenticated clients can use the replica.
+ */
 const FIELDS = [
   'role',
   'ballot',

@@ -7,8 +7,10 @@ import { printable } from '../io/bytes.js';
 
 type Stage = 'arrived' | 'proposed' | 'accepted' | 'durable' | 'chosen' | 'applied';
 
+/** When a replica reached each stage, in ms since 1970. Null for a stage that it has no record of. */
 export interface ReplicaTimes extends Readonly<Record<Stage, number | null>> {
   readonly id: number;
+  /** True if the replica did not respond. */
   readonly silent?: boolean;
 }
 
@@ -38,7 +40,7 @@ interface TimelineEvent {
   readonly text: string;
 }
 
-/** @param about the requested change, if it was one of several in the slot */
+/** @param requested the change that the user asked about, if it was one of several in the slot */
 export function timelineText(line: SlotReport, requested: SlotCommand | null): string {
   const { slot, revision, time, replicas } = line;
   const number = revision === null ? '' : `, revision ${revision}`;

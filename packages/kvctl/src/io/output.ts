@@ -55,7 +55,7 @@ export class Output {
     if (this.format === 'text') this.log(text);
   }
 
-  /** Prints an error. `prefix` is a prefix for the message, such as 'line 3: '. */
+  /** Prints an error. `prefix` precedes the message, such as 'line 3: '. */
   error(error: unknown, prefix = ''): void {
     const { code, message: detail } = describeError(error);
     const message = `${prefix}${detail}`;
@@ -66,7 +66,7 @@ export class Output {
   }
 }
 
-/** Safe because in JSON, line breaks occur only between tokens. */
+/** Puts JSON on one line. This is safe because in JSON, line breaks occur only between tokens. */
 export function inOneLine({ text }: JsonText): string {
   return text.replace(/[\r\n]+/g, ' ');
 }
@@ -74,15 +74,15 @@ export function inOneLine({ text }: JsonText): string {
 const STDERR_FD = 2;
 
 /**
- * Exits the process if its output cannot be written: silently on a broken pipe, otherwise with the exit code `failureCode`.
- * That code means "unknown outcome" unless the command is read-only, because a put whose result cannot be printed is
- * neither refused nor 'key absent'.
+ * Exits the process if its output cannot be written: silently on a broken pipe, otherwise with the exit code
+ * `failureCode`. That code means "unknown outcome" unless the command is read-only, because a put whose result cannot
+ * be printed is neither refused nor 'key absent'.
  */
 export function exitOnBrokenPipe(failureCode: ExitCode = EXIT.unknown): void {
   const streams = { stdout: process.stdout, stderr: process.stderr };
   for (const [name, stream] of Object.entries(streams)) {
     stream.on('error', (error: NodeJS.ErrnoException) => {
-      // A command sets an exit code while it is unfinished.
+      // A command that must not appear successful when cut short, such as `kvctl run`, sets exitCode while it runs.
       if (error.code === 'EPIPE') process.exit(process.exitCode ?? EXIT.done);
       writeStderrSync(`kvctl: cannot write to ${name}: ${error.code ?? error.message}\n`);
       process.exit(failureCode);

@@ -6,8 +6,8 @@ const ELAPSED_MS_MIN = 500;
 /**
  * Runs `work` with a bar, if stderr is a terminal. It shows nothing while `total` is 0, which means unknown.
  *
- * @param doing a word for the work, as in 'loading'
- * @param counted the unit of its numbers, as in 'keys'. Empty: numbers are not shown.
+ * @param label a word for the work, as in 'loading'
+ * @param unit the unit of its numbers, as in 'keys'. Empty: numbers are not shown.
  */
 export async function withProgress<T>(
   label: string,

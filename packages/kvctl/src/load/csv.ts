@@ -84,7 +84,7 @@ interface Cell {
   readonly hasOuterSpaces: boolean;
 }
 
-/** Returns the rows from the header on, or what is wrong. */
+/** Returns the rows from the header on, or the parse error. */
 function splitRows(text: string, { line, offset, separator }: Header): Row[] | LoadItem {
   const rows: Row[] = [];
   const bytes = Buffer.from(text.slice(offset));

@@ -39,7 +39,7 @@ export class EtcdMigration {
   readonly extra = new KeySample();
   /** For each lease, whether it is still alive. */
   private readonly leaseIsAlive = new Map<bigint, Promise<boolean>>();
-  /** The migrated leases, by their kvd lease number. */
+  /** The migrated leases, by their kvd lease number. Two of etcd's 64-bit ids may map to the same number. */
   private readonly byNumber = new Map<number, bigint>();
 
   constructor(

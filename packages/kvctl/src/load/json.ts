@@ -117,7 +117,10 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
     }
   }
 
-  /** An entry without a value is an error, unless --format json allows reading it as a setting named "key". */
+  /**
+   * True for an object with a "key" member. An entry without a value is an error, unless --format json allows reading
+   * it as a setting named "key".
+   */
   const isEntry = (node: JsonNode): boolean =>
     find(node, /^key(Base64)?$/i) !== undefined &&
     (format !== 'json' || find(node, /^value(Base64)?$/i) !== undefined);

@@ -29,9 +29,10 @@ export function readConsulText(text: string, settings: SettingsFlattener, isGues
 type Pair = readonly [line: number, ...keyAndValue: (string | undefined)[]];
 
 /**
- * Both programs print multi-line values verbatim, so the continuation lines look like keys. This is usually detectable,
- * because keys are printed in order. `unambiguousCommand` is the command whose output is unambiguous. If the format was only
- * guessed, a key without a slash among keys with one is also treated as such a line.
+ * Adds the pairs of a listing as entries. Both programs print multi-line values verbatim, so the continuation lines
+ * look like keys. This is usually detectable, because keys are printed in order. `unambiguousCommand` is the command
+ * whose output is unambiguous. If the format was only guessed, a key without a slash among keys with one is also
+ * treated as such a line.
  */
 function addListing(
   pairs: readonly Pair[],

@@ -31,7 +31,10 @@ export function noteOnEdgeSpace(key: string, value: string, line: number): LineN
   return [{ line, note: `${what} begins or ends with ${describeSpace(space)}, which is stored too` }];
 }
 
-/** No file begins with a fence on purpose, even where its format would accept one. */
+/**
+ * Reports a code fence at the start of the text. No file begins with one on purpose, even where its format would accept
+ * it.
+ */
 export function leadingFence(text: string): BadEntry | undefined {
   const start = text.search(/\S/);
   if (start < 0) return undefined;
@@ -41,8 +44,8 @@ export function leadingFence(text: string): BadEntry | undefined {
 }
 
 /**
- * A fence or an unusual space can be legitimate inside a value, so it is reported as the cause only if the parser gets
- * further without it.
+ * Returns the paste error that caused `bad`, if there is one. A fence or an unusual space can be legitimate inside a
+ * value, so it is reported as the cause only if the parser gets further without it.
  *
  * @param firstProblem parses a repaired text in the same way as the text that produced `bad`
  */

@@ -8,7 +8,7 @@ const INDENT = /^[ \t\f]+/;
 const SEPARATOR = /^[ \t\f]*[=:]?[ \t\f]*/;
 const ESCAPES: Readonly<Record<string, string>> = { t: '\t', n: '\n', f: '\f', r: '\r' };
 
-/** @throws TextError for a malformed \u escape, and for what was pasted by mistake */
+/** @throws TextError for a malformed \u escape, and for a pasted code fence or unusual space */
 export function readProperties(text: string, settings: SettingsFlattener): void {
   for (const { line, content } of logicalLines(text)) {
     const end = endOfName(content);

@@ -32,7 +32,7 @@ export function tooMany(limit: number, what: string): string {
 const EXPANDED_LENGTH_MIN = 64 * 1024 * 1024;
 const EXPANSION_FACTOR_MAX = 16;
 
-/** A name that some document of the file uses. */
+/** Records which document of a multi-document file first used a name, to detect conflicts between documents. */
 interface Claim {
   readonly document: number;
   readonly line: number;
@@ -48,7 +48,10 @@ export class SettingsFlattener {
   private length = 0;
   private readonly lengthMax: number;
   private readonly explained = new Set<string>();
-  /** For each key, the line of its setting and where the names of its path end. */
+  /**
+   * For each key, the line of its setting, and its `shape`: the lengths of the names in its path if one contains a
+   * slash, else empty. It distinguishes a > b/c from a/b > c.
+   */
   private readonly sources = new Map<string, { readonly line: number; readonly shape: string }>();
   private readonly claims = new Map<string | number, Claim>();
 
@@ -114,7 +117,10 @@ export class SettingsFlattener {
     this.sources.set(key, { line, shape });
   }
 
-  /** Documents may share mappings. If they shared a value or a list, the result would be a blend of them. */
+  /**
+   * Rejects a setting that another document of the file has already set. Documents may share mappings. If they shared a
+   * value or a list, the result would be a blend of them.
+   */
   private claim({ path, line }: Setting, document: number): void {
     let claims = this.claims;
     for (const [index, name] of path.entries()) {

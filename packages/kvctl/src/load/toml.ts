@@ -12,7 +12,7 @@ import { checkTomlLimits } from './toml-limits.js';
 const BARE_WORD = /^\s*[\w.-]+\s*=\s*(?!(?:true|false|inf|nan)\b)[A-Za-z/]/;
 
 /**
- * @param whole the text with the file's original line endings
+ * @param rawText the text with the file's original line endings
  * @throws TextError if the text is not TOML
  */
 export function readToml(rawText: string, settings: SettingsFlattener): void {

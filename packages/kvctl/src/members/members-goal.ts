@@ -46,6 +46,8 @@ function pendingStep(change: MemberChange, report: MembersReport, leaderBefore: 
     }
     case 'readmit': {
       const member = memberOf(report, change.replicaId);
+      // `stranger` is an incarnation that uses the member's id but is not the member, such as the replica after it lost
+      // its disk.
       if (member !== undefined && member.stranger === '') return pendingPromotion(change.replicaId, report);
       return { stage: `replica ${change.replicaId} is admitted again`, detail: member?.note ?? '' };
     }

@@ -32,6 +32,10 @@ export function quorumText({ voters, acceptQuorum, prepareQuorum }: Tolerance): 
   return `${members}: ${acceptQuorum} to accept, ${prepareQuorum} to elect`;
 }
 
+/**
+ * Says how many crashes and lost disks the cluster tolerates, and how many crashes it tolerates right now if that
+ * differs.
+ */
 export function toleranceText({ crashes, lostDisks, crashesNow }: Tolerance): string {
   const disks = lostDisks === 1 ? '1 disk' : `${atLeast0(lostDisks)} disks`;
   const all = `tolerates the crash of ${atLeast0(crashes)}, the loss of ${disks}`;

@@ -35,7 +35,8 @@ export async function moveLeader(
       throw new KvdError('KVD_OUTCOME_UNKNOWN', `the current leader is unknown: ${error.message}`);
     });
     const { isDone } = progressOf(change, report, leaderBefore);
-    // A leader that has just been elected has not heard from all members yet, so the response to the transfer is more complete.
+    // A leader that has just been elected has not heard from all members yet, so the response to the transfer is more
+    // complete.
     if (isDone && response?.leader === report.leader) return { hasMoved: true, report: response };
     if (isDone) return { hasMoved: true, report: { ...report, message: response?.message ?? '' } };
     if (attempt === ATTEMPTS_MAX || !mayRetry()) return { hasMoved: false, report };

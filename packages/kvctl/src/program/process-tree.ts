@@ -1,6 +1,9 @@
 /**
  * Finds and terminates the process tree of a program that kvctl runs: the program and all its descendants. Reads /proc
  * or runs ps, so no native add-on is needed. Windows has neither, and no signals; there, taskkill terminates the tree.
+ *
+ * Each tree has a mark: a random id that its processes inherit in an environment variable. It identifies descendants
+ * even after their parent has exited.
  */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';

@@ -19,7 +19,7 @@ const SPAWN_ERROR_REASONS: Readonly<Record<string, string>> = {
 
 /** Grace period between SIGTERM and SIGKILL when kvctl is asked to stop. */
 const STOP_GRACE_MS = 10_000;
-/** Grace period between SIGTERM and SIGKILL when the program has lost its permit. */
+/** Grace period between SIGTERM and SIGKILL when the program has lost its lock, leadership or job (see `Permit`). */
 const LOST_PERMIT_GRACE_MS = 5_000;
 /** Time for background processes to exit on their own after the program. */
 const SETTLE_MS = 250;

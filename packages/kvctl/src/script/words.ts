@@ -31,8 +31,8 @@ const ESCAPES: Readonly<Record<string, string>> = {
 const TYPOGRAPHIC_QUOTE = /[\u2018-\u201f]/;
 
 /**
- * Matches a part of a word. Groups: what is between ', between ", between $' and ', after a backslash, or plain. Nothing
- * matches at a quote that is not closed.
+ * Matches a part of a word. The groups capture, in order: '…', "…", $'…', a character after a backslash, and plain
+ * text. Nothing matches at a quote that is not closed.
  */
 const PART =
   /'([^']*)'|"([^"\\]*(?:\\[^][^"\\]*)*)"|\$'([^'\\]*(?:\\[^][^'\\]*)*)'|\\([^])|([^\s'"\\$]+|\$(?!'))/y;

@@ -1,4 +1,4 @@
-/** etcd through the etcd3 package. */
+/** The benchmark client for etcd, which uses the etcd3 package. */
 import { requireThirdParty } from '../../harness/third-party.js';
 import type { Connect } from './system-client.js';
 

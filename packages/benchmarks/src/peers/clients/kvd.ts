@@ -1,4 +1,4 @@
-/** kvd through @kvd/client. */
+/** The benchmark client for kvd, which uses @kvd/client. */
 import { connect as connectKvd } from '@kvd/client';
 import { type JobData, JobTracker } from './job-tracker.js';
 import { type Connect, WORKER_CONCURRENCY } from './system-client.js';

@@ -1,6 +1,7 @@
 /**
- * The part `neutral`: load generators written in C, so that the servers are measured and not their Node.js clients.
- * Each opens 64 connections to the leader, with one request in flight on each, always for the same key.
+ * The `neutral` part of the `peers` benchmark: load generators written in C, so that the servers are measured and not
+ * their Node.js clients. Each opens 64 connections to the leader, with one request in flight on each, always for the
+ * same key.
  */
 import { randomBytes } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';

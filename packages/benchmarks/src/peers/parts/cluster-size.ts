@@ -1,4 +1,4 @@
-/** The part `replicas`: put throughput with more members on the same cores. */
+/** The `replicas` part of the `peers` benchmark: put throughput with more members on the same cores. */
 import type { Comparison } from '../comparison.js';
 import { DEFAULT_DATASET, withLoadGenerator } from '../load-generator.js';
 

@@ -1,4 +1,7 @@
-/** The part `processor`: the CPU time of each member per operation, and while the cluster is idle. */
+/**
+ * The `processor` part of the `peers` benchmark: the CPU time of each member per operation, and while the cluster is
+ * idle.
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Cluster } from '../../harness/cluster.js';
 import type { Comparison } from '../comparison.js';

@@ -1,6 +1,6 @@
 /**
- * The part `kill`: the time from killing the leader (kill -9) until the next acknowledged write, with each system's
- * default timeouts and usual client. All members are running again before the next kill.
+ * The `kill` part of the `peers` benchmark: the time from killing the leader (kill -9) until the next acknowledged
+ * write, with each system's default timeouts and usual client. All members are running again before the next kill.
  */
 import { killAndWait } from '../../harness/sandbox.js';
 import type { Comparison } from '../comparison.js';

@@ -1,4 +1,4 @@
-/** The part `size`: how a large number of keys affects throughput, memory and restart time. */
+/** The `size` part of the `peers` benchmark: how a large number of keys affects throughput, memory and restart time. */
 import type { Cluster } from '../../harness/cluster.js';
 import type { Comparison } from '../comparison.js';
 import { DEFAULT_DATASET, withLoadGenerator } from '../load-generator.js';

@@ -8,6 +8,7 @@ const GROUP = 'Global options:';
 
 export const TLS_OPTIONS = ['tls-ca', 'tls-cert', 'tls-key'] as const;
 const ENCODING_OPTIONS = ['hex', 'base64'] as const;
+/** The global options that take a value, unlike the boolean --hex and --base64. */
 export const VALUE_OPTIONS = [
   'endpoints',
   ...TLS_OPTIONS,
