@@ -39,7 +39,7 @@ test('a replica whose log has failed counts as healthy again only after a test w
   const { disk, replica } = cluster.at(follower);
   const { progress } = cluster.at(leader).replica.membership;
   const member = { replicaId: follower, incarnation: cluster.at(follower).identity.incarnation };
-  t.match(progress.whyCannotVote(member), /its log takes no writes/);
+  t.match(progress.whyCannotVote(member), /its log is not writable/);
   t.equal(progress.isReachable(member), true);
   t.equal(progress.successor, third);
   // No client writes. The log can be read again, but the disk is still full.
@@ -50,7 +50,7 @@ test('a replica whose log has failed counts as healthy again only after a test w
   await settleAll(cluster);
   cluster.advance(1_000);
   t.equal(replica.logDriver.hasFailed, true, 'it has tried');
-  t.match(progress.whyCannotVote(member), /its log takes no writes/);
+  t.match(progress.whyCannotVote(member), /its log is not writable/);
   replica.recoverLog((error) => t.equal(error, null));
   await settleAll(cluster);
   t.match(replica.status(), { role: 'stopped', ready: false }, 'not before it has tried');

@@ -62,7 +62,10 @@ t.test('kvctl cluster starts, pauses, kills, extends and stops a local cluster',
   t.match(jsonLines(await cluster('restart', '2')), [{ id: 2, state: 'running' }]);
   const removed = await member('remove', '2');
   t.match(removed, { code: 0, stdout: /^replica 2 is no longer a member\n/ }, removed.stderr);
-  t.match(await member('remove', '9'), { code: 0, stdout: /^replica 9 is no member: nothing was changed\n/ });
+  t.match(await member('remove', '9'), {
+    code: 0,
+    stdout: /^replica 9 is not a member: nothing was changed\n/,
+  });
   t.equal((await cluster('status')).code, 0, 'status does not miss a removed replica');
   t.equal((await cluster('restart', '2')).code, 2, 'a removed replica cannot be started again');
   const other = path.join(dir, 'other');

@@ -426,7 +426,7 @@ t.test('status lists every replica, including unreachable ones', async (t) => {
   await cluster.kill(leader);
   const list = await kvctl(['member', 'list', '--timeout', '2000']);
   t.equal(list.code, 3);
-  t.match(list.stderr, /no quorum answered/, 'the replica that is left says why');
+  t.match(list.stderr, /timed out waiting for a quorum/, 'the replica that is left says why');
   const change = await kvctl(['member', 'remove', '3', '--timeout', '2000']);
   t.equal(change.code, 3);
   t.match(change.stderr, /nothing was done/);

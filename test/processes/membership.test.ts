@@ -44,7 +44,7 @@ test('replicas of a cluster of five lose their disks one after another, and each
     t.comment(`replica ${id}${before.leader ? ', the leader' : ''}: a voter again ${ms} ms after its start`);
     const logs = cluster.ids.map((other) => cluster.log(other));
     t.ok(
-      logs.some((log) => log.includes(`"what":"admit replica ${id} again"`)),
+      logs.some((log) => log.includes(`"what":"readmit replica ${id}"`)),
       "the leader's log says so",
     );
     const named = `"incarnation":"${member.incarnation}","role":"voter"`;
@@ -65,10 +65,14 @@ test('replicas of a cluster of five lose their disks one after another, and each
     async (t) => {
       const before = await memberNow(cluster, id);
       const double = await startDouble(t, cluster, id);
-      const refused = await untilMember(cluster, id, ({ note }) => /still answers/.test(note));
+      const refused = await untilMember(cluster, id, ({ note }) => /is still responding/.test(note));
       t.equal(refused.incarnation, before.incarnation);
       // The table wraps long cells.
-      t.match((await kvctl(cluster, 'status')).stdout, /not admitted[\s│]+again/, 'kvctl status says so');
+      t.match(
+        (await kvctl(cluster, 'status')).stdout,
+        /not[\s│]+been[\s│]+readmitted/,
+        'kvctl status says so',
+      );
 
       await cluster.kill(id);
       const successor = await untilMember(cluster, id, ({ role, incarnation, address, reachable }) => {
@@ -76,7 +80,7 @@ test('replicas of a cluster of five lose their disks one after another, and each
       });
       t.pass('it is admitted once the first one is gone');
       await cluster.start(id);
-      const present = await untilMember(cluster, id, ({ note }) => /still answers/.test(note));
+      const present = await untilMember(cluster, id, ({ note }) => /is still responding/.test(note));
       t.equal(
         present.incarnation,
         successor.incarnation,

@@ -318,7 +318,7 @@ t.test('a quota is enforced at every replica and entry point, and is shown next 
   await kv.put('t/4', 'x'.repeat(100_000));
   for (const id of cluster.ids) {
     const answer = await ask(id, '/v1/kv/t/5', team, 'PUT');
-    t.match([answer.status, await answer.text()], [429, /10 bytes a second/], `replica ${id}`);
+    t.match([answer.status, await answer.text()], [429, /10 bytes per second/], `replica ${id}`);
     t.equal(await status(id, '/v1/kv/t/4', team, 'DELETE'), 200, 'deleting does not wait');
   }
   for (const wrong of ['lots', '0', '1XB'])

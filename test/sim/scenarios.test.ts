@@ -61,7 +61,7 @@ const CHANGED: Readonly<Record<string, RegExp>> = {
   'a learner becomes a witness': /members-change .*make replica \d a witness/,
   'a replica is removed': /members-change .*"remove replica/,
   'a voter becomes a learner': /members-change .*make replica \d a learner/,
-  'a replica that lost its disk is readmitted': /members-change .*admit replica \d again/,
+  'a replica that lost its disk is readmitted': /members-change .*readmit replica \d/,
   'the accept quorum changes': /members-change .*accept quorum/,
   'a change that would leave no quorum is refused': /KVD_MEMBERS_REFUSED.*would leave no quorum/,
   'a removed replica stops': /exits: it was removed/,

@@ -284,7 +284,7 @@ test('the list of founding members is parsed strictly', async (t) => {
     ['0=a:1', /"0=a:1" is not ID=HOST:PORT/],
     ['1=a:1,', /"" is not ID=HOST:PORT/],
     ['1=a:1/learner', /the port must be from 1 to 65535, not "1\/learner"/],
-    ['1=a:1/witness', /no voter would be left that holds the data/],
+    ['1=a:1/witness', /no voter that holds the data would remain/],
     ['1=a:1,2=b:2/witness,3=c:3/witness', /2 witnesses would be a quorum by themselves/],
     ['1=a:1,2147483648=b:1', /positive number/],
     [Array.from({ length: 65 }, (_, i) => `${i + 1}=h:${i + 1}`).join(','), /65 members; the limit is 64/],

@@ -53,8 +53,8 @@ export function whyInvalid(configuration: Configuration): string {
   const voters = votersOf(configuration);
   const witnesses = voters.filter(({ role }) => role === 'witness').length;
   const ids = new Set(members.map(({ replicaId }) => replicaId));
-  if (ids.size < members.length) return 'a replica is named twice';
-  if (voters.length === witnesses) return 'no voter would be left that holds the data';
+  if (ids.size < members.length) return 'a replica is listed twice';
+  if (voters.length === witnesses) return 'no voter that holds the data would remain';
   if (acceptQuorum > voters.length)
     return `an accept quorum of ${acceptQuorum} needs as many voters, and there would be ${voters.length}`;
   if (witnesses >= phase2Size(configuration) || witnesses >= phase1Size(configuration))

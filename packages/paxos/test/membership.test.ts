@@ -54,8 +54,8 @@ test('an invalid configuration is rejected with a reason', (t) => {
   const roles = (...list: MemberRole[]) => Object.fromEntries(list.map((role, i) => [i + 1, role]));
   const why = (count: number, list: MemberRole[], acceptQuorum = 0): string =>
     whyInvalid(configuration(ids(count), { roles: roles(...list), acceptQuorum }));
-  t.match(why(2, ['learner', 'learner']), /no voter would be left/);
-  t.match(why(2, ['witness', 'learner']), /no voter would be left/);
+  t.match(why(2, ['learner', 'learner']), /no voter that holds the data would remain/);
+  t.match(why(2, ['witness', 'learner']), /no voter that holds the data would remain/);
   t.match(why(3, ['voter', 'witness', 'witness']), /2 witnesses would be a quorum/);
   t.match(why(3, ['voter', 'voter', 'witness'], 1), /1 witnesses would be a quorum/);
   t.match(why(5, ['voter', 'voter', 'voter', 'voter', 'witness'], 5), /1 witnesses would be a quorum/);
@@ -63,7 +63,7 @@ test('an invalid configuration is rejected with a reason', (t) => {
   t.equal(why(3, ['voter', 'voter', 'witness']), '');
   t.equal(why(5, ['voter', 'voter', 'voter', 'witness', 'witness']), '');
   const twice = configuration([1, 2]);
-  t.match(whyInvalid({ ...twice, members: [...twice.members, ...twice.members] }), /named twice/);
+  t.match(whyInvalid({ ...twice, members: [...twice.members, ...twice.members] }), /listed twice/);
   t.end();
 });
 

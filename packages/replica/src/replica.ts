@@ -486,7 +486,7 @@ export class Replica implements ReplicaApi, TransportHandler {
     if (this.node.leader === from.replicaId)
       this.steps.setCampaignReason(`the connection to the leader, replica ${from.replicaId}, closed`);
     this.node.step({ type: 'disconnected', peer: from.replicaId });
-    this.requests.onForwardsLost(from.replicaId, 'the connection to the leader ended');
+    this.requests.onForwardsLost(from.replicaId, 'the connection to the leader closed');
     this.loop.drain();
     this.notifier.notifyHost();
   }

@@ -60,7 +60,7 @@ export class ServingStatus {
   get localReadRefusal(): ServingRefusal | null {
     if (this.deps.options.witness) return unavailable('a witness keeps no state');
     // It may never learn one, for instance if it is a founding member that was removed while offline.
-    if (!this.deps.node.history.founded) return unavailable('this replica knows no cluster yet');
+    if (!this.deps.node.history.founded) return unavailable('this replica has not joined a cluster yet');
     const isDown = this.deps.killedRoles.has('learner');
     return isDown ? unavailable('the learner of this replica is down') : null;
   }

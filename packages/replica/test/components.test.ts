@@ -733,12 +733,15 @@ test('an established leader, not a lagging replica, decides whether the cluster 
   t.equal(judge({ leader: 3 }).type, 'passed', 'the leader is asked');
   t.match(
     judge({ leader: 2 }),
-    { type: 'too-low', message: /needs level 2 of the cluster, which is at 0/ },
+    { type: 'too-low', message: /requires cluster version 2, but the cluster is at version 0/ },
     'it would not understand',
   );
   const leading = { isLeading: true, leader: 1 };
   t.equal(judge(leading).type, 'undecided', 'a new leader first learns what was chosen');
-  t.match(judge({ ...leading, isEstablished: true }), { type: 'too-low', message: /needs level 2/ });
+  t.match(judge({ ...leading, isEstablished: true }), {
+    type: 'too-low',
+    message: /requires cluster version 2/,
+  });
   t.equal(judge(leading, put).type, 'passed', 'a put needs no level');
   t.equal(
     judge(leading, put, INTERNAL_TOKEN).type,

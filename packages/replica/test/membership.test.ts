@@ -222,7 +222,7 @@ test('a member that lost its disk is readmitted automatically once it has caught
   stage.speaks(identity(3, 1), { durable: 40 });
   stage.run(LONG);
   t.equal(stage.proposed.length, 0, 'not while it is behind');
-  t.match(stage.membership.noteOn(3), /catches up/);
+  t.match(stage.membership.noteOn(3), /is catching up/);
   stage.speaks(identity(3, 1), { durable: 100 });
   stage.run(REPORT_TICKS);
   t.strictSame(stage.proposedMembers, ['1v', '2v', "3v'"]);
@@ -278,7 +278,7 @@ test('a new incarnation is not admitted while the configured one still responds 
   stage.speaks(identity(3, 1));
   stage.run(LONG);
   t.equal(stage.proposed.length, 0, 'the leader hears both');
-  t.match(stage.membership.noteOn(3), /still answers/);
+  t.match(stage.membership.noteOn(3), /is still responding/);
   stage.fallsSilent(identity(3));
   stage.speaks(identity(2), { hears: [identity(3)] });
   stage.run(LONG);
@@ -428,10 +428,10 @@ test('a replica whose log rejects writes does not count as a vote, although it i
   stage.run(LONG);
   stage.ask(null);
   t.match(stage.report.tolerance, { reachable: 2, crashesNow: 0 });
-  t.match(stage.report.members[2], { reachable: true, slowMs: null, note: /its log takes no writes/ });
+  t.match(stage.report.members[2], { reachable: true, slowMs: null, note: /its log is not writable/ });
   for (const plan of [true, false]) stage.ask({ type: 'remove', replicaId: 2 }, { plan });
   t.match(stage.report.steps, [{ refused: /no quorum: 1 of 2/, forceable: true }]);
-  t.match(stage.report.steps[0]?.warnings, ['replica 3 cannot vote: its log takes no writes']);
+  t.match(stage.report.steps[0]?.warnings, ['replica 3 cannot vote: its log is not writable']);
   stage.run(REPORT_TICKS);
   t.match(stage.answer, { code: 'KVD_MEMBERS_REFUSED', message: /would leave no quorum/ });
   stage.ask({ type: 'accept-quorum', size: 3 });
@@ -483,7 +483,7 @@ test('a change that is already in effect is a no-op, and a superseded change is 
   ] as const) {
     stage.ask(change);
     stage.run(REPORT_TICKS);
-    t.match(stage.report.message, /already|no member/, change.type);
+    t.match(stage.report.message, /already|not a member/, change.type);
   }
   t.equal(stage.proposed.length, 0);
   stage.ask({ type: 'accept-quorum', size: 2 });
@@ -524,7 +524,7 @@ test('a change that only needs time waits, and reports the reason when it times 
   stage.run(LONG);
   t.notOk(asked.answered);
   asked.expire();
-  t.match(stage.answer, { code: 'KVD_UNAVAILABLE', message: /catches up.*nothing was done/ });
+  t.match(stage.answer, { code: 'KVD_UNAVAILABLE', message: /is catching up.*nothing was done/ });
   stage.ask({ type: 'readmit', replicaId: 3 });
   stage.speaks(identity(3, 1));
   stage.run(LONG);

@@ -61,7 +61,9 @@ class TokenAllowance implements OutstandingCounter {
     if (rateBytes === 0 || !operationsOf(command).some(({ type }) => STORING_OPERATIONS.has(type)))
       return this.admitted;
     if (bytes.available <= 0)
-      return rejected(`this token may write ${rateBytes} bytes a second (--rate-bytes)`);
+      return rejected(
+        `rate limit exceeded: this token may write ${rateBytes} bytes per second (--rate-bytes)`,
+      );
     bytes.take(command.length);
     return this.admitted;
   }
@@ -82,9 +84,9 @@ export class RateLimiter {
     const rate = token === NO_TOKEN ? 0 : this.rates().rateOf(token);
     const allowance = this.allowanceOf(token, rate);
     if (!hasCapacityFor(allowance.count, this.total.count, max))
-      return rejected(`${this.total.count} requests wait already; try again`);
+      return rejected(`too many pending requests (${this.total.count}); try again`);
     if (rate > 0 && allowance.count >= rate)
-      return rejected(`this token may have ${rate} requests under way`);
+      return rejected(`too many pending requests: this token may have ${rate} at a time`);
     const refusal = rate === 0 ? null : this.charge(token);
     if (refusal !== null) return rejected(refusal);
     if (token === NO_TOKEN || request.type !== 'mutate') return allowance.admitted;
@@ -96,7 +98,7 @@ export class RateLimiter {
     const rate = token === NO_TOKEN ? 0 : this.rates().rateOf(token);
     if (rate === 0) return null;
     const { requests } = this.allowanceOf(token, rate);
-    if (requests.available < 1) return `this token may ask ${rate} times a second`;
+    if (requests.available < 1) return `rate limit exceeded: this token may send ${rate} requests per second`;
     requests.take(1);
     return null;
   }

@@ -45,7 +45,7 @@ export function planChange(change: MemberChange, progress: ProgressTracker): Cha
   if (change.type === 'add') return add(change, member, progress);
   if (change.type === 'move-leader') return moveLeader(change.replicaId, member, progress);
   if (member === undefined) {
-    const message = `replica ${change.replicaId} is no member`;
+    const message = `replica ${change.replicaId} is not a member`;
     return change.type === 'remove' ? noChange(message) : refused(message);
   }
   const name = `replica ${member.replicaId}`;
@@ -53,13 +53,13 @@ export function planChange(change: MemberChange, progress: ProgressTracker): Cha
     case 'remove':
       return planSteps(progress, [[`remove ${name}`, withoutRemovedMember(members, member.replicaId)]]);
     case 'promote':
-      if (member.role !== 'learner') return noChange(`${name} is a ${member.role} already`);
+      if (member.role !== 'learner') return noChange(`${name} is already a ${member.role}`);
       return promote(member, members, progress);
     case 'demote':
       if (member.role === 'witness' || member.promoteTo === 'witness')
         return refused(`${name} is a witness, which has no state to serve; it can only be removed`);
       if (member.role === 'learner' && member.promoteTo === undefined)
-        return noChange(`${name} is a learner already`);
+        return noChange(`${name} is already a learner`);
       return planSteps(progress, [[`make ${name} a learner`, withMember(members, asLearner(member))]]);
     case 'readmit':
       return readmit(member, members, progress);
@@ -86,18 +86,19 @@ function add(
 ): ChangePlan {
   const { members } = progress.latest.configuration;
   const name = `replica ${replicaId}`;
-  if (replaces === replicaId) return refused(`${name} cannot replace itself; readmit does that`);
+  if (replaces === replicaId) return refused(`${name} cannot replace itself; use readmit instead`);
   const replaced = members.some((other) => other.replicaId === replaces);
   if (member !== undefined) {
     if (member.role === 'learner' && shouldPromote) return promote(member, members, progress, replaces);
     if (replaced)
       return planSteps(progress, [[`remove replica ${replaces}`, withoutRemovedMember(members, replaces)]]);
-    return noChange(`${name} is a ${member.role} already`);
+    return noChange(`${name} is already a ${member.role}`);
   }
-  if (replaces > 0 && !replaced) return refused(`replica ${replaces}, which it is to replace, is no member`);
+  if (replaces > 0 && !replaced)
+    return refused(`replica ${replaces}, which it is to replace, is not a member`);
   const [nonMember, another] = progress.nonMembersWithId(replicaId);
   if (nonMember === undefined)
-    return refused(`${name} is not connected: start it with kvd --id ${replicaId} --join, and ask again`);
+    return refused(`${name} is not connected: start it with kvd --id ${replicaId} --join, and try again`);
   if (another !== undefined) return refused(`two processes claim to be ${name}; stop one of them`);
   const { identity, address, witness } = nonMember;
   if (witness === null) return { type: 'later', message: `${name} has not reported yet` };
@@ -143,7 +144,7 @@ function promote(
   if (isPromotionRecorded) return planSteps(progress, [promotion]);
   return planSteps(progress, [
     [
-      `note that replica ${member.replicaId} is to become a ${candidate.promoteTo}`,
+      `mark replica ${member.replicaId} for promotion to ${candidate.promoteTo}`,
       withMember(members, candidate),
     ],
     promotion,
@@ -159,10 +160,10 @@ function readmit(member: Member, members: readonly Member[], progress: ProgressT
       : refused(`${name} is not connected`);
   if (another !== undefined) return refused(`two processes claim to be ${name}; stop one of them`);
   const reason = progress.whyNotReadmitted(member, nonMember);
-  if (reason !== '') return refused(`${name} is not admitted again: ${reason}`);
+  if (reason !== '') return refused(`${name} cannot be readmitted: ${reason}`);
   const waitReason = progress.whyReadmissionMustWait(nonMember) || progress.whyBehind(nonMember.identity);
-  if (waitReason !== '') return { type: 'later', message: `${name} is not admitted again: ${waitReason}` };
-  return planSteps(progress, [[`admit ${name} again`, withMember(members, readmitted(member, nonMember))]]);
+  if (waitReason !== '') return { type: 'later', message: `${name} cannot be readmitted: ${waitReason}` };
+  return planSteps(progress, [[`readmit ${name}`, withMember(members, readmitted(member, nonMember))]]);
 }
 
 export function readmitted(member: Member, { identity, address }: NonMember): Member {
@@ -172,20 +173,20 @@ export function readmitted(member: Member, { identity, address }: NonMember): Me
 function changeQuorum(size: number, progress: ProgressTracker): ChangePlan {
   const { configuration } = progress.latest;
   const what = size === 0 ? 'a majority' : `${size}`;
-  if (configuration.acceptQuorum === size) return noChange(`the accept quorum is ${what} already`);
-  return planSteps(progress, [[`make the accept quorum ${what}`, configuration.members, size]]);
+  if (configuration.acceptQuorum === size) return noChange(`the accept quorum is already ${what}`);
+  return planSteps(progress, [[`set the accept quorum to ${what}`, configuration.members, size]]);
 }
 
 function moveLeader(to: ReplicaId, member: Member | undefined, progress: ProgressTracker): ChangePlan {
   if (to === 0) {
     const { successor } = progress;
     return successor === null
-      ? refused('no other voter could lead now')
+      ? refused('no other voter can take over leadership now')
       : { type: 'hand-over', to, successor };
   }
   if (member === undefined) return refused(`replica ${to} is not a member`);
   if (member.role !== 'voter') return refused(`replica ${to} is a ${member.role}, and only a voter can lead`);
-  if (to === progress.selfId) return noChange(`replica ${to} leads already`);
+  if (to === progress.selfId) return noChange(`replica ${to} is already the leader`);
   const cannotVote = progress.whyCannotVote(member);
   if (cannotVote !== '') return refused(`replica ${to} ${cannotVote}`);
   const lagReason = progress.whyBehind(member);

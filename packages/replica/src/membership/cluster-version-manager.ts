@@ -85,11 +85,11 @@ export class ClusterVersionManager {
     if (required <= this.current || (!isLeading && this.isSupportedBy(leader, required))) return PASSED;
     const members = history.latest?.configuration.members ?? [];
     const outdated = members.filter((member) => (this.ofMember(member) ?? 0) < required);
-    const ids = outdated.map(({ replicaId }) => replicaId).join(', ') || 'some until a moment ago';
+    const ids = outdated.map(({ replicaId }) => replicaId).join(', ') || '(unknown, or upgraded just now)';
     const names = outdated.length === 1 ? `replica ${ids} runs` : `replicas ${ids} run`;
     const message =
-      `this needs level ${required} of the cluster, which is at ${this.current}: ` +
-      `${names} an older version, or cannot be reached`;
+      `this request requires cluster version ${required}, but the cluster is at version ${this.current}: ` +
+      `${names} an older release, or cannot be reached`;
     return { type: 'too-low', message };
   }
 

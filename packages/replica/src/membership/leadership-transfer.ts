@@ -67,7 +67,7 @@ export class LeadershipTransfer {
 
   private succeed({ pending, sendReport }: LeadershipTransferRequest, leader: ReplicaId): void {
     const members = sendReport.members.map((member) => ({ ...member, leader: member.id === leader }));
-    const message = `leadership is handed to replica ${leader}`;
+    const message = `leadership was transferred to replica ${leader}`;
     pending.reply({ type: 'members', report: { ...sendReport, leader, members, message } });
   }
 

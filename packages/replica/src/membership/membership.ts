@@ -370,12 +370,12 @@ export class MembershipManager {
     const current = clusterVersionOf(latest.configuration);
     for (const [i, { replicaId }] of members.entries())
       if ((versions[i] ?? this.deps.versions.supported) < this.deps.versions.supported)
-        this.postpone(replicaId, `runs an older version: the cluster stays at level ${current}`);
+        this.postpone(replicaId, `runs an older release: the cluster stays at version ${current}`);
     const clusterVersion = Math.min(...versions.map((each) => each ?? 0));
     if (clusterVersion <= current) return;
     this.propose(
       nextConfiguration(latest, members, undefined, clusterVersion),
-      `raise the level to ${clusterVersion}`,
+      `raise the cluster version to ${clusterVersion}`,
       null,
     );
   }
@@ -389,12 +389,12 @@ export class MembershipManager {
       this.progress.whyNotReadmitted(member, nonMember) ||
       this.progress.whyReadmissionMustWait(nonMember) ||
       this.progress.whyBehind(nonMember.identity) ||
-      (this.deps.options.readmit === 'manual' ? 'it waits for kvctl member readmit' : '');
+      (this.deps.options.readmit === 'manual' ? 'it is waiting for kvctl member readmit' : '');
     if (reason !== '')
-      return this.postpone(member.replicaId, `lost its disk and is not admitted again yet: ${reason}`);
+      return this.postpone(member.replicaId, `lost its disk and has not been readmitted yet: ${reason}`);
     return this.proposeAutomatic(
       withMember(members, readmitted(member, nonMember)),
-      `admit replica ${member.replicaId} again`,
+      `readmit replica ${member.replicaId}`,
     );
   }
 
@@ -418,7 +418,7 @@ export class MembershipManager {
     const address = isSelf ? neighbors.addressOf(member) : neighbors.find(member)?.address;
     if (address === undefined || address === member.address || this.progress.isNewLeader) return false;
     const moved = withMember(members, { ...member, address });
-    return this.proposeAutomatic(moved, `note that replica ${member.replicaId} is at ${address}`);
+    return this.proposeAutomatic(moved, `update the address of replica ${member.replicaId} to ${address}`);
   }
 
   private proposeAutomatic(members: readonly Member[], what: string): boolean {

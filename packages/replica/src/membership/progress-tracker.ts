@@ -103,7 +103,7 @@ export class ProgressTracker {
     const isWritable = this.isSelf(identity)
       ? this.deps.logDriver.isWritable && !this.deps.isDiskFull()
       : this.reports.freshReportOf(identity)?.slowMs !== null;
-    return isWritable ? '' : 'cannot vote: its log takes no writes';
+    return isWritable ? '' : 'cannot vote: its log is not writable';
   }
 
   /** Is the replica connected? It may not have reported yet. */
@@ -126,9 +126,9 @@ export class ProgressTracker {
     if (durable === undefined || target === null) return 'it has not reported yet';
     if (durable >= Math.max(target, this.recentlyChosen[0] ?? this.node.chosenThrough)) return '';
     // The slots of a recovered cluster start at a high number, so a slot count would be misleading.
-    if (durable === 0) return 'it catches up, and has no data yet';
+    if (durable === 0) return 'it is catching up, and has no data yet';
     const behind = this.node.chosenThrough - durable;
-    return `it catches up, ${behind} ${behind === 1 ? 'slot' : 'slots'} behind`;
+    return `it is catching up, ${behind} ${behind === 1 ? 'slot' : 'slots'} behind`;
   }
 
   /**
@@ -169,7 +169,7 @@ export class ProgressTracker {
    */
   whyNotReadmitted(member: Member, nonMember: NonMember): string {
     if (this.reports.ticksSinceSeen(member) < 2 * this.electionTicks)
-      return `incarnation ${member.incarnation}, which the configuration names, still answers`;
+      return `incarnation ${member.incarnation}, which the configuration lists, is still responding`;
     if (nonMember.witness === null) return '';
     if (nonMember.witness !== (member.role === 'witness' || member.promoteTo === 'witness'))
       return nonMember.witness ? 'it was formatted as a witness' : 'it was not formatted as a witness';

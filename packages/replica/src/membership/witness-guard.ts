@@ -114,7 +114,7 @@ export class WitnessGuard {
       this.nextPauseTick = this.ticks + PAUSE_EVERY_ELECTIONS * progress.electionTicks;
     }
     const reason = behind
-      ? `replica ${behind.replicaId} may lack values that a witness can forget, and ${passes ? 'is catching up' : 'cannot be reached'}`
+      ? `replica ${behind.replicaId} may lack values that a witness may discard, and ${passes ? 'is catching up' : 'cannot be reached'}`
       : 'too many slots are in flight';
     return { reason, passes };
   }

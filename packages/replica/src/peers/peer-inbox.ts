@@ -81,7 +81,7 @@ export class PeerInbox {
       return;
     }
     // The client is not at fault, so it gets an error that makes it try another replica.
-    const reason = member ? 'is not a member again yet' : 'is not a member of this cluster';
+    const reason = member ? 'has not been readmitted yet' : 'is not a member of this cluster';
     sink.reply(message.forwardId, errorResponse('KVD_UNAVAILABLE', `replica ${from.replicaId} ${reason}`));
   }
 

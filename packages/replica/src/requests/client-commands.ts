@@ -21,11 +21,11 @@ interface BadRequest {
 
 const TOKEN_IN_COMMAND: BadRequest = {
   code: 'KVD_BAD_REQUEST',
-  message: 'a client shows its token when it connects, and not in a command',
+  message: 'a command must not contain a token: clients present their token when they connect',
 };
 const EXPIRES_LEASES: BadRequest = {
   code: 'KVD_BAD_REQUEST',
-  message: 'only the leader ends leases that are due',
+  message: 'only the leader may expire leases',
 };
 
 /**

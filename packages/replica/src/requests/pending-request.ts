@@ -177,26 +177,24 @@ export class PendingRequest {
   private responseOf(response: Response): Response {
     const error = response.type === 'result' ? errorIn(response) : null;
     if (error === null || !this.isOutcomeUnknown(error.code, this.earlierMayHaveEffect)) return response;
-    return unknownOutcome(`${error.code}: ${error.message}; an earlier attempt may have been done`);
+    return unknownOutcome(`${error.code}: ${error.message}; an earlier attempt may have been applied`);
   }
 
   private errorOf(code: ErrorCode, message: string): Response {
     const mayBeDone = this.mayHaveEffect || this.forwardId > 0;
     return this.isOutcomeUnknown(code, mayBeDone)
-      ? unknownOutcome(`${message}; it may have been done, or may yet be`)
+      ? unknownOutcome(`${message}; it may have been applied, or may still be`)
       : errorResponse(code, message);
   }
 
   /** Ends the request because it has timed out. */
   expire(): void {
     if (this.heldResponse !== null) this.end(this.heldResponse);
-    else if (!this.isChange) this.fail('KVD_TIMEOUT', 'no quorum answered the read in time');
-    else if (this.mayHaveEffect || this.forwardId > 0) this.fail('KVD_UNAVAILABLE', 'not answered in time');
+    else if (!this.isChange) this.fail('KVD_TIMEOUT', 'timed out waiting for a quorum to confirm the read');
+    else if (this.mayHaveEffect || this.forwardId > 0)
+      this.fail('KVD_UNAVAILABLE', 'timed out waiting for a response');
     else
-      this.fail(
-        'KVD_UNAVAILABLE',
-        `${this.waitReason || 'no leader took the request in time'}; nothing was done`,
-      );
+      this.fail('KVD_UNAVAILABLE', `${this.waitReason || 'timed out waiting for a leader'}; nothing was done`);
   }
 
   /** Called when the caller has abandoned the request. */

@@ -163,7 +163,7 @@ export class RequestServer {
     else if ('consistency' in request && request.consistency === 'stale') this.readStale(pending);
     else if (this.node.isLeading) this.handleAsLeader(pending);
     else if (pending.forwarded)
-      pending.fail('KVD_UNAVAILABLE', `replica ${identity.replicaId} does not lead`);
+      pending.fail('KVD_UNAVAILABLE', `replica ${identity.replicaId} is not the leader`);
     else this.forward(pending);
   }
 
@@ -350,7 +350,7 @@ export class RequestServer {
 
   /** The slots through this one were skipped by installing a snapshot. */
   onSkipped(slot: Slot): void {
-    this.retryAll(this.batcher.takeSkipped(slot), 'its slot came with a snapshot');
+    this.retryAll(this.batcher.takeSkipped(slot), 'its slot was covered by a snapshot');
   }
 
   /** Serves the requests whose slot is applied. */
@@ -465,7 +465,7 @@ export class RequestServer {
       }
       live.push(pending);
       if (this.forwarder.takeIfTimedOut(pending, this.nowTick))
-        this.retry(pending, 'the leader did not answer');
+        this.retry(pending, 'the leader did not respond');
     }
     this.requests = live;
     this.jobLongPoll.sweep();

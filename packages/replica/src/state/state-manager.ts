@@ -294,7 +294,7 @@ export class StateManager {
 
   /** Our own disk failed to store a snapshot while the state was healthy. */
   onInstallFailure(reason: string): void {
-    this.onFailure(new Error(`no snapshot installed: ${reason}`));
+    this.onFailure(new Error(`cannot install a snapshot: ${reason}`));
   }
 
   /**

@@ -155,7 +155,7 @@ export class WatchHub {
       // The messages of two watches with the same id could not be distinguished.
       this.end(duplicate, {
         code: 'KVD_BAD_REQUEST',
-        message: `watch id ${watchId} is used twice: both are ended`,
+        message: `watch id ${watchId} is already in use: both watches are canceled`,
       });
       return;
     }
@@ -295,7 +295,7 @@ export class WatchHub {
     const { count } = this;
     const reason = {
       code: 'KVD_UNAVAILABLE',
-      message: 'this replica has heard no leader for a while',
+      message: 'this replica has had no leader for too long',
     } as const;
     this.endWhere((sink) => (sink.staysWithoutLeader ? null : reason));
     if (this.count < count)
@@ -505,7 +505,7 @@ export class WatchHub {
     if (to.length > 0 && Buffer.compare(from, to) >= 0)
       return { code: 'KVD_BAD_REQUEST', message: 'the range to watch is empty' };
     if (!hasCapacityFor(this.watchesByToken.get(tokenOf(sink)), this.count, this.watchesMax))
-      return { code: 'KVD_OVERLOADED', message: `this replica has ${this.count} watches already` };
+      return { code: 'KVD_OVERLOADED', message: `too many watches on this replica (${this.count})` };
     const compactRevision = this.state.compactRevisionOf(request);
     return fromRevision <= compactRevision ? compacted(fromRevision, compactRevision + 1) : null;
   }
