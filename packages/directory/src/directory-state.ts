@@ -42,8 +42,8 @@ export async function openState(
     }
   }
   if (!corruptionMark?.startsWith(DROPPED_PREFIX) && !canBeRebuilt(log)) {
-    const why = 'its log does not reach back to the beginning, and no other member keeps one';
-    const remedy = 'it was left as it is: kvctl recover plan shows what can still be read';
+    const why = 'and cannot be rebuilt: the log is truncated, and no other member keeps a state';
+    const remedy = 'nothing was changed: kvctl recover plan shows what can still be read';
     throw damaged(`the state is damaged (${reason}), ${why}; ${remedy}`);
   }
   await disk.assertResponsive();

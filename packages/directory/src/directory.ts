@@ -220,7 +220,7 @@ async function quarantine(context: OpenContext, label: string, reason: string): 
   await context.disk.assertResponsive();
   recordRepair(context.disk, 'log', reason);
   const quarantinePath = context.disk.quarantine(QUARANTINED_PARTS, label, reason);
-  context.repairNotices.push(`${reason}; what there was is kept in ${quarantinePath}`);
+  context.repairNotices.push(`${reason}; the old files were quarantined in ${quarantinePath}`);
 }
 
 async function refuseIfLocked(disk: DirectoryDisk): Promise<void> {

@@ -253,7 +253,7 @@ class MemoryProcess implements DirectoryDisk {
   }
 
   openAckFile(): MemoryAckFile {
-    if (this.disk.ackFile === null) throw new StoreError('damaged', 'the side file is missing');
+    if (this.disk.ackFile === null) throw new StoreError('damaged', 'the ack file is missing');
     return new MemoryAckFile(this.disk.ackFile);
   }
 
@@ -319,7 +319,7 @@ class MemoryProcess implements DirectoryDisk {
       let isOver = false;
       const end = (timedOut: boolean): void => {
         isOver = true;
-        resolve({ reports, timedOut, reason: timedOut ? 'the disk did not answer' : '' });
+        resolve({ reports, timedOut, reason: timedOut ? 'the disk did not respond' : '' });
       };
       const watch = (completedOps: number): void =>
         this.ports.after(inactivityTimeoutMs, () => {

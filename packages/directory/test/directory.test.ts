@@ -690,7 +690,7 @@ test('a damaged state is not dropped if nothing can rebuild it', async (t) => {
     );
     await t.rejects(openDirectory(path, REQUEST), {
       name: 'StoreError',
-      message: /no other member keeps one/,
+      message: /no other member keeps a state/,
     });
     t.strictSame(
       readdirSync(join(path, 'state')).filter((name) => before.includes(name)),

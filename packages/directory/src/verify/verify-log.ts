@@ -66,7 +66,7 @@ export function verifyLog(
         (failure) => {
           if (failure !== null) return done(failure, null);
           if (found !== series.slotCount) {
-            return done(damaged(`${series.slotCount} entries are named, ${found} found`), null);
+            return done(damaged(`the markers list ${series.slotCount} entries, but ${found} were found`), null);
           }
           for (const [number, tally] of tallies) {
             if (tally.foundCount === tally.expectedCount && tally.foundChecksum !== tally.expectedChecksum) {

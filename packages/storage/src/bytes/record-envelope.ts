@@ -50,11 +50,11 @@ export function sealNumbered(key: Buffer, marker: number, number: number, body: 
 
 /** @throws StoreError damaged */
 export function unseal(key: Buffer, record: Buffer): Sealed {
-  if (record.length < BODY_OFFSET) throw damaged(`record ${formatKey(key)} is cut short`);
+  if (record.length < BODY_OFFSET) throw damaged(`record ${formatKey(key)} is truncated`);
   const crc = sealedCrc(record);
   if (crc !== checksum(key, record)) throw damaged(`record ${formatKey(key)} fails its checksum`);
   const version = record.readUInt8(0);
-  if (version !== VERSION) throw damaged(`record ${formatKey(key)} has format ${version}`);
+  if (version !== VERSION) throw damaged(`record ${formatKey(key)} has the unknown format ${version}`);
   return { marker: readU53(record, MARKER_OFFSET), body: record.subarray(BODY_OFFSET), crc };
 }
 
@@ -69,7 +69,7 @@ export function decodeBody<T>(key: Buffer, body: Uint8Array, decode: (bytes: Uin
     return decode(body);
   } catch (error) {
     throw damaged(
-      `record ${formatKey(key)} cannot be read: ${error instanceof Error ? error.message : String(error)}`,
+      `record ${formatKey(key)} cannot be decoded: ${error instanceof Error ? error.message : String(error)}`,
     );
   }
 }

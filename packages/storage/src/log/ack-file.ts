@@ -34,7 +34,7 @@ export function formatAckFile(marker: number): Buffer {
 /** The higher number of the valid sectors. @throws StoreError damaged: neither is valid */
 export function decodeAckFile(bytes: Buffer): number {
   const numbers = [decodeSector(bytes, 0), decodeSector(bytes, SECTOR_BYTES)].filter((n) => n !== null);
-  if (numbers.length === 0) throw damaged('neither sector of the side file is valid');
+  if (numbers.length === 0) throw damaged('neither sector of the ack file is valid');
   return Math.max(...numbers);
 }
 

@@ -136,7 +136,7 @@ export function lostTailError(
 export function checkedEntry(series: MarkerSeries, [key, record]: Pair): LogEntry {
   const { marker, entry } = unsealEntry(key, record);
   const owner = series.ownerOf(entry.slot);
-  if (owner === undefined) throw damaged(`slot ${entry.slot} is in the log, but no marker names it`);
+  if (owner === undefined) throw damaged(`slot ${entry.slot} is in the log, but no marker lists it`);
   if (marker !== owner)
     throw damaged(`slot ${entry.slot} was last written by marker ${owner}, not ${marker}`);
   return entry;
@@ -163,7 +163,8 @@ function readSeries(
   let last: LogMarker | null = null;
   const visit = ([key, record]: Pair): void => {
     const number = keyNumber(key);
-    if (number !== series.last + 1) throw damaged(`marker ${series.last + 1} is missing, ${number} is there`);
+    if (number !== series.last + 1)
+      throw damaged(`marker ${series.last + 1} is missing: found ${number} instead`);
     last = unsealMarker(key, record);
     const slots = last.slots.filter((slot) => slot > head.truncatedThrough);
     series.add({ slots, identity: last.identity, configurations: last.configurations });
@@ -173,7 +174,7 @@ function readSeries(
   const range = { gte: markerKey(head.oldestMarker), lt: MARKERS_END };
   forEachPair(store.range(range), visit, (error) => {
     if (error !== null) return done(error, null);
-    if (last === null) return done(damaged('there is no marker'), null);
+    if (last === null) return done(damaged('the log has no markers'), null);
     const { promised, oldestMarker } = last;
     if (oldestMarker !== head.oldestMarker || !sameBallot(promised, head.promised)) {
       return done(damaged('the head and the last marker contradict each other'), null);
@@ -184,9 +185,9 @@ function readSeries(
 
 function checkSeries(series: MarkerSeries, last: MarkerNumber, head: StoredLogHead): void {
   if (series.last !== last)
-    throw damaged(`the head was written by marker ${last}, the last one is ${series.last}`);
+    throw damaged(`the head was written by marker ${last}, but the last marker is ${series.last}`);
   for (let slot = head.truncatedThrough + 1; slot <= head.chosenThrough; slot += 1) {
-    if (series.ownerOf(slot) === undefined) throw damaged(`slot ${slot} is chosen, but no marker names it`);
+    if (series.ownerOf(slot) === undefined) throw damaged(`slot ${slot} is chosen, but no marker lists it`);
   }
 }
 
@@ -221,7 +222,10 @@ function readAccepted(
     (error) => {
       if (error !== null) return done(error, []);
       if (accepted.length !== expectedCount) {
-        return done(damaged(`${expectedCount} accepted entries are named, ${accepted.length} found`), []);
+        return done(
+          damaged(`the markers list ${expectedCount} accepted entries, but ${accepted.length} were found`),
+          [],
+        );
       }
       done(null, accepted);
     },

@@ -122,8 +122,7 @@ export function unsealEntry(
 ): { readonly marker: MarkerNumber; readonly entry: LogEntry } {
   const { marker, body } = unseal(key, record);
   const entry = decodeBody(key, body, decodeLogEntry);
-  if (entry.slot !== keyNumber(key))
-    throw damaged(`entry ${formatKey(key)} says that it is of slot ${entry.slot}`);
+  if (entry.slot !== keyNumber(key)) throw damaged(`entry ${formatKey(key)} contains slot ${entry.slot}`);
   return { marker, entry };
 }
 

@@ -209,7 +209,7 @@ export class OrderedLogStore implements LogStore {
       const next = fromSlot + entries.length;
       // LevelDB may end an iteration early at a damaged table, without an error.
       const missing = error === null && !full && next <= mustHaveThrough && next > this.truncationFloor;
-      const failure = missing ? damaged(`slot ${next} is chosen, but missing in the log`) : error;
+      const failure = missing ? damaged(`slot ${next} is chosen, but missing from the log`) : error;
       done(failure, failure === null ? entries : []);
     };
     const step = (): void => {

@@ -108,12 +108,12 @@ export class WriteAheadLog {
   opsToReplay(): readonly StoreOp[] {
     const bytes = this.file?.read() ?? null;
     if (this.store.get(WAL_KEY) !== undefined && bytes?.length !== this.file?.bytes)
-      throw damaged(`the write-ahead file ${bytes === null ? 'is missing' : `has ${bytes.length} bytes`}`);
+      throw damaged(`the WAL file ${bytes === null ? 'is missing' : `has ${bytes.length} bytes`}`);
     if (bytes === null) return [];
     let last = readHead(this.store).marker;
     return decodeWalWrites(bytes, last).flatMap(([number, ops]) => {
       if (number !== last + 1)
-        throw damaged(`write ${last + 1} is missing, the write-ahead file has ${number}`);
+        throw damaged(`write ${last + 1} is missing: the WAL file continues with write ${number}`);
       if (ops !== null) last = number;
       return ops ?? [];
     });

@@ -151,7 +151,7 @@ const DAMAGES: readonly (readonly [string, (path: string) => void, RegExp])[] = 
       rmSync(fileOf(path));
       writeFileSync(join(path, 'acknowledged'), formatAckFile(1));
     },
-    /the write-ahead file is missing/,
+    /the WAL file is missing/,
   ],
   ['the file is cut short', (path) => truncateSync(fileOf(path), 4096), /has 4096 bytes/],
 ];
