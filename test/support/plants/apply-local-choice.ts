@@ -13,6 +13,6 @@ const isReplica2 = process.argv[process.argv.indexOf('--id') + 1] === '2';
 wrap(KeySpace.prototype, 'commit', (commit, space) => (changes, note) => {
   if (!isReplica2 || space.revision + 1 !== REVISION) return commit(changes, note);
   const bytes = Buffer.from(EXTRA_KEY);
-  const extra = { key: EXTRA_KEY, recordToSupersede: null, after: space.recordOfPut(bytes, bytes, null, 0) };
+  const extra = { key: EXTRA_KEY, before: null, after: space.recordOfPut(bytes, bytes, null, 0) };
   return commit([...changes, extra], note);
 });

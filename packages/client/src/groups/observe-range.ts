@@ -20,7 +20,7 @@ export function observeRange<T>(
   /** The keys that were yielded last, with their revisions. */
   let lastYielded: string | null = null;
 
-  const applyBatch = (): T | undefined => {
+  const take = (): T | undefined => {
     if (mirror === null || end !== null) return undefined;
     const entries = mirror.entries();
     const state = entries.map(({ key, modRevision }) => `${modRevision} ${key}`).join('\n');
@@ -37,7 +37,7 @@ export function observeRange<T>(
     reader.deliver();
   };
   const reader: WatchReader<T> = new WatchReader({
-    applyBatch,
+    take,
     endState: () => end,
     onReaderLeft: () => finish(null),
   });

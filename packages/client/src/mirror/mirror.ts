@@ -136,7 +136,7 @@ export class Mirror {
     this.throwIfEnded();
     const changes = new LatestChanges();
     const reader: WatchReader<MirrorChange> = new WatchReader({
-      applyBatch: () => changes.take(),
+      take: () => changes.take(),
       endState: () => {
         if (this.endError === null) return null;
         return { error: this.endError.code === 'KVD_CLOSED' ? null : this.endError };

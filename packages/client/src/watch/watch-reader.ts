@@ -5,7 +5,7 @@
 
 export interface WatchSource<T> {
   /** The next item; undefined when there is none yet. */
-  applyBatch(): T | undefined;
+  take(): T | undefined;
   /** Why no more items will come; null while they may. */
   endState(): { readonly error: Error | null } | null;
   /** The reader has left the loop. */
@@ -47,7 +47,7 @@ export class WatchReader<T> implements AsyncIterableIterator<T, undefined> {
   deliver(): void {
     while (this.waiting.length > 0) {
       if (this.isDone) return this.end();
-      const value = this.source.applyBatch();
+      const value = this.source.take();
       if (value !== undefined) {
         this.waiting.shift()?.resolve({ done: false, value });
         continue;

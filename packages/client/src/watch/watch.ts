@@ -169,9 +169,9 @@ export class Watch implements AsyncIterable<WatchEvent> {
     return next.batch;
   }
 
-  private reader<T>(applyBatch: () => T | undefined): WatchReader<T> {
+  private reader<T>(take: () => T | undefined): WatchReader<T> {
     const reader: WatchReader<T> = new WatchReader({
-      applyBatch,
+      take,
       endState: () => (this.isEnded ? { error: this.error } : null),
       onReaderLeft: () => {
         this.readers.delete(reader);

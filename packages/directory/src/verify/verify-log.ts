@@ -66,7 +66,10 @@ export function verifyLog(
         (failure) => {
           if (failure !== null) return done(failure, null);
           if (found !== series.slotCount) {
-            return done(damaged(`the markers list ${series.slotCount} entries, but ${found} were found`), null);
+            return done(
+              damaged(`the markers list ${series.slotCount} entries, but ${found} were found`),
+              null,
+            );
           }
           for (const [number, tally] of tallies) {
             if (tally.foundCount === tally.expectedCount && tally.foundChecksum !== tally.expectedChecksum) {

@@ -83,7 +83,7 @@ export class StepRecorder implements Recorder {
   }
 
   step(step: Step): void {
-    if (step.type === 'leading') this.#setLeader(this.#replicaId, step.campaignReason);
+    if (step.type === 'leading') this.#setLeader(this.#replicaId, step.why);
     if (step.type === 'following') this.#setLeader(step.leader, '');
     if (ELECTION_STEPS.has(step.type))
       this.#elections = [

@@ -139,7 +139,7 @@ export class StepTracer {
         recorder.step({
           type: 'preparing',
           ballot: formatBallot(message.ballot),
-          campaignReason: this.campaignReason,
+          why: this.campaignReason,
         });
     }
   }
@@ -185,7 +185,7 @@ export class StepTracer {
       this.recorder?.step({
         type: 'leading',
         ballot,
-        campaignReason: this.campaignReason,
+        why: this.campaignReason,
         votes: this.votes.promisesFor(ballot),
       });
     else this.recorder?.step({ type: 'following', leader });
@@ -202,7 +202,7 @@ export class StepTracer {
   private onProbe(ballot: string): void {
     if (ballot === this.probed) return;
     this.probed = ballot;
-    this.recorder?.step({ type: 'probing', ballot, campaignReason: this.campaignReason });
+    this.recorder?.step({ type: 'probing', ballot, why: this.campaignReason });
   }
 
   private onPromise(ballot: string, to: ReplicaId): void {

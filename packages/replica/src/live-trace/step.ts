@@ -61,12 +61,12 @@ export type Step =
       readonly votes?: readonly ReplicaId[];
     }
   | { readonly type: 'applied'; readonly slot: Slot; readonly revision: Revision }
-  | { readonly type: 'probing' | 'preparing'; readonly ballot: string; readonly campaignReason: string }
+  | { readonly type: 'probing' | 'preparing'; readonly ballot: string; readonly why: string }
   /** `votes`: the others that have promised. */
   | {
       readonly type: 'leading';
       readonly ballot: string;
-      readonly campaignReason: string;
+      readonly why: string;
       readonly votes: readonly ReplicaId[];
     }
   /** The promise is on disk, and is sent. */

@@ -22,7 +22,7 @@ export interface LeadershipTransferRequest {
   /** False if the request names no replica, so that any other leader satisfies it. */
   readonly hasExplicitTarget: boolean;
   /** The members as the leader knew them. Once it has stepped down, they no longer report to it. */
-  readonly sendReport: MembersReport;
+  readonly report: MembersReport;
 }
 
 interface Failures {
@@ -65,10 +65,10 @@ export class LeadershipTransfer {
     else this.retry(request, node.leader);
   }
 
-  private succeed({ pending, sendReport }: LeadershipTransferRequest, leader: ReplicaId): void {
-    const members = sendReport.members.map((member) => ({ ...member, leader: member.id === leader }));
+  private succeed({ pending, report }: LeadershipTransferRequest, leader: ReplicaId): void {
+    const members = report.members.map((member) => ({ ...member, leader: member.id === leader }));
     const message = `leadership was transferred to replica ${leader}`;
-    pending.reply({ type: 'members', report: { ...sendReport, leader, members, message } });
+    pending.reply({ type: 'members', report: { ...report, leader, members, message } });
   }
 
   private retry({ pending, successor }: LeadershipTransferRequest, leader: ReplicaId): void {

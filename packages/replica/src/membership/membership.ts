@@ -57,7 +57,7 @@ export class MembershipManager {
   private proposed: {
     readonly slot: Slot;
     readonly configuration: Configuration;
-    readonly requestedChanges: PendingRequest | null;
+    readonly request: PendingRequest | null;
   } | null = null;
   /** The slot of the latest configuration whose change is known to be complete. */
   private doneSlot: Slot = 0;
@@ -197,9 +197,9 @@ export class MembershipManager {
     this.tracer.event('info', wasChosen ? 'members-changed' : 'members-change-overtaken', {
       slot: proposed.slot,
     });
-    if (proposed.requestedChanges === null) return;
-    if (wasChosen) this.reply(proposed.requestedChanges, null, 'chosen');
-    else this.deps.retryRequest(proposed.requestedChanges, 'another configuration was chosen first');
+    if (proposed.request === null) return;
+    if (wasChosen) this.reply(proposed.request, null, 'chosen');
+    else this.deps.retryRequest(proposed.request, 'another configuration was chosen first');
   }
 
   /** The note that `kvctl member list` shows for a member that has a problem. */
@@ -246,7 +246,7 @@ export class MembershipManager {
     this.witnessGuard.endPause();
     this.notes.clear();
     const request = [
-      ...(this.proposed?.requestedChanges ? [this.proposed.requestedChanges] : []),
+      ...(this.proposed?.request ? [this.proposed.request] : []),
       ...this.requestedChanges.map(({ pending }) => pending),
     ];
     this.proposed = null;
@@ -334,8 +334,8 @@ export class MembershipManager {
     const refusal = this.transfer.whyRefused(successor);
     if (refusal !== '') return pending.fail('KVD_MEMBERS_REFUSED', refusal);
     this.tracer.event('info', 'leader-hand-over', { to, ...this.requestedBy(pending) });
-    const sendReport = buildMembersReport(this, this.deps, [], '');
-    this.transfer.begin({ pending, successor, hasExplicitTarget: to !== 0, sendReport });
+    const report = buildMembersReport(this, this.deps, [], '');
+    this.transfer.begin({ pending, successor, hasExplicitTarget: to !== 0, report });
   }
 
   /** Makes at most one change that needs no request. */
@@ -448,7 +448,7 @@ export class MembershipManager {
     }
     this.witnessGuard.endPause();
     const slot = this.node.propose({ type: 'configuration', configuration });
-    this.proposed = { slot, configuration, requestedChanges: request };
+    this.proposed = { slot, configuration, request };
     if (request) request.mayHaveEffect = true;
     const { members } = configuration;
     this.tracer.event('info', 'members-change', { slot, what, ...this.requestedBy(request), members });

@@ -14,7 +14,7 @@ interface ReportRecord {
    * The catch-up target: the last slot that the leader knew to be chosen when it first heard of the reporting replica.
    * Null if we do not lead, or are not established.
    */
-  targetOf: Slot | null;
+  target: Slot | null;
   /** True if the report may predate the replica's last restart. */
   isStale: boolean;
 }
@@ -37,12 +37,12 @@ export class ReportTable {
   }
 
   record(identity: Identity, report: ProgressReport): void {
-    const targetOf = this.records.get(identity.incarnation)?.targetOf ?? null;
+    const target = this.records.get(identity.incarnation)?.target ?? null;
     this.records.set(identity.incarnation, {
       identity,
       report,
       atTick: this.nowTick,
-      targetOf,
+      target,
       isStale: false,
     });
     this.markSeen(identity);
@@ -88,15 +88,15 @@ export class ReportTable {
    * knows.
    */
   setTargets(chosenThrough: Slot): void {
-    for (const record of this.records.values()) record.targetOf ??= chosenThrough;
+    for (const record of this.records.values()) record.target ??= chosenThrough;
   }
 
   /** Called when the leadership ends. */
   dropTargets(): void {
-    for (const record of this.records.values()) record.targetOf = null;
+    for (const record of this.records.values()) record.target = null;
   }
 
   targetOf({ incarnation }: Identity): Slot | null {
-    return this.records.get(incarnation)?.targetOf ?? null;
+    return this.records.get(incarnation)?.target ?? null;
   }
 }

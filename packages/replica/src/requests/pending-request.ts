@@ -194,7 +194,10 @@ export class PendingRequest {
     else if (this.mayHaveEffect || this.forwardId > 0)
       this.fail('KVD_UNAVAILABLE', 'timed out waiting for a response');
     else
-      this.fail('KVD_UNAVAILABLE', `${this.waitReason || 'timed out waiting for a leader'}; nothing was done`);
+      this.fail(
+        'KVD_UNAVAILABLE',
+        `${this.waitReason || 'timed out waiting for a leader'}; nothing was done`,
+      );
   }
 
   /** Called when the caller has abandoned the request. */

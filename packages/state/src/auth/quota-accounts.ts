@@ -165,7 +165,7 @@ export class QuotaAccounts {
       if (change instanceof DeleteSet)
         for (const [i, key] of change.keys.entries()) countRecord(key, change.recordAt(i), -1);
       else {
-        countRecord(change.key, change.recordToSupersede, -1);
+        countRecord(change.key, change.before, -1);
         countRecord(change.key, change.after, 1);
       }
     }

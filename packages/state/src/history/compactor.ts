@@ -91,12 +91,12 @@ export function* compactPage(
     records -= 1;
     ops.push({ key: diskKey, value: null });
   };
-  const removeVersion = ({ key, recordToSupersede }: StoredEvent, superseded: Revision): void => {
-    if (recordToSupersede === 0) return;
-    const found = spans.find(readFromDisk, key, recordToSupersede, superseded);
+  const removeVersion = ({ key, before }: StoredEvent, superseded: Revision): void => {
+    if (before === 0) return;
+    const found = spans.find(readFromDisk, key, before, superseded);
     remove(stateKey(generation, found.logical), found.sealed);
     if (!isStub(found.record)) return;
-    const valueDiskKey = stateKey(generation, valueKey(keyBytes(key), recordToSupersede));
+    const valueDiskKey = stateKey(generation, valueKey(keyBytes(key), before));
     values.push({ key: valueDiskKey, value: null, freedBytes: sizeOf(found.record) });
   };
   for (const pair of pairs) {

@@ -101,9 +101,8 @@ export class HistoryPageBuilder {
     return this.events >= PAGE_ENTRIES_MAX || this.lookups >= LOOKUPS_MAX;
   }
 
-  private resolve(revision: Revision, { kind, key, recordToSupersede }: StoredEvent): KvEvent {
-    const previous =
-      this.query.previous && recordToSupersede > 0 ? this.entry(key, recordToSupersede, revision) : null;
+  private resolve(revision: Revision, { kind, key, before }: StoredEvent): KvEvent {
+    const previous = this.query.previous && before > 0 ? this.entry(key, before, revision) : null;
     if (kind === 'put') return { type: 'put', entry: this.entry(key, revision, null), previous };
     return { type: 'delete', key: keyBytes(key), modRevision: revision, previous };
   }

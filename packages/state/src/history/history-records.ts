@@ -14,7 +14,7 @@
  *
  * Revisions: small ones share a record, and a large one is split into parts across several records. `index` is the
  * position of the part's first event within the revision. `more` means that another part follows in the next record.
- * The record's key identifies its first part. `recordToSupersede` is the revision of the version that an event superseded, or 0 if
+ * The record's key identifies its first part. `before` is the revision of the version that an event superseded, or 0 if
  * the key did not exist.
  */
 import {
@@ -54,7 +54,7 @@ export interface StoredEvent {
   /** The key, as a key string. */
   readonly key: string;
   /** The revision of the version that it superseded; 0 if the key was absent. */
-  readonly recordToSupersede: number;
+  readonly before: number;
 }
 
 /** All changes of one revision. */
@@ -181,10 +181,10 @@ export function encodePart({ revision, note, index, more, events }: RevisionPart
   writer.uint(index);
   writer.bool(more);
   writer.array(EVENT_FIELDS * events.length);
-  for (const { kind, key, recordToSupersede } of events) {
+  for (const { kind, key, before } of events) {
     writer.uint(kind === 'put' ? PUT : DELETE);
     writer.bin(keyBytes(key));
-    writer.uint(recordToSupersede);
+    writer.uint(before);
   }
   if (clusterMs > 0) writer.uint(clusterMs);
   return writer.finish();
@@ -234,7 +234,7 @@ function readPart(reader: MsgpackReader): RevisionPart {
   for (let i = 0; i < length; i += EVENT_FIELDS) {
     const kind = reader.readUint('kind of an event') === PUT ? 'put' : 'delete';
     const key = keyText(reader.readBin('key', STORED_KEY_BYTES_MAX));
-    events.push({ kind, key, recordToSupersede: reader.readUint('version before') });
+    events.push({ kind, key, before: reader.readUint('version before') });
   }
   if (width === PART_FIELDS) return { revision, note, index, more, events };
   return { revision, note: { ...note, clusterMs: reader.readUint('cluster time') }, index, more, events };

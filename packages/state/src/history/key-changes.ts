@@ -49,9 +49,9 @@ export function* keyChangesAt(
   if (!isComplete || events.length > EVENTS_MAX || mayLackSome) return null;
   return events
     .filter(({ key }) => isInRange(key, range))
-    .map(({ kind, key, recordToSupersede }) => ({
+    .map(({ kind, key, before }) => ({
       type: kind,
       key: keyBytes(key),
-      hadPrevious: recordToSupersede > 0,
+      hadPrevious: before > 0,
     }));
 }

@@ -59,7 +59,7 @@ export class EventList {
 }
 
 function deletionOf(deleteSet: DeleteSet, i: number): StoredEvent {
-  return { kind: 'delete', key: deleteSet.keys[i] as string, recordToSupersede: deleteSet.revisionAt(i) };
+  return { kind: 'delete', key: deleteSet.keys[i] as string, before: deleteSet.revisionAt(i) };
 }
 
 export function largeRecords(

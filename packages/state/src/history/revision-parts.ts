@@ -111,10 +111,10 @@ export function* changedSince(
     if (revision <= since) return true;
     changes += events.length;
     if (changes > changesMax) return false;
-    for (const { key, recordToSupersede, kind } of events)
+    for (const { key, before, kind } of events)
       if (isInRange(key, range))
         keys.set(key, {
-          before: recordToSupersede,
+          before,
           supersededBy: revision,
           ...keys.get(key),
           exists: kind === 'put',

@@ -47,10 +47,10 @@ export class KvCommands {
     const { model } = this;
     const note = clientNote(model, origin, call, session);
     const text = keyText(key);
-    const recordToSupersede = model.keySpace.peek(text);
+    const before = model.keySpace.peek(text);
     const account = model.auth.accounts.accountNumberFor(call.chargedPrincipal, key);
-    const after = model.keySpace.recordOfPut(key, value, recordToSupersede, account);
-    const changes = [{ key: text, recordToSupersede, after }];
+    const after = model.keySpace.recordOfPut(key, value, before, account);
+    const changes = [{ key: text, before, after }];
     const refusal = this.checkQuota(changes, call);
     if (refusal !== null) return refusal;
     recordSequenceNumber(model, text, call);
@@ -59,8 +59,8 @@ export class KvCommands {
 
   delete({ key, origin }: CommandOf<'delete'>, call: CommandContext, session: Session | null): CommandResult {
     const text = keyText(key);
-    const recordToSupersede = this.model.keySpace.peek(text);
-    const changes = recordToSupersede === null ? [] : [{ key: text, recordToSupersede, after: null }];
+    const before = this.model.keySpace.peek(text);
+    const changes = before === null ? [] : [{ key: text, before, after: null }];
     return this.committer.deleteAll(changes, clientNote(this.model, origin, call, session));
   }
 

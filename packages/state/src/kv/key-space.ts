@@ -197,7 +197,7 @@ export class KeySpace {
   private singleChangesOf(deleteSet: DeleteSet): readonly KeyRecordChange[] {
     return deleteSet.keys.map((key, i) => {
       const record = deleteSet.recordAt(i);
-      return { key, recordToSupersede: record === null ? this.recordToSupersede(key) : record, after: null };
+      return { key, before: record === null ? this.recordToSupersede(key) : record, after: null };
     });
   }
 
@@ -208,8 +208,7 @@ export class KeySpace {
   withAllRecords(deleteSet: DeleteSet): DeleteSet {
     if (deleteSet.hasAllRecords) return deleteSet;
     const complete = new DeleteSet();
-    for (const { key, recordToSupersede } of this.singleChangesOf(deleteSet))
-      complete.add(key, recordToSupersede as KvRecord);
+    for (const { key, before } of this.singleChangesOf(deleteSet)) complete.add(key, before as KvRecord);
     return complete;
   }
 
@@ -241,7 +240,7 @@ export class KeySpace {
   ): readonly (KeyRecordChange | DeleteSet)[] {
     const keys = [...lease.keys].sort();
     if (loaded === undefined)
-      return keys.map((key) => ({ key, recordToSupersede: this.recordToSupersede(key), after: null }));
+      return keys.map((key) => ({ key, before: this.recordToSupersede(key), after: null }));
     const layers = [...new Set([...this.writeBack.layers(), ...loaded.layers])];
     const deleteSet = new DeleteSet();
     for (const key of keys) deleteSet.add(key, this.recordIn(key, layers, loaded.deleteSet));
@@ -274,32 +273,25 @@ export class KeySpace {
     return pendingRevisions;
   }
 
-  private applyChange({ key, recordToSupersede, after }: KeyRecordChange): StoredEvent {
-    this.measure(
-      key,
-      bytesOfChange(key.length, recordToSupersede === null ? null : sizeOf(recordToSupersede)),
-    );
-    if (recordToSupersede === null) this.keyCount += 1;
+  private applyChange({ key, before, after }: KeyRecordChange): StoredEvent {
+    this.measure(key, bytesOfChange(key.length, before === null ? null : sizeOf(before)));
+    if (before === null) this.keyCount += 1;
     else {
-      this.hash.subtractHalves(hashA(recordToSupersede), hashB(recordToSupersede));
-      this.history.active.addVersion(key, recordToSupersede, this.revision);
+      this.hash.subtractHalves(hashA(before), hashB(before));
+      this.history.active.addVersion(key, before, this.revision);
     }
     if (after === null) this.keyCount -= 1;
     else this.hash.addHalves(hashA(after), hashB(after));
     if (!this.accounts.isEmpty) {
-      this.accounts.count(key, recordToSupersede, -1);
+      this.accounts.count(key, before, -1);
       this.accounts.count(key, after, 1);
     }
     this.writeBack.set(key, after);
-    this.moveLease(
-      key,
-      recordToSupersede === null ? 0 : leaseOf(recordToSupersede),
-      after === null ? 0 : leaseOf(after),
-    );
+    this.moveLease(key, before === null ? 0 : leaseOf(before), after === null ? 0 : leaseOf(after));
     return {
       kind: after === null ? 'delete' : 'put',
       key,
-      recordToSupersede: recordToSupersede === null ? 0 : modRevisionOf(recordToSupersede),
+      before: before === null ? 0 : modRevisionOf(before),
     };
   }
 
@@ -314,18 +306,16 @@ export class KeySpace {
    * read the history page by page instead.
    */
   private queueEvents(changes: readonly KeyRecordChange[], note: RevisionNote): void {
-    for (const { recordToSupersede, after } of changes)
-      for (const record of [recordToSupersede, after])
-        if (record !== null) this.pendingEventBytes += sizeOf(record);
+    for (const { before, after } of changes)
+      for (const record of [before, after]) if (record !== null) this.pendingEventBytes += sizeOf(record);
     if (this.pendingEventBytes > PENDING_EVENT_BYTES_MAX) return;
     const { revision } = this;
     this.pendingRevisions.push({ revision, note, events: changes.map((change) => this.eventOf(change)) });
   }
 
-  private eventOf({ key, recordToSupersede, after }: KeyRecordChange): KvEvent {
+  private eventOf({ key, before, after }: KeyRecordChange): KvEvent {
     const bytes = keyBytes(key);
-    const previous =
-      recordToSupersede === null ? null : entryOf(bytes, this.superseded(key, recordToSupersede));
+    const previous = before === null ? null : entryOf(bytes, this.superseded(key, before));
     if (after === null) return { type: 'delete', key: bytes, modRevision: this.revision, previous };
     return { type: 'put', entry: entryOf(bytes, after), previous };
   }

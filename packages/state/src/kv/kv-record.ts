@@ -60,7 +60,7 @@ export type KvRecord = Buffer;
 export interface KeyRecordChange {
   /** The key, as a key string. */
   readonly key: string;
-  readonly recordToSupersede: KvRecord | null;
+  readonly before: KvRecord | null;
   readonly after: KvRecord | null;
 }
 

@@ -47,19 +47,19 @@ export class RevisionDraft {
 
   put(key: string, value: string | Uint8Array, lease = 0): void {
     const bytes = typeof value === 'string' ? Buffer.from(value) : value;
-    const recordToSupersede = this.before(key);
+    const before = this.before(key);
     // The key still counts against its writer's quota. A key created by the state machine counts against none.
-    const present = this.changes.get(key)?.after ?? recordToSupersede;
+    const present = this.changes.get(key)?.after ?? before;
     const account = present === null ? 0 : accountOf(present);
     this.set({
       key,
-      recordToSupersede,
-      after: this.space.recordOfPut(keyBytes(key), bytes, recordToSupersede, account, lease),
+      before,
+      after: this.space.recordOfPut(keyBytes(key), bytes, before, account, lease),
     });
   }
 
   delete(key: string): void {
-    this.set({ key, recordToSupersede: this.before(key), after: null });
+    this.set({ key, before: this.before(key), after: null });
   }
 
   /** Rewrites a key with the same value, changing only its revision and version, so that watchers read it again. */
@@ -72,14 +72,14 @@ export class RevisionDraft {
     if (record !== null) this.put(key, Buffer.from(valueOf(record)), leaseOf(record));
   }
 
-  private before(key: string): KeyRecordChange['recordToSupersede'] {
+  private before(key: string): KeyRecordChange['before'] {
     const change = this.changes.get(key);
-    return change === undefined ? this.space.recordToSupersede(key) : change.recordToSupersede;
+    return change === undefined ? this.space.recordToSupersede(key) : change.before;
   }
 
   /** A key that is created and deleted within the revision does not count as changed. */
   private set(change: KeyRecordChange): void {
-    if (change.recordToSupersede === null && change.after === null) this.changes.delete(change.key);
+    if (change.before === null && change.after === null) this.changes.delete(change.key);
     else this.changes.set(change.key, change);
     const queue = this.table.update(change.key, change.after);
     if (queue !== null) this.queues.add(queue);
