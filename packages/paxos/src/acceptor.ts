@@ -58,7 +58,8 @@ export class Acceptor {
    *
    * Rule: accept a ballot at or above the promised one, which becomes the promised one (S2). In a slot that is known to
    *   be chosen, store nothing and respond with the chosen value (S3). In a slot more than alpha ahead of what is known
-   *   to be chosen, do nothing: this replica does not know that slot's voters yet (S11).
+   *   to be chosen, do nothing: a configuration takes effect alpha slots after it is chosen, so this replica does not
+   *   know that slot's voters yet (S11).
    * Why safe: no promise is broken. The entry is written together with our chosenThrough, which proves that we knew the
    *   slot's configuration when we accepted.
    * Persists: the promise and the entry, before the `accepted` message is sent. (S1)

@@ -82,8 +82,9 @@ export function trimConfigurations(list: readonly ConfigurationAt[], through: Sl
 }
 
 /**
- * The configurations chosen so far, and which slots each governs (S11). Slot s is governed by the last one
- * chosen at or below s - alpha, and slots 2 to alpha by the founding one.
+ * The configurations chosen so far, and which slots each governs (S11). A configuration takes effect a fixed number of
+ * slots, alpha, after it is chosen. So slot s is governed by the last one chosen at or below s - alpha, and slots 2 to
+ * alpha by the founding (initial) one.
  *
  * Everything through s - alpha is known before anything is proposed or accepted in s. So proposer and
  * acceptors agree about who votes on s.

@@ -1,6 +1,5 @@
 /**
- * The options of a Paxos node, and the state that its roles share. Nothing is decided here. Each field is owned by the
- * role named beside it.
+ * The options of a Paxos node, and the state that its roles share. This file holds no protocol logic.
  */
 import type { Acceptor } from './acceptor.js';
 import type { ConfigurationHistory } from './configuration.js';
@@ -11,6 +10,7 @@ import type { Outbox } from './outbox.js';
 import type { Rules } from './rules.js';
 import type { ClusterId, Identity, ReplicaId, Slot } from './types.js';
 
+/** A member of the initial cluster. "Founding" is kvd's word for bootstrapping a new cluster. */
 export interface FoundingMember {
   readonly id: ReplicaId;
   readonly address: string;
@@ -26,7 +26,10 @@ export interface NodeOptions {
   readonly newClusterId: ClusterId;
   /** False after a data directory was quarantined. Such a replica does not take part in founding a cluster. */
   readonly mayFound: boolean;
-  /** Used only when the cluster is founded, as is acceptQuorum. */
+  /**
+   * The number of slots after which a configuration takes effect. Used only when the cluster is founded, as is
+   * acceptQuorum.
+   */
   readonly alpha: number;
   readonly acceptQuorum?: number;
   /** The cluster version that all founding members support; 0 while one of them is not connected. Defaults to 0. */
@@ -71,10 +74,10 @@ export interface PaxosContext {
   readonly history: ConfigurationHistory;
   readonly out: Outbox;
   readonly election: Election;
-  /** Null while the role is killed (chaos). */
+  /** Null while the role is killed by chaos testing. */
   acceptor: Acceptor | null;
   learner: Learner | null;
-  /** Sent with heartbeats. (S12) */
+  /** The hash of the state, sent with heartbeats to detect divergence. (S12) */
   digest: Digest;
   /**
    * True if a peer already knows a cluster. A replica that knows none yet then waits to learn that one instead of

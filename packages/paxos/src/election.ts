@@ -130,7 +130,7 @@ export class Election {
     this.waitTicks = 1 + Math.floor(this.random() * (this.timing.electionTicks / 4));
   }
 
-  /** May a probe by `candidate` be granted? Only if no other leader is alive. */
+  /** May a probe (Raft: pre-vote) by `candidate` be granted? Only if no other leader is alive. */
   grantsProbe(candidate: ReplicaId): boolean {
     return this.leader === 0 || this.leader === candidate;
   }

@@ -40,5 +40,5 @@ export type PaxosInput =
   | { readonly type: 'disconnected'; readonly peer: ReplicaId }
   /** Transfers leadership to `to`, or to the most up-to-date voter if it is null. */
   | { readonly type: 'transfer'; readonly to: ReplicaId | null }
-  /** Campaigns at once, without a probe (drills). */
+  /** Starts an election at once, without a probe (pre-vote). */
   | { readonly type: 'campaign' };

@@ -42,11 +42,11 @@ export class Leadership {
   private nextSlot: Slot;
   readonly inFlight = new Map<Slot, InFlight>();
   /**
-   * The read barrier. Reads wait until this slot is chosen: the last one that the promises left to propose in, or a
-   * no-op after it. (S7)
+   * The read barrier. Reads wait until this slot is chosen: the last one that had to be filled after phase 1, with a
+   * reported value or a no-op. (S7)
    */
   private barrier: Slot = 0;
-  /** The members on which something is waiting for the next chosen slot. */
+  /** The members that want to be notified at once of the next chosen slot, for instance because they have watches. */
   private readonly awaiting = new Set<ReplicaId>();
   /** The last slot that was announced to all members as chosen. */
   private notifiedThrough: Slot = 0;
@@ -147,7 +147,10 @@ export class Leadership {
     }
   }
 
-  /** A member has promised no higher ballot. The response also shows that it receives the leader's messages. */
+  /**
+   * Handles a heartbeat response: the member has promised no higher ballot. The response also shows that it receives
+   * the leader's messages.
+   */
   onHeartbeatAnswer(from: Identity, ballot: Ballot, round: number, wantsNotice = false): void {
     if (compareBallots(ballot, this.ballot) !== 0) return;
     this.recordResponse(from);

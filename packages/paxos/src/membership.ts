@@ -45,8 +45,9 @@ export function nextConfiguration(
 /**
  * Returns the reason why this configuration is invalid for any cluster, or '' if it is valid.
  *
- * Witnesses alone must not be a quorum of either phase. Then every value was accepted by a data voter, and every
- * phase-1 quorum includes a data voter, which durably holds what a witness may have truncated. (W1)
+ * Witnesses alone must not be a quorum of either phase. Then every value was accepted by a data voter (a voter that is
+ * not a witness), and every phase-1 quorum includes a data voter, which durably holds what a witness may have
+ * truncated. (W1)
  */
 export function whyInvalid(configuration: Configuration): string {
   const { members, acceptQuorum } = configuration;

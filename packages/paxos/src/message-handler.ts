@@ -12,11 +12,11 @@ import type { Ballot, Identity, MarkerNumber, ReplicaId, Slot } from './types.js
 
 export class MessageHandler {
   /**
-   * True if a peer has seen a higher marker from us than we now have, so our data directory was rolled back. From then
-   * on the node sends nothing. (S5)
+   * True if a peer has seen a higher marker (the number of our last synced write) than we now have, so our data
+   * directory was rolled back. From then on the node sends nothing. (S5)
    */
   rolledBack = false;
-  /** A peer that has truncated the slots that we requested. */
+  /** A peer that has truncated the slots that we requested, so that a snapshot must be fetched from it. */
   snapshotFrom: ReplicaId | null = null;
   private readonly rollbackDetector = new RollbackDetector();
 

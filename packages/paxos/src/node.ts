@@ -1,6 +1,7 @@
 /**
- * The Multi-Paxos core of one replica: it takes inputs and produces effects. It connects the roles, and decides the
- * order in which effects are released (ARCHITECTURE.md, "The core").
+ * The Multi-Paxos core of one replica: it takes inputs and produces effects. Like etcd's RawNode, it is driven with
+ * step() and takeReady(). It connects the roles (acceptor, learner, proposer), and decides the order in which effects
+ * are released (ARCHITECTURE.md, "The core").
  *
  * It does no I/O and has no clock or randomness of its own: time advances in ticks, and random numbers are injected. At
  * most one write is in flight at a time.

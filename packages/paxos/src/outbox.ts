@@ -1,6 +1,7 @@
 /**
- * The outbox collects the roles' effects until the next Ready: writes, messages that may be sent immediately, and
- * messages that assert something about this replica's disk. The latter wait for the write that makes them true. (S1)
+ * The outbox collects the roles' effects until the host takes the next Ready (ready.ts): writes, messages that may be
+ * sent immediately, and messages that assert something about this replica's disk. The latter wait for the write that
+ * makes them true. (S1)
  *
  * Group commit happens here: while one write is in flight, everything that arrives is collected for the next.
  *
@@ -179,8 +180,8 @@ export class Outbox {
   }
 
   /**
-   * Called when the acceptor is killed. Its unwritten state is lost, as in a crash. Entries through `submittedThrough` are
-   * kept, because the pending chosenThrough asserts that the log holds them.
+   * Called when the acceptor is killed. Its unwritten state is lost, as in a crash. Entries through `submittedThrough`
+   * are kept, because the pending chosenThrough asserts that the log holds them.
    */
   dropAcceptor(): void {
     this.promised = null;

@@ -11,6 +11,7 @@ import { isPhase2Quorum } from './configuration.js';
 import type { Configuration, Identity, Incarnation, ReplicaId, Slot } from './types.js';
 
 interface WaitingRead {
+  /** Identifies the read to the caller. It is unrelated to authentication tokens. */
   readonly token: number;
   /** The read is confirmed by this round or a later one. */
   round: number;
@@ -32,13 +33,14 @@ export class ReadRounds {
     { readonly incarnation: Incarnation; readonly round: number }
   >();
   private waiting: WaitingRead[] = [];
+  /** The tokens of reads that are held back until the leader may serve reads. */
   private held: number[] = [];
   private hasNewResponse = false;
   private configuration: Configuration | null = null;
 
   /**
-   * Registers a read that arrives while everything through `chosenThrough` is known to be chosen. `mayServe` is true if the
-   * leader may serve reads. Returns true if a round should begin now.
+   * Registers a read that arrives while everything through `chosenThrough` is known to be chosen. `mayServe` is true if
+   * the leader may serve reads. Returns true if a round should begin now.
    */
   add(token: number, chosenThrough: Slot, mayServe: boolean): boolean {
     if (!mayServe) {

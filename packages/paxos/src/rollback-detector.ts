@@ -29,9 +29,9 @@ export class RollbackDetector {
    * The sender must be notified. If its message was only delayed, its marker is higher by now, and it ignores the
    * notification.
    *
-   * `message` is null for a report. A report is not a vote, but some replicas, such as a witness, receive nothing else
-   * from a voter. The others will soon bring a rolled-back voter up to date; then its marker is as high as before, and
-   * the rollback can no longer be detected.
+   * `message` is null for a periodic progress report. A report is not a vote, but some replicas, such as a witness,
+   * receive nothing else from a voter. The others will soon bring a rolled-back voter up to date; then its marker is as
+   * high as before, and the rollback can no longer be detected.
    */
   higherThan(incarnation: Incarnation, marker: MarkerNumber, message: Message | null): MarkerNumber | null {
     const heard = this.highestMarkers.get(incarnation) ?? 0;

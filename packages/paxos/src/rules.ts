@@ -55,8 +55,8 @@ export interface Rules {
   isWhatWasChosen(accepted: LogEntry, ballot: Ballot): boolean;
 
   /**
-   * May a leader that knows the slots through `chosenThrough` serve reads? `barrier` is the last slot that phase 1 left
-   * it to propose in, or a no-op of its own after them; 0 before it has proposed anything.
+   * May a leader that knows the slots through `chosenThrough` serve reads? `barrier` is the last slot that it had to
+   * fill after phase 1, with a reported value or a no-op; 0 before it has proposed anything.
    *
    * Must hold: only once the barrier is chosen. Until then, an older value may have been chosen that the leader does
    * not know. (S7)

@@ -1,5 +1,5 @@
 /**
- * The terms of the protocol as plain data types: who votes (replica, incarnation, member, configuration), with what
+ * The concepts of the protocol as plain data types: who votes (replica, incarnation, member, configuration), with what
  * (ballot), and on what (slot, value).
  *
  * Numbers with different meanings are *flavored* (weakly branded): a plain number can be used as a Slot, but a Slot
@@ -38,7 +38,10 @@ export interface Ballot {
   readonly incarnation: Incarnation;
 }
 
-/** A voter votes and may lead. A learner only learns. A witness votes and never leads. */
+/**
+ * A voter votes and may lead. A learner replicates the log without voting. A witness votes, but keeps no state and
+ * never leads.
+ */
 export type MemberRole = 'voter' | 'learner' | 'witness';
 
 export interface Member extends Identity {

@@ -52,6 +52,7 @@ export interface WatchSink {
   notify(watchId: number, message: WatchMessage): void;
 }
 
+/** A member of the initial cluster. "Founding" is kvd's word for bootstrapping a new cluster. */
 export interface FoundingReplica {
   readonly id: ReplicaId;
   /** The replica's address as it was given at this start. */
@@ -88,11 +89,12 @@ export interface ReplicaOptions {
   readonly mayFound: boolean;
   /** HOST:PORT where peers reach this replica. */
   readonly address: string;
-  /** Used only when the cluster is founded. */
+  /** The number of slots after which a new configuration takes effect. Used only when the cluster is founded. */
   readonly alpha: number;
   readonly tickMs: number;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
+  /** The pipelining limit: the number of slots in which new values may be in flight at once. */
   readonly inFlightSlots: number;
   readonly batchBytes: number;
   readonly batchCommands: number;
@@ -103,7 +105,8 @@ export interface ReplicaOptions {
   /** The maximum number of entries in one page of a promise. Defaults to 1,024. */
   readonly promiseEntries?: number;
   /**
-   * The cluster version that this replica supports. Defaults to `CLUSTER_VERSION`. The simulator uses it to emulate older releases.
+   * The highest cluster version that this replica supports. Defaults to `CLUSTER_VERSION`. The simulator uses it to
+   * emulate older releases.
    */
   readonly supportedVersion?: number;
   /**
@@ -170,7 +173,7 @@ export interface ReplicaStatus {
   /** True if authentication is enabled, as far as this replica knows. A witness never knows. */
   readonly needsToken: boolean;
   readonly pendingRequests: number;
-  /** Absent if no token has sent requests to this replica in the last few seconds. */
+  /** The tokens with the highest load. Absent if no token has sent requests to this replica in the last few seconds. */
   readonly busiest?: readonly TokenUse[];
   readonly watches: number;
   /** The history through this revision is compacted. Reads below it are refused. */
@@ -251,7 +254,7 @@ export interface ReplicaApi {
   /** The revision through which all events were delivered to the sink, or null if one of its watches is behind. */
   deliveredThrough(sink: WatchSink): Revision | null;
   /**
-   * Permission check: why the token lacks the permissions in `requiredPermissions`, as far as this replica knows, or null if it has
+   * Permission check: why the token lacks the required permissions, as far as this replica knows, or null if it has
    * them.
    */
   refusalOf(requiredPermissions: readonly RequiredPermission[], token: TokenId): Refusal | null;
@@ -285,7 +288,7 @@ export interface ReplicaApi {
   restoreRole(role: PaxosRole): void;
   /** Opens and verifies the log again after it failed, and rebuilds all roles from it. */
   recoverLog(done: (error: Error | null) => void): void;
-  /** Campaigns at once, without a probe (drills). */
+  /** Starts an election at once, without a probe (pre-vote). Used by failure drills. */
   campaign(): void;
   /** Transfers leadership, flushes, and stops. After `done`, no messages or responses are sent. */
   stop(done: () => void): void;

@@ -1,6 +1,6 @@
 /**
- * Detects changes in the core (of the leader or the members, or a rollback), and notifies the replica's components and
- * its host.
+ * Detects changes in the Paxos core (a new leader, new members, or a data directory that was rolled back), and notifies
+ * the replica's components and its host.
  */
 import { clusterVersionOf, type ReplicaId } from '@kvd/paxos';
 import type { ReplicaComponents } from './components.js';
@@ -22,7 +22,7 @@ export class ChangeNotifier {
 
   constructor(private readonly deps: ChangeNotifierDependencies) {}
 
-  /** Called after inputs. */
+  /** Called by the main loop after each input. */
   check(): void {
     this.checkForHigherBallot();
     this.checkLeader();

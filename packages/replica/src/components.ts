@@ -1,6 +1,7 @@
 /**
- * The replica context plus the components that do a replica's work. Code that drives or describes the components picks
- * its dependencies from this; the components themselves pick from the context (replica-context.ts).
+ * The replica context plus the components that do a replica's work. Code above the components, such as the main loop
+ * and the status report, declares its dependencies as a `Pick` of this type. The components themselves pick from
+ * ReplicaContext (replica-context.ts).
  */
 import type { ReplicaContext } from './replica-context.js';
 import type { CatchUpServer } from './log/catch-up.js';

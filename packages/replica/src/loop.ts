@@ -1,7 +1,7 @@
 /**
- * The replica's main loop. After each input it takes the core's effects, executes them, applies the chosen slots and
- * responds to requests, until no more progress is possible without waiting. It also handles failures of the log and the
- * state.
+ * The replica's main loop. After each input it takes the Paxos core's effects (its `Ready`, as in etcd's raft),
+ * executes them, applies the chosen slots and responds to requests, until no more progress is possible without waiting.
+ * It also handles failures of the log and the state.
  */
 import type {
   ChosenEntry,

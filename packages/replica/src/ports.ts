@@ -103,7 +103,7 @@ export interface StateMachine {
   readonly leader: LeaderBallot;
   /** Running hash of what was applied, 16 hex digits. */
   readonly stateHash: string;
-  /** The applied configurations that S9 requires at appliedThrough, ascending. */
+  /** The applied configurations that later slots still need (S9), ascending. */
   readonly configurations: readonly ConfigurationAt[];
   /** How many changed keys wait for a flush. */
   readonly dirtyKeys: number;
@@ -124,8 +124,8 @@ export interface StateMachine {
    */
   prefetch(command: Uint8Array, done: (refusal: CommandResult | null) => void): void;
   /**
-   * Applies the next slot; any other slot throws S6. It reads nothing but the state and the value, and gives the same
-   * results on every replica. A command that it cannot decode gets an error result.
+   * Applies the next slot; any other slot violates rule S6 and throws. It reads nothing but the state and the value,
+   * and gives the same results on every replica. A command that it cannot decode gets an error result.
    *
    * Returns one result for each command of a batch, in order, or none if the batch had no effect because its leader was
    * superseded.
@@ -150,8 +150,8 @@ export interface StateMachine {
   watchRevisions(wanted: boolean): void;
   readonly authState: AuthState;
   /**
-   * Permission check as of the last applied slot: why the token lacks the permissions in `requiredPermissions`, or null if it has
-   * them. `requiredPermissions` is not called while authentication is disabled, or for an admin.
+   * Permission check as of the last applied slot: why the token lacks the required permissions, or null if it has them.
+   * `requiredPermissions` is not called while authentication is disabled, or for an admin.
    */
   refusalOf(
     requiredPermissions: () => readonly RequiredPermission[],
@@ -182,9 +182,9 @@ export interface StateMachine {
   /** Returns null if a long poll has no result yet. takeJobChanges() reports when to retry. */
   jobs(request: JobsRequest): JobsPage | null;
   /**
-   * The workers and jobs that requests are waiting for and that have changed since the last call, named as by
-   * waitsFor(). Null if that is unknown, because no request was waiting or the state was replaced. `isWanted` is true
-   * if any request is waiting.
+   * The workers and jobs that requests are waiting for and that have changed since the last call, as keys from
+   * longPollKeyOf(). Null if that is unknown, because no request was waiting or the state was replaced. `isWanted` is
+   * true if any request is waiting.
    */
   takeJobChanges(isWanted: boolean): Iterable<string> | null;
   presenceOf(queue: string, worker: string): WorkerPresenceState;
@@ -239,7 +239,7 @@ export type ScheduleFilter = (schedule: DueSchedule) => boolean;
  */
 export type WorkerPresenceState = 'online' | 'offline' | 'absent';
 
-/** The position and size of the history at a point in time. */
+/** A sample of the history's position and size at a point in time. Retention is computed from these. */
 export interface HistoryMark {
   readonly revision: Revision;
   readonly clusterMs: ClusterMs;
@@ -313,8 +313,8 @@ export interface Transport {
    */
   send(to: ReplicaId, bytes: Uint8Array): boolean;
   /**
-   * True if so much is in flight to this peer that further messages must queue. Always false for a peer of an early
-   * release, to which nothing can be sent ahead.
+   * True if so much is in flight to this peer that further messages must queue. Always false for a peer whose release
+   * does not support sendPriority().
    */
   isBacklogged(to: ReplicaId): boolean;
   /**

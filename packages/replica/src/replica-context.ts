@@ -5,7 +5,7 @@
  *
  * The components are layered in this order, and reach a higher layer only through callbacks:
  *
- *     context < `membership` < `keeper` < `serving` < `requests` < `notices` < `loop` < `roles`, `inbox` < replica
+ *     context < membership < stateManager < serving < requests < notifier < loop < roles, inbox < replica
  */
 import type { Identity, PaxosNode, Slot } from '@kvd/paxos';
 import type { PaxosRole, ReplicaOptions, ReplicaPorts } from './api.js';

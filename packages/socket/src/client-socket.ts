@@ -1,7 +1,7 @@
 /**
- * A client's connection to one replica: sends the hello, requests and watches, and receives responses and events.
- * Everything sent in one turn of the event loop is coalesced into one WebSocket message. It never reconnects or
- * retransmits; @kvd/client does that.
+ * A client's connection to one replica: performs the handshake (a `hello`, answered by a `welcome`), sends requests and
+ * watches, and receives responses and events. Everything sent in one turn of the event loop is coalesced into one
+ * WebSocket message. It never reconnects or retransmits; @kvd/client does that.
  */
 import type { IncomingMessage } from 'node:http';
 import { connect } from 'node:net';

@@ -24,7 +24,7 @@ export interface TlsOptions {
   readonly serverName?: string;
 }
 
-/** Returns the options of a new connection. It never throws. */
+/** Returns the TLS options for a new connection. It never throws. */
 export type TlsDialler = () => ConnectionOptions;
 
 type PemOption = 'ca' | 'cert' | 'key';

@@ -68,8 +68,8 @@ export class DialDeadline {
   private timer: NodeJS.Timeout;
 
   /**
-   * `timeoutMs` counts from when the address is resolved. `onTimeout` is called at most once, and not after clear(); its
-   * `reason` is worded to follow the address in a message.
+   * `timeoutMs` counts from when the address is resolved. `onTimeout` is called at most once, and not after clear();
+   * its `reason` is worded to follow the address in a message.
    */
   constructor(address: string, timeoutMs: number, onTimeout: (reason: string) => void) {
     this.timeoutMs = timeoutMs;

@@ -1,6 +1,6 @@
 /**
  * Keepalive: detects connections that are dead without having been closed, because the other end vanished, stopped in
- * the middle of a message, or does not read. One timer serves all connections of an owner.
+ * the middle of a message, or does not read. One LivenessCheck serves many connections with a single timer.
  *
  * It counts ticks rather than time, so that a pause of this process does not make the others appear dead.
  *

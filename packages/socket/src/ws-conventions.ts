@@ -106,7 +106,7 @@ export function remoteAddressOf({ socket }: IncomingMessage): string {
 }
 
 /**
- * The error with which a received message is rejected.
+ * Returns the error as the reason for rejecting a received message.
  * @throws the same error if it is a fault of this process
  */
 export function asRefusal(error: unknown): KvdError {

@@ -1,6 +1,7 @@
 /**
- * The replica's end of one client connection. It receives the hello, requests and watches, sends responses and events,
- * and enforces limits on all of them. It is the ReplySink of its requests and the WatchSink of its watches.
+ * The replica's end of one client connection. It receives the handshake (`hello`), requests and watches, sends
+ * responses and events, and enforces limits on all of them. It is the ReplySink of its requests and the WatchSink of
+ * its watches.
  *
  * Backpressure: a client that sends requests faster than it reads responses reaches these limits in turn. Above
  * `bufferedSoftBytes` of unread responses, nothing more is read from it. Above `bufferedHardBytes`, its reads fail with
@@ -89,8 +90,8 @@ export interface ClientRequestHandler {
    */
   onRequest(sink: ClientSink, requestId: number, request: Request): void;
   /**
-   * Must be served with sink.tell() until the watch has ended or is closed. Its id is unique among the open watches of
-   * the sink. Byte arrays are views on the received message.
+   * Must be served with sink.notify() until the watch has ended or is closed. Its id is unique among the open watches
+   * of the sink. Byte arrays are views on the received message.
    */
   onWatch(sink: ClientSink, watchId: number, request: WatchRequest): void;
   /** The client has closed the watch. Nothing more is to be sent to it. */
@@ -99,7 +100,7 @@ export interface ClientRequestHandler {
   onClosed(sink: ClientSink): void;
 }
 
-/** The listener, as its connections use it. */
+/** What a connection needs from the ClientListener that it belongs to. */
 export interface ClientConnectionHost {
   readonly limits: ClientListenerLimits;
   readonly liveness: LivenessCheck;

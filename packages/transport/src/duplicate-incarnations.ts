@@ -3,10 +3,10 @@
  * identity, and neither knows what the other has promised.
  *
  * Rule: a process has one connection to this replica. If a second one arrives and both still respond, there are two
- *   processes, and from then on the messages of both are ignored. Once one has been alone for a while, the leader
- *   accepts its messages again, but only to notify it that its directory is lost: it returns with an empty one, and
- *   learns everything from the others. A replica that does not lead eventually trusts the remaining process. It may
- *   need its vote to elect a leader, and an operator could do no better.
+ *   processes, and from then on the messages of both are ignored. Once only one has been connected for a while, the
+ *   leader accepts its messages again, but only to notify it that its data directory counts as lost: it returns with an
+ *   empty one, and learns everything from the others. A replica that does not lead eventually trusts the remaining
+ *   process. It may need its vote to elect a leader, and an operator could do no better.
  * Why only the leader: for as long as the peer was ignored, a quorum continued without it. So at most a minority loses
  *   its directories, even if all replicas were copied.
  */
@@ -30,7 +30,10 @@ interface DuplicateIncarnation {
 }
 
 export interface DuplicateDetectorHost {
-  /** How long one process must be alone: longer than a leader leads without a quorum. Both redial every second. */
+  /**
+   * How long only one of the processes must be connected: longer than a leader keeps leading without a quorum. Both
+   * redial every second.
+   */
   readonly aloneMs: number;
   /** Does this replica lead, with a responsive quorum? */
   isLeading(): boolean;

@@ -1,7 +1,7 @@
 /**
  * An inbound connection: one that a peer has opened, and on which this replica receives. The first message is the
- * peer's hello, which is answered with ours. All later ones go to the mesh. Only urgent messages are sent on it, since
- * nothing else is in flight in that direction.
+ * peer's handshake (`hello`), which is answered with ours. All later ones go to PeerMesh. Only urgent messages (see
+ * `PeerMesh.sendPriority()`) are sent on it, since nothing else is in flight in that direction.
  */
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';

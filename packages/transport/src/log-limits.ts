@@ -26,7 +26,7 @@ export class RefusalLog {
     this.#intervalMs = intervalMs;
   }
 
-  /** @param what a deduplication key: refusals with the same one get only one line */
+  /** @param key a deduplication key: refusals with the same one get only one line */
   record(client: string, linesMax: number, key: string, fields: Fields): void {
     const bucket = this.#intervals.has(client) || this.#intervals.size < CLIENTS_MAX ? client : '';
     const interval = this.#intervals.get(bucket);

@@ -1,6 +1,7 @@
 /**
- * The rules for connections between replicas, in both directions: which differences between two hellos forbid a
- * connection, and what a certificate must prove. Each end checks the other's hello.
+ * The handshake between replicas, for inbound and outbound connections. Each end first sends a hello with its identity
+ * and cluster. This file decides which differences between two hellos forbid a connection, and what a certificate must
+ * prove. Each end checks the other's hello.
  */
 import type { IncomingHttpHeaders } from 'node:http';
 import { foundingMembers } from '@kvd/protocol';

@@ -1,4 +1,4 @@
-/** What connections between replicas share in both directions: their limits, and what they use of the mesh. */
+/** What inbound and outbound connections between replicas share: their limits, and their interface to PeerMesh. */
 import { MEMBERS_MAX } from '@kvd/protocol';
 import type { LivenessCheck } from '@kvd/socket';
 import type { PeerHandshake, PeerTls } from './peer-handshake.js';

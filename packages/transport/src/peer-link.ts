@@ -8,7 +8,8 @@
  *
  * On a slow network link, megabytes are buffered in the sockets of both ends, and the next message waits behind them
  * for seconds. So the link tracks how much has arrived: the peer answers a ping only when it has read everything that
- * was sent before it. Meanwhile urgent messages use the connection that the peer has opened (`PeerMesh.sendAhead()`).
+ * was sent before it. Meanwhile urgent messages use the connection that the peer has opened
+ * (`PeerMesh.sendPriority()`).
  */
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
@@ -79,7 +80,7 @@ export const ZERO_PEER_COUNTS = {
 
 export type PeerCounts = typeof ZERO_PEER_COUNTS;
 
-/** With this much in flight the link is late. At 1 MB per second, that takes 65 ms to send. */
+/** With this much in flight the link is backlogged. At 1 MB per second, that takes 65 ms to send. */
 const BACKLOG_BYTES = 64 * 1024;
 
 export class PeerLink {

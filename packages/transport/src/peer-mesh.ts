@@ -44,7 +44,7 @@ export interface PeerMeshOptions {
   readonly clusterId: ClusterId;
   /** The founding list, `ID=HOST:PORT,…` sorted by id, or '' if unknown. */
   readonly founding: string;
-  /** The highest cluster version that this replica supports. Default: LEVEL. */
+  /** The highest cluster version that this replica supports. Default: CLUSTER_VERSION. */
   readonly supportedVersion?: number;
   readonly handler: TransportHandler;
   readonly trace: Trace;

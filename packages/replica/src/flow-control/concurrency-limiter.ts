@@ -1,6 +1,6 @@
 /**
- * A concurrency limiter for long-running requests on the state. The others wait, and are scheduled round-robin by
- * token.
+ * A concurrency limiter for long-running reads of the state. Requests over the limit wait, and are scheduled
+ * round-robin by authentication token.
  *
  * Why it matters: a thousand concurrent scans would take memory and time from all other requests.
  */

@@ -1,11 +1,11 @@
 /**
- * The fair scheduler: keeps one token from monopolizing the time that all requests wait for, and reports which tokens
- * put the most load on this replica.
+ * The fair scheduler: keeps one client from starving the others of log slots and event loop time. Clients are
+ * distinguished by their authentication token. It also reports which tokens put the most load on this replica.
  *
- * Rule: while several tokens are active, each may have only a share of work in flight in slots, and is paused after a
- *   slot that it has slowed down. The rest of its commands wait in the batcher, where other tokens' commands overtake
- *   them. A share of its reads is served in each turn of the event loop. A token that is the only active one has no
- *   such limits.
+ * Rule: while several tokens are active, each may have only its share of work (see SHARE_BYTES) in proposed slots, and
+ *   is paused after a slot that it has slowed down. The rest of its commands wait in the batcher, where other tokens'
+ *   commands overtake them. A share of its reads is served in each turn of the event loop. A token that is the only
+ *   active one has no such limits.
  * Why safe: only the choice of what is proposed next changes, and the commands of a token keep their order. A read that
  *   is served later sees a newer state.
  */
@@ -16,11 +16,11 @@ import { operationsOf } from '../requests/client-commands.js';
 
 /** Work is measured in bytes. Each request, and each operation of a transaction, costs this much on top of its size. */
 const COMMAND_COST = 128;
-/** About 200 small puts, or one large command: a few milliseconds of work. */
+/** A token's share of the work in flight. About 200 small puts, or one large command: a few milliseconds of work. */
 const SHARE_BYTES = 32 * 1024;
 /** A byte that is read costs less than one that all replicas write. */
 const READ_SHARE_BYTES = 4 * SHARE_BYTES;
-/** Shorter commands have few operations, and are not decoded to count them. */
+/** Commands shorter than this have few operations, and are not decoded to count them. */
 const FEW_OPERATIONS_BYTES = 512;
 /** A token counts as active for this long after a request. */
 const CONTENTION_MS = 10_000;
@@ -130,7 +130,7 @@ export class FairScheduler {
 
   /**
    * Called when the commands of a slot are no longer in flight.
-   * @param waiting the bytes that each token has queued in the batcher
+   * @param queuedBytes the bytes that each token has queued in the batcher
    * @param proposedMs the time of the proposal by exactMs, if the slot was chosen and applied
    */
   onSlotFinished(

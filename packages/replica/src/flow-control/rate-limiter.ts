@@ -1,7 +1,7 @@
 /**
- * The rate limiter: bounds the load that a token may put on a replica. A token with a rate N may send N requests per
- * second, and have N requests unanswered. Any other token may have as many unanswered requests as still leave capacity
- * for tokens that have few.
+ * The rate limiter: bounds the load that one authentication token may put on a replica. A token with a rate limit of N
+ * may send N requests per second, and have N requests unanswered. A token without one is limited only by the replica's
+ * total of unanswered requests, part of which is reserved for tokens that have few (`hasCapacityFor()`).
  *
  * Forwarded requests also count at the leader, so its limit applies to everything that only a leader serves.
  */
@@ -22,7 +22,9 @@ const rejected = (message: string): Admission => ({ type: 'rejected', message })
 /** The operations that count against a token's byte rate. */
 const STORING_OPERATIONS: ReadonlySet<string> = new Set(['put', 'add', 'append', 'enqueue']);
 
-/** The token buckets of one token. Also counts its unanswered requests, and adds them to the total. */
+/**
+ * The rate limit buckets of one authentication token. Also counts its unanswered requests, and adds them to the total.
+ */
 class TokenAllowance implements OutstandingCounter {
   readonly requests: TokenBucket;
   readonly bytes = new TokenBucket(0);

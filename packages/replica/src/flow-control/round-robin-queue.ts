@@ -1,6 +1,6 @@
 /**
- * A fair queue that serves tokens round-robin, so that no token waits behind the whole backlog of another. The items of
- * one token stay in order.
+ * A fair queue that serves authentication tokens round-robin, so that no token waits behind the whole backlog of
+ * another. The items of one token stay in order.
  */
 import { Fifo, type TokenId } from '@kvd/protocol';
 

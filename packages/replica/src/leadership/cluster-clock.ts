@@ -1,6 +1,6 @@
 /**
- * The cluster clock, in ms. The leader advances it by its own ticks, and by at most one election timeout for each round
- * that a quorum has confirmed.
+ * The cluster clock, in ms, on which leases expire. The leader advances it by its own ticks, and writes its time into
+ * every batch. Each heartbeat round that a quorum confirms allows it to advance by at most one election timeout.
  *
  * So no lease expires early: a jump of the wall clock has no effect, a suspended process does not tick, and a
  * partitioned leader runs out of allowance.
@@ -11,6 +11,7 @@ import { compareLeaders, type LeaderBallot, NO_LEADER } from '../wire/batch.js';
 export class ClusterClock {
   private leader: LeaderBallot = NO_LEADER;
   private nowMs = 0;
+  /** How far the clock may still advance before another round must be confirmed. */
   private allowanceMs = 0;
   private confirmedRound = 0;
 

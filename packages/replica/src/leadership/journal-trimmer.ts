@@ -1,8 +1,9 @@
 /**
- * Enforces journal retention: proposes to delete the entries that are no longer within their journal's retention. Every
- * leader does this, and only the leader, so no client has to be running for it.
+ * Enforces the retention of journals (append-only logs that applications write): proposes to delete the entries that
+ * are no longer within their journal's retention. Every leader does this, and only the leader, so no client has to be
+ * running for it.
  *
- * Rule: before each command, the state is queried again for the surplus entries.
+ * Rule: before each command, the state is queried again for the expired entries.
  * Why: the retention may have been raised since the last command.
  */
 import {
@@ -16,6 +17,7 @@ import {
 import type { StateMachine } from '../ports.js';
 
 const TRIM_EVERY_MS = 1_000;
+/** Stored in the history as the reason for each deletion, by wrapping the command in a `noted` command. */
 const REASON = 'the retention of the journal';
 
 /** A range of a journal's entry numbers to delete with one command. `to` is exclusive. */
@@ -28,7 +30,9 @@ interface EntryRange {
 export class JournalTrimmer {
   private sinceMs = 0;
   private isBusy = false;
-  /** The time of the current round, and the prefixes of the journals that remain in it. The last one is next. */
+  /**
+   * The time of the current pass over all journals, and the prefixes of those that remain in it. The last one is next.
+   */
   private nowMs: ClusterMs = 0;
   private remainingPrefixes: string[] = [];
   /** By prefix, the number of the first entry that may still exist. A new leader has to rediscover it. */
@@ -68,7 +72,7 @@ export class JournalTrimmer {
         this.firstEntryByPrefix.set(prefix, to);
         this.trim(2 * count);
       } else if (error.code === 'KVD_TOO_LARGE' && count > 1) this.trim(Math.floor(count / 2));
-      // For instance, the cluster is overloaded or has a new leader. The next round retries.
+      // For instance, the cluster is overloaded or has a new leader. The next pass retries.
       else this.isBusy = false;
     });
   }

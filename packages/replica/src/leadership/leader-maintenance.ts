@@ -35,7 +35,6 @@ export class LeaderMaintenance {
     private readonly state: StateMachine,
     private readonly tickMs: number,
     private readonly propose: (command: Uint8Array, done: () => void) => void,
-    /** The cluster version. */
     private readonly clusterVersion: () => number,
     private readonly bounds: HistoryBounds = DEFAULT_HISTORY_BOUNDS,
   ) {}
@@ -93,6 +92,7 @@ export class LeaderMaintenance {
       this.proposeCompaction('compact-programs', system);
   }
 
+  /** `compact-programs` is the wire name of the command that compacts only the system keyspace. */
   private proposeCompaction(type: 'compact' | 'compact-programs', revision: Revision): void {
     this.compacting = true;
     this.propose(encodeCommand({ type, revision }), () => {

@@ -1,10 +1,10 @@
 /**
- * Queue timers, run by the leader: proposes `tend-queues` for delayed jobs and schedules that are due, and for work
- * left over from an earlier revision. The state machine finds the work, and checks it again when it applies the command
- * (JOBS.md).
+ * The timers of job queues, run by the leader. It proposes a `tend-queues` command (the wire name for "run this queue's
+ * timers") for delayed jobs and schedules that are due, and for work left over from an earlier revision. The state
+ * machine finds the work, and checks it again when it applies the command (JOBS.md).
  *
  * Rule: each queue gets a command of its own.
- * Why: each command has its own budget of moves, and one that fails affects no other queue.
+ * Why: each command has its own limit on the jobs that it may move, and one that fails affects no other queue.
  */
 import {
   encodeCommand,

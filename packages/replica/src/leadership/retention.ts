@@ -50,10 +50,10 @@ export interface CompactionTargets {
  */
 const SLACK_FRACTION = 0.1;
 const SLACK_MAX = 1_000;
-/** The same slack, for bounds that are measured in history marks. */
+/** The same slack, counted in history marks (samples of the history's revision, time and size; see HistoryMark). */
 const SLACK_MARKS = 4;
 
-/** @param level the cluster version */
+/** Computes the revisions through which the history should be compacted now. */
 export function compactionTargets(
   state: StateMachine,
   nowMs: ClusterMs,
@@ -86,7 +86,7 @@ function hasCustomRetention({ retention }: StateMachine): boolean {
   return retention.keepRevisions !== DEFAULT_KEEP_REVISIONS || retention.keepMs !== DEFAULT_KEEP_MS;
 }
 
-/** The revision through which neither bound requires the history to be kept. */
+/** The revision through which neither `keepRevisions` nor `keepMs` requires the history to be kept. */
 function targetByRetention(state: StateMachine, nowMs: ClusterMs): Revision {
   const { revision, compactRevision, marks, retention } = state;
   const { keepRevisions, keepMs } = retention;

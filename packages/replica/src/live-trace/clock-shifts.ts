@@ -1,6 +1,6 @@
 /**
- * Clock skew correction: finds by how much the replicas' clocks must be shifted so that no step precedes its cause. A
- * clock is shifted only if it must be wrong, and then as little as possible.
+ * Clock skew correction for live tracing (step-order.ts): finds by how much the replicas' clocks must be shifted so
+ * that no step precedes its cause. A clock is shifted only if it must be wrong, and then as little as possible.
  */
 
 /** When something happened, by the clock of its replica. */

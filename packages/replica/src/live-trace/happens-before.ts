@@ -1,6 +1,7 @@
 /**
- * The happens-before relation between steps, including across replicas. A step that causes others has names, and a step
- * that it causes refers to one of those names.
+ * The happens-before relation between the steps of a live trace (step.ts), including across replicas. Steps are matched
+ * by string keys, called names: `namesOf()` returns the keys that a step provides, such as `chosen 17`, and
+ * `causesOf()` the keys of the steps that must precede it. step-order.ts sorts by them.
  */
 
 /** The fields of a step (LIVE.md) that matter here. */
@@ -14,6 +15,7 @@ export interface ReportedStep {
   readonly request?: string;
   /** The requests in a batch. */
   readonly requests?: readonly string[];
+  /** The leader's name for a forwarded request. */
   readonly as?: string;
   readonly from?: number | string;
   readonly to?: number;

@@ -1,10 +1,10 @@
 /**
- * Merges the recorded steps of several replicas into a causally consistent order. It does no I/O, and is used by the
- * server, the console and tests.
+ * Merges the live traces (step.ts) of several replicas into a causally consistent order. It does no I/O, and is used by
+ * the server, the console and tests.
  *
- * Each replica reports its own steps in order, but by its own clock, with a delay, and not always. So a step waits here
- * until its causes have been emitted (causesOf). If a cause does not arrive in time, it is considered lost, and the
- * step is marked `untold`.
+ * Each replica reports its own steps in order, but by its own clock, with a delay, and some reports are lost. So a step
+ * waits here until its causes have been emitted (causesOf). If a cause does not arrive in time, it is considered lost,
+ * and the step is marked `untold` (the JSON name for "cause not reported").
  */
 import { type ReportedStep, type StepName, namesOf, causesOf, proposalOf } from './happens-before.js';
 import { ClockShifts } from './clock-shifts.js';
@@ -96,7 +96,7 @@ export class StepOrder<S extends ReportedStep> {
       else this.#early.set(name, [...(this.#early.get(name) ?? []), timing]);
     }
     for (const name of names) {
-      // A restarted replica reuses request names. A slot has only one history.
+      // A restarted replica reuses request names. The steps of a slot happen only once, so the first report counts.
       if (this.#reported.has(name) && step.slot !== undefined) continue;
       this.#reported.set(name, timing);
       // Steps that were emitted without their cause long ago belong to an earlier request with this name.

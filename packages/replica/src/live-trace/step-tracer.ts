@@ -1,6 +1,8 @@
 /**
- * Live tracing: reports this replica's steps to the recorder at the places where they happen. Without a recorder, or
- * while there is no observer, each step costs one comparison. Only the stages of slots are always reported.
+ * Live tracing: turns events in this replica (a request arrives, a slot is proposed, chosen or applied, an election
+ * begins) into steps (step.ts), and reports them to the recorder, for observers such as the console. Without a
+ * recorder, or while there is no observer, each step costs one comparison. Only the stages of slots are always
+ * reported.
  */
 import {
   type Ballot,

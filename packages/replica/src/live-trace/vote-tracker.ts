@@ -1,4 +1,4 @@
-/** Tracks which votes have reached this leader, so that observers can see which votes chose a slot. */
+/** Tracks which votes have reached this leader, so that the live trace can show which votes chose a slot. */
 import {
   type Ballot,
   formatBallot,

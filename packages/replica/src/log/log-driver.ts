@@ -15,7 +15,7 @@ export interface LogDriverHandler {
 
 export class LogDriver {
   readonly replicaId: ReplicaId;
-  /** Number of the last synced write. */
+  /** The sequence number of the last synced write. */
   marker: MarkerNumber = 0;
   /** The log holds every chosen value through this slot, except those that were truncated. */
   chosenThrough: Slot = 0;

@@ -13,8 +13,9 @@ export interface LogHead {
 /**
  * The head of this replica's log, or null if a witness must not skip to it.
  *
- * Rule: every data voter holds what was truncated behind our own state (W1). A truncation caused by a snapshot shows
- *   only that we hold it. In that case, the slot must be one that all of them hold.
+ * Rule: a witness may skip only slots that every data voter (a voter that is not a witness) has on disk (W1). That
+ *   holds after an ordinary log truncation. A truncation caused by installing a snapshot shows only that we have them,
+ *   so the slot must then be at most `heldThrough`, the last one that all data voters are known to have.
  */
 export function logHeadOf(
   log: { readonly truncatedThrough: Slot; readonly installedThrough: Slot },

@@ -23,7 +23,7 @@ export interface LogTruncatorHandler {
   snapshotNeedsFrom(): Slot;
   /** The position up to which external readers have copied the log, or Infinity if there are none. */
   archiveNeedsFrom(): Slot;
-  /** Every data voter holds everything durably through this slot. (W1) */
+  /** Every data voter (a voter that is not a witness) has everything through this slot on disk. (W1) */
   heldThrough(): Slot;
 }
 
@@ -55,7 +55,8 @@ export class LogTruncator {
   }
 
   /**
-   * Truncates one step, if there is enough to truncate. Must not be called while the state is distrusted.
+   * Truncates one step, if there is enough to truncate. Must not be called while the state is distrusted. Alpha is the
+   * number of slots after which a new configuration takes effect, and so the furthest that a leader may propose ahead.
    *
    * Rule: only slots in the durable state are truncated, and the last alpha slots are always kept. (S9)
    * Why safe: a replica that accepted a slot had everything alpha slots below it on disk (S11). So a majority has what

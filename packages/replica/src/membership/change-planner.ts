@@ -26,7 +26,7 @@ export type ChangePlan =
   /** There is nothing to change. */
   | { readonly type: 'nothing'; readonly message: string }
   | { readonly type: 'refused'; readonly message: string }
-  /** The change cannot be decided yet. */
+  /** The change cannot be decided yet, for instance because a replica has not reported its progress. */
   | { readonly type: 'later'; readonly message: string }
   /** The first step is proposed now. The leader takes the others automatically when they become possible. */
   | { readonly type: 'steps'; readonly steps: readonly MembershipStep[] }
@@ -66,6 +66,10 @@ export function planChange(change: MemberChange, progress: ProgressTracker): Cha
   }
 }
 
+/**
+ * The fault tolerance of a configuration. `crashesNow` is how many more voters may fail, given those that already
+ * cannot vote.
+ */
 export function toleranceOf(
   configuration: Configuration,
   whyCannotVote: ProgressTracker['whyCannotVote'],
@@ -166,6 +170,7 @@ function readmit(member: Member, members: readonly Member[], progress: ProgressT
   return planSteps(progress, [[`readmit ${name}`, withMember(members, readmitted(member, nonMember))]]);
 }
 
+/** The member's entry after it has returned with a new data directory, and so with a new incarnation. */
 export function readmitted(member: Member, { identity, address }: NonMember): Member {
   return { ...member, incarnation: identity.incarnation, address };
 }
@@ -194,6 +199,7 @@ function moveLeader(to: ReplicaId, member: Member | undefined, progress: Progres
   return { type: 'hand-over', to, successor: to };
 }
 
+/** `what` describes the step to the operator. */
 type StepDraft = readonly [what: string, members: readonly Member[], acceptQuorum?: number];
 
 /** Each step builds on the previous one. The slots for their `replaces` fields are not known yet. */

@@ -1,4 +1,7 @@
-/** Cluster versions: the log may contain only what every member supports (PROTOCOL.md, "Levels"). */
+/**
+ * Tracks the cluster version, which gates new features during a rolling upgrade: the log may contain only what every
+ * member supports (PROTOCOL.md, "Levels").
+ */
 import { type Identity, clusterVersionOf, type Member, type PaxosNode, type ReplicaId } from '@kvd/paxos';
 import {
   clusterVersionOfRequest,
@@ -56,8 +59,8 @@ export class ClusterVersionManager {
   }
 
   /**
-   * Does the peer support notices, and responses that report what was applied? For a peer that is not connected, the
-   * cluster version decides.
+   * Does the peer support the messages `notice` (a slot was chosen) and `forward-answer` (a response with the applied
+   * slot)? For a peer that is not connected, the cluster version decides.
    */
   supportsNotices(peer: ReplicaId): boolean {
     const peers = this.neighbors.withId(peer);
@@ -69,8 +72,8 @@ export class ClusterVersionManager {
   /**
    * Checks whether all members support the request.
    *
-   * Rule: an established leader decides. Any other replica may lack the slots that raised the cluster version, and
-   *   rejects only what its leader would not support.
+   * Rule: an established leader (one that has learned everything chosen before its election) decides. Any other replica
+   *   may lack the slots that raised the cluster version, and rejects only what its leader would not support.
    * Why it matters: a cluster version that is too low for tokens also implies that no request needs one.
    */
   checkRequest(request: Request, token: TokenId): VersionCheck {

@@ -1,4 +1,4 @@
-/** What the membership code uses of the rest of the replica. */
+/** The dependencies of the membership code on the rest of the replica. */
 import type { Slot } from '@kvd/paxos';
 import type { ReplicaContext } from '../replica-context.js';
 import type { ReplicaFailure } from '../api.js';

@@ -7,7 +7,9 @@ import type { MembershipDependencies } from './dependencies.js';
 
 /** The leader's view of the latest change and of the members. */
 export interface MembershipView {
+  /** True if the latest configuration has taken effect. */
   readonly isInForce: boolean;
+  /** True if the latest change is complete, so that removed replicas may stop. */
   readonly isDone: boolean;
   readonly progress: ProgressTracker;
   noteOn(id: ReplicaId): string;
@@ -67,6 +69,7 @@ function memberReport(
     slowMs: isSelf
       ? Math.round(deps.slowMs())
       : (membership.progress.reports.freshReportOf(member)?.slowMs ?? null),
+    // The JSON name for the incarnation of a connected non-member with this id, such as the member after a disk loss.
     stranger: membership.progress.nonMembersWithId(id)[0]?.identity.incarnation ?? '',
     note: membership.noteOn(id) || membership.progress.whyCannotVote(member),
   };

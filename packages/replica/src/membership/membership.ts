@@ -1,9 +1,10 @@
 /**
  * Cluster membership and membership changes (MEMBERSHIP.md). Every replica reports its progress and health. The leader
  * readmits members that lost their disk, promotes learners that have caught up, executes requested changes, and tells
- * removed replicas to stop. It makes one change at a time, and waits until it is complete.
+ * removed replicas to stop. It makes one change at a time, and waits until it is complete. A change is a new
+ * configuration in the log, which takes effect `alpha` slots after its own slot.
  *
- * This file decides when a change is advisable. The core ensures that changes are safe at any time. (S11)
+ * This file decides when a change is advisable. The Paxos core ensures that changes are safe at any time. (S11)
  */
 import {
   type ChosenEntry,
@@ -43,7 +44,7 @@ import type { MembershipDependencies } from './dependencies.js';
 const CATCH_UP_FRACTION = 0.6;
 /** A removed replica stops within this many reports. */
 const LEAVING_REPORTS = 20;
-/** A step that has to wait is traced once per this many reports. */
+/** An automatic change that has to wait is logged once per this many reports. */
 const TRACE_EVERY = 50;
 /** One report in this many is broadcast to all replicas, if anything was written since the last broadcast. */
 const BROADCAST_EVERY = 10;
@@ -71,14 +72,18 @@ export class MembershipManager {
     readonly query: MembersQuery;
     readonly atTick: number;
   }[] = [];
-  /** The confirmed round as of the last check. A leader dismisses replicas only after a newer round is confirmed. */
+  /**
+   * The last heartbeat round that a quorum had confirmed at the previous check. A leader tells removed replicas to stop
+   * only after a newer round is confirmed.
+   */
   private dismissalRound = 0;
+  /** For each member, why an automatic change has to wait. */
   private notes = new Map<ReplicaId, string>();
   private ticksSinceReport = 0;
   /** Until this tick, reports are broadcast instead of going only to the leader. */
   private broadcastUntilTick = 0;
   private reportsToLeader = 0;
-  /** The marker of the last report that was broadcast. */
+  /** The number of our last synced log write when a report was last broadcast. */
   private lastBroadcastMarker = 0;
 
   /** Has any known configuration ever listed this incarnation? */
@@ -165,6 +170,7 @@ export class MembershipManager {
     this.sendReport();
   }
 
+  /** Called when a leader reports that this replica was removed. Stops the replica, if its own log confirms that. */
   onDismissed({ slot, incarnation }: MessageOf<'dismissed'>): void {
     const { identity } = this.deps;
     const { chosenThrough, history } = this.node;

@@ -31,7 +31,7 @@ export class ProgressTracker {
   readonly electionTicks: number;
   private readonly node: PaxosNode;
   readonly reports: ReportTable;
-  /** Ticks for which this replica has been an established leader. */
+  /** Ticks for which this replica has been an established leader (see PaxosNode.isEstablished). */
   leadingTicks = 0;
   /** chosenThrough at the last few reports. */
   private recentlyChosen: Slot[] = [];
@@ -164,7 +164,7 @@ export class ProgressTracker {
   }
 
   /**
-   * Why this replica cannot be taken for the member after the loss of its disk, or '' if it can. It may be a second
+   * Why `nonMember` cannot be readmitted as `member` after the loss of its disk, or '' if it can. It may be a second
    * process with the same id, or an old disk running alongside its replacement.
    */
   whyNotReadmitted(member: Member, nonMember: NonMember): string {

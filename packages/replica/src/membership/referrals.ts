@@ -1,6 +1,7 @@
 /**
- * A witness refers replicas to the members that have a state (MEMBERSHIP.md, "Removal"). A replica that returns after
- * many changes may know no member other than a witness, which cannot bring it up to date.
+ * Referrals: a witness, which votes but keeps no key-value state, points a lagging replica to the members that do, by
+ * sending it the latest configuration (MEMBERSHIP.md, "Removal"). A replica that returns after many changes may know no
+ * member other than a witness, which cannot bring it up to date.
  */
 import type { Chosen, ChosenEntry, Configuration } from '@kvd/paxos';
 import type { ProgressReport } from '../wire/peer-codec.js';
@@ -23,6 +24,7 @@ export function referralFor(
   if (!latest || latest.slot > deps.durableThrough()) return null;
   const { slot, configuration } = latest;
   if (durableThrough >= Math.min(slot, logDriver.truncatedThrough)) return null;
+  // `hears` lists the replicas that the reporter is connected to.
   const connected = new Set(hears.map(({ incarnation }) => incarnation));
   const { members } = configuration;
   if (members.some(({ role, incarnation }) => role !== 'witness' && connected.has(incarnation))) return null;

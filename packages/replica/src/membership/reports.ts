@@ -1,7 +1,7 @@
 /**
- * The last report of every replica, and when each was last seen. From these a leader knows which replicas have caught
- * up, which are reachable, and which incarnations are alive. Everything is keyed by incarnation, because what a lost
- * disk once held implies nothing about the new one.
+ * The last progress report of every replica, and when each was last seen. From these a leader knows which replicas have
+ * caught up, which are reachable, and which incarnations are alive. Everything is keyed by incarnation, because what a
+ * lost disk once held implies nothing about the new one.
  */
 import type { Identity, Incarnation, Slot } from '@kvd/paxos';
 import type { ProgressReport } from '../wire/peer-codec.js';

@@ -1,7 +1,8 @@
 /**
- * Protects values that only a witness may still have (MEMBERSHIP.md, "Witnesses"). It determines through which slot
- * logs may be truncated if there is a witness (W1), and when a configuration may be proposed that has, had or gains one
- * (W3).
+ * Protects values that only a witness may still have (MEMBERSHIP.md, "Witnesses"). A witness votes but keeps no state,
+ * so what it truncates from its log is gone. A data voter is a voter that is not a witness. If there is a witness, this
+ * class determines through which slot logs may be truncated (W1), and when a new configuration may be proposed (W3).
+ * Alpha is the number of slots after which a configuration takes effect.
  */
 import { type Configuration, hasWitness, type Member, memberOf, type PaxosNode, type Slot } from '@kvd/paxos';
 import type { ProgressTracker } from './progress-tracker.js';
@@ -15,6 +16,9 @@ export interface ProposalBlocker {
   readonly passes: boolean;
 }
 
+/**
+ * A slot through which every data voter has everything on disk, and the slot of the latest configuration considered.
+ */
 interface HeldBound {
   readonly through: Slot;
   readonly slot: Slot;

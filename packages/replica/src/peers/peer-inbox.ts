@@ -19,7 +19,7 @@ export class PeerInbox {
 
   constructor(private readonly deps: PeerInboxDependencies) {}
 
-  /** @param marker the sender's last durable write, when it sent this */
+  /** The messages are described in wire/peer-codec.ts. `marker` is the number of the sender's last synced write. */
   dispatch(from: Identity, marker: MarkerNumber, message: PeerMessage): void {
     const { requests, stateManager, node, membership } = this.deps;
     switch (message.type) {

@@ -1,6 +1,6 @@
 /**
- * Encodes and sends messages to other replicas, with the number of our last durable marker (S5). A message to several
- * replicas is encoded once.
+ * Encodes and sends messages to other replicas, each with our marker: the number of our last synced log write, by which
+ * peers detect a data directory that was rolled back (S5). A message to several replicas is encoded once.
  *
  * While values are in flight on a slow network link, heartbeats overtake them. Otherwise the followers would not hear
  * from the leader for seconds, and elections would slow the link down even more.

@@ -108,7 +108,8 @@ export class Batcher {
   }
 
   /**
-   * Returns the requests that an earlier leadership of ours proposed in this slot. They can no longer be chosen there.
+   * Records a proposed batch. Returns the requests that we proposed in this slot under an earlier ballot. They can no
+   * longer be chosen there.
    */
   onProposed(slot: Slot, ballot: LeaderBallot, requests: PendingRequest[]): readonly PendingRequest[] {
     const earlier = this.proposed.get(slot);

@@ -48,8 +48,8 @@ function expiresLeases(command: Uint8Array): boolean {
 }
 
 /**
- * The command as it is written to the log. Below `TOKENS_VERSION` authentication cannot be enabled, and the token is
- * omitted.
+ * The command as it is written to the log: wrapped in an `asked` command, which carries the client's token. Below
+ * `TOKENS_VERSION` authentication cannot be enabled, and the token is omitted.
  * @throws KvdError KVD_TOO_LARGE: the command is too large to add the token
  */
 export function commandWithToken(command: Uint8Array, token: TokenId, clusterVersion: number): Uint8Array {

@@ -1,4 +1,4 @@
-/** Internal requests, which a replica sends to the cluster on its own behalf. */
+/** Internal requests, which a replica sends to the cluster on its own behalf, for instance to expire leases. */
 import { NO_TOKEN, INTERNAL_TOKEN, type Response } from '@kvd/protocol';
 import type { CurrentRevisionResult } from '../watches/watch-starts.js';
 import type { PendingRequest } from './pending-request.js';
@@ -33,8 +33,8 @@ export class InternalRequests {
   }
 
   /**
-   * Requests the cluster's current revision from the leader. A leader of an older release is not asked; "now" is then
-   * the revision that this replica knows.
+   * Requests the cluster's current revision from the leader. A leader of an older release does not support that; the
+   * result is then `not-asked`, and the caller uses this replica's own revision.
    */
   requestCurrentRevision(timeoutMs: number, callback: (now: CurrentRevisionResult) => void): void {
     const { node, versions, requests } = this.deps;

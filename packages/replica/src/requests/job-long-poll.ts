@@ -6,7 +6,7 @@ import type { JobsPage, JobsRequest } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
 import type { PendingRequest } from './pending-request.js';
 
-/** The key that identifies what the request waits for. */
+/** The key that identifies what the request waits for. `of` is the kind of subject, such as a worker. */
 export function longPollKeyOf({ queue, of, name }: Pick<JobsRequest, 'queue' | 'of' | 'name'>): string {
   return `${queue}/${of}/${name}`;
 }

@@ -162,8 +162,8 @@ export class PendingRequest {
   }
 
   /**
-   * Holds the leader's response until sendHeldResponse() sends it. If the request times out first, it also ends with this
-   * response.
+   * Holds the leader's response until sendHeldResponse() sends it. If the request times out first, it also ends with
+   * this response.
    */
   holdResponse(response: Response): void {
     this.heldResponse =

@@ -1,7 +1,8 @@
 /**
  * The queue of requests that need an up-to-date state: linearizable reads, and mutations that must first be authorized
- * or prefetched. Each waits until a read round has confirmed this leader, and the state machine has applied the slot
- * that it needs (S7). Requests that arrive in one turn of the event loop share one read token.
+ * or prefetched. Each waits until a read round (Raft: ReadIndex) has confirmed this leader, and the state machine has
+ * applied the slot that it needs (S7). Requests that arrive in one turn of the event loop share one read token: a
+ * number that identifies them to the Paxos core, unrelated to authentication tokens.
  */
 import type { ConfirmedRead, Slot } from '@kvd/paxos';
 import type { TokenId } from '@kvd/protocol';
@@ -74,7 +75,7 @@ export class ReadRoundQueue {
   /**
    * Calls `serve` for each request whose slot is applied. Everything acknowledged before the request arrived is at or
    * below `slot`, and everything that arrived later is above it. Returns false if some requests must wait only because
-   * their token is throttled.
+   * their authentication token is throttled.
    */
   pump(
     appliedThrough: Slot,

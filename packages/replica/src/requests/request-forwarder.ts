@@ -26,8 +26,8 @@ import { RoundRobinQueue } from '../flow-control/round-robin-queue.js';
 /** The leader gets this many election timeouts to respond before a request is retransmitted. */
 const RESEND_ELECTIONS = 4;
 /**
- * All tokens share the connection to the leader. While several are active, each may have about this many bytes on it,
- * counting its requests and, for each read, a response the size of its last one.
+ * All authentication tokens share the connection to the leader. While several are active, each may have about this many
+ * bytes on it, counting its requests and, for each read, a response the size of its last one.
  */
 const LINK_SHARE_BYTES = 1.5 * 1024 * 1024;
 

@@ -74,7 +74,7 @@ export class RequestServer {
   private readonly reader: StateReader;
   private readonly jobLongPoll: JobLongPoll;
   private readonly presence: WorkerPresence;
-  /** Commands that need many keys of the state are prepared one by one. */
+  /** Commands that read many keys of the state are prefetched one at a time. */
   private readonly prefetches = new ConcurrencyLimiter(1);
   /** Requests that wait for a leader. */
   private held: PendingRequest[] = [];

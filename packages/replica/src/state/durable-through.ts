@@ -4,8 +4,8 @@ import type { Slot } from '@kvd/paxos';
 /**
  * The last slot through which every value is on disk, in the state or in the log.
  *
- * A state that is not trusted does not count, whatever it reports. The log alone is enough if nothing that the state
- * lacks was truncated from it.
+ * A state that is not trusted does not count, whatever it reports. If the log continues where the state ends,
+ * everything through the log's chosenThrough is on disk. Otherwise there is a gap, and only the state counts.
  */
 export function durableThrough(
   isTrusted: boolean,

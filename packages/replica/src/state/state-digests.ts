@@ -8,7 +8,7 @@ import { type Digest, majorityOf, type ReplicaId, type Slot } from '@kvd/paxos';
 export const DIGEST_SLOTS = 1024;
 const DIGESTS_RETAINED = 8;
 const NONE: Digest = { slot: 0, hash: '' };
-/** Sent instead of a hash if all voters have responded and no hash has a majority. */
+/** Sent in place of a hash if all voters have responded and no hash has a majority. */
 export const SPLIT = 'split';
 
 export type DigestVerdict = 'agrees' | 'contradicted' | 'split';

@@ -1,7 +1,8 @@
 /**
- * Manages this replica's state: applies chosen slots, flushes, sends and receives snapshots, compares hashes (S12), and
- * repairs a state that cannot be trusted (state-trust.ts). A replica without a trusted state serves nothing and does
- * not lead, but it still votes, because its log is independent of the state.
+ * Manages this replica's state (the key-value data that results from applying the log): applies chosen slots, flushes,
+ * sends and receives snapshots, compares hashes (S12), and repairs a state that cannot be trusted (state-trust.ts). A
+ * replica without a trusted state serves nothing and does not lead, but it still votes, because its log is independent
+ * of the state.
  */
 import {
   type ChosenEntry,
@@ -35,6 +36,7 @@ const SNAPSHOT_TIMEOUT_MS = 30_000;
 const REPAIR_EVERY_MS = 1000;
 /** The same while the replica is stuck on an apply failure. Each attempt reloads the state, and few succeed. */
 const STUCK_REPAIR_EVERY_MS = 5000;
+/** If a reloaded state fails again within this time, a peer's snapshot is preferred to another reload. */
 const RELOAD_PROBATION_MS = 60_000;
 /** The snapshot id of a message that carries only the head of the log. */
 const HEAD_ONLY = 1;
@@ -213,7 +215,7 @@ export class StateManager {
 
   // Snapshots
 
-  /** Sends the start of our log to a witness. (W2) */
+  /** Tells a witness where our log starts, in place of a snapshot (log-head.ts). (W2) */
   sendHead(to: ReplicaId): void {
     const head = logHeadOf(this.driver, this.node.history, this.deps.membership.heldThrough);
     if (head === null) this.deps.traffic.send(to, { type: 'snapshot-gone', snapshotId: 0 });
@@ -242,7 +244,8 @@ export class StateManager {
   }
 
   /**
-   * A random connected peer that may have a state to offer, other than `except` if possible, or null if none is connected.
+   * A random connected peer that may have a state to offer, other than `except` if possible, or null if none is
+   * connected.
    */
   private randomPeerWithState(except?: ReplicaId): ReplicaId | null {
     const members = this.node.history.latest?.configuration.members ?? [];

@@ -1,4 +1,7 @@
-/** Finds the changes that watchers missed, once for all that missed the same ones. */
+/**
+ * Groups the changes since a revision by watched range. When many watchers catch up from the same revision, the recent
+ * revisions are then scanned once, and not once for each watcher.
+ */
 import type { Revision, RevisionEvents } from '@kvd/protocol';
 import type { WatchGroup } from './watcher.js';
 import { type PositionedEvent, keyOf } from './watch-messages.js';

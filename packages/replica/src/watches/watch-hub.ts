@@ -181,7 +181,7 @@ export class WatchHub {
     }
   }
 
-  /** Records an incoming mutation: watches that are opened later have a later "now". */
+  /** Records an incoming mutation, which affects where watches "from now" start (watch-starts.ts). */
   onMutation(pending: PendingRequest): void {
     this.starts.onMutation(pending);
   }

@@ -27,6 +27,7 @@ export interface EventChunk {
 interface DeliveryState {
   /** The revision of the last event that was delivered. */
   readonly previous: Revision;
+  /** True if each event is to include the key's previous value (etcd: prev_kv). */
   readonly wantsPrevious: boolean;
 }
 

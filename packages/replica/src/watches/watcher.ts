@@ -7,7 +7,7 @@ import type { WatchSink } from '../api.js';
 import type { EventChunk } from './watch-messages.js';
 
 /**
- * Backpressure watermarks: a client is clogged if more than this is buffered for it, and drained if at most
+ * Backpressure watermarks: a client is congested if more than this is buffered for it, and drained if at most
  * DRAINED_BYTES are.
  */
 const BUFFERED_BYTES_MAX = 1024 * 1024;
@@ -19,8 +19,8 @@ export class WatchClient {
   /** Watchers that resume when the client has read its buffered data. */
   readonly stalled = new Set<Watcher>();
   /**
-   * Watchers that are not created yet, in the order in which they were requested. Clients may have only this order to
-   * distinguish them.
+   * Watchers whose `created` message has not been sent yet, in the order in which they were requested. Clients may have
+   * only this order to distinguish them.
    */
   private starting: Watcher[] = [];
   /** For how many ticks the client has not been drained while some of its watchers were stalled. */
@@ -37,7 +37,7 @@ export class WatchClient {
     this.starting.push(watcher);
   }
 
-  /** Removes and returns the leading watchers that are ready to start. */
+  /** Removes and returns the watchers at the front of the queue that are ready to start. */
   takeReady(): readonly Watcher[] {
     const waiting = this.starting.findIndex(({ mode, isReady }) => mode === 'starting' && !isReady);
     const ready = this.starting.splice(0, waiting < 0 ? this.starting.length : waiting);

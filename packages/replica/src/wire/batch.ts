@@ -37,7 +37,7 @@ export interface Batch {
 /** No leader, or one that is not known. Below the ballot of every leader. */
 export const NO_LEADER: LeaderBallot = { counter: 0, replicaId: 0 };
 
-/** Negative when `a` is below `b`, 0 when both are of the same leader. */
+/** Negative if `a` is below `b`, 0 if they are the same ballot, positive otherwise. */
 export function compareLeaders(a: LeaderBallot, b: LeaderBallot): number {
   return a.counter - b.counter || a.replicaId - b.replicaId;
 }

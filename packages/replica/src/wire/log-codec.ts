@@ -186,8 +186,8 @@ function writeConfiguration(out: MsgpackWriter, configuration: Configuration): v
 }
 
 /**
- * Rejects a configuration whose cluster version is above LEVEL. So a replica that does not support a cluster version
- * stops before the slot that raises it, and learns nothing after it.
+ * Rejects a configuration whose cluster version is above CLUSTER_VERSION. So a replica that does not support a cluster
+ * version stops before the slot that raises it, and learns nothing after it.
  */
 function readConfiguration(reader: MsgpackReader): Configuration {
   const { width } = plainConfiguration;

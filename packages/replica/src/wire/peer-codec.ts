@@ -2,8 +2,9 @@
  * The messages between replicas, and their encoding. Those of the core are described in @kvd/paxos.
  *
  * The first WebSocket message in each direction is one peer-hello. Every later one is a concatenation of messages, each
- * a MessagePack array `[number, marker, fields…]`, where `marker` is the sender's last durable marker (S5). Message
- * numbers never change. Anything that does not match the table is rejected with KVD_BAD_FRAME, and the link is closed.
+ * a MessagePack array `[number, marker, fields…]`, where `marker` is the number of the sender's last synced write (S5).
+ * Message numbers never change. Anything that does not match the table is rejected with KVD_BAD_FRAME, and the link is
+ * closed.
  */
 import type {
   Accept,
@@ -93,7 +94,10 @@ export interface ProgressReport {
   readonly type: 'report';
   /** Its disk holds every chosen value up to this slot, except those that a durable state has replaced. */
   readonly durableThrough: Slot;
-  /** From an established leader: the disks of all data voters hold everything up to this slot (W1). 0 otherwise. */
+  /**
+   * From an established leader: all voters other than witnesses have everything through this slot on disk (W1). 0
+   * otherwise.
+   */
   readonly heldThrough: Slot;
   /** The slot of the latest configuration that heldThrough takes into account. */
   readonly heldSlot: Slot;
@@ -252,7 +256,7 @@ const REPLICA_MESSAGES = {
       sequence,
       last: bool('last'),
       slot,
-      /** In ascending order: the configurations that S9 requires. */
+      /** In ascending order: the configurations that later slots still need (S9). */
       configurations: configurationsCodec,
       /** Records in the state machine's format. At most PAGE_BYTES_MAX, plus one record that exceeds it. */
       records: bin('records', SNAPSHOT_RECORDS_BYTES_MAX),
@@ -272,8 +276,9 @@ const REPLICA_MESSAGES = {
    */
   'forward-asked': [22, { forwardId, token: identifier('token id'), request: forwarded }],
   /**
-   * A message from the daemon of one replica to the daemon of another, with which they report their work to each other.
-   * The protocol does not depend on it. Sent only to members that support cluster version 3 or higher.
+   * A message from the host (the daemon) of one replica to that of another, sent with sendToHost(). Hosts use it to
+   * report their work to each other. The protocol does not depend on it. Sent only to members that support cluster
+   * version 3 or higher.
    */
   'owner-message': [23, { topic, body: bin('body', HOST_MESSAGE_BYTES_MAX) }],
   /**

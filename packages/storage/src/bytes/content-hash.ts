@@ -71,7 +71,7 @@ export function mixB(state: number, value: number): number {
   return h ^ (h >>> 13);
 }
 
-/** The hash of the key and body of a sealed record. */
+/** The hash of the key and body of a sealed (checksummed; see record-envelope.ts) record. */
 export function recordHash(key: Buffer, body: Uint8Array): Hash64 {
   const hash = new Hash64(crc32(key), crc32(body));
   hash.mix(key.length);

@@ -1,4 +1,6 @@
-/** Schema evolution for stored records: a codec that reads a record with or without the fields that were added later. */
+/**
+ * Schema evolution for stored records: a codec that reads a record with or without the fields that were added later.
+ */
 import { type Codec, codec, type Fields, fields } from '@kvd/protocol';
 
 /** A second set of fields that was appended to a record's schema. */
@@ -12,7 +14,8 @@ interface RecordExtension<Before extends object, More extends object> {
 
 /**
  * A codec for a record whose schema was extended with more fields. Records that lack them are decoded with the defaults
- * that `defaults` returns. A record for which `omitsFields` is true is encoded without them.
+ * that `defaults` returns. A record for which `omitsFields` is true is encoded without them. `what` names the record in
+ * error messages, `first` is the original schema, `added` the first set of new fields, and `extension` a second one.
  */
 export function extendedRecord<First extends object, Added extends object, More extends object = object>(
   what: string,

@@ -4,7 +4,9 @@
  *
  *     version (1 byte) | CRC-32 (4) | number of the marker it was written with (8) | body
  *
- * The CRC covers the key, the marker number and the body, so it also detects a record stored under the wrong key.
+ * The CRC covers the key, the marker number and the body, so it also detects a record stored under the wrong key. The
+ * marker number identifies the write that stored the record (log/marker-series.ts). To seal a record is to wrap it in
+ * this envelope; to unseal it is to verify and unwrap it.
  */
 import { type Codec, decodeAs } from '@kvd/protocol';
 import { crc32 } from 'node:zlib';

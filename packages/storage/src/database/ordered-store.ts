@@ -25,7 +25,7 @@ export interface KeyRange {
   readonly reverse?: boolean;
 }
 
-/** Every key of this package is in this range, even with a flipped bit. */
+/** Every key that kvd stores is in this range, even with a flipped bit. */
 export const ALL_KEYS: KeyRange = { gte: Buffer.of(0), lt: Buffer.of(0xff) };
 
 /** The number of keys counted, and the last of them. `last` is null at the end of all ranges. */
@@ -65,7 +65,7 @@ export function failedReader(error: Error, defer: (task: () => void) => void): R
 /** A page of a range ends with the pair that exceeds this size. */
 export const RANGE_PAGE_BYTES = 256 * 1024;
 
-/** A batch that is built incrementally. It must be either written or dropped, exactly once. */
+/** A batch that is built incrementally. It must be either written or discarded, exactly once. */
 export interface StoreBatch {
   add(ops: readonly StoreOp[]): void;
   /** Writes the batch atomically. It is on disk when `done` is called. */
@@ -106,7 +106,9 @@ export interface CompactableStore extends OrderedStore {
   compact(range: KeyRange, done: Done<void>): void;
 }
 
-/** Writes all pages as one batch, for OrderedStore.batchFromPages. With `paced`, yields to the event loop between pages. */
+/**
+ * Writes all pages as one batch, for OrderedStore.batchFromPages. With `paced`, yields to the event loop between pages.
+ */
 export function writePages(
   store: Pick<OrderedStore, 'begin' | 'defer'>,
   pages: Iterable<readonly StoreOp[]>,

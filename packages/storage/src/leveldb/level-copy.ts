@@ -1,6 +1,8 @@
 /**
- * A checkpoint (hard-link copy) of an open LevelDB, for long-running readers. It is quick to create, because tables are
- * immutable and can be linked. It is removed when its last reader closes, or at the next startup after a crash.
+ * A checkpoint (hard-link copy) of an open LevelDB, for long-running readers that would otherwise block writes
+ * (reader-barrier.ts). It is quick to create, because tables are
+ * immutable and can be linked. It is removed when its last reader closes, or at the next startup after a crash. "WAL
+ * file" means one of LevelDB's own log files.
  */
 import { constants, existsSync, readdirSync, rmSync } from 'node:fs';
 import { copyFile, link, mkdir, readFile, rm, writeFile } from 'node:fs/promises';

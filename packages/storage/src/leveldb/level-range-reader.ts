@@ -3,7 +3,8 @@
  * snapshot would block writes (reader-barrier.ts).
  *
  * Rule: a page is either complete or an error.
- * Why it takes care: LevelDB skips a block that it cannot read, and reports the error only at the end of an iteration.
+ * Why it is not automatic: LevelDB skips a block that it cannot read, and reports the error only at the end of an
+ * iteration.
  *   So each page is a separate iteration that runs to its end.
  */
 import { KvdError } from '@kvd/protocol';

@@ -52,8 +52,8 @@ export class LevelStore implements CompactableStore {
     let store: LevelStore | null = null;
     try {
       const inOrder = isInOrder(location);
-      // Read before the database object is created, because that opens the database automatically. With `skipsCorruptData`
-      // the database is corrupt, and is opened only to salvage what is left.
+      // Read before the database object is created, because that opens the database automatically. With
+      // `skipsCorruptData` the database is corrupt, and is opened only to salvage what is left.
       const misordered =
         inOrder || options.skipsCorruptData === true ? [] : await misorderedVersions(location);
       store = new LevelStore(location, options);
@@ -68,6 +68,7 @@ export class LevelStore implements CompactableStore {
     }
   }
 
+  /** Rewrites the keys for which LevelDB might return a stale version (misordered-versions.ts). */
   private async repairVersionOrder(misordered: readonly StoreOp[]): Promise<void> {
     await writeAll(this, misordered);
     if (this.options.skipsCorruptData !== true) markInOrder(this.location);

@@ -22,6 +22,7 @@ import { batchesIn, operationsOf, levelLogFiles } from './level-log-file.js';
 
 /** LevelDB ignores files with such names. */
 const IN_ORDER_FILE = 'IN-ORDER';
+/** The name of a file that exists while the state still has to be checked; see mustCheckState(). */
 const UNCHECKED = 'UNCHECKED';
 /** Follows each key in a table: the sequence number, with the operation type in the lowest byte. */
 const TRAILER_BYTES = 8;

@@ -13,8 +13,8 @@
  * - DoCompactionWork drops a version if there is a newer one that the oldest reader can see. So it keeps two versions
  *   only if a table contains data newer than some reader.
  * - A table is built from a memtable that was replaced. Only MakeRoomForWrite replaces it: at the start of a write that
- *   finds it full (memtable-estimate.ts), or for a manual compaction. By the rule, every open reader then sees everything in
- *   it. Later readers see more.
+ *   finds it full (memtable-estimate.ts), or for a manual compaction. By the rule, every open reader then sees
+ *   everything in it. Later readers see more.
  * - When a database opens, its WAL files become tables before any read.
  * - A new table may hold several versions of a key, but it moves down the levels as a whole until a compaction leaves
  *   one version. In level 0, LevelDB compacts overlapping tables together.
@@ -93,7 +93,8 @@ export class ReaderBarrier {
   }
 
   /**
-   * Called after each write, including a failed one, which may be partly on disk. `bytes` is the sum of `memtableBytesOf()`.
+   * Called after each write, including a failed one, which may be partly on disk. `bytes` is the sum of
+   * `memtableBytesOf()`.
    */
   onWriteEnd(bytes: number): void {
     this.isWriting = false;

@@ -16,8 +16,8 @@ import { liveTables } from './level-manifest.js';
 import { blockHandlesIn, TableFile } from './table-file.js';
 
 /**
- * Checks all tables of the database in `directory`. After each table it pauses for `pauseFactor` times as long as that table
- * took to check. `onTable` is called before each table.
+ * Checks all tables of the database in `directory`. After each table it pauses for `pauseFactor` times as long as that
+ * table took to check. `onTable` is called before each table.
  * @throws StoreError damaged, or a file system error
  */
 export async function checkTables(

@@ -1,6 +1,7 @@
 /**
- * The ack file (`acknowledged`) holds a high-water mark: the number of the last acknowledged marker. If the log later loses its tail,
- * this number reveals the loss (ARCHITECTURE, "The log").
+ * The ack file (`acknowledged`) holds a high-water mark: the number of the last log write that was acknowledged (its
+ * marker; see marker-series.ts). If the log later loses its tail, this number reveals the loss (ARCHITECTURE, "The
+ * log").
  *
  * The file has two sectors, each with a CRC. They are written alternately, after the log's sync and before the
  * acknowledgment. The file is synced only when it is created: it may lag behind the log, but is never ahead of it.

@@ -1,6 +1,7 @@
 /**
  * Loads a log from disk: at startup, on a reload and for verification. Any inconsistency is treated as corruption. It
- * never repairs.
+ * never repairs. Each write left a numbered marker, a commit record that lists what it wrote (marker-series.ts).
+ * Loading checks that no marker is missing, and that the records it reads are the ones that the markers list.
  */
 import {
   type Identity,
@@ -170,7 +171,8 @@ function readSeries(
     series.add({ slots, identity: last.identity, configurations: last.configurations });
     onMarker(number, last);
   };
-  // Older markers were deleted, but under an earlier release LevelDB may have resurrected some (misordered-versions.ts).
+  // Older markers were deleted, but under an earlier release LevelDB may have resurrected some
+  // (misordered-versions.ts).
   const range = { gte: markerKey(head.oldestMarker), lt: MARKERS_END };
   forEachPair(store.range(range), visit, (error) => {
     if (error !== null) return done(error, null);

@@ -4,7 +4,7 @@
  *     a          exists once there is a WAL file (wal-file.ts)
  *     c          configurations
  *     e + slot   what was accepted in the slot
- *     h          the head: promised ballot, chosenThrough, cutThrough; written with every batch
+ *     h          the head: promised ballot, chosenThrough, truncatedThrough; written with every batch
  *     i          identity
  *     m + number marker of the write with this number: a commit record that lists what it wrote
  *

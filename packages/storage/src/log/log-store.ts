@@ -1,7 +1,7 @@
 /**
  * The acceptor's durable log: every promise and vote is written here before it is sent (ARCHITECTURE, "The log"). Each
- * write is atomic and synced (write-ahead-log.ts) and has a numbered marker. Only one write is in flight at a time. kvd
- * runs it on LevelDB, the simulator in memory.
+ * write is atomic and synced (write-ahead-log.ts) and has a marker, a numbered commit record (marker-series.ts). Only
+ * one write is in flight at a time. kvd runs it on LevelDB, the simulator in memory.
  *
  * It must never acknowledge a write before the sync, never write after an error until it has been reloaded, and never
  * repair what it reads.

@@ -2,7 +2,7 @@
  * The in-memory index of a log's markers. Each write of the log has a numbered marker, a commit record that lists the
  * records written. A marker owns a record until a later write replaces or deletes that record.
  *
- * The series has no gaps from `oldest` to `last`. Only leading markers that own nothing are removed.
+ * The series has no gaps from `oldest` to `last`. A marker is removed only if it is the oldest and owns nothing.
  */
 import type { MarkerNumber, Slot } from '@kvd/paxos';
 import type { LogMarker } from './log-records.js';
@@ -68,7 +68,7 @@ export class MarkerSeries {
     return this.ownerOfSlot.entries();
   }
 
-  /** Removes the leading markers that own nothing, up to `before`, and returns their numbers. */
+  /** Removes the oldest markers as long as they own nothing, up to `before`, and returns their numbers. */
   dropUnusedOldest(before: MarkerNumber): MarkerNumber[] {
     const dropped: MarkerNumber[] = [];
     while (this.oldest < before && this.ownedCount(this.oldest) === 0) {

@@ -3,9 +3,10 @@
  * preallocated by writing it in full when it is created. So a sync has no size change to record, which is most of its
  * cost on a journaling file system.
  *
- * Each write of the log takes whole sectors. Each sector is sealed (record-envelope.ts) with the number of the write and the
- * length of its operations. So a sector from an earlier round is never mistaken for part of a later write, and neither
- * are the bytes of a value, which never start a sector.
+ * Each write of the log takes whole sectors. Each sector is sealed (record-envelope.ts) with the number of the write
+ * and the length of its operations. The file is overwritten from its start after each checkpoint. A sector left from
+ * before that is never mistaken for part of a later write, and neither are the bytes of a value, which never start a
+ * sector.
  */
 import { bin, type Codec, encodeAs, list, optional, record } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';

@@ -1,6 +1,6 @@
 /**
- * The write-ahead log (WAL), which makes the log's writes durable (ARCHITECTURE, "The write-ahead log"). A small write
- * goes to the WAL file (wal-file.ts) and is buffered in memory. The next write that does not fit triggers a
+ * The write-ahead log (WAL), which makes the writes of the Paxos log durable (ARCHITECTURE, "The write-ahead log"). A
+ * small write goes to the WAL file (wal-file.ts) and is buffered in memory. The next write that does not fit triggers a
  * checkpoint: the database receives it and all buffered writes in one synced batch. That ends a round, and the next one
  * begins at the start of the file.
  *
@@ -67,7 +67,7 @@ export class WriteAheadLog {
   }
 
   /**
-   * Checkpoint: writes `ops` to the database together with all buffered writes. `clusterVersion` is the cluster version in the
+   * Checkpoint: writes `ops` to the database together with all buffered writes. `clusterVersion` is the one in the
    * identity file. The database records that there is a WAL file after the file is created, and before anything is
    * written to it.
    */
