@@ -10,6 +10,7 @@
 const FRAMES_MAX = 200;
 let lastTask = 0;
 
+/** Returns a unique function name that awaitingTaskName() can recognize in a stack trace. */
 export function newTaskName(): string {
   lastTask += 1;
   return `kvdTask${lastTask}`;

@@ -1,4 +1,4 @@
-/** Validates call arguments and fills in defaults. */
+/** Validates the options of connect() and the arguments of client calls, and fills in defaults. */
 import {
   CLIENT_NAME_BYTES_MAX,
   type Consistency,
@@ -49,7 +49,10 @@ const NAMES: Readonly<Record<keyof ConnectOptions, true>> = {
 };
 export const CONNECT_OPTIONS = Object.keys(NAMES) as readonly (keyof ConnectOptions)[];
 
-/** The error message does not include the value, because it may be a secret. */
+/**
+ * Returns a function that reads and validates the current token. The error message does not include the value, because
+ * it may be a secret.
+ */
 function checkToken(token: unknown): () => string {
   const get = typeof token === 'function' ? (token as () => unknown) : () => token;
   const read = (): string => {

@@ -126,7 +126,7 @@ export class KvdClient {
     this.semaphoreWaiters = new SemaphoreWaiters(this.context);
   }
 
-  /** As connect(). Tests pass `openSocket` and `random`. */
+  /** Implements connect(). Tests pass their own `openSocket` and `random`. */
   static async connect(
     options: ConnectOptions,
     openSocket: OpenSocket = openClientSocket,
@@ -260,7 +260,7 @@ export class KvdClient {
 
   /**
    * Finds the last revision at or before a time, for point-in-time reads. The lookup allows for clocks that were wrong.
-   * Revision 0 means that nothing had been stored yet.
+   * Revision 0 means that nothing had been stored yet. `madeMs` is when the revision was created.
    *
    * @throws KvdError KVD_COMPACTED: the history does not go back that far. KVD_BAD_REQUEST: the time is ambiguous; the
    *   message lists the candidate revisions

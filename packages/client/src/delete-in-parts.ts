@@ -1,6 +1,7 @@
 /**
  * Deletes a range that may be too large for one revision. A range that fits is deleted atomically; a larger one is
- * deleted in batches, in key order. Each batch is a separate revision, so that other requests are served in between.
+ * deleted in batches, in key order. Each batch (a "part" in the API) is a separate revision, so that other requests are
+ * served in between.
  */
 import { KvdError } from '@kvd/protocol';
 import type { KeyRange } from './bytes.js';

@@ -62,8 +62,8 @@ interface ScanCursor {
 }
 
 /**
- * The condition and bound options that each kind of read honors. A read may share its options object with a put that
- * has a lease.
+ * The options that each kind of read supports, besides those common to all calls (see checkOptions()). A read may share
+ * its options object with a put that has a lease.
  */
 const GET = ['revision', 'lease', 'keepLease'];
 const COUNT = [...GET, ...RANGE_OPTIONS, 'reverse'];

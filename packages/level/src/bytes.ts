@@ -1,4 +1,4 @@
-/** Keys and values as bytes, and in the forms that abstract-level uses ('utf8', 'buffer', 'view'). */
+/** Converts keys and values between bytes and the formats that abstract-level uses ('utf8', 'buffer', 'view'). */
 
 /**
  * The types of keys and values that abstract-level passes to the private methods of a database. Those methods must
@@ -6,7 +6,7 @@
  */
 export type Stored = string | Buffer | Uint8Array;
 
-/** The forms, which abstract-level calls formats. */
+/** The name of each of those types in abstract-level. */
 export type Format = 'utf8' | 'buffer' | 'view';
 
 /** Returns a Uint8Array as it is, without a copy. */

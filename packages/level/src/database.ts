@@ -1,7 +1,7 @@
 /**
  * The database: implements abstract-level's private methods (https://github.com/Level/abstract-level,
- * "Private API") with a Remote. Every read of more than one entry is made at one revision, which gives
- * Level's snapshots.
+ * "Private API") on top of a kvd client (remote.ts). Every read of more than one entry is made at one revision, which
+ * provides the snapshot guarantee of Level.
  */
 import { CONNECT_OPTIONS, type ConnectOptions } from '@kvd/client';
 import { checkValue } from '@kvd/protocol';
@@ -27,7 +27,7 @@ export interface KvdLevelOptions<K = string, V = string>
   /**
    * Text (UTF-8) or bytes that all keys of the database begin with in the cluster; less than 4 KiB. Default:
    * none, and then every key of the cluster belongs to the database. Databases can share a cluster if no
-   * prefix begins with another one: end them alike, as in 'users/' and 'orders/'.
+   * prefix begins with another one: end them with the same separator, as in 'users/' and 'orders/'.
    */
   readonly prefix?: string | Uint8Array;
 }

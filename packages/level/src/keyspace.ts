@@ -1,8 +1,8 @@
 /**
  * Maps the keys and ranges of a database to those of the cluster, which begin with the database's prefix, and
  * back. Pure. In kvd a range includes its lower and excludes its upper bound, and keys have 1 to 4,096 bytes.
- * In Level each bound may be included or excluded and have any length. So a bound is moved to the next
- * possible key.
+ * In Level each bound may be included or excluded and have any length. Each Level bound is therefore converted to the
+ * next possible kvd key.
  */
 import { checkKey, KEY_BYTES_MAX, prefixEnd } from '@kvd/protocol';
 import { concat, type Stored, toBytes } from './bytes.js';

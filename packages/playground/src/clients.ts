@@ -1,4 +1,6 @@
-/** The requests that the player's clients send, and their descriptions. */
+/**
+ * The requests that simulated clients send when the player makes a put or get move, and the texts that narrate them.
+ */
 
 export interface ClientRequest {
   /** The replica that received the request. */

@@ -13,7 +13,10 @@ export interface Exercise {
   /** Why the rule prevents the violation. */
   readonly explanation: string;
   readonly replicas: number;
-  /** A minimal sequence of moves that produces the safety violation: no move can be omitted. */
+  /**
+   * A minimal sequence of moves that produces the safety violation: no move can be omitted. game.ts describes the
+   * notation.
+   */
   readonly solution: string;
 }
 
@@ -116,7 +119,10 @@ export const EXERCISES: Readonly<Record<string, Exercise>> = {
   },
 };
 
-/** @throws Error if the name is not that of an exercise */
+/**
+ * Returns the planted bug that disables the rule of this exercise; none for an empty name.
+ * @throws Error if the name is not that of an exercise
+ */
 export function bugOf(name: string): ReplicaOverrides {
   const bug = name === '' ? {} : PLANTED_BUGS.find((each) => each.name === name && name in EXERCISES);
   if (bug === undefined) throw new Error(`unknown rule '${name}'`);

@@ -7,7 +7,7 @@
  *     put.1 get.1 stand.1 kill.1 start.1 pause.1 wipe.1   act on a replica (stand: campaign)
  *     stall.1                                             stalls or resumes the replica's disk
  *     cut.1.2                                             cuts or restores a network link
- *     pass.accept.1.2 drop.… double.… hold.…              act on the oldest such message; an extra number skips that many
+ *     pass.accept.1.2 drop.… double.… hold.…              act on the oldest such message; an extra number N skips N
  *                                                         (pass: deliver, double: duplicate)
  *     next                                                delivers the oldest message that is not held
  *     wait                                                advances time
@@ -71,6 +71,7 @@ export class Game {
   #lastAcknowledgedPut = { revision: 0, value: '' };
   #verdict: string | null = null;
   #showsHeartbeats = false;
+  /** Set when a host has started asynchronous work, which must finish before the next simulated event. */
   #isSettling = false;
   /** The steps since the cluster was bootstrapped, and the number of recorded events processed so far. */
   readonly #steps: Step[] = [];

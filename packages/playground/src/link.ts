@@ -9,7 +9,7 @@ import { Game, type GameSnapshot } from './game.js';
 
 export interface PlaygroundRun {
   readonly replicas: number;
-  /** The exercise whose rule is disabled, or an empty string for none. */
+  /** The exercise whose rule is disabled, or an empty string for none. Links use this name as a parameter. */
   readonly broken: string;
   readonly moves: readonly string[];
 }

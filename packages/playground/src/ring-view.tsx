@@ -6,7 +6,7 @@ import { move } from './session.js';
 
 const RADIUS = 125;
 
-/** Returns the move that applies `verb` to this particular message. */
+/** Returns the move that applies `verb` to this particular message. game.ts describes the notation of moves. */
 function moveOf(verb: string, message: InFlightMessage, { inFlight }: GameSnapshot): string {
   const skipped = inFlight.filter((each) => messageNameOf(each) === messageNameOf(message)).indexOf(message);
   return `${verb}.${messageNameOf(message)}${skipped > 0 ? `.${skipped}` : ''}`;

@@ -10,7 +10,7 @@
  *     3   0.2.0   replicas report their work to each other, and read the history in reverse
  *     4   0.2.0   client-chosen lease ids, range compares
  *     5   0.3.0   replies that report how far slots are chosen, transactions with many ranges, numbered tokens,
- *                 heartbeats that overtake values, journals and queues, roles and passwords
+ *                 priority heartbeats, journals and queues, roles and passwords
  *     6   0.4.0   job dispatch in the state machine, quotas, a week of history
  *     7   0.5.0   everything since then: each constant of this version documents what requires it
  */
@@ -18,7 +18,7 @@
 /** The cluster version that tokens require. */
 export const TOKENS_VERSION = 2;
 
-/** From this cluster version on, replicas relay messages between their owners (the code that hosts each replica). */
+/** From this cluster version on, replicas relay messages between their hosts (the code that runs each replica). */
 export const HOST_MESSAGES_VERSION = 3;
 
 /** The cluster version that reading the history in reverse requires. */
@@ -56,7 +56,9 @@ export const VERSION_QUERY_VERSION = 7;
 /** The cluster version of queues whose jobs the state machine dispatches, and of generated job ids. */
 export const JOBS_VERSION = 6;
 
-/** From this cluster version on, the history of the system keyspace (system-keyspace.ts) has its own compact revision. */
+/**
+ * From this cluster version on, the history of the system keyspace (system-keyspace.ts) has its own compact revision.
+ */
 export const SYSTEM_HISTORY_VERSION = 6;
 
 /** From this cluster version on, the history records the cluster's time, and revisions can be looked up by time. */

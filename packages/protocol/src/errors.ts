@@ -43,7 +43,7 @@ export const ERRORS = {
   KVD_UNAVAILABLE: meaning(503, 3, 'not-done', true),
   /** The log or state of this replica failed. */
   KVD_STORAGE: meaning(503, 3, 'not-done', true),
-  /** This replica's state contradicts the majority's (S12). */
+  /** This replica's state contradicts the majority's (safety rule S12 in PROTOCOL.md). */
   KVD_STATE_DIVERGED: meaning(503, 3, 'not-done', true),
   /** A read timed out. */
   KVD_TIMEOUT: meaning(503, 3, 'not-done', true),

@@ -20,11 +20,12 @@ export const BATCH_COMMANDS_MAX = 8192;
 export const CLIENT_FRAME_BYTES_MAX = 2560 * 1024;
 /** Limit for a WebSocket message between replicas. A batch always fits. */
 export const PEER_FRAME_BYTES_MAX = 4 * 1024 * 1024;
-/** Limit for a page of a promise, of catch-up, of a scan or of a snapshot. One entry always fits. */
+/** Limit for a page of a Paxos promise, of catch-up, of a scan or of a snapshot. One entry always fits. */
 export const PAGE_BYTES_MAX = 1024 * 1024;
-/** Limit for a message from the owner (host) of one replica to that of another. */
+/** Limit for a message from the host of one replica (the code that runs it) to that of another. */
 export const HOST_MESSAGE_BYTES_MAX = 1024 * 1024;
 export const PAGE_ENTRIES_MAX = 4096;
+/** Limit for alpha: the number of slots after which a chosen configuration takes effect. */
 export const ALPHA_MAX = 4096;
 export const MEMBERS_MAX = 64;
 export const REPLICA_ID_MAX = 2 ** 31 - 1;
@@ -88,7 +89,7 @@ export const LEASE_PAGE_MAX = 1024;
 /** Limits for the author and the reason of a change in the history. */
 export const PRINCIPAL_BYTES_MAX = 256;
 export const REASON_BYTES_MAX = 1024;
-/** Tokens of a cluster, and the prefixes of one. */
+/** Tokens of a cluster, and the permissions and roles of one token. */
 export const TOKENS_MAX = 10_000;
 export const TOKEN_GRANTS_MAX = 64;
 export const TOKEN_ROLES_MAX = 64;
@@ -127,7 +128,9 @@ export const QUEUE_RECORD_BYTES_MAX = 16 * 1024;
 export const JSON_DEPTH_MAX = 1_000;
 /** Queues, and schedule times, in one queue timer command of the leader. */
 export const QUEUE_TIMERS_PER_COMMAND_MAX = 256;
-/** Characters of a cron expression, and distinct items in one of its fields. They bound the leader's time for parsing. */
+/**
+ * Characters of a cron expression, and distinct items in one of its fields. They bound the leader's time for parsing.
+ */
 export const CRON_LENGTH_MAX = 16_000;
 export const CRON_FIELD_ITEMS_MAX = 256;
 /** Jobs in one page of a list. */
@@ -138,8 +141,8 @@ export const WORKER_CONCURRENCY_MAX = 1_024;
 export const JOURNAL_PAGE_MAX = 1024;
 /**
  * The default history retention of a new cluster: a revision is kept if either bound covers it. The time bound lets
- * scans finish under load. From SYSTEM_HISTORY_VERSION on, these two values mean that no policy has been set; more history is
- * then kept, for the time and within the size below.
+ * scans finish under load. From SYSTEM_HISTORY_VERSION on, these two values mean that no policy has been set; more
+ * history is then kept, for the time and within the size below.
  */
 export const DEFAULT_KEEP_REVISIONS = 100_000;
 export const DEFAULT_KEEP_MS = 300_000;

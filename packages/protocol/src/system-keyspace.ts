@@ -6,13 +6,13 @@
 const FROM = 'kvd/';
 const TO = 'kvd0';
 
-/** The ranges of all other keys, as key strings. */
+/** The ranges of all other keys. */
 export const NON_SYSTEM_RANGES = [
   { from: '', to: FROM },
   { from: TO, to: '' },
 ] as const;
 
-/** `key` is a key string (one character per byte), as are all strings in this file. */
+/** Here and in the rest of this file, keys are latin1 strings: one character per byte. */
 export function isSystemKey(key: string): boolean {
   return key.startsWith(FROM);
 }

@@ -1,6 +1,7 @@
 /**
- * Connection management and failover. Opens links, selects the active one (the leader's, if it is reachable), and
- * replaces a link whose replica is down, unresponsive or making no progress.
+ * Connection management and failover. Opens links (a link is a connection to one replica; see link.ts), selects the
+ * active one (the leader's, if it is reachable), and replaces a link whose replica is down, unresponsive or making no
+ * progress.
  *
  * There is at most one link per address. A replaced link stays open until its last response has arrived. Time advances
  * only through tick(). The Sender decides what happens to operations.
@@ -20,8 +21,8 @@ import { EndpointList } from './endpoint-list.js';
 
 export interface ConnectorHost {
   /**
-   * Called when `link` becomes the active link. `resendOutstanding`: also resend on it the requests that are outstanding on
-   * other links.
+   * Called when `link` becomes the active link. `resendOutstanding`: also resend on it the requests that are
+   * outstanding on other links.
    */
   linkReady(link: Link, resendOutstanding: boolean): void;
   /** Called when the link broke. Its outstanding requests will not be answered. */
@@ -114,8 +115,8 @@ export class Connector implements SenderHost<Link> {
   }
 
   /**
-   * Handles the rejection of a request on `link`. Closes the link if the application's token has changed since the link
-   * authenticated, and returns whether it did.
+   * Handles the rejection of a request on `link`, which may cause a failover. Closes the link if the application's
+   * token has changed since the link authenticated, and returns whether it did.
    */
   onRefused(link: Link, code: ErrorCode): boolean {
     if (!this.failOverIfUnavailable(link, code)) this.onProgress(link, this.now());

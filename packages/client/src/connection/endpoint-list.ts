@@ -17,7 +17,7 @@ const CLUSTER_REPLACED_MS = 10_000;
 
 interface EndpointHealth {
   failures: number;
-  /** Until then other addresses are tried first. */
+  /** The address is not tried before this time (backoff). */
   avoidUntilMs: number;
   error: Error | null;
   failedMs: number;
@@ -106,8 +106,8 @@ export class EndpointList {
   /**
    * Returns whether another cluster has replaced this client's cluster. That is certain if it responds at the addresses
    * of most members, since the rest cannot form a majority. It is also assumed if our cluster has not responded
-   * anywhere for CLUSTER_REPLACED_MS, because a smaller cluster may have replaced a larger one. A replica of another cluster
-   * at an address that was never ours is ignored.
+   * anywhere for CLUSTER_REPLACED_MS, because a smaller cluster may have replaced a larger one. A replica of another
+   * cluster at an address that was never ours is ignored.
    */
   isClusterReplaced(nowMs: number): boolean {
     const members = [...this.members.values()];

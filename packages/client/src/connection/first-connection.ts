@@ -24,8 +24,8 @@ export interface FirstConnectionOptions {
 
 /**
  * Resolves when the handshake with a replica has completed. The connector must be ticked in the meantime.
- * @throws KvdError KVD_UNAVAILABLE: no handshake completed in time. One of REFUSALS: all replicas rejected the client.
- *   KVD_CLOSED: the signal fired.
+ * @throws KvdError KVD_UNAVAILABLE: no handshake completed in time. One of PERMANENT_REJECTIONS: all replicas rejected
+ *   the client. KVD_CLOSED: the signal fired.
  */
 export async function waitForFirstConnection(
   connector: Connector,

@@ -42,6 +42,7 @@ const PING_KEY = new Uint8Array([0]);
 export class Link implements SenderLink {
   readonly outstanding = new Map<number, Operation>();
   readonly watches = new Map<number, WatchTarget>();
+  /** The replica's latest welcome (its handshake response). Null until the handshake has completed. */
   welcome: Welcome | null = null;
   /** When anything was last received. */
   private lastReceivedMs: number;
@@ -53,7 +54,7 @@ export class Link implements SenderLink {
 
   constructor(
     readonly address: string,
-    /** Why the link was opened. */
+    /** Why the link was opened: to reach any replica, to reach the leader, or to fail over ('rotate'). */
     readonly purpose: 'any' | 'leader' | 'rotate',
     readonly openedMs: number,
     /** The token that the link authenticates with, or empty for none. */

@@ -42,7 +42,7 @@ type SequencedTask =
       readonly to: Uint8Array;
       readonly note: Note | null;
     }
-  /** Any other mutation, encoded without an origin. */
+  /** Any other mutation, encoded without an origin (session and sequence number), which is added when it is sent. */
   | { readonly type: 'numbered'; readonly command: Uint8Array; readonly note: Note | null };
 
 /** A command that changes the state but may safely be applied twice. */
@@ -51,7 +51,7 @@ type IdempotentTask =
   /** An empty transaction. It keeps the session alive, and acknowledges the responses received so far. */
   | { readonly type: 'keep-alive'; readonly origin: Origin }
   | { readonly type: 'close-session'; readonly session: SessionId }
-  /** Any other command, encoded. */
+  /** Any other idempotent command, already encoded. */
   | { readonly type: 'repeatable'; readonly command: Uint8Array };
 
 type WithoutTimeout<R> = R extends unknown ? Omit<R, 'timeoutMs'> : never;
@@ -84,6 +84,7 @@ export class Operation {
   settled = false;
   /** When to retry the operation; 0 if no retry is scheduled. */
   retryAtMs = 0;
+  /** The number of retries after a rejection. It determines the backoff. */
   refusals = 0;
   lastError: KvdError | null = null;
   /** Called once, after the operation has settled. */

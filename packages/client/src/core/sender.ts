@@ -129,7 +129,7 @@ export class Sender<L extends SenderLink> {
   }
 
   /**
-   * Fails operations that have timed out, and retries those that are due. The second argument explains why there is no
+   * Fails operations that have timed out, and retries those that are due. `noLinkReason` explains why there is no
    * link, for error messages.
    */
   wake(nowMs: number, noLinkReason: string): void {
@@ -251,7 +251,7 @@ export class Sender<L extends SenderLink> {
 
   /**
    * Queries the outcome of an operation that was rejected but may have been applied by an earlier attempt. The query
-   * fences the operation, so it ends with a definite outcome.
+   * fences the operation (if it has not been applied yet, it never will be), so the outcome is definite.
    */
   private resolveOutcome(
     operation: Operation,
@@ -283,8 +283,8 @@ export class Sender<L extends SenderLink> {
   // Links
 
   /**
-   * Called when a link has become the active one. `resendOutstanding`: also resend on it the requests that are outstanding on
-   * other links.
+   * Called when a link has become the active one. `resendOutstanding`: also resend on it the requests that are
+   * outstanding on other links.
    */
   onLinkReady(link: L, resendOutstanding: boolean, nowMs: number): void {
     this.nowMs = nowMs;
@@ -318,7 +318,7 @@ export class Sender<L extends SenderLink> {
   canAssignSequence(nowMs: number): boolean {
     const { session } = this;
     if (session === null) return false;
-    // Only while nothing depends on the session: a new one is better than an error.
+    // Replace a session that may have expired, to avoid an error, but only while it has no mutation in flight.
     const isStale = session.isStale(nowMs) && !session.has('under-way');
     const { retainedResults } = session;
     if (isStale || (retainedResults >= AFTER_UNKNOWN_MAX && session.isPinned)) this.session = null;

@@ -5,7 +5,8 @@
  * Rule: a sequence number is never issued twice, and a mutation never moves to another session. A number counts as
  *   unanswered until the outcome of its mutation is known.
  * Why safe: the replicas retain every result from the lowest unanswered number on. Every attempt that the client is
- *   waiting for therefore finds the result of an earlier attempt, and so does an outcome query. (S8)
+ *   waiting for therefore finds the result of an earlier attempt, and so does an outcome query. (Safety rule S8 in
+ *   PROTOCOL.md)
  */
 import { Fifo, type Origin, SESSION_TTL_MS, type SessionId } from '@kvd/protocol';
 
@@ -14,7 +15,10 @@ const STALE_MS = SESSION_TTL_MS / 2;
 
 /** A mutation's sequence number in its session, and the state of that mutation. */
 export interface SequenceNumber extends Origin {
-  /** `unknown`: the mutation failed with an unknown outcome, which may still be queried from the cluster. */
+  /**
+   * `under-way`: the mutation is in flight. `unknown`: it failed with an unknown outcome, which may still be queried
+   * from the cluster. `known`: its outcome is definite.
+   */
   state: 'under-way' | 'unknown' | 'known';
 }
 
@@ -43,7 +47,10 @@ export class Session {
     return sequenceNumber;
   }
 
-  /** Returns the origin of the next command, which informs the replicas which results they may discard. */
+  /**
+   * Returns the origin (session and sequence number) of the next command. Its `lowestUnanswered` tells the replicas
+   * which results they may discard.
+   */
   reportOrigin(): Origin {
     this.reportedLowest = this.lowestUnanswered();
     return { session: this.id, sequence: this.sequence + 1, lowestUnanswered: this.reportedLowest };

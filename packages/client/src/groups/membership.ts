@@ -146,7 +146,7 @@ export class Membership {
       for await (const event of context.watch({ key: spec.key, fromRevision: revision + 1, signal }))
         if (event.type === 'delete') return;
     } catch {
-      // Compacted, or a more serious error. Rejoining is correct in any case, or reveals why it is impossible.
+      // The watch failed, because of compaction or worse. Rejoining either succeeds or reveals the permanent error.
       await sleep(RETRY_DELAY_MS, undefined, { signal }).catch(() => undefined);
     }
   }

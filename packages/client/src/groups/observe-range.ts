@@ -17,7 +17,7 @@ export function observeRange<T>(
   const signal = checkSignal(checkObject('options', options).signal);
   let mirror: Mirror | null = null;
   let end: { readonly error: Error | null } | null = null;
-  /** The keys that were yielded last, with their revisions. */
+  /** A fingerprint of the state that was yielded last: its keys and their revisions. */
   let lastYielded: string | null = null;
 
   const take = (): T | undefined => {

@@ -1,6 +1,7 @@
 /**
- * Runs the isolated jobs of this process one at a time. The cluster dispatches such a job to an idle worker, but it
- * cannot know that workers of several queues share a process and would crash together.
+ * Runs the isolated jobs of this process one at a time. A job is isolated when it is suspected of crashing its workers:
+ * it must run alone, so that another crash can be attributed to it. The cluster dispatches such a job to an idle
+ * worker, but it cannot know that workers of several queues share a process and would crash together.
  */
 import { pause } from './retry.js';
 

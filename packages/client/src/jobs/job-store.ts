@@ -2,8 +2,8 @@
  * Reads and writes the state of a job that persists between attempts: its progress and the results of its steps
  * (docs/internals/JOBS.md, "Keys"). Values are held as JSON text, so a handler cannot mutate them.
  *
- * From cluster version 7 on, each step has its own key. Before that, all steps are stored in the key `notes/ID`, with
- * the progress.
+ * From cluster version 7 on, each step has its own key. Before that, all steps are stored inline in the job's "notes":
+ * the key `notes/ID`, which also holds the progress.
  */
 import {
   ifNonNegativeInteger,
@@ -48,6 +48,7 @@ export class JobStore {
   pendingWrites = 0;
   private lastWrite: Promise<unknown> = Promise.resolve();
   private readonly notes: StoredJobState;
+  /** The number of steps that have keys of their own. */
   private stepKeys: number;
   private earlierSteps: Promise<StepResults> | undefined;
   /** The steps in `notes/ID`. Undefined: not read yet. */

@@ -53,8 +53,8 @@ export interface Schedule<Data = unknown> {
 }
 
 /**
- * Parses JSON. The methods `json` and `others` are non-enumerable, so they do not appear when the value is printed or
- * compared.
+ * Parses JSON into a view, and adds a `json()` method that returns the original text. That method and the properties in
+ * `others` are non-enumerable, so they do not appear when the value is printed or compared.
  */
 export function withJson<View>(json: string, others: PropertyDescriptorMap = {}): View {
   return Object.defineProperties(JSON.parse(json) as View, { json: { value: () => json }, ...others });

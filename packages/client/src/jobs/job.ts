@@ -62,7 +62,7 @@ export class Job<Data = unknown> {
   readonly attempt: number;
   /** @internal The worker no longer holds the job. */
   isEnded = false;
-  /** @internal The transaction that ends the worker's hold on the job is in flight. */
+  /** @internal The transaction that completes, fails or releases the job is in flight. */
   isTransitioning = false;
   private readonly stopped = new AbortController();
   /** Ends the wait for the handler. */
@@ -126,7 +126,8 @@ export class Job<Data = unknown> {
         this.stop(error);
       },
     });
-    // A stack trace ends at a promise with two listeners, so the function needs the name of the task again.
+    // An async stack trace ends at a promise with two listeners, so run the step under the task's name again
+    // (awaiters.ts).
     const result = this.steps.run(name, () => runNamedTask(this.taskName, task));
     // A handler that has started several steps may never await those after the first that fails.
     result.catch(() => undefined);
@@ -273,7 +274,10 @@ export class Job<Data = unknown> {
     return reason;
   }
 
-  /** Ends this worker's hold on the job, and applies `operations` in the same transaction. */
+  /**
+   * Moves the job to its next state, which ends this worker's hold on it, and applies `operations` in the same
+   * transaction.
+   */
   private transition(
     nextState: JobTransition,
     operations: readonly TxnOperation[] = [],

@@ -2,8 +2,9 @@
 import type { JsonText } from '@kvd/protocol';
 
 /**
- * What a value of type `T` is after it was stored as JSON and read again: a `Date` is a string, and any other object with
- * `toJSON()` is what that returns. A type without such objects stays as it is. In generic code it is assignable to `T`.
+ * What a value of type `T` is after it was stored as JSON and read again: a `Date` is a string, and any other object
+ * with `toJSON()` is what that returns. A type without such objects stays as it is. In generic code it is assignable to
+ * `T`.
  */
 export type Jsonified<T> = [Required<T>, Flag<HasToJson<T>>] extends [unknown, [infer Known]]
   ? unknown extends Known
@@ -24,6 +25,7 @@ export type StepResult<T> =
 //   type is assignable to T.
 // - `Required<T>` makes the compiler compare two instances structurally. Otherwise it would treat T as invariant, and a
 //   `Job<Mail>` would not be a `Job<unknown>`.
+/** `[true]` if the union includes `true`, and otherwise `false`. */
 type Flag<Findings> = true extends Findings ? [true] : false;
 
 type Primitive = string | number | boolean | null | undefined;
@@ -42,6 +44,7 @@ type HasToJson<T, Levels extends readonly unknown[] = []> = unknown extends T
           ? HasToJson<Item, [...Levels, 0]>
           : { [Key in keyof T]-?: HasToJson<T[Key], [...Levels, 0]> }[keyof T];
 
+/** The type after the round trip, for a `T` in which some part changes. */
 type Converted<T> = T extends JsonText
   ? string | number | boolean | object | null
   : T extends WithToJson<infer Result>

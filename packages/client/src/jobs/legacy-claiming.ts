@@ -4,6 +4,9 @@
  *
  * Rule: a transaction moves a job only on the condition that the job is still where it was.
  * Why: the job is never lost, and the client that moves it knows that no other client does.
+ *
+ * JOBS.md, "Keys", describes the keys that are used here (`ready`, `later`, `running`, `tries`, `notes`) and their
+ * values.
  */
 import {
   jobDataOf,

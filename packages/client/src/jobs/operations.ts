@@ -32,6 +32,7 @@ export function commit(
     .commit(options);
 }
 
+/** `of` selects the jobs: those in a state, a single job (`one`), or those of a `worker`. See `jobs` in requests.ts. */
 type JobsQuery = Pick<JobsRequest, 'of'> & Partial<Pick<JobsRequest, 'name' | 'after' | 'limit'>>;
 
 /**

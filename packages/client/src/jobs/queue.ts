@@ -225,6 +225,7 @@ export class Queue<Data = unknown> {
     await this.commitSetting(this.keys.pause(true), options);
   }
 
+  /** Resumes dispatching jobs after pause(). */
   async resume(options?: MutationOptions): Promise<void> {
     await this.commitSetting(this.keys.pause(false), options);
   }
@@ -290,6 +291,7 @@ export class Queue<Data = unknown> {
     );
   }
 
+  /** Lists the schedules of this queue. */
   async schedules(options: ReadOptions = {}): Promise<readonly Schedule<Data>[]> {
     checkOptions(options, ['revision']);
     const { kv, keys } = this;
@@ -391,8 +393,8 @@ export class Queue<Data = unknown> {
   }
 
   /**
-   * Deletes a job that has ended: one that has failed, or one that is done and still kept. Its id is free again. For a job
-   * that has not ended, use cancel().
+   * Deletes a job that has ended: one that has failed, or one that is done and still kept. Its id is free again. For a
+   * job that has not ended, use cancel().
    * @throws KvdError KVD_NOT_FOUND: no such job has this id
    */
   async drop(id: string, options: MutationOptions = {}): Promise<void> {
@@ -407,7 +409,8 @@ export class Queue<Data = unknown> {
   }
 
   /**
-   * Commits a transaction and returns whether its conditions held.
+   * Commits a transaction and returns whether its conditions held. It first sends a jobs query, only to check that the
+   * cluster is new enough to dispatch jobs.
    * @throws KvdError KVD_LEVEL_TOO_LOW: older replicas would ignore the change
    */
   private async commitSetting(parts: TxnParts, options: MutationOptions = {}): Promise<boolean> {

@@ -1,4 +1,4 @@
-/** Waits for a job's result by long polling. */
+/** Implements `queue.result()`: waits for a job's result by long polling. */
 import { CANCELLED, type JobsPage, jsonMembers, KvdError, type QueueKeys } from '@kvd/protocol';
 import { checkTimeout } from '../checks.js';
 import { viewOf } from './job-view.js';
@@ -12,6 +12,7 @@ export interface ResultOptions {
 }
 
 const LONG_POLL_MS = 30_000;
+/** The response to assume when a long poll times out. A `next` other than null means that the job is still pending. */
 const NOT_FINISHED: Pick<JobsPage, 'jobs' | 'next'> = { jobs: [], next: '' };
 
 export async function waitForResult(

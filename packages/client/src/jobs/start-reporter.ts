@@ -1,5 +1,6 @@
 /**
- * Reports to the cluster which jobs a worker has started, as the highest claim among them (docs/internals/JOBS.md).
+ * Reports to the cluster which jobs a worker has started, as the highest claim among them (docs/internals/JOBS.md). A
+ * claim is the revision at which a job was dispatched to the worker.
  *
  * Rule: a handler starts only after its report is committed.
  * Why: an unreported attempt is not counted when the worker is lost. A handler that crashes the process immediately
@@ -18,6 +19,7 @@ interface Report {
 
 export class StartReporter {
   private latest: Report | undefined;
+  /** Whether the key `started/WORKER` has been written. */
   private hasKey = false;
 
   constructor(

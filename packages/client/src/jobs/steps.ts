@@ -88,7 +88,10 @@ export class Steps {
     return this.save(id, await scope.runInside(id, task), scope.errorsOf(id));
   }
 
-  /** Release 0.4.0 stored a nested step under its bare name, in the notes, and ran only the first call with a name. */
+  /**
+   * Release 0.4.0 stored a nested step under its bare name, in the key `notes/ID`, and ran only the first call with a
+   * name.
+   */
   private async legacyResult(
     name: string,
     earlier: ReadonlyMap<string, string>,
@@ -128,7 +131,10 @@ export class Steps {
     return result;
   }
 
-  /** Another attempt would only repeat the side effects of the step, and fail in the same way. */
+  /**
+   * Fails the job permanently: another attempt would only repeat the side effects of the step, and fail in the same
+   * way.
+   */
   private cannotStore(id: string, cause: unknown): KvdError {
     const code = cause instanceof KvdError ? cause.code : 'KVD_BAD_REQUEST';
     const step = `step '${id.slice(0, NAME_SHOWN_MAX)}'`;
@@ -151,7 +157,7 @@ function toStoredError(thrown: unknown): StoredError {
   return stored;
 }
 
-/** Calls no getter. */
+/** Returns the object's own properties without invoking getters. */
 function ownValues(thrown: unknown): [string, unknown][] {
   if (typeof thrown !== 'object' || thrown === null) return [];
   return Object.keys(thrown).map((name) => [name, Object.getOwnPropertyDescriptor(thrown, name)?.value]);

@@ -2,7 +2,7 @@
  * The queue worker. Processes the jobs that the cluster dispatches to it, until it is closed.
  *
  * Rule: the cluster reassigns a worker's jobs only when the worker's key is gone, and every operation that ends a job
- *   includes its claim.
+ *   includes its claim (the revision at which the job was dispatched, which acts as a fencing token).
  * Why: a worker that was paused, and is unaware that its jobs were taken over, cannot complete any of them.
  */
 import { getEventListeners } from 'node:events';
@@ -280,7 +280,7 @@ export class Worker<Data = unknown> {
       );
       if (next === WORKER_GONE) throw new KvdError('KVD_LOCK_LOST', "the worker's key was deleted");
       if (jobs.length > 0) await versionCache.refreshIfStale({ signal });
-      // The worker was touched, so the response lists all jobs that it still holds.
+      // With `next` null, the response lists all jobs that the worker still holds, as after it has lost one.
       if (next === null) this.markOthersLost(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
       for (const job of jobs) if (job.claim > after) this.startTask(context, job);
       after = Math.max(after, revision);
@@ -290,10 +290,12 @@ export class Worker<Data = unknown> {
         if (!stopSignal.aborted) throw error;
       });
     if (session.signal.aborted) return;
+    // The worker is closing. Set its concurrency to 0 to stop dispatch, then collect the jobs already dispatched to it.
     await retryTransient(() => session.writeKey(0), session.signal);
     await longPoll('linearizable', session.signal);
   }
 
+  /** Marks as lost the jobs that the cluster no longer lists for this worker. `held` has "CLAIM ID" for each job. */
   private markOthersLost(held: ReadonlySet<string>): void {
     for (const [job, claim] of this.jobs)
       if (!held.has(`${claim} ${job.id}`) && !job.isTransitioning && !job.isEnded) job.markLost();
@@ -434,7 +436,7 @@ function readJob(
   try {
     const key = `job '${assigned.id}'`;
     const record = recordIn<JobRecord>({ key, value: assigned.record });
-    // Without its notes, a job would repeat the steps that it has completed.
+    // Without its notes (stored steps and progress), a job would repeat the steps that it has completed.
     if (assigned.notes.length > 0) recordIn({ key, value: assigned.notes });
     if (!hasValidOptions(record))
       throw new Error(`${key} has options that are not valid: was it edited by hand?`);

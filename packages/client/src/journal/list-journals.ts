@@ -1,4 +1,4 @@
-/** Lists journals. */
+/** Implements `kv.journals()`: lists the journals (append-only logs) in name order, page by page. */
 import type { JournalsPage, JournalState, Response } from '@kvd/protocol';
 import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from '../requests/caller.js';
 import type { ReadOptions } from '../options.js';

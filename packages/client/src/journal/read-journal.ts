@@ -54,7 +54,10 @@ export async function* readJournal(
   let next = from ?? 0;
   /** Without `follow`, entries appended during the read are excluded. Otherwise the loop might never end. */
   let end = Number.POSITIVE_INFINITY;
-  /** At the end, a stale read is enough: the replica that reported a new entry also has it. */
+  /**
+   * Options for reads at the end of the journal. A stale read is enough: the replica that reported a new entry also has
+   * it.
+   */
   const atEnd: ReadOptions = { consistency: 'stale', ...readOptions };
   /** The index of the first entry appended since the reader reached the end. */
   let firstNewIndex: number | null = null;

@@ -1,9 +1,12 @@
-/** The in-memory state of a mirror: the entries as of one revision, in bytewise key order. */
+/** The in-memory state of a mirror: a copy of the entries of a key range as of one revision, in bytewise key order. */
 import { type Bytes, toBytes } from '../bytes.js';
 import { Entry } from '../entry.js';
 import type { WatchEvent } from '../watch/watch-event.js';
 
-/** Called for each key that changes. At least one of `before` and `entry` is defined. */
+/**
+ * Called for each key that changes. `name` is the key's bytes as a latin1 string. At least one of `before` and `entry`
+ * is defined.
+ */
 export type OnChange = (name: string, before: Entry | undefined, entry: Entry | undefined) => void;
 
 export class MirrorCache {

@@ -1,6 +1,6 @@
 /**
  * The deadline for acquiring a lock or leadership. It covers the whole wait, including any times that the contender
- * loses its position and queues again.
+ * (the client that is trying to acquire it) loses its position in the wait queue and queues again.
  */
 import { KvdError, withCause } from '@kvd/protocol';
 import { onAbort } from '../abort.js';
@@ -14,13 +14,13 @@ export class AcquireDeadline {
    * usable. Its reason is the error to throw.
    */
   readonly signal: AbortSignal;
-  /** Whether the contender has ever been in the queue. */
+  /** Whether the contender has ever been granted a lease, which it needs to join the queue. */
   hasLease = false;
   private readonly controller = new AbortController();
   private readonly listenerRemovers: readonly (() => void)[];
   private readonly timer: NodeJS.Timeout | undefined;
 
-  /** Neither `clientClosed` nor `caller` has fired yet. */
+  /** `caller` is the application's signal. Neither it nor `clientClosed` may have fired yet. */
   constructor(
     description: string,
     timeoutMs: number | undefined,

@@ -1,6 +1,7 @@
 /**
- * Acquires a lock, leadership or a semaphore permit: joins the wait queue (wait-queue.ts) and waits until it is admitted.
- * Each contender watches only the key of the contender that blocks it, so a release wakes only the next in line.
+ * Acquires a lock, leadership or a semaphore permit: joins the wait queue (wait-queue.ts) and waits until it is
+ * admitted. A contender is one such attempt, with its own lease and key. Each contender watches only the key of the
+ * contender that blocks it, so a release wakes only the next in line.
  */
 import { checkOptions, errorMessage, ERRORS, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
 import { type Bytes, toBytes } from '../bytes.js';

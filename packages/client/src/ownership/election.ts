@@ -85,7 +85,7 @@ export class Election {
    * fires or the client is closed, as a Watch does.
    */
   observe(options: OperationOptions = {}): AsyncIterableIterator<Leader | undefined> {
-    // Leaving the loop must work while the next leader is awaited.
+    // A generator's return() waits for a pending next(), so leaving the loop first aborts that wait.
     const left = new AbortController();
     const signal =
       options.signal === undefined ? left.signal : AbortSignal.any([options.signal, left.signal]);

@@ -1,6 +1,6 @@
 /**
- * Lets this client's contenders wait for any holder to leave a semaphore. They share one mirror of the queue, so a
- * thousand waiters put no more load on the cluster than one.
+ * Lets this client's contenders (pending acquire() calls) wait until any holder releases a semaphore. They share one
+ * mirror (a watch-backed cache) of the wait queue, so a thousand waiters put no more load on the cluster than one.
  */
 import { TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { Mirror } from '../mirror/mirror.js';
@@ -16,6 +16,7 @@ interface Waiter {
   readonly reject: (error: unknown) => void;
 }
 
+/** The waiters of one semaphore. The mirror is open only while there are any. */
 class WaiterList {
   private readonly waiters = new Set<Waiter>();
   private mirror: Mirror | null = null;

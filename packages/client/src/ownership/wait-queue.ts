@@ -1,8 +1,9 @@
 /**
- * Decides which contenders in the wait queue of a lock, election or semaphore are admitted. Pure.
+ * Decides which contenders in the wait queue of a lock, election or semaphore are admitted, that is, become holders. A
+ * contender is a client that holds the resource or waits for it. Pure.
  *
  * Each contender has a lease, and a key that ends in the lease's id and is attached to the lease. The keys are ordered
- * by create revision. Each contender declares its **capacity** (`capacity`), the number of concurrent holders that it
+ * by create revision. Each contender declares its **capacity**, the number of concurrent holders that it
  * allows: 1 for an exclusive lock or an election, unlimited for a shared lock, n for a semaphore.
  *
  * Rule: a contender is admitted when the number of contenders ahead of it is less than its own capacity and less than
@@ -12,7 +13,7 @@
  *   number.
  * No starvation: later contenders wait for earlier ones, and the head of the queue is always admitted.
  *
- * Clients of release 293d463 recognize only keys that end in a lease id. They treat each as a contender with capacity
+ * Old clients (commit 293d463) recognize only keys that end in a lease id. They treat each as a contender with capacity
  * 1, and wait for the key directly before their own. A shared contender therefore has such a key, plus a second key
  * that marks it as shared.
  *
@@ -59,8 +60,8 @@ export function contenders<E extends { readonly key: string; readonly createRevi
  *
  * Why this is safe: a contender creates its key with a lease. If the key was overwritten without one, its version is
  *   higher and it still counts, because its contender may be a holder.
- * Only for semaphores: for locks and elections, clients of release 293d463 treat such a key as their own if it has the
- * same name.
+ * Only for semaphores: for locks and elections, old clients (commit 293d463) treat such a key as their own if it has
+ * the same name.
  */
 export function hasOwner({ lease, version }: Pick<Entry, 'lease' | 'version'>): boolean {
   return lease !== 0 || version > 1;

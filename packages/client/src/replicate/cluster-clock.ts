@@ -1,6 +1,7 @@
 /**
- * An estimate of the cluster's wall clock, so that a process with a wrong clock cannot move an object's time. Every key
- * change records the leader's time; this process extrapolates from one such timestamp.
+ * An estimate of the cluster's wall clock, so that a process with a wrong clock cannot distort the time that a
+ * replicated object passes to apply(). Every key change records the leader's time; this process extrapolates from one
+ * such timestamp.
  */
 import { KvdError } from '@kvd/protocol';
 import type { OperationOptions } from '../options.js';

@@ -1,4 +1,4 @@
-/** Validates that a state is JSON, and deep-freezes it. */
+/** Validates that the state of a replicated object (replicated.ts) is JSON, and deep-freezes it. */
 import { KvdError } from '@kvd/protocol';
 
 /**

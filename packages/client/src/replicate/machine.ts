@@ -1,7 +1,7 @@
 /**
  * The state machine of a replicated object: its state, and the results of the commands that produced it. It depends
  * only on the order of the commands, so it is identical in every process. Pure, provided that the application's apply()
- * is.
+ * is. A "copy" is the instance of the object in one process.
  */
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
@@ -15,7 +15,7 @@ export interface ApplyContext {
   readonly index: number;
   /** When do() was called, in ms since 1970, by the clock of the cluster. */
   readonly wallMs: number;
-  /** The version in effect at this position in the log. */
+  /** The version of apply() that is in effect at this position in the log. */
   readonly version: number;
 }
 

@@ -1,4 +1,7 @@
-/** The key layout of a replicated object, and the format of its log entries. Pure. */
+/**
+ * The key layout of a replicated object (replicated.ts), and the format of its log entries. A "copy" is the instance of
+ * the object in one process. Pure.
+ */
 import { randomBytes } from 'node:crypto';
 import { journalDigits, journalPrefix, KvdError, op, type TxnOperation, writeJson } from '@kvd/protocol';
 import type { CommandJson } from './machine.js';
@@ -19,6 +22,7 @@ export interface SnapshotHead {
   readonly id: string;
   /** The index of the last log entry that the snapshot includes. */
   readonly through: number;
+  /** The number of values that the snapshot is split into. */
   readonly parts: number;
   readonly bytes: number;
   /** hashOf() of the state in it. */
@@ -31,7 +35,7 @@ export function parseEntry(text: string): LogEntry {
   try {
     entry = JSON.parse(text) as Partial<LogEntry> | null;
   } catch {
-    // Refused below.
+    // Rejected below.
   }
   if (entry?.type === 'command' || entry?.type === 'version' || entry?.type === 'mark')
     return entry as LogEntry;
@@ -60,11 +64,13 @@ export class ObjectKeys {
   readonly journal: string;
   /** The prefix of the log's entries, and of the head. */
   readonly log: string;
+  /** The key that holds the SnapshotHead. */
   readonly head: string;
   /** The prefix of the running copies, each with the highest version that it supports. */
   readonly copies: string;
   /** Written whenever a copy joins. */
   readonly joinMarker: string;
+  /** The prefix of the snapshots' parts. */
   readonly snapshots: string;
 
   /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the name is not a valid object name */

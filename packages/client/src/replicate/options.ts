@@ -14,7 +14,7 @@ export interface ReplicateOptions<State extends object, Command, Result> extends
    * depend only on its arguments: no clock, no randomness, no external input. State, commands and results are JSON.
    */
   apply(state: State, command: Command, context: ApplyContext): Result;
-  /** The TTL in ms, after which an unreachable copy no longer blocks a version upgrade. Default: 10,000. */
+  /** The TTL in ms, after which an unreachable process no longer blocks a version upgrade. Default: 10,000. */
   readonly ttlMs?: number;
 }
 

@@ -1,5 +1,7 @@
 /**
- * A replicated object: an application-defined state machine that has the same state in every process.
+ * A replicated object: an application-defined state machine that has the same state in every process. Each process has
+ * a "copy" of it. Commands are appended to the object's log, and the key `head` points to its latest snapshot
+ * (object-keys.ts). A mirror is a watch-backed cache of a key range.
  *
  * Rule: every copy applies the same commands in the same order, each exactly once, or starts from the state that
  *   another copy had at one position in that order.

@@ -1,6 +1,6 @@
 /**
- * Caches the results of apply(), to deduplicate retried commands and to serve callers that missed their result while
- * paused. Part of the replicated state: it depends only on the order of the commands.
+ * Caches the results of a replicated object's apply(), to deduplicate retried commands and to serve callers that missed
+ * their result while paused. Part of the replicated state: it depends only on the order of the commands.
  */
 
 /** `text` is the result as JSON (null for undefined), or the message with which the command was rejected. */
@@ -23,6 +23,10 @@ const RECENT_RESULTS_MAX = 1_024;
  */
 const CLOCK_STEP_MS_MAX = 60_000;
 
+/**
+ * The cache as snapshots store it. `ids`: the results by idempotency key (the option `id` of do()). `latest`: the most
+ * recent results by call id.
+ */
 export interface ApplyResultCacheJson {
   readonly clockMs: number;
   readonly ids: readonly (readonly [id: string, atMs: number, answer: ApplyResult])[];

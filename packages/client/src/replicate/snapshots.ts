@@ -1,4 +1,7 @@
-/** Stores snapshots of any size by splitting them into values of at most PART_BYTES. */
+/**
+ * Stores the snapshots of a replicated object. A snapshot may have any size, so it is split into parts: values of at
+ * most PART_BYTES. The head (SnapshotHead) points to the current snapshot.
+ */
 import type { OperationOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';
 import type { SnapshotHead, ObjectKeys } from './object-keys.js';

@@ -1,14 +1,14 @@
 /**
- * The maintenance that one copy of a replicated object performs for all: taking snapshots, trimming the log, and
- * raising the version. Any copy may safely do all of it at any time; to save work, only the copy that joined first
- * does. Every copy verifies its state against the snapshots.
+ * The maintenance that one copy of a replicated object (its instance in one process) performs for all: taking
+ * snapshots, trimming the log, and raising the version. Any copy may safely do all of it at any time; to save work,
+ * only the copy that joined first does. Every copy verifies its state against the snapshots.
  *
  * Versions. Rule: a version takes effect at one log entry, which is written only if all running copies support that
  * version.
  * Why it is safe: the entry is written on the condition that no copy has joined since the copies were read. A copy that
  *   joins later, or resumes after a pause, reaches the entry in log order and stops there.
  *
- * Snapshots. Rule: the head points to a complete snapshot, and every entry after it is in the log.
+ * Snapshots. Rule: the head (SnapshotHead) points to a complete snapshot, and every entry after it is in the log.
  * Why it holds: the head is written after the snapshot's parts, and only replaces an older head that already existed.
  *   Entries and older snapshots are deleted after that.
  * The test that catches a violation: snapshotter.test.ts.

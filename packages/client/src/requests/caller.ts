@@ -97,9 +97,9 @@ export class Caller {
   }
 
   /**
-   * Runs the task within the timeout given by the options. Resolves with what `interpret` returns for the response. The
-   * fourth parameter lists the condition and bound options that the task honors. `name` is used in traces and error
-   * messages.
+   * Runs the task within the timeout given by the options. Resolves with what `interpret` returns for the response.
+   * `supported` lists the options that the task supports, besides those common to all calls (see checkOptions()).
+   * `name` is used in traces and error messages.
    */
   submit<T>(
     task: Task,
@@ -194,8 +194,8 @@ function encoded(command: Command): Uint8Array {
 }
 
 /**
- * The command passed encodeCommand(), so it is valid. A replica that rejects it as a bad request is too old to support
- * it.
+ * Converts KVD_BAD_REQUEST into KVD_LEVEL_TOO_LOW. The client has already validated the request, so a replica that
+ * rejects it as a bad request is too old to support it.
  */
 export function rethrowAsVersionTooLow(error: unknown): never {
   if (!(error instanceof KvdError) || error.code !== 'KVD_BAD_REQUEST') throw error;

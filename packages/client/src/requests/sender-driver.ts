@@ -14,6 +14,7 @@ import { WatchManager } from '../watch/watch-manager.js';
 
 export type SenderDriverOptions = ConnectorOptions & Omit<SenderOptions, 'controlTimeoutMs' | 'wakeAt'>;
 
+/** The interval of the timer (the sweeper) that drives timeouts, retries and reconnection. It stops while idle. */
 const SWEEP_MS = 25;
 /**
  * The timeout of one attempt to open a session or keep it alive. It is short because the replica does not retry the

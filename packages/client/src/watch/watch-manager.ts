@@ -1,5 +1,6 @@
 /**
- * Manages all watches of a client. Each is subscribed on the active link, and moves when another link becomes active.
+ * Manages all watches of a client. Each is subscribed on the active link (the connection to one replica), and moves
+ * when another link becomes active.
  */
 import { KvdError, WATCHES_PER_CONNECTION_MAX, type WatchMessage, type WatchRequest } from '@kvd/protocol';
 import { isTimeout, onAbort } from '../abort.js';

@@ -32,10 +32,11 @@ export class WatchPosition {
    * started.
    */
   private expectedPrevious: Revision | null = null;
+  /** How many events of revision `next` this subscription will still repeat. */
   private toSkip = 0;
 
   /**
-   * `fromRevision` 0: start after the replica's current revision. If the second argument is true, progress
+   * `fromRevision` 0: start after the replica's current revision. If `reportsProgress` is true, progress
    * notifications are delivered, without events.
    */
   constructor(

@@ -4,7 +4,7 @@
  */
 
 export interface WatchSource<T> {
-  /** The next item; undefined when there is none yet. */
+  /** Removes and returns the next item; undefined when there is none yet. */
   take(): T | undefined;
   /** Why no more items will come; null while they may. */
   endState(): { readonly error: Error | null } | null;

@@ -10,7 +10,7 @@ export interface AdminRecoveryRequest {
   readonly id: string;
 }
 
-/** `refused` is the reason, or empty. */
+/** `refused`: why the request was rejected, or empty if it succeeded. */
 export interface AdminRecoveryResponse {
   readonly refused: string;
 }

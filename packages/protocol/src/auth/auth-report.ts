@@ -19,13 +19,16 @@ export interface AuthReport {
 }
 
 export interface ReportedToken extends Token {
-  /** Absent if it was not requested, or if not every member of the cluster supports it. */
+  /**
+   * The sessions, leases and idempotency keys that the token holds. Absent if it was not requested, or if not every
+   * member of the cluster supports it.
+   */
   readonly held?: HeldResourceCounts;
-  /** Absent if not every member supports it. */
+  /** The token's range permissions and roles. Absent if not every member supports them. */
   readonly more?: ExtendedPermissions;
   /** Whether the token has a password. */
   readonly hasPassword?: boolean;
-  /** Both are absent below QUOTAS_VERSION. */
+  /** The token's quota, and in `used` its usage. Both are absent below QUOTAS_VERSION. */
   readonly quota?: Quota;
   readonly used?: TokenStorageUsage;
 }

@@ -43,6 +43,7 @@ export interface OwnerLookup {
   keysOfLease(lease: LeaseId): Iterable<Uint8Array>;
 }
 
+/** Why a request is denied. */
 export interface Refusal {
   /** KVD_UNAVAILABLE: the decision cannot be made yet. */
   readonly code: Extract<
@@ -60,6 +61,7 @@ const UNAUTHENTICATED: Refusal = {
 
 const ALL_KEYS = new KeyRanges([rangeOfPrefix(new Uint8Array(0))]);
 
+/** Builds the principal of a token, merging its prefix permissions (`rights`) and its range permissions. */
 export function principalOf({
   name,
   identity = 0,
@@ -69,7 +71,7 @@ export function principalOf({
   quota = NO_QUOTA,
 }: {
   readonly name: string;
-  /** The number of the token; absent: 0. */
+  /** Distinguishes the token from earlier tokens with the same name (ownerOf in tokens.ts). Default: 0. */
   readonly identity?: number;
   readonly rights: Pick<TokenPermissions, 'admin' | 'grants'>;
   /** Its range permissions, including those of its roles. */
@@ -98,7 +100,8 @@ export function principalOf({
 
 /**
  * Checks the required permissions. Returns why the request is denied, or null if it is allowed. A null principal means
- * that there is no valid token. For a command that is being applied, `clusterVersion` is the cluster version of its slot.
+ * that there is no valid token. For a command that is being applied, `clusterVersion` is the cluster version of its
+ * slot.
  */
 export function refusalOf(
   requiredPermissions: readonly RequiredPermission[],
@@ -173,6 +176,7 @@ function rangeOfPrefix(from: Uint8Array): { readonly from: Uint8Array; readonly 
   return { from, to: prefixEnd(from) };
 }
 
+/** A lease from before tokens existed has no owner: a token may use it if it may write all of the lease's keys. */
 function ownsLease(lease: LeaseId, principal: Principal, owners: OwnerLookup): boolean {
   const owner = owners.leaseOwner(lease);
   if (owner !== '') return owner === undefined || owner === principal.owner;

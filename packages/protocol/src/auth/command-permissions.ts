@@ -1,5 +1,6 @@
 /**
- * The permissions that each command type requires. A type without a rule does not compile.
+ * The permissions that each command type requires. A type without a rule does not compile. commands.ts explains each
+ * type.
  *
  * Rule: everything that a command could do or reveal counts, regardless of what it actually does. Both branches of a
  *   transaction therefore count, and so does each compare: a client that may compare a value can discover it by

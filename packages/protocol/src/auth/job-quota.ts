@@ -1,8 +1,8 @@
 /**
  * Lets a worker end a job even when its token's quota is exhausted.
  *
- * Rule: from cluster version 7 on, a transaction that only moves jobs, each with a short error or result, is exempt
- *   from quotas.
+ * Rule: from cluster version 7 on, a transaction that only moves jobs to another state, each with a short error or
+ *   result, is exempt from quotas.
  * Why: a job whose completion is rejected would run again forever, and block the jobs behind it.
  * Why the usage stays bounded: a move leaves at most three small keys for an existing job, and adding jobs is not
  *   exempt.

@@ -4,7 +4,7 @@ import { type Decoded, optional, record, uint } from '../msgpack/codec.js';
 
 const [maxKeys, maxBytes, rateBytes] = [uint('most keys'), uint('most bytes'), uint('bytes a second')];
 
-/** 0: the token has no limit of that kind. */
+/** `rateBytes` limits the bytes written per second. In each field, 0 means no limit. */
 export const quotaCodec = record('quota', { maxKeys, maxBytes, rateBytes });
 export type Quota = Decoded<typeof quotaCodec>;
 export const NO_QUOTA: Quota = { maxKeys: 0, maxBytes: 0, rateBytes: 0 };

@@ -1,4 +1,7 @@
-/** The permissions that a request can require. command-permissions.ts and requests.ts define which request requires which. */
+/**
+ * The permissions that a request can require. command-permissions.ts and requests.ts define which request requires
+ * which.
+ */
 import type { LeaseId, SessionId } from '../commands/base-types.js';
 import { journalPrefix, JOURNALS_PREFIX } from '../journal/journals.js';
 import { prefixEnd } from '../prefix.js';
@@ -18,7 +21,7 @@ export type RequiredPermission =
   | { readonly type: 'new-key'; readonly access: 'write'; readonly prefix: Uint8Array }
   /** Write permission on at least one key. */
   | { readonly type: 'some-write' }
-  /** The same below ETCD_COMPAT_VERSION. From that cluster version on, any token. */
+  /** Permission to grant a lease: like `some-write` below ETCD_COMPAT_VERSION, and any token from that version on. */
   | { readonly type: 'new-lease' }
   /** Ownership of the session: the token must have opened it. */
   | { readonly type: 'session'; readonly session: SessionId }

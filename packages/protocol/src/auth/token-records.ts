@@ -1,8 +1,8 @@
 /**
  * Tokens, roles and permissions, and their encoding in commands, in responses and on disk, which never changes.
  *
- * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
- * on those messages byte for byte, including the field names in them, so they must not be reworded.
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
+ * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import {
   KEY_BYTES_MAX,
@@ -45,7 +45,10 @@ export function isBuiltInRole(role: string): boolean {
 
 /** A name is printed in tables and logs, so it has no white space and no control characters. */
 const NAME = /^[\p{L}\p{N}\p{P}\p{S}]+$/u;
-/** What NAME rejects in every version of Unicode. The state machine relies on names having no control characters. */
+/**
+ * The names that NAME rejects in every version of Unicode. The state machine relies on names having no control
+ * characters.
+ */
 const ALWAYS_INVALID_NAME = /^$|[ \p{Cc}]/u;
 
 /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */
@@ -111,7 +114,7 @@ export const roleRanges = list('ranges', ROLE_GRANTS_MAX, rangeGrant);
 export const roleCodec = record('role', { name: storedName, ranges: roleRanges });
 export type Role = Decoded<typeof roleCodec>;
 
-/** Permissions that members below ROLES_VERSION do not support. */
+/** Permissions that members below ROLES_VERSION do not support. Commands and reports call this field `more`. */
 export const extendedPermissionsCodec = record('more rights', {
   ranges: list('ranges', TOKEN_GRANTS_MAX, rangeGrant),
   /** Role names. The token has all permissions of each role. */
@@ -137,6 +140,7 @@ const endsMs = uint('end');
 /** The rate limit in requests per second; 0 if the token has no limit of its own. */
 const rate = uint('rate', TOKEN_RATE_MAX);
 
+/** A token's admin flag, prefix permissions, expiry and rate limit. Commands and records call this field `rights`. */
 export const tokenPermissionsCodec = record('rights', { ...grantFields, endsMs, rate });
 export type TokenPermissions = Decoded<typeof tokenPermissionsCodec>;
 

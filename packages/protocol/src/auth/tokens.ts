@@ -21,8 +21,8 @@ export const TOKEN_PREFIX = 'kvd_';
 
 /**
  * The owner of sessions, leases and Idempotency-Keys: a token, identified by its name and number. A later token with
- * the same name therefore owns nothing of the earlier one. Tokens created before TOKEN_IDENTITY_VERSION have the number 0, and
- * are identified by name alone.
+ * the same name therefore owns nothing of the earlier one. Tokens created before TOKEN_IDENTITY_VERSION have the number
+ * 0, and are identified by name alone.
  */
 export function ownerOf(name: string, identity: number): string {
   return identity === 0 ? name : `${name}${OWNER_SEPARATOR}${identity}`;
@@ -55,7 +55,7 @@ const ID_DIGITS = 32;
 const NAME_DIGITS = 20;
 
 /**
- * The id of a certificate, followed by 12 more digits for the second from which it is valid. A certificate that
+ * The id of a certificate, followed by its start of validity in seconds, as 12 hex digits. A certificate that
  * predates the last revocation of the name is rejected. Only the replica that the client is connected to uses this
  * form.
  */
@@ -65,8 +65,8 @@ export function datedCertificateIdOf(name: string, validFromMs: number): TokenId
 }
 
 /**
- * The id as it is sent to other replicas. From TOKEN_IDENTITY_VERSION on, the id of a certificate is a prefix of the name's id,
- * followed by the date. Members at lower cluster versions do not support the date.
+ * The id as it is sent to other replicas. From TOKEN_IDENTITY_VERSION on, the id of a certificate is a prefix of the
+ * name's id, followed by the date. Members at lower cluster versions do not support the date.
  */
 export function wireIdOf(id: TokenId, clusterVersion: number): TokenId {
   if (id.length <= ID_DIGITS) return id;

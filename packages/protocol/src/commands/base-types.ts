@@ -1,7 +1,7 @@
 /** The basic types that commands, operations and results are built from. */
 
 /**
- * Number of mutations that have changed something in the cluster. Each such mutation makes a new revision.
+ * Number of mutations that have changed something in the cluster. Each such mutation creates a new revision.
  */
 export type Revision = number & { readonly _flavour?: 'Revision' };
 
@@ -13,7 +13,7 @@ export type SessionId = number & { readonly _flavour?: 'SessionId' };
 
 /**
  * Identifies a mutation for deduplication: if the same (session, sequence) arrives again, it gets the stored result
- * (S8).
+ * (safety rule S8 in PROTOCOL.md).
  */
 export interface Origin {
   readonly session: SessionId;

@@ -4,8 +4,11 @@
  * is rejected with KVD_BAD_REQUEST, or with KVD_TOO_LARGE if a length exceeds its limit. Validation does not depend on
  * any state.
  *
- * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
- * on those messages byte for byte, including the field names in them, so they must not be reworded.
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
+ * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
+ *
+ * commands.ts explains each command. Four of them wrap another command: `keyed` adds an idempotency key, `noted` an
+ * author and a reason, `asked` the token that submitted it, and `guarded` preconditions.
  */
 import { KvdError } from '../errors.js';
 import {
@@ -103,6 +106,7 @@ export interface CommandType {
 
 type CommandOf<Type> = Extract<Command, { readonly type: Type }>;
 
+/** Defines a command type: an entry of TYPES. */
 function type<Type extends Command['type']>(
   name: Type,
   deduplication: CommandType['deduplication'],
@@ -133,7 +137,7 @@ const ttlMs: Codec<number> = codec(
   },
 );
 
-/** Written by hand, because every put is decoded by all replicas. */
+/** A handwritten codec, for speed: every put is decoded by all replicas. */
 const put: Codec<CommandOf<'put'>> = codec(
   (out, command) => {
     writeOrigin(out, command.origin);
@@ -495,7 +499,9 @@ function text(what: string, bytesMax: number): Codec<string> {
   );
 }
 
-/** A command nested in another. The types in `forbiddenTypes` are not allowed inside, which bounds the nesting depth. */
+/**
+ * A command nested in another. The types in `forbiddenTypes` are not allowed inside, which bounds the nesting depth.
+ */
 function inner(...forbiddenTypes: readonly Command['type'][]): Codec<Uint8Array> {
   return codec(
     (out, bytes) => {

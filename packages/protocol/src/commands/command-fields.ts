@@ -2,8 +2,8 @@
  * Fields shared by several commands, and their validation, which is the same for encoding and decoding. Errors are
  * KVD_BAD_REQUEST, or KVD_TOO_LARGE if a length exceeds its limit.
  *
- * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
- * on those messages byte for byte, including the field names in them, so they must not be reworded.
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
+ * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import type { Origin } from './base-types.js';
 import { KvdError } from '../errors.js';
@@ -18,7 +18,7 @@ import { type Codec, codec } from '../msgpack/codec.js';
 import type { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import type { MsgpackWriter } from '../msgpack/msgpack-writer.js';
 
-/** The commands that may be inside a guarded one. None of them contains another command. */
+/** The commands that a `guarded` command, which adds preconditions, may wrap. None of them contains another command. */
 export const GUARDABLE_TYPES = [
   'txn',
   'compact',

@@ -1,4 +1,8 @@
-/** Reads a command's type, session and required cluster version without fully decoding it. */
+/**
+ * Reads a command's type, session and required cluster version without fully decoding it. Three types of command wrap
+ * the bytes of another: `keyed` adds an idempotency key, `noted` an author and a reason, and `asked` the token that
+ * submitted it.
+ */
 import { PRINCIPAL_BYTES_MAX, REASON_BYTES_MAX } from '../limits.js';
 import { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import {
@@ -23,8 +27,8 @@ export interface CommandPeek {
 }
 
 /**
- * Returns the type and origin of a command. A `noted` command has the origin of its inner command. An `asked` command
- * has both the type and the origin of its inner command.
+ * Returns the type and origin (session and sequence number) of a command. A `noted` command has the origin of its inner
+ * command. An `asked` command has both the type and the origin of its inner command.
  * @throws KvdError KVD_BAD_REQUEST: the bytes do not begin like a command
  */
 export function peekCommand(bytes: Uint8Array): CommandPeek {

@@ -96,6 +96,7 @@ export interface GuardedCommand {
 
 export type GuardableCommand = Extract<UnguardedCommand, { readonly type: (typeof GUARDABLE_TYPES)[number] }>;
 
+/** A due run of a job schedule, at `atMs`, and the time of its next run (0: none). The leader computes both. */
 export interface ScheduleTime {
   readonly queue: string;
   readonly id: string;
@@ -149,7 +150,7 @@ type UnguardedCommand =
     }
   /** Compacts the history: discards old versions at or below `revision`. */
   | { readonly type: 'compact'; readonly revision: Revision }
-  /** The same, for the system keyspace only (system-keyspace.ts). */
+  /** The same, for the system keyspace only (system-keyspace.ts). "Programs" is its former name. */
   | { readonly type: 'compact-programs'; readonly revision: Revision }
   /** Sets how much history the cluster keeps. 0: no bound of that kind. */
   | {
@@ -185,6 +186,7 @@ type UnguardedCommand =
    * client sent.
    */
   | { readonly type: 'asked'; readonly token: TokenId; readonly command: Uint8Array }
+  /** Creates a token. `rights`: its prefix permissions and limits. `more`: its range permissions and roles. */
   | {
       readonly type: 'token-create';
       readonly origin: Origin;
@@ -208,7 +210,7 @@ type UnguardedCommand =
       readonly origin: Origin;
       readonly name: string;
       readonly rights: PermissionsUpdate;
-      /** Absent: none. */
+      /** Range permissions and roles. Absent: none. */
       readonly more?: ExtendedPermissions;
       /** Absent: unchanged. */
       readonly quota?: QuotaUpdate;
@@ -228,7 +230,7 @@ type UnguardedCommand =
       readonly name: string;
       readonly password: Password;
     }
-  /** Grants a role to the token, or revokes it. */
+  /** Grants a role to the token if `given` is true, and otherwise revokes it. */
   | {
       readonly type: 'token-role';
       readonly origin: Origin;
@@ -239,7 +241,10 @@ type UnguardedCommand =
   | { readonly type: 'role-create'; readonly origin: Origin; readonly role: string }
   /** Also revokes the role from all tokens. */
   | { readonly type: 'role-delete'; readonly origin: Origin; readonly role: string }
-  /** Grants a permission to a role, replacing any for the same range; or revokes the permission for this range. */
+  /**
+   * If `given` is true, grants a permission to a role, replacing any for the same range. Otherwise revokes the
+   * permission for this range.
+   */
   | {
       readonly type: 'role-grant';
       readonly origin: Origin;

@@ -7,7 +7,7 @@ import { leaseIdCodec } from './lease-id.js';
 const OVERHEAD_BYTES = 64;
 
 /**
- * Written by hand, because scans have thousands of entries. The full id of a lease is a seventh field, which is
+ * A handwritten codec, for speed: scans have thousands of entries. The full id of a lease is a seventh field, which is
  * not sent to clients.
  */
 export const entryCodec: Codec<Entry> = codec(

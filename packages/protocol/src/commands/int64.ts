@@ -1,8 +1,8 @@
 /**
  * Signed 64-bit integers. They are represented as decimal text, in values and on the wire.
  *
- * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
- * on those messages byte for byte, including the field names in them, so they must not be reworded.
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
+ * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import { KvdError } from '../errors.js';
 import { type Codec, codec } from '../msgpack/codec.js';

@@ -2,8 +2,8 @@
  * Client-chosen lease ids have up to 63 bits. kvd's own clients identify leases by 53-bit numbers, so a lease with a
  * longer id also has a number, which is derived from the id.
  *
- * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
- * on those messages byte for byte, including the field names in them, so they must not be reworded.
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
+ * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import { KvdError } from '../errors.js';
 import { type Codec, codec } from '../msgpack/codec.js';

@@ -1,6 +1,7 @@
 /**
- * Replaces the origin in an encoded command and leaves all other bytes unchanged. This lets a client validate and
- * encode a transaction when it is called, and assign its sequence number when it is sent.
+ * Replaces the origin (session, sequence number and lowest unanswered number) in an encoded command and leaves all
+ * other bytes unchanged. This lets a client validate and encode a transaction when it is called, and assign its
+ * sequence number when it is sent.
  */
 import { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import { checkLength, readType } from './command-codec.js';
@@ -8,7 +9,7 @@ import { readOrigin, writeOrigin } from './command-fields.js';
 import type { Origin } from './base-types.js';
 import { MsgpackWriter } from '../msgpack/msgpack-writer.js';
 
-/** Longest form of the three numbers. */
+/** The maximum encoded size of an origin's three numbers. */
 export const ORIGIN_BYTES_MAX = 27;
 
 const writer = new MsgpackWriter();

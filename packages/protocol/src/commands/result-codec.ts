@@ -1,6 +1,7 @@
 /**
  * The binary encoding of command results. They are sent to clients and other replicas, and stored in the state machine,
- * which returns them for retries (S8). This is therefore also an on-disk format, and type numbers never change.
+ * which returns them for retries (safety rule S8 in PROTOCOL.md). This is therefore also an on-disk format, and type
+ * numbers never change.
  */
 import { ERROR_CODES, type ErrorCode } from '../errors.js';
 import { MESSAGE_TEXT_BYTES_MAX, TXN_OPERATIONS_MAX } from '../limits.js';
@@ -59,7 +60,7 @@ const outcome: Codec<OperationOutcome> = codec(
 );
 
 const revision = uint('revision');
-/** Written by hand, because every put has one. */
+/** A handwritten codec, for speed: every put has such a result. */
 const put: Codec<Extract<CommandResult, { readonly type: 'put' }>> = codec(
   (out, result) => out.uint(result.revision),
   (reader) => ({ type: 'put', revision: reader.readUint('revision') }),

@@ -2,8 +2,8 @@
  * The binary encoding of a transaction's conditions and operations, as part of its command (command-codec.ts). Type
  * numbers never change. packages/protocol/src/operations defines the operations.
  *
- * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
- * on those messages byte for byte, including the field names in them, so they must not be reworded.
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
+ * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import { KvdError } from '../errors.js';
 import {

@@ -1,8 +1,9 @@
 /**
  * Parses a cron expression into a typed record, in bounded time.
  *
- * Croner reads the fields, which gives us its extensions (seconds, L, W, #, +, ?). We do not use its search for the next
- * run: it departs from Vixie cron, and takes hundreds of milliseconds if nothing matches (docs/internals/JOBS.md, "Cron").
+ * The Croner library parses the fields, which gives us its extensions (seconds, L, W, #, +, ?). We do not use its
+ * search for the next run: it departs from Vixie cron, and takes hundreds of milliseconds if nothing matches
+ * (docs/internals/JOBS.md, "Cron").
  */
 import { CronPattern } from 'croner';
 import { CRON_FIELD_ITEMS_MAX, CRON_LENGTH_MAX } from '../limits.js';
@@ -66,7 +67,7 @@ const NICKNAMES: ReadonlyMap<string, string> = new Map([
 ]);
 
 const CACHED_EXPRESSIONS_MAX = 512;
-/** No valid item comes near it. Croner needs quadratic time for some long ones. */
+/** The maximum length of a list item. No valid item comes near it. Croner needs quadratic time for some long ones. */
 const ITEM_LENGTH_MAX = 16;
 
 const parseCached = boundedCache(CACHED_EXPRESSIONS_MAX, (text): CronExpression => {
@@ -160,7 +161,7 @@ function causeOf(field: Field, message: string): string {
   return expected(field);
 }
 
-/** Croner would spend 10,000 steps on each item of this field. */
+/** Parses the year field without Croner, which would spend 10,000 steps on each of its items. */
 function readYears(text: string): Uint8Array | null {
   if (text === '*' || text === '?') return null;
   const years = new Uint8Array(YEAR_MAX + 1);

@@ -10,13 +10,16 @@ import { DAY_SECONDS, nextLocalTime } from './calendar.js';
 import type { CronFields } from './expression.js';
 import type { TimeZone } from './time-zone.js';
 
-/** Vixie cron allows 180 minutes between two of its wake-ups, of which one minute passes anyway. */
+/**
+ * The largest clock changes that still count as DST. Vixie cron allows 180 minutes between two of its wake-ups, of
+ * which one minute passes anyway.
+ */
 const FORWARD_SHIFT_MAX = 179 * 60;
 const BACKWARD_SHIFT_MAX = 181 * 60;
 
 /**
- * A wildcard job may match only times that are skipped, as `* 2 * 3 0#L` does in Berlin, so the search must give up. A
- * date and a change of the clocks that can differ at all do so within 12 years.
+ * A wildcard job may match only times that are skipped, as `* 2 * 3 0#L` does in Berlin, so the search must give up. If
+ * a matching date and a DST transition do not always coincide, they differ within 12 years.
  */
 const TRANSITIONS_MAX = 16;
 

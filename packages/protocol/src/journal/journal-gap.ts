@@ -6,7 +6,7 @@ import type { JournalPage } from '../requests/responses.js';
 export const JOURNAL_END = ':';
 
 /**
- * Reads a page starting at `from`, which was previously the end of the journal. The third argument is the index of the
+ * Reads a page starting at `from`, which was previously the end of the journal. `firstNewIndex` is the index of the
  * first entry appended since then. As long as that entry still exists, nothing is missing, and the reader continues
  * with the journal's first entry.
  *

@@ -1,9 +1,9 @@
 /**
- * The key layout of journals. Entry 7 of the journal `orders` is the value of the key
- * `kvd/journal/orders/0000000000000007`, so key order is entry order.
+ * The key layout of journals, the append-only logs that applications keep in the cluster. Entry 7 of the journal
+ * `orders` is the value of the key `kvd/journal/orders/0000000000000007`, so key order is entry order.
  *
- * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
- * on those messages byte for byte, including the field names in them, so they must not be reworded.
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
+ * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import { JOBS_VERSION } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
@@ -56,7 +56,10 @@ export function journalPrefix(name: string): string {
   return name.startsWith(OBJECT) ? `kvd/${name}/log/` : `${JOURNALS_PREFIX}${name}/`;
 }
 
-/** The suffix of an entry's key, after the prefix of its journal. */
+/**
+ * Zero-pads a number so that keys sort numerically. This is the suffix of a journal entry's key; queues use it too, for
+ * positions, times and claims.
+ */
 export function journalDigits(index: number): string {
   return String(index).padStart(NUMBER_DIGITS, '0');
 }

@@ -13,7 +13,7 @@ const KEY_BYTES_SHOWN = 256;
 const KEYS_SHOWN = 8;
 
 /**
- * Fields of a command: `kind`, its key or keys, and its author and operation. Fields that do not apply are left
+ * Summarizes a request: its `kind`, its key or keys, and its author and operation. Fields that do not apply are left
  * out.
  */
 export function requestSummary(request: Request): JsonFields {

@@ -47,7 +47,7 @@ export function isIsolated(job: Attempt): boolean {
 
 /**
  * Returns the job as one line of JSON.
- * @param more additional fields
+ * @param extraFields additional fields to include
  */
 export function jobJson(job: StoredJob, extraFields: object = {}): string {
   const { id, state, attempt, startMs, endMs } = job;

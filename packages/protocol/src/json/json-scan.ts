@@ -1,6 +1,7 @@
 /**
- * Reads JSON of any depth in linear time and without recursion. Apply and the readers of stored records use this instead
- * of JSON.parse() and JSON.stringify(), whose depth limit depends on the JavaScript engine and its stack size. Pure.
+ * Reads JSON of any depth in linear time and without recursion. The state machine and the readers of stored records use
+ * this instead of JSON.parse() and JSON.stringify(), whose depth limit depends on the JavaScript engine and its stack
+ * size. Pure.
  */
 
 type Token = 'open' | 'close' | 'name' | 'scalar';
@@ -122,8 +123,8 @@ const RECORD_DEPTH_MAX = 2;
 const SHORT_TEXT = 128;
 
 /**
- * Parses a record of kvd. Arrays and objects below its fields' own items may come back empty. Undefined if the text is
- * not JSON.
+ * Parses one of kvd's own stored records. Arrays and objects nested deeper than RECORD_DEPTH_MAX may come back empty.
+ * Undefined if the text is not JSON.
  */
 export function parseRecordJson(text: string): unknown {
   if (text.length <= SHORT_TEXT) {

@@ -17,7 +17,7 @@ const NOTHING = new Uint8Array(0);
 
 export function readPrefix(fields: JsonObject): Range {
   const from = fields.bytes('prefix');
-  // A variable that is empty by mistake must not delete everything.
+  // A prefix that is empty by mistake, as from an unset variable, must not delete everything.
   if (from.length === 0)
     rejectField(fields.pathOf('prefix'), 'must not be empty; use the range {"from":""} for all keys');
   if (from.length > KEY_BYTES_MAX) tooLong(fields.pathOf('prefix'), from);

@@ -1,6 +1,7 @@
 /**
  * The founding list (the initial cluster membership, used for bootstrap): `ID=HOST:PORT,…`, where the entry of a
- * witness ends in `/witness`. Addresses may change later; the initial ids and roles may not.
+ * witness (a member that votes but never leads) ends in `/witness`. Addresses may change later; the initial ids and
+ * roles may not.
  */
 
 /** Ends the entry of a witness. Addresses contain no slash. */

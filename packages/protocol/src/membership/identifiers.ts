@@ -1,6 +1,6 @@
 /**
- * Identifiers that clients see. The core has types of the same shape in packages/paxos/src/types.ts, because it must
- * not depend on this package, nor this package on the core.
+ * Identifiers that clients see. The Paxos core has types of the same shape in packages/paxos/src/types.ts, because it
+ * must not depend on this package, nor this package on the core.
  */
 
 /** A replica's number in its cluster, from 1 to REPLICA_ID_MAX. */

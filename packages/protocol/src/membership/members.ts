@@ -10,9 +10,9 @@ type MemberRole = 'voter' | 'learner' | 'witness';
 
 export type MemberChange =
   /**
-   * Adds a member. It becomes a learner first and, with `promote`, a voter (or a witness, if its directory is
-   * one) once it has caught up. It must be running with --join and be connected. `replaces` is the member
-   * that leaves in the same step; 0: none.
+   * Adds a member. It becomes a learner first and, with `promote`, a voter (or a witness, if its data directory is that
+   * of a witness) once it has caught up. It must be running with --join and be connected. `replaces` is the member that
+   * leaves in the same step; 0: none.
    */
   | {
       readonly type: 'add';
@@ -26,7 +26,7 @@ export type MemberChange =
   | { readonly type: 'promote'; readonly replicaId: ReplicaId }
   /** Demotes a member to a learner permanently. */
   | { readonly type: 'demote'; readonly replicaId: ReplicaId }
-  /** Accepts the member's current directory after it has lost its disk (`--readmit manual`). */
+  /** Accepts the member's new data directory after it has lost its disk (`--readmit manual`). */
   | { readonly type: 'readmit'; readonly replicaId: ReplicaId }
   /** Sets how many members must accept in phase 2. 0: a majority. */
   | { readonly type: 'accept-quorum'; readonly size: number }
@@ -74,6 +74,7 @@ export interface MemberReport {
   readonly durableThrough: Slot | null;
   /** How many slots it is behind the leader. Null: it has not reported. */
   readonly lag: number | null;
+  /** The latency of a synced write on the member, in ms. Null if it is unknown or was reported too long ago. */
   readonly slowMs: number | null;
   /**
    * Another incarnation (data directory) that is connected under this id, because the member has lost its disk or is
@@ -98,6 +99,7 @@ export interface WaitingReplica {
 
 /** A step of a change, and which failures the cluster survives during and after it. */
 export interface PlanStep {
+  /** A description of the step. */
   readonly what: string;
   readonly during: Tolerance;
   readonly after: Tolerance;

@@ -38,11 +38,11 @@ export type Variants<U extends Tagged> = {
   ];
 };
 
-/** What a codec reads, or a table of codecs. So a type need not repeat the fields of its table. */
+/** The type that a codec, or a table of codecs, decodes to. It saves declaring the fields a second time. */
 export type Decoded<C> =
   C extends Codec<infer T> ? T : { readonly [Name in keyof C]: C[Name] extends Codec<infer T> ? T : never };
 
-/** What a Union of these variants reads. */
+/** The type that a Union of these variants decodes to. */
 export type OneOf<V extends Record<string, readonly unknown[]>, Type extends keyof V = keyof V> = {
   [Each in Type]: { readonly type: Each } & Readonly<Decoded<V[Each][1]>>;
 }[Type];
@@ -213,7 +213,7 @@ export class Union<U extends Tagged> implements Codec<U> {
   private readonly lengthMax: number;
   private readonly typeName: string;
 
-  /** `headers`: how many values stand between the number and the fields. */
+  /** `headers`: the number of values between the type number and the fields. The caller writes and reads them. */
   constructor(
     private readonly what: string,
     variants: Variants<U>,
@@ -260,7 +260,7 @@ export class Union<U extends Tagged> implements Codec<U> {
   }
 }
 
-/** The fields of one type. The value that is read has its type as a field, too. */
+/** The codec for the fields of one variant of a union. It adds the `type` tag to the decoded value. */
 export function typed<U extends Tagged>(type: U['type'], table: object): Codec<U> {
   if ('read' in table) return table as Codec<U>;
   const inner = fields(table as Fields<U>);

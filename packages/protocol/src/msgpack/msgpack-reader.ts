@@ -6,8 +6,8 @@
  *
  * It must never allocate based on a length that it read, and never throw anything but KvdError.
  *
- * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
- * on those messages byte for byte, including the field names in them, so they must not be reworded.
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
+ * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import { KvdError } from '../errors.js';
 

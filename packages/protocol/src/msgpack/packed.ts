@@ -20,8 +20,9 @@ const ITEMS_MAX = 2 * MEMBERS_MAX;
 const ITEM_BYTES = 64;
 
 /**
- * Encodes the fields of the pattern, in its order. In the pattern, a number is the maximum allowed, other values are
- * examples of their types, and a list has one item. Longer text and longer lists are truncated on encoding.
+ * Returns a codec for the fields of `pattern`, a schema written as an example value. Fields are encoded in its order.
+ * In the pattern, a number is the maximum allowed, other values are examples of their types, and a list has one item.
+ * Longer text and longer lists are truncated on encoding.
  */
 export function packed<T extends object>(what: string, textBytesMax: number, pattern: T): Codec<T> {
   const width = Object.keys(pattern).length;

@@ -40,7 +40,7 @@ const SHARED_OPTIONS: ReadonlySet<string> = new Set([
   'buffer',
   'progress',
 ]);
-/** Conditions and bounds. A call that does not honor one rejects it. */
+/** Options that restrict what a call does: conditions and bounds. A call that does not support one rejects it. */
 const RESTRICTING_OPTIONS: ReadonlySet<string> = new Set([
   'ifUnchanged',
   'ifUnchangedSince',

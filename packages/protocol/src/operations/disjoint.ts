@@ -1,8 +1,8 @@
 /**
  * Rejects transaction branches that write a key twice, because a revision has only one version of each key.
  *
- * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
- * on those messages byte for byte, including the field names in them, so they must not be reworded.
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
+ * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import { KvdError } from '../errors.js';
 import { prefixEnd } from '../prefix.js';
@@ -32,7 +32,7 @@ interface WriteSet {
   readonly generatedKeyRanges: readonly TextRange[];
 }
 
-/** The keys and ranges that operations write, as key strings for fast comparison. */
+/** The keys and ranges that operations write, as latin1 strings for fast comparison. */
 function writeSetOf(branch: readonly TxnOperation[]): WriteSet {
   const keys: string[] = [];
   const ranges: TextRange[] = [];

@@ -1,8 +1,8 @@
 /**
  * The enqueue operation: adds a job to a queue.
  *
- * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
- * on those messages byte for byte, including the field names in them, so they must not be reworded.
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
+ * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import { checkText, boundedBytes } from '../commands/command-fields.js';
 import { JOBS_VERSION, JOURNALS_VERSION } from '../cluster-version.js';
@@ -44,6 +44,7 @@ export interface Enqueue {
   readonly delayMs: number;
   readonly attempts: number;
   readonly backoffMs: number;
+  /** Absent if none of these options is set, so that the older encoding can be used. */
   readonly terms?: ExtendedJobOptions;
 }
 

@@ -1,6 +1,6 @@
 /**
- * The move-job operation: completes or fails a job, or returns it to the queue (JOBS.md). Deleting a job's key `job`
- * removes it from its queue.
+ * The move-job operation: completes or fails a job, or returns it to the queue (JOBS.md). To remove a job from its
+ * queue instead, delete its key `job/ID`.
  */
 import { boundedBytes } from '../commands/command-fields.js';
 import { JOBS_VERSION } from '../cluster-version.js';

@@ -2,8 +2,8 @@
  * The registry of transaction operations. To add one, describe it in its own file and list it in `Operations` and
  * `DESCRIPTIONS`. The type checker then points out every place that must implement it.
  *
- * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must agree
- * on those messages byte for byte, including the field names in them, so they must not be reworded.
+ * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
+ * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
 import { KvdError } from '../errors.js';
 import type { JsonFields } from '../json/entry-json.js';

@@ -52,7 +52,11 @@ export function cancellationReason(reason = ''): string {
   return reason === '' ? CANCELLED : `${CANCELLED}: ${reason}`;
 }
 
-/** The segment of a key after the queue's prefix. These names are stored; JOBS.md, "Keys", explains each. */
+/**
+ * The segment of a key after the queue's prefix. These names are stored; JOBS.md, "Keys", explains each. The less
+ * obvious ones: `later` holds delayed jobs, `tries` counts attempts, `notes` holds progress, `scheduled` holds a
+ * schedule's job data, and `said` a schedule as it was declared.
+ */
 type QueueKeyKind =
   | 'job'
   | 'ready'
@@ -123,7 +127,7 @@ export class QueueKeys {
     return txn([this.has('failed', id)], op.moveJob(this.queue, id, 'waiting'));
   }
 
-  /** Applies the operations if the job is still running with this claim. */
+  /** Applies the operations if the job is still running with this claim (the revision of its dispatch). */
   ifClaimed(id: string, claim: number, ...operations: readonly TxnOperation[]): TxnParts {
     const key = Buffer.from(this.keyOf('running', id));
     return txn([{ key, target: 'mod-revision', comparison: '=', number: claim }], ...operations);
@@ -145,6 +149,8 @@ export class QueueKeys {
   }
 
   /**
+   * Creates or updates a schedule.
+   *
    * Rule: a schedule that is declared again unchanged keeps its next run.
    * Why: applications declare their schedules at every start, and would otherwise postpone a job or skip one.
    */

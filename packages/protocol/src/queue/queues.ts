@@ -17,7 +17,9 @@ export interface JobRecord {
   readonly addedMs?: number;
 }
 
-/** The value of the key `crashes/ID`: what is known about the attempts of a job that ended with the loss of its worker. */
+/**
+ * The value of the key `crashes/ID`: what is known about the attempts of a job that ended with the loss of its worker.
+ */
 export interface CrashRecord {
   /** How many such attempts there were. */
   readonly count: number;
@@ -49,7 +51,7 @@ export interface QueueLimit {
   readonly perMs: number;
 }
 
-/** `next` of the page for a worker whose key is gone. */
+/** The value of `next` in the response to a worker's long poll, if the worker's key no longer exists. */
 export const WORKER_GONE = 'gone';
 
 /** Priorities range from the negative of this value to this value. */
@@ -64,7 +66,7 @@ export function queuePrefix(name: string): string {
   return `kvd/queue/${name}/`;
 }
 
-/** Orders the jobs of a queue: a higher priority comes first, then the lower number. */
+/** The sort key of a job in its queue: a higher priority comes first, then the lower sequence number. */
 export function jobOrder(number: number, priority = 0): string {
   const digits = journalDigits(number);
   if (priority === 0) return digits;

@@ -142,8 +142,8 @@ export function scheduledJobId(schedule: string, atMs: number): string {
 }
 
 /**
- * The JSON form of a schedule, in one line. `record` and `data` are the values of its keys. What is not valid JSON in them,
- * because it was written by hand, is left out.
+ * The JSON form of a schedule, in one line. `record` and `data` are the values of its keys. What is not valid JSON in
+ * them, because it was written by hand, is left out.
  */
 export function scheduleJson(id: string, record: string, data = 'null'): string {
   const members = jsonMembers(record);

@@ -44,8 +44,8 @@ import { type Request, requestBytesHint, requestCodec } from './requests.js';
 import type { ClusterId, ReplicaId } from '../membership/identifiers.js';
 
 /**
- * Numbers of items. They pair up: a hello is answered by a welcome, a request by a response, a watch by
- * messages.
+ * The type numbers of items. Both directions share them: a hello is answered by a welcome, a request by a response, a
+ * watch by messages.
  */
 const HELLO = 1;
 const REQUEST = 2;
@@ -140,7 +140,7 @@ export function encodeResponse(requestId: number, response: Response): Uint8Arra
   return item(REQUEST, requestId, responseCodec, response, responseBytesHint(response));
 }
 
-/** An item of two numbers and `content`. `second` is an id or the protocol version. */
+/** Encodes an item: its type number, then `second` (an id or the protocol version), then the content. */
 function item<T>(number: number, second: number, content: Codec<T>, value: T, bytesHint = 0): Uint8Array {
   writer.begin(bytesHint + OVERHEAD_BYTES);
   writer.array(2 + content.width);

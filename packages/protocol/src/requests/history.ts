@@ -45,7 +45,7 @@ export type KvEvent =
 
 const previous = optional(entryCodec);
 
-/** Written by hand, because each event is encoded for every watch that gets it. */
+/** A handwritten codec, for speed: each event is encoded for every watch that gets it. */
 const put: Codec<Extract<KvEvent, { readonly type: 'put' }>> = codec(
   (out, change) => {
     entryCodec.write(out, change.entry);
@@ -61,7 +61,7 @@ const event = new Union<KvEvent>('event', {
 });
 const events = list('events', PAGE_ENTRIES_MAX, event);
 
-/** The event at this index (from 0) of a revision. */
+/** A position in the history: the event at this index (from 0) of a revision. */
 export const positionCodec = record('position', { revision, index: uint('index') });
 export type HistoryPosition = Decoded<typeof positionCodec>;
 

@@ -113,7 +113,7 @@ const mutate: Codec<MutateRequest> = codec(
   2,
 );
 
-/** By hand, for speed. */
+/** Handwritten for speed. */
 const get: Codec<GetRequest> = codec(
   (out, request) => {
     out.uint(request.timeoutMs);
@@ -250,8 +250,9 @@ const REQUESTS = {
       /** When listing a state: the cursor to continue from, or empty to start at the beginning. */
       name: str('name', 2 * JOB_ID_BYTES_MAX),
       /**
-       * For a worker: return only jobs with a higher claim. This is a long poll: it waits until there is such a job, or
-       * until the worker is touched because it lost a job. With `one`, any number but 0 waits until the job has ended.
+       * For a worker: return only jobs with a higher claim (the revision of their dispatch). This is a long poll: it
+       * waits until there is such a job, or until the worker has lost a job. With `one`, any number but 0 waits until
+       * the job has ended.
        */
       after: uint('claim'),
       limit,

@@ -79,7 +79,7 @@ const membersReport: Codec<MembersReport> = codec(
   (reader) => parseMembersReport(reader.readStr('members report', MEMBERS_JSON_BYTES_MAX)),
 );
 
-/** By hand, because every put is answered by a result and every get by an entry. */
+/** Handwritten for speed, because every put is answered by a result and every get by an entry. */
 const result: Codec<{ readonly type: 'result'; readonly result: CommandResult }> = codec(
   (out, response) => resultCodec.write(out, response.result),
   (reader) => ({ type: 'result', result: resultCodec.read(reader) }),
@@ -165,7 +165,7 @@ const storedJob = record('job', {
   record: bin('job', VALUE_BYTES_MAX),
   /** How many attempts have begun. */
   attempt: uint('attempt'),
-  /** 0 if the job is not running. */
+  /** The revision at which the job was dispatched to its worker. 0 if the job is not running. */
   claim: uint('claim'),
   /** When the attempt began, or the job may begin. 0: that is not known. */
   startMs: uint('start'),
@@ -174,7 +174,7 @@ const storedJob = record('job', {
   /** What the last attempt threw. */
   error: bin('error', VALUE_BYTES_MAX),
   result: bin('result', VALUE_BYTES_MAX),
-  /** The value of the key `notes`. */
+  /** The value of the key `notes`: the job's progress and steps. */
   notes: bin('notes', VALUE_BYTES_MAX),
 });
 export type StoredJob = Decoded<typeof storedJob>;
@@ -302,8 +302,9 @@ function bytesIn(value: unknown): number {
 }
 
 /**
- * A record with `extensions` fields that clients of earlier releases do not support. Those are sent only between replicas:
- * each group is written, together with all groups before it, if the value has the group's marker field `sign`.
+ * A record with `extensions` fields that clients of earlier releases do not support. Those are sent only between
+ * replicas: each group is written, together with all groups before it, if the value has the group's marker field (the
+ * first item of its tuple).
  */
 function extensibleRecord<T extends object>(
   what: string,

@@ -8,7 +8,7 @@ import { inspect } from 'node:util';
 const ERRORS_MAX = 12;
 /** Characters kept of a message that has causes or is one, so that a long message does not push out the others. */
 const MESSAGE_LENGTH_MAX = 1_000;
-/** A chain may be a cycle, or be made by a getter. */
+/** Bounds the walk along `cause`, which may form a cycle, or be generated endlessly by a getter. */
 const CHAIN_LINKS_MAX = 100_000;
 const UNREADABLE = 'an error that cannot be described';
 
@@ -22,7 +22,9 @@ export function errorMessage(thrown: unknown): string {
   }
 }
 
-/** As `error.stack`, with the causes in the first line. That line survives when the text is cut off or shown in a list. */
+/**
+ * As `error.stack`, with the causes in the first line. That line survives when the text is cut off or shown in a list.
+ */
 export function errorReport(thrown: unknown): string {
   try {
     if (!isError(thrown)) return errorMessage(thrown);

@@ -38,7 +38,7 @@ function hasTimeout(value: unknown): value is Record<string, unknown> {
   return typeof value === 'object' && value !== null && 'timeoutMs' in value;
 }
 
-/** Also true for one of another realm. */
+/** Also true for a plain object from another realm, such as a node:vm context. */
 function isPlainObject(value: unknown): value is Record<string, unknown> {
   if (typeof value !== 'object' || value === null) return false;
   const prototype: unknown = Object.getPrototypeOf(value);

@@ -28,6 +28,7 @@ const [CR, LF] = [13, 10];
  */
 export class TextNormalizer {
   private head = Buffer.alloc(0);
+  /** Undefined until the encoding has been detected. Null for UTF-8, which needs no decoding. */
   private decoder: TextDecoder | null | undefined;
   /** The last piece ended with CR. An LF at the start of the next one belongs to the same line end. */
   private endedWithCr = false;
