@@ -1,4 +1,7 @@
-/** The ports of the etcd API: the functions of kvd that this package depends on, and the per-request client context. */
+/**
+ * The interfaces ("ports") through which this package uses the rest of kvd, which etcd-listener.ts in @kvd/kvd
+ * implements, and the per-request client context.
+ */
 import type { Origin, Password, Refusal, Request, Response, Revision, TokenId } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/replica';
 import type { IncomingMessage, ServerResponse } from 'node:http';
@@ -96,7 +99,7 @@ export interface EtcdPorts {
   authChangeCount(): number;
   /** The replica's metrics under etcd's names, in the Prometheus text format. */
   metrics(): Promise<string>;
-  /** The size of the data directory. 0: it was not measured yet. */
+  /** The size of the data directory, or 0 if it has not been measured yet. */
   diskBytes(): number;
   /** The free space on its disk. */
   diskFreeBytes(): number;
@@ -123,6 +126,7 @@ export interface EtcdPorts {
 /** The client that a request came from. */
 export interface Caller {
   readonly ports: EtcdPorts;
+  /** Builds etcd's response headers. */
   readonly headers: ResponseHeaders;
   readonly token: TokenId;
   readonly replicaClient: ReplicaClient;

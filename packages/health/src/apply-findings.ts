@@ -1,4 +1,6 @@
-/** Findings about replicas that are stuck because applying a slot fails every time (`applyFailure` in their status). */
+/**
+ * Health checks for replicas that are stuck because applying a slot fails every time (`applyFailure` in their status).
+ */
 import {
   alarm,
   type StatusFields,

@@ -117,8 +117,8 @@ function votersIn(replicas: readonly ReplicaHealth[]): number[] {
 }
 
 /**
- * True if the replica's incarnation differs from the one recorded in the membership, meaning that it runs on a
- * different disk.
+ * True if the replica's incarnation (the identity of its data directory) differs from the one recorded in the
+ * membership, meaning that it runs on a different disk.
  */
 function hasLostDisk({ id, status }: ReplicaHealth): boolean {
   const ownValue = stringIn(status, 'incarnation');
@@ -139,7 +139,10 @@ function canVote({ error, status }: ReplicaHealth): boolean {
   return error === '' && !['stopped', 'founding'].includes(stringIn(status, 'role'));
 }
 
-/** Returns the replicas that are running twice (duplicate incarnations), with the addresses of both processes. */
+/**
+ * Returns the replicas that are running twice on copies of one data directory (`twins` in the status), with the
+ * addresses of both processes.
+ */
 function duplicateIncarnationsIn(replicas: readonly ReplicaHealth[]): ReadonlyMap<number, readonly string[]> {
   const found = replicas.flatMap(({ status }) => listIn(status, 'twins'));
   return new Map(
@@ -186,6 +189,7 @@ function checkStateHashes(replicas: readonly ReplicaHealth[]): Finding[] {
 function checkClusterVersion(replicas: readonly ReplicaHealth[]): Finding[] {
   const leader = replicas.find(isLeader);
   if (leader === undefined) return [];
+  // In a status, `ownLevel` is the highest cluster version that the replica supports, and `level` the current one.
   const supportedClusterVersionOf = ({ status }: ReplicaHealth): number => numberIn(status, 'ownLevel');
   const ownValue = supportedClusterVersionOf(leader);
   if (ownValue === 0 || !replicas.some((each) => supportedClusterVersionOf(each) > ownValue)) return [];

@@ -3,10 +3,12 @@
 /** An alarm needs attention now, a warning needs attention soon, and a note is only informational. */
 export type Severity = 'alarm' | 'warning' | 'note';
 
+/** One problem that a health check found. */
 export interface Finding {
   readonly severity: Severity;
   /** The id of the affected replica, or 0 for the cluster as a whole. */
   readonly replica: number;
+  /** The message for the operator. */
   readonly sentence: string;
   /** The command to run to fix the problem. Empty if the problem resolves itself, or if the message says what to do. */
   readonly command: string;
@@ -72,7 +74,10 @@ export function roleOf({ status }: ReplicaHealth): string {
   return stringIn(status, 'role');
 }
 
-/** True if the replica has released its reserved disk space because its disk is full. */
+/**
+ * True if the replica has released its reserved disk space because its disk is full. Only then does its status have
+ * `roomLeftBytes`, the free space.
+ */
 export function isDiskFull({ status }: ReplicaHealth): boolean {
   return 'roomLeftBytes' in status;
 }

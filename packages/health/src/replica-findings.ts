@@ -34,9 +34,11 @@ export interface ClusterHealthContext extends Health {
   /** True for a local cluster started by `kvctl cluster` or `npm start`. */
   readonly isLocal: boolean;
   readonly voters: number[];
-  /** `missingVoters` lists the voters that cannot vote, `availableVoters` counts those that can, and `majority` is the quorum size. */
+  /** The voters that cannot vote at the moment. */
   readonly missingVoters: number[];
+  /** The number of voters that can vote. */
   readonly availableVoters: number;
+  /** The quorum size. */
   readonly majority: number;
 }
 
@@ -108,6 +110,7 @@ function* checkProgress(
       `Replica ${id} is running without its ${down.join(' and ')}, which fault injection has stopped.`,
       `kvctl chaos show --replica ${id}`,
     );
+  // The status has `copying` while the replica is receiving a snapshot.
   const copying = fieldsIn(status, 'copying');
   const applied = numberIn(status, 'appliedThrough');
   const lag = Math.max(...replicas.map((other) => numberIn(other.status, 'chosenThrough'))) - applied;
@@ -134,6 +137,7 @@ export function mebibytes(bytes: number): string {
   return `${Math.floor(bytes / 1024 ** 2)} MiB`;
 }
 
+/** Reports the tokens that fair scheduling is throttling (`heldBack` in the status). */
 function* checkThrottledTokens({ id, status }: ReplicaHealth): Iterable<Finding> {
   for (const usage of listIn(status, 'busiest').filter(({ heldBack }) => heldBack === true))
     yield note(
@@ -201,6 +205,7 @@ export function historySentence(status: ReplicaHealth['status']): string {
   if (status['compactRevision'] === undefined) return '';
   const compactRevision = numberIn(status, 'compactRevision');
   const history = fieldsIn(status, 'history');
+  // In the status, `programs` means the system keyspace.
   const [ms, systemCompactRevision] = [numberIn(history, 'ms'), numberIn(history, 'programsCompactRevision')];
   const age = ms > 0 ? `, ${formatDuration(ms)} or more ago` : '';
   const systemSentence =

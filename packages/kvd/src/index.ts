@@ -1,3 +1,4 @@
+/** The package's API: parses the options of kvd, and starts a daemon (one replica with its storage and ports). */
 export { startDaemon } from './daemon/daemon.js';
 export type { Daemon, DaemonPorts } from './daemon/daemon-types.js';
 export type { FromReplica, EmbeddedOptions, ToReplica } from './embed/messages.js';

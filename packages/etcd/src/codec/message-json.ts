@@ -52,7 +52,7 @@ function valueToJson({ kind, names, messageType }: NamedField, value: unknown): 
   }
 }
 
-/** Unknown names are ignored, as etcd does. @throws ProtoError */
+/** Converts JSON to a message. Unknown names are ignored, as etcd does. @throws ProtoError */
 export function fromJson(type: AnyMessage, json: unknown, depth = 0): Values {
   checkDepth(depth);
   if (typeof json !== 'object' || json === null || Array.isArray(json))
@@ -102,7 +102,7 @@ function valueFromJson(
 }
 
 /**
- * Decodes base64 in either alphabet, with padding or without, in one line or several. Null: it is not base64.
+ * Decodes base64 in either alphabet, with padding or without, in one line or several. Returns null if it is not base64.
  */
 function bytesOf(value: unknown): Buffer | null {
   if (typeof value !== 'string') return null;
@@ -110,7 +110,7 @@ function bytesOf(value: unknown): Buffer | null {
   const bytes = Buffer.from(text, 'base64');
   let digits = text.length;
   while (text[digits - 1] === '=') digits -= 1;
-  // Buffer.from() skips characters that are no base64, so the length shows whether there were any.
+  // Buffer.from() skips characters that are not base64, so the length shows whether there were any.
   return digits % 4 !== 1 && bytes.length === Math.floor((digits * 3) / 4) ? bytes : null;
 }
 

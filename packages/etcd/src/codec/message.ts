@@ -32,9 +32,9 @@ type WrittenOf<F> = {
   readonly [K in keyof F]?: F[K] extends Field<unknown, infer Written> ? Written | undefined : never;
 };
 
-/** The type of a message that was read. */
+/** The type of a decoded message. */
 export type MessageOf<T> = T extends Message<infer Read, unknown> ? Read : never;
-/** The type of a message to write. Fields that are left out are not sent. */
+/** The type of a message to encode (a draft). Fields that are left out are not sent. */
 export type DraftOf<T> = T extends Message<unknown, infer Written> ? Written : never;
 
 export type AnyMessage = Message<unknown, unknown>;
@@ -78,7 +78,7 @@ export const int32 = (number: number): Field<number> => field(number, 'enum', 0)
 /** A packed repeated field of integers or enums, encoded as one length-delimited field. */
 export const packed = (number: number, names: readonly string[]): Field<readonly number[]> =>
   field(number, 'packed', NONE, { names });
-/** `of` may be a function, for mutually recursive message types. */
+/** An embedded message. Its type `of` may be given as a function, for mutually recursive message types. */
 export const message = <Read, Written>(
   number: number,
   of: Message<Read, Written> | (() => Message<Read, Written>),

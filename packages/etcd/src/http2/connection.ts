@@ -2,8 +2,8 @@
  * The server side of an HTTP/2 connection (RFC 9113), implemented on a plain socket. A gRPC call costs a small fraction
  * of what it costs with node:http2, which needs several objects and event loop iterations for each stream.
  *
- * The memory that a client can make the server hold is bounded: requests by flow control (inbound-flow-control.ts), and unread
- * responses by backpressure, which stops dispatching the client's further calls.
+ * The memory that a client can make the server hold is bounded: requests by flow control (inbound-flow-control.ts), and
+ * unread responses by backpressure, which stops dispatching the client's further calls.
  */
 import type { Socket } from 'node:net';
 import { CallLimiter } from './call-limiter.js';
@@ -43,7 +43,10 @@ const UNREAD_BYTES_MAX = 4 * 1024 * 1024;
 const UNAUTHENTICATED_UNREAD_BYTES_MAX = 16 * 1024;
 /** While more than this waits for the client to read it, no further calls are dispatched. */
 const WAITING_BYTES_MAX = 16 * 1024 * 1024;
-/** Clients change the initial window of all streams a few times as they estimate the network's bandwidth. */
+/**
+ * The limit on changes of the initial stream window. Clients change it a few times as they estimate the network's
+ * bandwidth.
+ */
 const RESIZES_MAX = 1_000;
 /** How long a client that violated the protocol has to read the GOAWAY frame that says why. */
 const GOAWAY_GRACE_MS = 1_000;

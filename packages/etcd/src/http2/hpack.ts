@@ -141,7 +141,10 @@ function bytesOf([name, value]: HeaderEntry): number {
   return name.length + value.length + ENTRY_BYTES;
 }
 
-/** For each length: its first code, and where the bytes of this length begin in BYTES. */
+/**
+ * The Huffman decoding tables. SYMBOLS lists the bytes in code order. For each code length, FIRST_CODES has its first
+ * code, and OFFSETS the index in SYMBOLS of its first byte.
+ */
 const SYMBOLS: number[] = [];
 const FIRST_CODES: number[] = [];
 const OFFSETS: number[] = [];

@@ -14,7 +14,7 @@ const RESULT = ['=', '>', '<', '!='] as const satisfies readonly Comparison[];
 const TARGET = { version: 0, create: 1, mod: 2, value: 3, lease: 4 } as const;
 const KVD_TARGETS = ['version', 'create-revision', 'mod-revision', 'version', 'lease'] as const;
 
-/** The conditions of one branch: those on keys, and those on ranges. */
+/** The conditions of a transaction in kvd's form: those on single keys, and those on ranges. */
 export interface Guards {
   readonly compares: readonly KvdCompare[];
   readonly ranges: readonly RangeCompare[];

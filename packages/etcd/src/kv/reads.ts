@@ -147,7 +147,7 @@ export async function readRange(
   const readAll = async (): Promise<RangeResult> => {
     const page = await readPage(caller, query, at, consistency);
     const { revision, entries, count, next } = page;
-    // Revision 0 would mean the present state.
+    // Further pages cannot be read at revision 0, which in a request means the current state.
     if (next === null || revision === 0) return { entries, count, revision };
     return withLargeResponsePermit(caller, () => readRest(caller, { ...SCAN_DEFAULTS, ...query }, page));
   };
@@ -204,7 +204,7 @@ export async function countAfterPage(
   return total;
 }
 
-/** The revision of the present state. Every token may read this key. */
+/** Returns the current revision, by reading a key that every token may read. */
 export async function currentRevision(caller: Caller, consistency?: Consistency): Promise<Revision> {
   return (await readKey(caller, SMALLEST_KEY, null, consistency)).revision;
 }

@@ -17,6 +17,7 @@ export function preservesValueOrLease(put: PutRequest): boolean {
  * first.
  */
 export function mustReadBeforePut({ ports }: Caller, put: PutRequest): boolean {
+  // `level` is the cluster version.
   return preservesValueOrLease(put) && ports.replica.status().level < ETCD_COMPAT_VERSION;
 }
 

@@ -9,8 +9,8 @@
  *     a past revision      become one command, conditional on nothing that was read having changed. Otherwise
  *                          it retries. So an unreadable revision is detected before anything is written.
  *
- * Below cluster version `ETCD_COMPAT_VERSION`, a put that keeps the key's value or lease also takes the last path, and so
- * requires read permission.
+ * Below cluster version `ETCD_COMPAT_VERSION`, a put that keeps the key's value or lease also takes the last path, and
+ * so requires read permission.
  */
 import { type Consistency, rangeOfKey } from '@kvd/protocol';
 import type { RequestOp, TxnRequest, TxnResponseDraft } from '../codec/kv-messages.js';

@@ -44,7 +44,10 @@ export async function mutate<Type extends CommandResult['type']>(
 export type GuardableMutation = Extract<EtcdMutation, { readonly type: GuardableCommand['type'] }>;
 type Preconditions = Partial<Pick<GuardedCommand, 'historyFrom' | 'authRevision'>>;
 
-/** Until all members can apply guarded commands, preconditions are checked only before a command is sent. */
+/**
+ * Whether the cluster version (`level`) supports guarded commands, whose preconditions are checked when they are
+ * applied. Until it does, preconditions are checked only before a command is sent.
+ */
 export function supportsGuards({ ports }: Caller): boolean {
   return ports.replica.status().level >= GUARDS_VERSION;
 }
@@ -73,7 +76,10 @@ export async function mutateAtRevision(
   };
 }
 
-/** The field `ranges` requires a cluster version that not all members may support, so it is omitted unless needed. */
+/**
+ * Sends a transaction. The field `ranges` requires a cluster version that not all members may support, so it is omitted
+ * unless needed.
+ */
 export function transact(
   caller: Caller,
   { compares, ranges = [] }: Pick<Guards, 'compares'> & Partial<Guards>,

@@ -21,7 +21,7 @@ import type { HealthEndpointResponse } from './health-endpoints.js';
 import type { UploadBudget, Upload } from './upload-limiter.js';
 
 export const UNAUTHENTICATED_BYTES_MAX = 16 * 1024;
-/** Bytes to read before checking again whether the client reads its answers. */
+/** Bytes to read before checking again whether the client is reading its responses. */
 const SLICE_BYTES = 4 * 1024;
 
 const RESPONSE_HEADERS = [
@@ -322,7 +322,7 @@ function drained(stream: Stream): Promise<void> {
   });
 }
 
-/** Names and tokens are short, and unauthenticated clients can send nothing else. */
+/** Unauthenticated clients get a small limit, because they send only names and tokens. */
 function messageBytesMax({ allowsUnauthenticated }: Method): number {
   return allowsUnauthenticated ? UNAUTHENTICATED_BYTES_MAX : REQUEST_BYTES_MAX;
 }

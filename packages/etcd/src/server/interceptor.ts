@@ -7,7 +7,10 @@ import type { Method, ServerStreamMethod, StreamMethod, UnaryMethod } from '../s
 import { asStatus, CODE, status, type StatusError } from '../services/status.js';
 import { logRefusal } from './call-authenticator.js';
 
-/** Streams survive an election, as in etcd, because reopening them costs more than rejecting a call. */
+/**
+ * Streams that require a leader are ended after this long without one. They survive an election, as in etcd, because
+ * reopening them costs more than rejecting a call.
+ */
 const LEADERLESS_MS = 2_500;
 const LEADER_CHECK_MS = 250;
 
@@ -144,7 +147,7 @@ ${ended.join('')}`;
         };
         const isRefused = caller.requiresLeader && !this.#hasLeader;
         const listener = isRefused ? null : method.open(caller, { ...responses, end });
-        // Deferred, because the conversation has not been returned to the server yet.
+        // Deferred, because the listener has not been returned to the server yet.
         if (isRefused) queueMicrotask(() => end(status('noLeader')));
         else if (caller.requiresLeader) {
           this.#leaderRequiringStreams.add(end);

@@ -5,7 +5,7 @@ import type { StreamMethod } from '../services/method.js';
 import { CODE, StatusError } from '../services/status.js';
 import { parseExactJson } from './lossless-json.js';
 
-/** Base64 takes a third more. */
+/** The size limit of a JSON request. Base64 makes bytes a third larger. */
 export const JSON_BYTES_MAX = Math.ceil((REQUEST_BYTES_MAX * 4) / 3) + 64 * 1024;
 
 /** The HTTP statuses that grpc-gateway gives for gRPC's codes. */
@@ -27,7 +27,7 @@ export function httpStatusOf({ code }: StatusError): number {
   return HTTP_STATUS[code] ?? 500;
 }
 
-/** Clients of older etcds look for `error`, and those of newer ones for `message`. */
+/** Clients of older etcd versions look for `error`, and those of newer ones for `message`. */
 export function errorJson({ code, message }: StatusError): object {
   return { error: message, code, message, details: [] };
 }

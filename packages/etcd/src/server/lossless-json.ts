@@ -1,6 +1,6 @@
 /** A lossless JSON parser. Integers that JavaScript would round become bigints, as protobuf integers have 64 bits. */
 
-/** Finds numbers that may be too long. Most texts have none, and go to JSON.parse() as they are. */
+/** Finds numbers that may be too long. Most documents have none, and go to JSON.parse() as they are. */
 const LONG_NUMBER = /[\s:[,]-?\d{16}/;
 const STRINGS_AND_NUMBERS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/gs;
 /** No field has more digits, and converting a million of them takes seconds. */
@@ -20,7 +20,10 @@ export function parseExactJson(text: string): unknown {
   return withBigints(JSON.parse(marked));
 }
 
-/** Replaces the marked texts in place. A reviver of JSON.parse() would overflow the stack on deep JSON, and is slower. */
+/**
+ * Replaces the marked strings with bigints, in place. A reviver of JSON.parse() would overflow the stack on deep JSON,
+ * and is slower.
+ */
 function withBigints(json: unknown): unknown {
   const root = [json];
   const containers: object[] = [root];

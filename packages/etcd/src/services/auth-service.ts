@@ -4,6 +4,9 @@
  *
  * Logging in with a token's name and the token itself as the password returns that token. Logging in with a password
  * returns a temporary credential.
+ *
+ * In kvd's commands and reports, `rights` holds a token's own permissions, `more` its roles and range permissions, and
+ * `given` is true for a grant and false for a revocation.
  */
 import {
   type AuthReport,
@@ -305,8 +308,9 @@ async function checkAuthChange(caller: Caller, check: AuthChangeCheck): Promise<
  * Changes users or roles. etcd reports exactly why it rejects a change, so the permissions are read beforehand, and
  * again if they were changed concurrently.
  *
- * Apply performs the same checks, except those about the user root, which has no special meaning in kvd. A change that
- * depends on those checks is applied only if nothing has changed since the read, and is otherwise checked again.
+ * The state machine performs the same checks, except those about the user root, which has no special meaning in kvd. A
+ * change that depends on those checks is applied only if nothing has changed since the read, and is otherwise checked
+ * again.
  */
 async function changeAuth(
   caller: Caller,

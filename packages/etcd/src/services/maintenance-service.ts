@@ -153,7 +153,7 @@ function unsupported(name: string, path: string, alternative: string): Method {
   });
 }
 
-/** Hashes the keys of this replica at a revision of kvd; null: now. @throws StatusError */
+/** Hashes the keys of this replica at a kvd revision, or at the current one if it is null. @throws StatusError */
 async function hashKeys(caller: Caller, revision: Revision | null): Promise<KeysHash> {
   const { ports } = caller;
   await checkAdmin(caller);

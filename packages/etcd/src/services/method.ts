@@ -24,10 +24,10 @@ export interface StreamListener<Request> {
   onClosed?(): void;
 }
 
-/** The types of the messages do not matter to a server. */
+/** What all kinds of methods have in common. The messages are untyped, because a server does not inspect them. */
 interface MethodDescriptor {
   readonly name: string;
-  /** Its path in the JSON gateway; empty: it has none. */
+  /** Its path in the JSON gateway, or empty if it has none. */
   readonly path: string;
   readonly request: Message<unknown, unknown>;
   readonly response: Message<unknown, unknown>;

@@ -1,7 +1,7 @@
 /**
- * Reconstructs the events of the compact revision. etcd allows a watch to start at that revision, and its locks and
- * elections do so. The result is either exactly the original events or nothing, in which case the watch is rejected as
- * compacted.
+ * Reconstructs the events of the compact revision, the last one that was compacted. kvd starts watches only after it,
+ * but etcd allows a watch to start at that revision, and its locks and elections do so. The result is either exactly
+ * the original events or nothing, in which case the watch is rejected as compacted.
  */
 import type { Entry, KvEvent, Revision } from '@kvd/protocol';
 import type { WatchCreateRequest } from '../codec/kv-messages.js';

@@ -23,7 +23,7 @@ import { EtcdWatch, type WatchResponseBody } from './watch.js';
 type Response = DraftOf<typeof WatchResponse>;
 
 const WATCH = 'etcdserverpb.Watch/Watch';
-/** Stands for no watch, or for all of the stream. */
+/** The watch id that stands for no watch, or for all watches of the stream. */
 const NO_WATCH = -1;
 
 /** The interval for checking whether the watches have caught up, while a progress request is pending. */

@@ -19,6 +19,7 @@ export interface WatchResponseBody extends Omit<DraftOf<typeof WatchResponse>, '
   readonly revision: Revision | null;
 }
 
+/** What a watch needs from the stream that it belongs to (watch-service.ts). */
 export interface WatchOwner {
   /** Subscribes to the replica's events from this revision on. 0 means from now on. */
   open(fromRevision: Revision): void;

@@ -1,7 +1,8 @@
 /**
- * The archive spool: retains log entries for an archiver that is offline. They go into separate files next to the log,
- * because the log is read on every start and must stay small. The entries are chosen and immutable, so data safety does
- * not depend on these files. They are deleted when the archiver is back, or when disk space runs low.
+ * The archive spool: retains log entries for an archiver (`kvctl archive run`, also called a log reader) that is
+ * offline. They go into separate files next to the log, because the log is read on every start and must stay small. The
+ * entries are chosen and immutable, so data safety does not depend on these files. They are deleted when the archiver
+ * is back, or when disk space runs low.
  *
  * Rule: while spool files exist, the log is not truncated beyond their end (`logNeededFrom`), so there is no gap
  *   between the spool and the log.
@@ -32,8 +33,8 @@ const PAGE_BYTES = 256 * 1024;
 /** A reader that still lacks slots chosen this long ago is considered offline or too slow. */
 const READER_LAG_MS_MAX = 45_000;
 /**
- * So is a reader that lags by this multiple of the slots that the log retains for other replicas. For readers, the log
- * retains ten times that number of slots.
+ * A reader is also considered too slow if it lags by this multiple of the slots that the log retains for other
+ * replicas. For readers, the log retains ten times that number of slots.
  */
 const READER_LAG_FACTOR = 5;
 const FREE_BYTES_MIN = 256 * 1024 * 1024;
@@ -52,6 +53,7 @@ interface ArchiveSpoolPorts extends LogSource {
   readonly logEvent: (event: string, fields: Fields) => void;
 }
 
+/** One file of the spool: a segment in the archive format. */
 interface SpoolPart extends SegmentName {
   readonly bytes: number;
 }
@@ -116,7 +118,7 @@ export class ArchiveSpool {
     }
   }
 
-  /** Resumes the spool that an earlier process left, and then checks for work once a second. */
+  /** Resumes the spool that an earlier process left behind, and then checks for work once a second. */
   async start(): Promise<void> {
     await this.#resume();
     if (!this.#isStopped)

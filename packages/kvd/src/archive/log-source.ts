@@ -6,7 +6,10 @@ import type { LogStore, ReplicaStatus } from '@kvd/replica';
 /** This replica's log, as seen by the code that copies it. */
 export interface LogSource {
   readonly log: Pick<LogStore, 'read'>;
-  /** The range of slots that the on-disk log holds and knows to be chosen. */
+  /**
+   * The range of chosen slots that the on-disk log holds: those after `cutThrough` (the last truncated slot), up to
+   * `chosenThrough`.
+   */
   readonly storedSlots: () => { readonly cutThrough: Slot; readonly chosenThrough: Slot };
   readonly status: () => Pick<ReplicaStatus, 'id' | 'clusterId' | 'ready'>;
   readonly version: string;

@@ -1,10 +1,10 @@
 /**
- * Estimates how much of the log sent to a reader is certainly on its disk. Recently received data may be lost if the
- * reader crashes.
+ * Estimates how much of the log sent to a reader (an archiver) is certainly on the reader's disk. Recently received
+ * data may be lost if the reader crashes.
  */
 import type { Slot } from '@kvd/paxos';
 
-/** `kvctl archive run` writes what it has received to disk every few seconds. */
+/** `kvctl archive run` writes what it has received to disk every few seconds, so anything older than this is saved. */
 const UNSAVED_MS = 30_000;
 const SAMPLE_INTERVAL_MS = 1_000;
 

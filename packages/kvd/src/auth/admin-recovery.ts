@@ -1,6 +1,7 @@
 /**
- * Admin token recovery: serves requests for a new admin token that the machine's owner writes to a file in the data
- * directory (tokens.ts in @kvd/protocol).
+ * Admin token recovery, for when the admin token is lost. Someone with access to the machine writes a request for a new
+ * token to a file in the data directory (tokens.ts in @kvd/protocol). The daemon polls that file, and overwrites it
+ * with the response.
  */
 import { readFile, writeFile } from 'node:fs/promises';
 import path from 'node:path';

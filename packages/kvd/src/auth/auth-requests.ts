@@ -11,7 +11,7 @@ export const WHO_AM_I = {
   list: false,
 } as const;
 
-/** Builds an idempotent write of the replica itself, which is executed once however often it is sent. */
+/** Builds a write with an idempotency key, so that it is executed once however often it is sent. */
 export function idempotentWrite(idempotencyKey: Uint8Array, mutation: Command): MutateRequest {
   const command = encodeCommand({ type: 'keyed', idempotencyKey, command: encodeCommand(mutation) });
   return { type: 'mutate', timeoutMs: TIMEOUT_MS, command };

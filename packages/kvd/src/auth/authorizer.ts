@@ -26,7 +26,7 @@ interface AuthorizerPorts {
   /** Without TLS, the cluster is treated as open (no authentication) until the members are known. */
   readonly hasTls: boolean;
   readonly hasLeader: () => boolean;
-  /** Authorizes against this replica's state. */
+  /** Authorizes against this replica's state. Returns the error to respond with, or null if the token is authorized. */
   readonly refusalOf: (requiredPermissions: readonly RequiredPermission[], token: TokenId) => Refusal | null;
   /** Whether this replica's state was empty at startup. */
   readonly startedEmpty: boolean;
@@ -64,6 +64,7 @@ const TOO_MANY_QUERIES: Refusal = {
   code: 'KVD_UNAVAILABLE',
   message: 'too many authentication checks are in progress; try again',
 };
+/** The permissions checked here never concern a session or a lease, so there are no owners to look up. */
 const NO_OWNERS = { sessionOwner: () => undefined, leaseOwner: () => undefined, keysOfLease: () => [] };
 const ANONYMOUS_REPORT: AuthReport = { enabled: true, name: '', admin: false, tokens: [] };
 const AUTH_STATE_UNKNOWN: Refusal = {
@@ -76,8 +77,8 @@ export class Authorizer {
   /** The leader's last response for each token. Used only on a witness, and on a replica that knows nothing yet. */
   readonly #cache = new Map<TokenId, CachedReport>();
   /**
-   * Whether the leader reported authentication as enabled, or null before its first response. Used only on those
-   * replicas.
+   * Whether the leader reported authentication as enabled, or null before its first response. Used only while
+   * `#lacksAuthState` is true.
    */
   #isAuthEnabled: boolean | null = null;
 
@@ -219,12 +220,14 @@ function requiresAdmin(requiredPermissions: readonly RequiredPermission[]): bool
   return requiredPermissions.some(({ type }) => type === 'admin' || type === 'backup');
 }
 
+/** Checks the permissions against the leader's report about a token. Returns null if the token has them. */
 function authorize(
   requiredPermissions: readonly RequiredPermission[],
   { enabled, name, admin, tokens, roles: allRoles = [] }: AuthReport,
 ): Refusal | null {
   if (!enabled) return null;
   const ownToken = tokens.find((token) => token.name === name);
+  // `more` holds a token's roles and range permissions, and `rights` its prefix permissions.
   const { roles = [], ranges = [] } = ownToken?.more ?? {};
   const rights = { admin, grants: ownToken?.rights.grants ?? [] };
   const roleRanges = allRoles.flatMap((role) => (roles.includes(role.name) ? role.ranges : []));

@@ -1,6 +1,6 @@
 /**
- * Signed login tokens (login proofs), which a client presents after logging in: the id of its password and an
- * expiration time, signed by the replica where it logged in.
+ * Signed login tokens, which a client presents after logging in: the id of its password and an expiration time, signed
+ * by the replica where it logged in.
  *
  * The signing key never leaves the process, and each start generates a new one. The log and the state contain only the
  * public keys. So read access to a backup, an archive or a disk is not enough to forge a login token.
@@ -8,7 +8,7 @@
 import { LOGIN_KEY_BYTES, type TokenId } from '@kvd/protocol';
 import { createPublicKey, generateKeyPairSync, sign, verify } from 'node:crypto';
 
-/** Differs from TOKEN_PREFIX. */
+/** Distinguishes a login token from an ordinary kvd token, which begins with TOKEN_PREFIX. */
 export const LOGIN_PREFIX = 'kvdlogin_';
 
 const ID_BYTES = 16;

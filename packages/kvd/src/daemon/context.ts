@@ -22,7 +22,7 @@ export interface DaemonContext {
   readonly log: Trace['event'];
   /** The version of kvd. */
   readonly version: string;
-  /** The directory of the local cluster, or an empty string unless kvctl runs this replica. */
+  /** The directory of the development cluster (`kvctl cluster`) that this replica is part of. Empty otherwise. */
   readonly localCluster: string;
   readonly lifecycle: Lifecycle;
 }
@@ -39,7 +39,7 @@ export interface Lifecycle {
   onChange(): void;
   /** Shuts down after a fatal failure. */
   giveUp(reason: string, exitCode: ExitCode): void;
-  /** Shuts down because this replica is a member of that cluster, not of the one that it founded. */
+  /** Shuts down because this replica founded a new cluster by mistake, and is really a member of the given one. */
   yieldToCluster(cluster: DiscoveredCluster): void;
   /** Records whether a restart after the shutdown would help. */
   setShouldRestart(shouldRestart: boolean): void;

@@ -1,4 +1,7 @@
-/** Wires up fault injection: failures of Paxos roles, and in a local cluster also slow disks and network partitions. */
+/**
+ * Wires up fault injection: failures of Paxos roles, and in a local development cluster (`kvctl cluster`) also slow
+ * disks and network partitions.
+ */
 import type { Replica } from '@kvd/replica';
 import type { PeerMesh } from '@kvd/transport';
 import { Chaos, seededRandom } from '../faults/chaos.js';

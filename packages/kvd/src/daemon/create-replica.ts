@@ -97,7 +97,10 @@ function storageObserverOf(
   };
 }
 
-/** Dispatches a daemon-to-daemon message. Data safety does not depend on these messages. */
+/**
+ * Dispatches a host message: one that the daemon of another replica sent to this daemon, outside of the consensus
+ * protocol. Each component picks out its own topics. Data safety does not depend on these messages.
+ */
 function dispatchMessage(
   { lifecycle, log }: DaemonContext,
   { live, slotTimes, hourStats, peerPoller }: Monitors,

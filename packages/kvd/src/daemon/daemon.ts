@@ -88,6 +88,7 @@ class RunningDaemon implements Daemon {
   /** Null if the etcd API is disabled or not yet started. */
   #etcd: EtcdListener | null = null;
   #lastLeader = 0;
+  /** The last welcome message (the members and the leader) that was broadcast to clients, as JSON. */
   #lastWelcome = '';
   #stopping: Promise<ExitCode> | null = null;
   #resolveEnded: (exitCode: ExitCode) => void = () => undefined;
@@ -260,6 +261,7 @@ class RunningDaemon implements Daemon {
     if (welcome.leaderId !== 0 && welcome.leaderId !== this.#lastLeader) {
       this.#lastLeader = welcome.leaderId;
       const { leader, why } = meters.recorder.leadership;
+      // The campaign reason contains these words after a leadership transfer (peer-inbox.ts in @kvd/replica).
       metrics.onLeaderChange(leader === options.id && !why.includes('handed over'));
       // Deferred, because this is called from within the replica.
       setImmediate(() => access.authorizer.refreshAuthEnabled());

@@ -1,6 +1,6 @@
 /**
- * Parses the options of an embedded replica. They are the options of the option table, in camelCase. Lists may be given
- * as arrays, and `ID=HOST:PORT,…` as an object.
+ * Parses the options of an embedded replica. They are the options of kvd (option-table.ts), with camelCase names. Lists
+ * may be given as arrays, and `ID=HOST:PORT,…` as an object.
  */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';

@@ -5,7 +5,7 @@ export type EmbeddedOptions = Readonly<Record<string, unknown>>;
 
 export type ToReplica =
   | { readonly type: 'start'; readonly options: EmbeddedOptions }
-  /** The response carries the same number. */
+  /** `number` identifies the request, and is repeated in the response. */
   | { readonly type: 'status'; readonly number: number }
   | { readonly type: 'stop' };
 

@@ -28,6 +28,7 @@ export class EtcdAddresses {
     return this.#byMember.get(member);
   }
 
+  /** Handles a message from the daemon of another replica. */
   onHostMessage(from: number, topic: string, body: Uint8Array): void {
     if (topic !== TOPIC || (this.#byMember.size >= ADDRESSES_MAX && !this.#byMember.has(from))) return;
     this.#byMember.set(from, Buffer.from(body).toString());

@@ -1,5 +1,7 @@
 /**
- * The etcd listener: serves the etcd API on its own port (--etcd). The etcd package is loaded only if it is enabled.
+ * The etcd listener: serves the etcd API on its own port (--etcd). The protocol is implemented in @kvd/etcd, which is
+ * loaded only if the API is enabled. This file binds the port, and connects that package to the replica, TLS and
+ * authentication.
  */
 import type { IncomingMessage } from 'node:http';
 import type { Server, Socket } from 'node:net';
@@ -166,6 +168,7 @@ export class EtcdListener {
     this.#tls?.renew(pems);
   }
 
+  /** Handles a message from the daemon of another replica. */
   onHostMessage(from: number, topic: string, body: Uint8Array): void {
     this.#addresses.onHostMessage(from, topic, body);
     this.#fullDisks.onHostMessage(from, topic);

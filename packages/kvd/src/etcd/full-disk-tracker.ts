@@ -1,6 +1,6 @@
 /**
- * Tracks which members have a full disk. Such a member broadcasts the fact, so that every member can report it to
- * clients.
+ * Tracks which members have a full disk. Such a member broadcasts the fact, so that every member can report it to etcd
+ * clients, as the NOSPACE alarm.
  */
 import type { ReplicaApi } from '@kvd/replica';
 
@@ -37,6 +37,7 @@ export class FullDiskTracker {
     );
   }
 
+  /** Handles a message from the daemon of another replica. */
   onHostMessage(from: number, topic: string): void {
     if (topic === TOPIC) this.#lastReportMs.set(from, performance.now());
   }

@@ -1,7 +1,8 @@
 /**
- * Fault injection for drills and demos. Every intervalMs, one of the replica's Paxos roles fails with probability
- * failRate, and is rebuilt from disk after downMs. A role that is down does not fail again. Off by default (failRate
- * 0). The replica itself drops and rebuilds its roles. No disk or network faults are injected here.
+ * Fault injection for drills and demos. Every intervalMs, one of the replica's Paxos roles (acceptor, learner or
+ * proposer) fails with probability failRate, and is rebuilt from disk after downMs. A role that is down does not fail
+ * again. Off by default (failRate 0). The replica itself drops and rebuilds its roles. No disk or network faults are
+ * injected here.
  */
 import type { PaxosRole, Random, ReplicaApi } from '@kvd/replica';
 import type { Fields } from '../log/fields.js';

@@ -1,6 +1,7 @@
 /**
- * Controls the local cluster, managed by `kvctl cluster`, that this replica belongs to: its processes can be killed,
- * started, paused, wiped and partitioned. kvctl does the work, in a separate process that is started on demand.
+ * Controls the local development cluster, managed by `kvctl cluster`, that this replica belongs to: its processes can
+ * be killed, started, paused, wiped and partitioned. kvctl does the work, in a separate process that is started on
+ * demand.
  */
 import { type ChildProcessByStdio, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';

@@ -1,7 +1,13 @@
-/** Per-token accounting of a limited resource, such as connections, in-flight requests or memory. */
+/**
+ * Limits the use of a resource, such as connections, in-flight requests or memory, with accounting per auth token so
+ * that one client cannot starve the others.
+ */
 import { hasCapacityFor, type TokenId, UsageByOwner } from '@kvd/protocol';
 
-/** Tokens that use little of the resource may draw on a reserve (hasCapacityFor). */
+/**
+ * Once `max` is reached, a reserve of another 10% remains for tokens that use little of the resource
+ * (hasCapacityFor()).
+ */
 export class CapacityLimiter {
   readonly #usageByToken = new UsageByOwner();
   #totalUsage = 0;

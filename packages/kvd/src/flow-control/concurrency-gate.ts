@@ -1,6 +1,6 @@
 /**
- * A concurrency limiter (weighted semaphore) with a reserve for tokens that hold little of it. Other requests wait in
- * FIFO order.
+ * A concurrency limiter (weighted semaphore). When it is full, requests wait in FIFO order, up to a timeout. Clients
+ * (auth tokens) that use little of the capacity may still draw on a small reserve (capacity-limiter.ts).
  */
 import { KvdError, type TokenId } from '@kvd/protocol';
 import { CapacityLimiter } from './capacity-limiter.js';

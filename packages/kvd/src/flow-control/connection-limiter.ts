@@ -1,6 +1,6 @@
 /**
- * Connection limits and eviction. Tracks the open connections on all ports of a replica and their owners, and decides
- * which one is evicted for a new one.
+ * Connection limits and eviction. Tracks the open connections on all ports of a replica and the auth token that each
+ * one presented (its owner), and decides which one is evicted for a new one.
  *
  * Rule: a connection is protected from eviction once it has authenticated, up to a quota per token. When a port is
  *   full, a connection beyond its token's quota is evicted, or else the oldest unauthenticated one. Unauthenticated
@@ -13,11 +13,14 @@ import { NO_TOKEN, INTERNAL_TOKEN, type TokenId } from '@kvd/protocol';
 import { CapacityLimiter } from './capacity-limiter.js';
 
 /**
- * The fraction of a port's connections that one token may hold. The rest is the reserve of hasCapacityFor() and headroom
- * for new connections.
+ * The fraction of a port's connections that one token may hold. The rest is a reserve for tokens with few connections
+ * (capacity-limiter.ts), and headroom for new connections.
  */
 const TOKEN_QUOTA_FRACTION = 0.85;
-/** With TLS, each connection takes about 20 KB. Above this number, those older than `AUTH_GRACE_MS` are evicted. */
+/**
+ * With TLS, each connection takes about 20 KB. Above this number of unauthenticated connections, those older than
+ * `AUTH_GRACE_MS` are evicted.
+ */
 const UNAUTHENTICATED_MAX = 1_024;
 const AUTH_GRACE_MS = 1_000;
 const SWEEP_MS = 1_000;
@@ -138,7 +141,8 @@ export class ConnectionLimiter {
   }
 
   /**
-   * The local state may not know a new token yet, so this closes only the connections of tokens that were valid before.
+   * Closes the connections of revoked and expired tokens. The local state may not know a new token yet, so this closes
+   * only the connections of tokens that were valid before.
    */
   closeRevoked(isValid: (token: TokenId) => boolean, nowMs: number): void {
     const validMs = new Map<TokenId, number>();

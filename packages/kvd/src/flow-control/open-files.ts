@@ -1,6 +1,6 @@
 /**
- * Derives the connection limit from the file descriptor limit, so that the stores can always open files. A log that
- * cannot open its next file fails, and the replica fails with it.
+ * Derives the connection limit from the file descriptor limit, so that the log and state stores can always open files.
+ * A log that cannot open its next file fails, and the replica fails with it.
  */
 import { readdirSync, readFileSync } from 'node:fs';
 import { DEFAULT_HTTP_LIMITS } from '../http/http-limits.js';

@@ -78,7 +78,8 @@ export class HttpCall {
   }
 
   /**
-   * Sends a read to the replica. If `client` is given, the read is canceled when that socket closes.
+   * Sends a read to the replica, and expects a response of the given `type`. If `client` is given, the read is canceled
+   * when that socket closes.
    * @throws KvdError as expectResponse()
    */
   async read<Type extends SuccessResponse['type']>(

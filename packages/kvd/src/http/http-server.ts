@@ -37,7 +37,7 @@ const DROPS_PER_LINE = 1_000;
 /** A scan may have three keys, and the longest key has 12 KiB when it is percent-encoded. */
 const HEADER_BYTES_MAX = 48 * 1024;
 
-/** Paths for supervisors, exempt from the limit on concurrent requests. */
+/** Paths for process supervisors and monitoring, exempt from the limit on concurrent requests. */
 const UNLIMITED_PATHS = new Set(['/livez', '/readyz', '/metrics']);
 /** Paths for health probes, which have no client certificate. Their responses reveal nothing about the data. */
 const HEALTH_PATHS = new Set(['/livez', '/readyz']);
@@ -46,15 +46,18 @@ const LISTINGS = new Set(['/v1/kv', '/v1/history', '/v1/folders', '/v1/search'])
 /** Counts as a listing although it is a POST, because it reads all entries of its range twice. */
 const RESTORE = '/v1/restore';
 const NO_WEBSOCKET: RawHttpError = [404, 'Not Found', 'KVD_NOT_FOUND', 'WebSockets are served at /client'];
-/** Log lines per second about one token's rejected requests. Each address without a valid token gets one per second. */
+/**
+ * The maximum number of log lines per second about one token's rejected requests. Each address without a valid token
+ * gets one per second.
+ */
 const REFUSAL_LINES_MAX = 10;
 const LOGGED_URL_MAX = 200;
 /** Headers that request a protocol upgrade. They are removed when the upgrade is ignored. */
 const UPGRADE_HEADERS = new Set(['connection', 'http2-settings', 'upgrade']);
 
 /**
- * Since version 25, Node.js consumes the body of an upgrade request itself, so #reparseWithoutUpgrade cannot read it again.
- * Such a request is therefore not treated as an upgrade.
+ * Since version 25, Node.js consumes the body of an upgrade request itself, so #reparseWithoutUpgrade cannot read it
+ * again. Such a request is therefore not treated as an upgrade.
  */
 const NODE_READS_UPGRADE_BODIES = Number.parseInt(process.versions.node, 10) >= 25;
 

@@ -1,7 +1,8 @@
 /**
  * Submits all writes that arrive over HTTP: applies the request headers to the command, and converts the result to a
- * response. A write without an Idempotency-Key gets a sequence number in this process's session (gateway-session.ts), so it
- * can be retried when the leader fails. Its outcome is unknown (504) only if this replica never learns the result.
+ * response. A write without an Idempotency-Key gets a sequence number in this process's session (gateway-session.ts),
+ * so it can be retried when the leader fails. Its outcome is unknown (504) only if this replica never learns the
+ * result.
  */
 import type { IncomingMessage } from 'node:http';
 import {
@@ -22,7 +23,7 @@ import { type HttpResponse, httpErrorResponse, jsonResponse } from './respond.js
 /** Converts a successful result to a response. */
 export type ResultRenderer = (result: SuccessResult) => HttpResponse;
 export type SuccessResult = Exclude<CommandResult, { type: 'error' }>;
-/** A command without its origin, which is added here. */
+/** A command without its origin (session and sequence number), which is added here. */
 export type Mutation = WithoutOrigin<Command>;
 type WithoutOrigin<C> = C extends { readonly origin: Origin } ? Omit<C, 'origin'> : never;
 
@@ -45,6 +46,7 @@ export function prepareMutation(
   const client = request.socket;
   return async (mutation, render = renderFullResult) => {
     const encode = (origin: Origin): Uint8Array => {
+      // A `noted` command wraps the write with its author and reason, and a `keyed` one with its idempotency key.
       const command = encodeCommand({ ...mutation, origin });
       return principal + reason === ''
         ? command
@@ -76,7 +78,7 @@ function rejectConditionalHeaders({ headers }: IncomingMessage): void {
       throw badRequest(`${name} is not supported: use ?if_absent or ?if_revision=N`);
 }
 
-/** Submits a command that is safe to repeat and changes no key, without an idempotency key or a note. */
+/** Submits a command that is safe to repeat and changes no key, without an idempotency key, an author or a reason. */
 export async function sendIdempotent(
   { requester, timeoutMs, request }: HttpCall,
   command: Command,

@@ -45,8 +45,9 @@ export interface RequestOrigin {
 }
 
 export type OriginDecision =
+  /** Allowed without CORS headers: from a non-browser client, a same-origin page, or a link to the console. */
   | { readonly type: 'taken' }
-  /** From a page allowed by --allow-origin, which may read the response. */
+  /** Allowed with CORS headers: from a page of --allow-origin or of another member, which may read the response. */
   | { readonly type: 'shared'; readonly origin: string; readonly isMemberOrigin: boolean }
   /** A CORS preflight request from such a page. */
   | { readonly type: 'preflight'; readonly origin: string }
@@ -61,8 +62,8 @@ export type OriginDecision =
 const ANY_HOST_PATHS = new Set(['/peer', '/livez', '/readyz']);
 
 /**
- * The console page, which itself reveals nothing about the cluster. Other pages may link to it, as the consoles of
- * other replicas do. The requests that it then makes come from this replica's own origin.
+ * The web console's page, which itself reveals nothing about the cluster. Other pages may link to it, as the consoles
+ * of other replicas do. The requests that it then makes come from this replica's own origin.
  */
 const CONSOLE_PATH = '/';
 

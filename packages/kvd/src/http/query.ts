@@ -44,7 +44,7 @@ export class Query {
 
   /**
    * @param raw the text after '?', not decoded
-   * @param known the parameter names that the route accepts
+   * @param allowedNames the parameter names that the route accepts
    * @throws KvdError KVD_BAD_REQUEST
    */
   constructor(raw: string, allowedNames: readonly string[]) {

@@ -1,6 +1,6 @@
 /**
- * Rejects what has no response object: malformed HTTP, connections without TLS, and WebSocket upgrades. The response is
- * written directly to the socket, which is then closed.
+ * Sends errors where node:http provides no response object: malformed HTTP, connections without TLS, and WebSocket
+ * upgrades. The response is written directly to the socket, which is then closed.
  */
 import type { Duplex } from 'node:stream';
 import type { ErrorCode } from '@kvd/protocol';
@@ -25,7 +25,7 @@ const ERRORS_BY_NODE_CODE = new Map<string, RawHttpError>([
   ],
 ]);
 
-/** The refusal for input that node:http could not parse as a request. */
+/** The error response for input that node:http could not parse as a request. */
 export function malformedHttpError({ code = '' }: NodeJS.ErrnoException): RawHttpError {
   return ERRORS_BY_NODE_CODE.get(code) ?? badRequest('malformed HTTP request');
 }

@@ -114,7 +114,7 @@ interface Route {
   readonly hint?: string;
 }
 
-/** Refuses query parameters. */
+/** Wraps a handler so that any query parameter is rejected. */
 const withoutQuery =
   (handler: RouteHandler): RouteHandler =>
   (call, targets) => {
@@ -284,8 +284,8 @@ function requiredPermissionsOfRoute(method: string, path: string): readonly Requ
 }
 
 /**
- * Serves a request, or throws an error for exceptionResponse(). `admit` is called with the token of an authorized client, and
- * its result is awaited before the body is read.
+ * Serves a request, or throws an error for exceptionResponse(). `admit` is called with the token of an authorized
+ * client, and its result is awaited before the body is read.
  */
 export async function route(
   targets: RouteTargets,

@@ -24,7 +24,7 @@ export class StartupListener {
   readonly #trace: Trace;
   readonly #notify: DiskWaitListener;
   readonly #timer: NodeJS.Timeout | undefined;
-  /** The current startup step. */
+  /** The current startup step, worded to follow "it" in the status message. */
   step = 'is reading its data directory';
   #binding: Promise<void> | null = null;
   #diskWait: { readonly reason: string; readonly sinceMs: number } | null = null;

@@ -1,4 +1,10 @@
-/** Merges the slot timelines of several replicas: puts all times on one clock, so that no step precedes its cause. */
+/**
+ * Merges the slot timelines of several replicas: puts all times on one clock, so that no step precedes its cause.
+ *
+ * A timeline holds the times at which one replica saw each slot reach each stage (slot-times.ts). The replicas' clocks
+ * differ, so the raw times could show a follower accepting a value before the leader proposed it. Used by GET
+ * /v1/slots.
+ */
 import { type SlotStage, StepOrder, type ReportedStep } from '@kvd/replica';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
 import type { SlotTimesReport } from './slot-times-collector.js';
@@ -6,7 +12,7 @@ import { STAGES } from './slot-times.js';
 
 interface SlotQuery {
   readonly slot: number;
-  /** `counter.replica`, or null if unknown. */
+  /** The slot's ballot (Raft: term) as `counter.replica`, or null if unknown. */
   readonly ballot: string | null;
 }
 
@@ -40,7 +46,7 @@ const PREVIOUS_STAGE: Readonly<Record<SlotStage, SlotStage>> = {
   applied: 'chosen',
 };
 
-/** @param answers each replica's recorded times, in the order of `slots` */
+/** @param reports each replica's recorded times, in the order of `slots` */
 export async function alignTimelines(
   slots: readonly SlotQuery[],
   reports: readonly SlotTimesReport[],

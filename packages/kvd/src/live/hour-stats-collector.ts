@@ -14,9 +14,11 @@ interface HourStatsCollectorSources extends HourSources {
 }
 
 interface HourReport extends HourJson {
+  /** The replica's incident history. */
   readonly problems: readonly Incident[];
 }
 
+/** The topic names are part of the protocol between replicas. */
 const TOPICS = { request: 'hour-asked', response: 'hour-told' };
 /** Each replica sends its rows to the others, so that they survive its failure. */
 const ROW_TOPIC = 'hour-row';
@@ -25,7 +27,7 @@ const SAMPLE_MS = 1_000;
 const CACHE_MS = 2_000;
 /** The diagnostics of kvctl and the console use the same threshold. */
 const SLOW_DISK_MS = 200;
-/** A short stall is not recorded as an incident. */
+/** A disk must be slow for this many consecutive samples, so that a short stall is not recorded as an incident. */
 const SLOW_SAMPLES = 5;
 
 export class HourStatsCollector {
@@ -77,6 +79,7 @@ export class HourStatsCollector {
       if (connected && id !== status.id) replica.sendToHost(id, ROW_TOPIC, Buffer.from(JSON.stringify(row)));
   }
 
+  /** Handles a message from the daemon of another replica. */
   onHostMessage(from: number, topic: string, body: Uint8Array): void {
     if (topic !== ROW_TOPIC) return this.#scatterGather.onHostMessage(from, topic, body);
     const row = JSON.parse(Buffer.from(body).toString()) as HourRow;

@@ -11,7 +11,7 @@ import type { RequestCounts } from '../metrics/request-meter.js';
  */
 const SPAN_MS = 15_000;
 export const ROWS_PER_HOUR = 240;
-/** Disks fill slowly. Their rows cover 14 days. */
+/** Disks fill slowly, so free space is sampled once an hour and kept for 14 days. */
 const DISK_SPAN_MS = 3_600_000;
 const DISK_ROWS = 336;
 
@@ -28,7 +28,9 @@ export interface HourJson {
 }
 
 export interface HourRow {
+  /** The start of the interval, in ms since 1970. */
   readonly at: number;
+  /** The number of writes. */
   readonly changes: number;
   readonly reads: number;
   readonly failed: number;

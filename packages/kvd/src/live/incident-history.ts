@@ -1,7 +1,13 @@
-/** The incident history as this replica observed it, for diagnosis after the fact. */
+/**
+ * The incident history (leader outages, unreachable members, disk problems) as this replica observed it, for diagnosis
+ * after the fact. GET /v1/hour reports it.
+ */
 
 export interface Incident {
-  /** `new-leader`: leadership was transferred from one replica to another without an outage. */
+  /**
+   * `new-leader`: leadership was transferred from one replica to another without an outage. `silent`: a member is
+   * disconnected.
+   */
   readonly what: 'no-leader' | 'new-leader' | 'silent' | 'full-disk' | 'slow-disk' | 'started';
   /** The affected replica, or 0 for the whole cluster. */
   readonly replica: number;
@@ -16,7 +22,9 @@ export interface Incident {
 /** The problems at this moment. */
 export interface ProblemSnapshot {
   readonly leader: number;
+  /** Why the leader campaigned, if this replica knows. */
   readonly why: string;
+  /** The members that this replica is not connected to. */
   readonly silent: readonly number[];
   readonly hasFullDisk: boolean;
   readonly hasSlowDisk: boolean;

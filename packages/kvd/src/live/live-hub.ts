@@ -1,7 +1,10 @@
 /**
- * The publish/subscribe hub behind the live view of replica activity. A watcher connects to one replica. That replica
- * subscribes to the activity of the others, and keeps renewing the subscriptions, which expire after a few seconds. So
- * a replica records and sends nothing unless it has had a subscriber recently.
+ * The publish/subscribe hub behind the live view of replica activity. A watcher (a client of GET /v1/live, such as the
+ * web console) connects to one replica. That replica subscribes to the activity of the others, and keeps renewing the
+ * subscriptions, which expire after a few seconds. So a replica records and sends nothing unless it has had a
+ * subscriber recently.
+ *
+ * A replica publishes its status and its steps: the protocol events that step-recorder.ts records.
  */
 import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
 import type { Fields } from '../log/fields.js';
@@ -151,7 +154,7 @@ export class LiveHub {
       this.#publish('lost', JSON.stringify({ replica: this.#ports.replica.status().id, count: lost }));
   }
 
-  /** @param always publish even if nothing important has changed since the last time */
+  /** @param force publish even if nothing important has changed since the last time */
   #publishOwnStatus(force: boolean): void {
     const status = this.#ports.replica.status();
     const digest = statusDigestOf(status);

@@ -1,4 +1,4 @@
-/** Measures the resource usage of this process, for the console. Measurements are taken only on demand. */
+/** Measures the resource usage of this process, for the web console. Measurements are taken only on demand. */
 import { performance } from 'node:perf_hooks';
 import { DirectorySize } from '../storage/directory-size.js';
 import { freeBytes } from '../storage/disk-space.js';

@@ -2,7 +2,7 @@
 import type { ReplicaApi } from '@kvd/replica';
 import type { Clock } from '../time/clock.js';
 
-/** The message topics of the request (`request`) and of the response (`response`). */
+/** The message topics under which requests and responses are sent. */
 interface Topics {
   readonly request: string;
   readonly response: string;
@@ -24,7 +24,7 @@ export class ScatterGather<Request extends object, Response extends object> {
   readonly #pending = new Map<number, PendingQuery<Response>>();
   #lastQueryId = 0;
 
-  /** @param answer computes this replica's response to another replica's query */
+  /** @param response computes this replica's response to another replica's query */
   constructor(
     replica: Pick<ReplicaApi, 'status' | 'sendToHost'>,
     clock: Clock,

@@ -1,4 +1,4 @@
-/** Reads and summarizes the contents of slots from the log, omitting the values of keys. */
+/** Reads and summarizes the contents of slots from the log, omitting the values of keys. Used by GET /v1/slots. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { formatBallot, type LogEntry } from '@kvd/paxos';
 import { commandSummary, type JsonFields } from '@kvd/protocol';

@@ -1,6 +1,6 @@
 /**
- * Collects from all replicas the times at which a slot reached each stage. A replica keeps the times of its latest
- * slots only. One that does not respond in time is reported as silent.
+ * Collects from all replicas the times at which a slot reached each stage (slot-times.ts), for GET /v1/slots. A replica
+ * keeps the times of its latest slots only. One that does not respond in time is reported without times.
  */
 import type { ReplicaApi } from '@kvd/replica';
 import type { Clock } from '../time/clock.js';
@@ -32,6 +32,7 @@ interface SlotTimesResponse {
   readonly slot: number | null;
 }
 
+/** The topic names are part of the protocol between replicas. */
 const TOPICS = { request: 'slots-asked', response: 'slots-told' };
 
 export class SlotTimesCollector {

@@ -1,6 +1,7 @@
 /**
- * Records when the latest slots reached each stage on this replica. Recording is always on, so it uses a flat ring
- * buffer of numbers: a slot takes 72 bytes (a little more on the leader), and each record costs one clock read.
+ * Records when the latest slots reached each stage on this replica, from the arrival of a request to apply. Recording
+ * is always on, so it uses a flat ring buffer of numbers: a slot takes 72 bytes (a little more on the leader), and each
+ * record costs one clock read.
  */
 import type { SlotStage } from '@kvd/replica';
 
@@ -8,6 +9,7 @@ import type { SlotStage } from '@kvd/replica';
 export type StageTimes = Readonly<Record<SlotStage, number | null>>;
 
 const RING_SLOTS = 16_384;
+/** The number of columns in a row. */
 const WIDTH = 9;
 /** The column of each stage in a row. Column 0 holds the slot number. */
 const COLUMNS: Readonly<Record<SlotStage, number>> = {
@@ -18,7 +20,9 @@ const COLUMNS: Readonly<Record<SlotStage, number>> = {
   chosen: 4,
   applied: 5,
 };
+/** The column of the state's revision after the slot, plus one. 0 means unknown. */
 const REVISION = 6;
+/** The column of the sampling decision: 0 not decided, 1 sampled, 2 not sampled. */
 const SAMPLED = 7;
 /** The names of the stages, in the order in which they come. */
 export const STAGES = ['arrived', 'proposed', 'accepted', 'durable', 'chosen', 'applied'] as const;
@@ -47,6 +51,7 @@ export class SlotTimes {
     return stageTimes((stage) => this.#rows[row + COLUMNS[stage]] || null);
   }
 
+  /** Records the votes that this replica had counted when the slot was chosen. */
   decided(slot: number, votes: readonly number[]): void {
     this.#votes.set(this.#rowFor(slot), votes);
   }

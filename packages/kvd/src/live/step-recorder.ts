@@ -1,6 +1,6 @@
 /**
- * Records this replica's protocol steps while the live view has watchers. The stage times of the latest slots are
- * always recorded.
+ * Records this replica's protocol steps (trace events such as a proposal, a vote or an apply) while the live view has
+ * watchers. The stage times of the latest slots are always recorded.
  *
  * Under load it samples only some requests and slots, but records every step of those. So if a slot lacks the step
  * `durable`, it is not on disk; the step was not dropped.
@@ -17,7 +17,10 @@ interface RecorderLimits {
   readonly steps: number;
 }
 
-/** The steps of elections. The latest are always kept, so that watchers who connect later see them. */
+/**
+ * The steps of elections (`probing` is Raft's pre-vote). The latest are always kept, so that watchers who connect later
+ * see them.
+ */
 const ELECTION_STEPS: ReadonlySet<Step['type']> = new Set(['probing', 'preparing', 'promised', 'leading']);
 const ELECTION_STEPS_KEPT = 32;
 

@@ -24,7 +24,7 @@ const TYPES = [
   'revision-at',
   'cluster-version',
 ] as const satisfies Request['type'][];
-/** `refused` means that the request definitely had no effect. */
+/** The values of the label `result`. `refused` means that the request definitely had no effect. */
 const RESULTS = ['ok', 'refused', 'unknown'] as const;
 /** Upper bounds of the buckets, in seconds. */
 const BOUNDS_SECONDS = [

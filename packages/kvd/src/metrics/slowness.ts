@@ -75,8 +75,8 @@ export class Slowness {
 }
 
 /**
- * Calls `report` with the slowness several times a second. It is driven by the daemon's ticks, because a timer of its own
- * would wake up the process.
+ * Calls `report` with the slowness several times a second. It is driven by the daemon's ticks, because a timer of its
+ * own would wake up the process.
  */
 export class SlownessMeter {
   readonly #slowness = new Slowness(performance.now());

@@ -1,7 +1,7 @@
 /**
  * Periodically polls the other replicas for their wall-clock time, the size of their state, and their log readers. Data
  * safety does not depend on it. The times detect clock skew, which would put wrong timestamps in the history. The size
- * is used to estimate how long a state transfer will take. The readers determine how much log is retained for an
+ * is used to estimate how long a snapshot transfer will take. The readers determine how much log is retained for an
  * archiver that may connect here next.
  */
 import type { LogReaders, ReaderReport } from '../archive/log-readers.js';
@@ -19,6 +19,7 @@ interface PeerPollerPorts {
 }
 
 interface PollRequest {
+  /** When the request was sent, on the sender's clock. The response echoes it. */
   readonly askedMs: number;
 }
 
@@ -34,6 +35,7 @@ interface PeerSample {
   readonly stateBytes: number;
 }
 
+/** The topic names are part of the protocol between replicas. */
 const REQUEST_TOPIC = 'facts-asked';
 const RESPONSE_TOPIC = 'facts-told';
 const FAST_POLL_MS = 2_000;
@@ -77,6 +79,7 @@ export class PeerPoller {
     return this.#samples.get(id)?.stateBytes ?? 0;
   }
 
+  /** Handles a message from the daemon of another replica. */
   onHostMessage(from: number, topic: string, body: Uint8Array): void {
     const { nowMs, stateBytes, readers, sendToHost } = this.#ports;
     if (topic === REQUEST_TOPIC) {

@@ -1,10 +1,11 @@
 /**
- * Detects that this replica has founded its own cluster although it is a member of another. That happens when a single
- * replica founded a cluster that has since grown, loses its disk, and is started with --peers before the others are
- * back, so it cannot know about them. They then find it at their member's id and address.
+ * Detects that this replica has bootstrapped a new cluster by mistake, although it is a member of another one. That
+ * happens when a single replica founds a cluster, the cluster grows, and the founder then loses its disk. If it is
+ * restarted with --peers while the others are down, it cannot know about them. They later connect to it, expecting
+ * their member at that id and address.
  *
- * Rule: it yields only if it is the sole member of its cluster, and the other cluster has a leader and is missing this
- *   member.
+ * Rule: it yields (shuts down, to rejoin the other cluster) only if it is the sole member of its cluster, and the other
+ *   cluster has a leader and is missing this member.
  * Why only then: a forgotten replica of an old cluster, or another cluster at an old address, must not be able to stop
  *   a replica.
  */

@@ -16,7 +16,7 @@ export interface PeerAddress {
   readonly address: string;
 }
 
-/** A founding member, as --peers lists it. */
+/** A founding member (etcd: a member of the initial cluster), as --peers lists it. */
 export interface FoundingMember extends PeerAddress {
   readonly role: 'voter' | 'witness';
 }

@@ -5,7 +5,7 @@ import type { FoundingMember, HostPort, PeerAddress } from './addresses.js';
 import type { OptionValue } from './option-table.js';
 
 export interface ChaosSettings {
-  /** The probability that a role fails, at each interval. */
+  /** The probability that a Paxos role (acceptor, learner or proposer) fails, at each interval. */
   readonly failRate: number;
   readonly intervalMs: number;
   readonly downMs: number;
@@ -42,7 +42,7 @@ export interface KvdOptions {
   readonly allowHosts: readonly string[];
   /** Origins whose pages may use this replica. */
   readonly allowOrigins: readonly string[];
-  /** Null means as stored in the data directory. */
+  /** Whether this replica is a witness, which votes but stores no keys. Null means as stored in the data directory. */
   readonly witness: boolean | null;
   readonly dataDirectory: string;
   /** Null without TLS. */
@@ -50,16 +50,20 @@ export interface KvdOptions {
   readonly tickMs: number;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
+  /** How members that lost their disk are readmitted. */
   readonly readmit: 'auto' | 'manual';
+  /** How long a leader may be much slower than the others before it transfers leadership. 0: no limit. */
   readonly slowLeaderMs: number;
-  /** 0: a majority. */
+  /** The number of votes needed to choose a value. 0: a majority. */
   readonly acceptQuorum: number;
+  /** The number of slots after which a membership change takes effect. */
   readonly alpha: number;
   /** The FOUNDING_OPTIONS that were given explicitly at this start. */
   readonly foundingOptions: ReadonlyMap<FoundingOption, number>;
   readonly inFlightSlots: number;
   readonly batchBytes: number;
   readonly batchCommands: number;
+  /** The number of applied slots that the log retains. */
   readonly snapshotSlots: number;
   readonly history: HistoryBounds;
   readonly logLevel: OptionValue<'log-level'>;
@@ -67,7 +71,7 @@ export interface KvdOptions {
   /** For tests: the data is deleted when the replica exits. */
   readonly ephemeral: boolean;
   readonly chaos: ChaosSettings;
-  /** Null: random. */
+  /** The seed for fault injection, or null for a random one. */
   readonly chaosSeed: number | null;
 }
 

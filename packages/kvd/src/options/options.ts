@@ -36,7 +36,10 @@ export interface OptionSource {
 type OptionValues = { [N in OptionName]?: OptionValue<N> };
 
 const CONFIG_BYTES_MAX = 1024 * 1024;
-/** The defaults, which shrink if the longer intervals are set lower. Every tick wakes up an idle replica. */
+/**
+ * The default intervals. They shrink if the election timeout, or the heartbeat interval, is set lower. Every tick wakes
+ * up an idle replica.
+ */
 const HEARTBEAT_MS = 100;
 const TICK_MS = 50;
 

@@ -7,7 +7,7 @@ import { badUsage } from './exit-codes.js';
 export function requireReplicaPlatform(): void {
   const reason = unsupportedPlatformReason(process.platform);
   if (reason !== null) throw badUsage(reason);
-  // The first of several things that a replica needs and Deno 2.3 lacks.
+  // Deno 2.3 lacks this function, and several other things that a replica needs.
   if (typeof perfHooks.createHistogram !== 'function')
     throw badUsage(
       'this JavaScript runtime lacks parts of Node.js that a replica needs: upgrade it, or use Node.js (docs/INSTALL.md)',

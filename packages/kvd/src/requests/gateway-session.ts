@@ -1,6 +1,7 @@
 /**
- * This process's own session, used for HTTP writes without an Idempotency-Key. A write with a sequence number in a
- * session can be retried safely when the leader fails (S8), so HTTP clients get a response even across a leader change.
+ * A client session that the daemon holds on behalf of its HTTP clients, used for HTTP writes without an
+ * Idempotency-Key. A write with a sequence number in a session can be retried safely when the leader fails, because it
+ * is applied at most once (safety rule S8), so HTTP clients get a response even across a leader change.
  *
  * Writes are numbered like those of clients (session.ts), but the replica does the retrying. No client can ask about
  * these numbers later, so a number counts as acknowledged as soon as its request has ended.
@@ -21,8 +22,8 @@ import type { Socket } from 'node:net';
 import { onClientDisconnect } from './client-disconnect.js';
 
 /**
- * The replicas retain all results from the lowest unacknowledged number on. One slow request must not use up the window
- * for the others.
+ * A new session is opened above this many retained results. The replicas retain all results from the lowest
+ * unacknowledged number on. One slow request must not use up the window for the others.
  */
 const UNACKNOWLEDGED_MAX = SESSION_IN_FLIGHT_MAX / 2;
 /**

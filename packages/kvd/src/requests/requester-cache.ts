@@ -1,4 +1,7 @@
-/** An LRU cache of Requesters: one per token, and one for requests without a token. */
+/**
+ * An LRU cache of Requesters (requester.ts), which send requests to the replica: one per auth token, and one for
+ * requests without a token.
+ */
 import { NO_TOKEN, type TokenId } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/replica';
 import type { ReadAuditLog } from '../auth/read-audit-log.js';

@@ -1,7 +1,7 @@
 /**
  * Opens the data directory, and determines from it and from the options this replica's identity and its peers. Maps
- * errors to exit codes, and warns about everything that was quarantined. The layout of the directory and the detection
- * of corruption are in @kvd/directory.
+ * errors to exit codes, and warns about everything that was quarantined (moved aside because it is corrupt). The layout
+ * of the directory and the detection of corruption are in @kvd/directory.
  */
 import { isIP } from 'node:net';
 import { openDirectory, type OpenedDirectory } from '@kvd/directory';
@@ -25,8 +25,8 @@ import type { Certificates } from '../tls/certificates.js';
 export interface DataDirectory {
   readonly opened: OpenedDirectory;
   /**
-   * The founding members, sorted by id, with the addresses given at this start. Null if other replicas founded the
-   * cluster.
+   * The founding members (etcd: the initial cluster), sorted by id, with the addresses given at this start. Null if
+   * other replicas founded the cluster.
    */
   readonly founding: readonly FoundingReplica[] | null;
   /**
@@ -134,8 +134,8 @@ async function resolveMembership(
 }
 
 /**
- * Determines this replica's advertised address. `foundingAddress` is its address in the founding list, and `known` its address
- * in the log.
+ * Determines this replica's advertised address. `foundingAddress` is its address in the founding list, and `known` its
+ * address in the log.
  * @throws StartError if no source specifies it
  */
 function advertisedAddressOf(

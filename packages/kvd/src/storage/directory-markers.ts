@@ -1,6 +1,6 @@
 /**
- * Records in the data directory what the next start must know: the cluster that it belongs to, corruption, and the
- * removal of this replica. All but the first also stop this daemon.
+ * Writes marker files that record in the data directory what the next start must know: the cluster that it belongs to,
+ * corruption, and the removal of this replica. All but the first also stop this daemon.
  */
 import type { OpenedDirectory } from '@kvd/directory';
 import type { ReplicaStatus, Trace } from '@kvd/replica';
@@ -70,6 +70,7 @@ export class DirectoryMarkers {
     return false;
   }
 
+  /** Handles corruption of the state: marks it to be rebuilt at the next start if that is possible, and shuts down. */
   onStateDamage({ message }: StoreError): void {
     const { id, members, cutThrough } = this.#ports.status();
     const others = members.some((member) => member.id !== id && member.role !== 'witness');
@@ -80,8 +81,8 @@ export class DirectoryMarkers {
   }
 
   /**
-   * Scrubs the whole state in the background, because LevelDB alone does not detect every flipped bit. `checkTablesNow` is
-   * called if a part cannot be read, so that the table checksums are verified soon.
+   * Scrubs the whole state in the background, because LevelDB alone does not detect every flipped bit. `checkTablesNow`
+   * is called if a part cannot be read, so that the table checksums are verified soon.
    */
   scrub(checkTablesNow: () => void): void {
     const { isNew, state } = this.#directory;
@@ -99,8 +100,8 @@ export class DirectoryMarkers {
   }
 
   /**
-   * Releases the reserve first, so that this works on a full disk. If it still fails, the next start detects the
-   * condition again.
+   * Releases the reserve file (preallocated disk space) first, so that this works on a full disk. If it still fails,
+   * the next start detects the condition again.
    */
   #writeMarker(write: () => void): void {
     try {

@@ -1,4 +1,8 @@
-/** Disk space: how much is free on the disk of the data directory, and how much the directory uses. */
+/**
+ * Disk space: how much is free on the disk of the data directory, and how much the directory uses.
+ *
+ * The reserve is a ballast file. The replica deletes it to free up space when the disk is full (storage-guard.ts).
+ */
 import { existsSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
@@ -12,6 +16,7 @@ export interface DiskSpace {
   readonly dataBytes: number;
   /** Whether the disk is so full that the replica has released its reserve. */
   readonly isReserveReleased: boolean;
+  /** Corruption that was found and repaired. */
   readonly repairs: readonly Repair[];
 }
 

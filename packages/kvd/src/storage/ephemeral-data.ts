@@ -1,6 +1,6 @@
 /**
- * A data directory that is deleted when the replica exits (--ephemeral). A marker file ensures that no other data ever
- * is.
+ * A data directory that is deleted when the replica exits (--ephemeral). A marker file ensures that a directory with
+ * permanent data is never deleted.
  */
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';

@@ -1,4 +1,4 @@
-/** Limits the time that the background scrub of the state takes away from writes. */
+/** Limits the time that the background scrub (integrity check) of the state takes away from writes. */
 import type { KvState } from '@kvd/state';
 
 /** The scrub is throttled for this long after a slot is applied. */

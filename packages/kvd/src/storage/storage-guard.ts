@@ -1,9 +1,9 @@
 /**
- * Decides how to handle storage failures. If the log runs out of space, the guard releases the reserve file, and then
- * reopens and verifies the log with backoff until a write succeeds. Reads keep working in the meantime. If the log
- * fails in any other way, the process exits: the log may have lost a promise, and only the verification at startup can
- * tell. A failed state store is rebuilt by the replica itself, which does not affect its vote. The guard never accesses
- * a store directly; recoverLog() belongs to the replica.
+ * Decides how to handle storage failures. If the log runs out of space, the guard releases the reserve (a ballast file
+ * that is kept for this case), and then reopens and verifies the log with backoff until a write succeeds. Reads keep
+ * working in the meantime. If the log fails in any other way, the process exits: the log may have lost a Paxos promise,
+ * and only the verification at startup can tell. A failed state store is rebuilt by the replica itself, which does not
+ * affect its vote. The guard never accesses a store directly; recoverLog() belongs to the replica.
  */
 import type { ReplicaApi, ReplicaFailure } from '@kvd/replica';
 import { StoreError, type StoreErrorKind } from '@kvd/storage';
@@ -20,7 +20,7 @@ const RESERVE_CHECK_MS_MAX = 3_600_000;
 /** With less free space than this, the stores need the space more than the reserve does. */
 const FREE_BYTES_MIN = 96 * 1024 * 1024;
 
-/** Space for a large vote, plus the database's own overhead. */
+/** Space for one large accepted value, plus the database's own overhead. */
 const VOTE_BYTES = 4 * 1024 * 1024;
 
 export interface StorageGuardPorts {
@@ -74,7 +74,10 @@ export class StorageGuard {
     }
   }
 
-  /** The log may have lost promises, so it is treated as lost (S5): it is kept, but never used to vote again. */
+  /**
+   * The log may have lost promises, so it is treated as lost (safety rule S5): it is kept, but never used to vote
+   * again.
+   */
   #onRolledBack(): void {
     const reason =
       'the data directory is an older copy of itself, or a copy of it was in use: peers know of newer writes';

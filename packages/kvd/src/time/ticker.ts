@@ -1,6 +1,6 @@
 /**
- * Ticks the replica every tickMs. While the replica is idle, ticks are delivered in pairs at half the rate, because
- * every wakeup of an idle process costs CPU time.
+ * Ticks the replica every tickMs, which drives its heartbeats and timeouts. While the replica is idle, ticks are
+ * delivered in pairs at half the rate, because every wakeup of an idle process costs CPU time.
  */
 import type { ReplicaApi } from '@kvd/replica';
 

@@ -1,6 +1,6 @@
 /**
- * A wall clock with sub-millisecond resolution, so that the steps of replicas on one machine can be ordered. It follows
- * the system clock when that is set, or after the machine has been suspended.
+ * A wall clock with sub-millisecond resolution, so that the trace events of replicas on one machine can be ordered. It
+ * follows the system clock when that is set, or after the machine has been suspended.
  */
 import { performance } from 'node:perf_hooks';
 

@@ -43,7 +43,7 @@ export class Certificates implements PeerTls {
   #timer: NodeJS.Timeout | null = null;
   /** The contents of the files at the last poll, or the error from reading them. */
   #lastRead: string;
-  /** The value of `seen` when the files were last accepted or rejected. */
+  /** The value of `#lastRead` when the files were last accepted or rejected. */
   #evaluated: string;
   /** Why new files are not used, or empty. */
   #filesProblem = '';
@@ -155,6 +155,7 @@ export class Certificates implements PeerTls {
     return { secureContext: this.#context, rejectUnauthorized: true };
   }
 
+  /** Returns why the peer's certificate does not prove that it is the replica at `address`, or null if it does. */
   whyNotReplica(socket: TLSSocket, address: string): string | null {
     const certificate = socket.getPeerX509Certificate();
     if (certificate === undefined) return 'it presented no certificate';

@@ -66,7 +66,7 @@ export class TlsPort {
   attachTo(server: Server): void {
     const listeners = server.listeners('connection');
     const serve = (socket: Socket): void => {
-      // With TLS this is not the socket object in #waiting, but it has the same remote endpoint.
+      // With TLS this is not the socket object in #pending, but it has the same remote endpoint.
       this.#pending.delete(remoteEndpointOf(socket));
       this.#served.add(socket);
       for (const listener of listeners) Reflect.apply(listener, server, [socket]);

@@ -14,7 +14,7 @@ import type { TlsStatus } from '../../tls/tls-settings.js';
 import { type HttpCall, validateBody } from '../call.js';
 import { httpErrorResponse, type HttpResponse, jsonResponse, OK } from '../respond.js';
 
-/** The daemon's information about itself. */
+/** The daemon's information about itself. Most fields appear in GET /v1/status under these names. */
 export interface DaemonInfo {
   readonly version: string;
   readonly uptimeMs: number;
@@ -24,8 +24,8 @@ export interface DaemonInfo {
   /** Why unauthenticated clients can use this replica, or an empty string. */
   readonly exposure: string;
   /**
-   * The free disk space in bytes, if the disk is so full that the replica has released its reserve. Otherwise null (the
-   * default).
+   * The free disk space in bytes, if the disk is so full that the replica has released its reserve file (space that it
+   * preallocates for this case). Otherwise null (the default).
    */
   readonly roomLeftBytes?: number | null;
   /**
@@ -46,7 +46,7 @@ export interface DaemonInfo {
   readonly tls?: TlsStatus | null;
 }
 
-/** A smaller offset is ordinary clock drift. */
+/** A smaller offset is ordinary clock drift, and is not reported. */
 const CLOCK_OFFSET_MS = 1_000;
 
 const CHAOS_SETTINGS = v.strictObject({
@@ -58,7 +58,10 @@ const CHAOS_SETTINGS = v.strictObject({
   ),
 });
 
-/** `reachable` is for tools that query many replicas and add rows for those that do not respond. */
+/**
+ * Builds the response of GET /v1/status. `reachable` is for tools that query many replicas and add rows for those that
+ * do not respond.
+ */
 export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
   const {
     version,
@@ -101,7 +104,10 @@ export function withoutAdminDetails(status: ReplicaStatus): ReplicaStatus {
   return { ...status, applyFailure };
 }
 
-/** The progress of a state transfer from another replica. `ofBytes` and `leftMs` are estimates, or null if unknown. */
+/**
+ * The progress of a snapshot transfer from another replica (the field `copying`). The total size `ofBytes` and the
+ * remaining time `leftMs` are estimates, or null if unknown.
+ */
 function transferProgressOf(
   { from, bytes, ms }: NonNullable<ReplicaStatus['copying']>,
   stateBytesOf: (id: number) => number,

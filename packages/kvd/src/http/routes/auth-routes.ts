@@ -11,7 +11,8 @@
  *
  *     "ranges": [{"access": "read|write|write-only", "from": K, "to": K}, …], "roles": [R, …]
  *
- * An update that has limits but no permission fields leaves the permissions unchanged.
+ * N is a token name, P a key prefix, K a key and R a role. "ends" is the token's expiration time. An update that has
+ * limits but no permission fields leaves the permissions unchanged.
  *
  * `id` is the first 16 bytes of the token's SHA-256, in hex. The token itself stays with the client that generated it.
  */
@@ -111,6 +112,7 @@ function readTokenUpdate(fields: JsonObject): Mutation {
   return { type: 'token-limit', name, limits: { endsMs, rate }, quota: rest.quota ?? UNCHANGED_QUOTA };
 }
 
+/** Reads the command's field `rights`: the admin flag, prefix permissions, expiration time and rate limit. */
 function readPermissions(fields: JsonObject): PermissionsUpdate {
   const prefixes = (access: Grant['access']): Grant[] =>
     listIn(fields, access, (prefix, path) => ({
@@ -137,7 +139,10 @@ function numberIn(fields: JsonObject, name: string): number | null {
   return fields.has(name) ? fields.nonNegativeInteger(name) : null;
 }
 
-/** Omitted if there are no ranges or roles, because older members do not support them. */
+/**
+ * Reads the command's field `more`: range permissions and roles. Omitted if there are none, because older members do
+ * not support them.
+ */
 function readRangesAndRoles(fields: JsonObject): { readonly more?: ExtendedPermissions } {
   const ranges = listIn(fields, 'ranges', (range, path) => readRange(new JsonObject(range, path)));
   const roles = listIn(fields, 'roles', asString);
@@ -193,6 +198,7 @@ function reportJson({ enabled, name, tokens, roles = [] }: AuthReport, list: boo
       ...(token.rights.endsMs === 0 ? {} : { ends: timeJson(token.rights.endsMs) }),
       ...limitsJson(token),
       ...(token.hasPassword === true && { password: true }),
+      // How many resources, such as idempotency keys, the token currently holds.
       ...(token.held !== undefined && { held: token.held }),
     })),
   };

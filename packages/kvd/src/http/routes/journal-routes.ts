@@ -1,6 +1,7 @@
 /**
- * Serves /v1/journals. POST /v1/journals/NAME appends an entry. GET /v1/journals/NAME returns entries as JSON lines,
- * and with `follow` streams new ones as they are appended. GET /v1/journals lists all journals.
+ * Serves /v1/journals. A journal is a named append-only sequence of entries. POST /v1/journals/NAME appends an entry.
+ * GET /v1/journals/NAME returns entries as JSON lines, and with `follow` streams new ones as they are appended. GET
+ * /v1/journals lists all journals.
  */
 import {
   checkJournalName,

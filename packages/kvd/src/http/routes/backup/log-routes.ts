@@ -3,7 +3,8 @@
  * format (log-format.ts). Without `from` it starts at the next slot. For a named `reader`, the log is retained while
  * the reader is offline.
  *
- * Rule: a slot is sent only if this log knows it to be chosen and its effects are in the on-disk state. (S4)
+ * Rule: a slot is sent only if this log knows it to be chosen and its effects are in the on-disk state. (Safety rule
+ *   S4)
  * Why safe: beyond that point, the log may hold values that were accepted but never chosen. Also, the state hash is
  *   known at the last slot of the on-disk state, so a client that replays the log can compare hashes.
  *
@@ -73,6 +74,7 @@ export class LogStreams {
     expectResponse(await request({ ...MINIMAL_READ, timeoutMs: LEADER_CHECK_TIMEOUT_MS }), 'page');
     const firstSlot = from ?? state.durable.slot + 1;
     const { cutThrough } = storedSlots();
+    // The log has been truncated up to and including `cutThrough`.
     if (firstSlot <= cutThrough && !spool.has(firstSlot))
       throw new KvdError('KVD_COMPACTED', `the log of this replica begins with slot ${cutThrough + 1}`);
     // What the reader received on its previous connection may not be on its disk yet.

@@ -20,7 +20,7 @@ import { isThirdPartyRequest } from '../../origin-check.js';
 import { COMMON_HEADERS, type HttpResponse, jsonResponse, OK } from '../../respond.js';
 
 const SLOW_MS_MAX = 60_000;
-/** How long a drill injects its faults by default. */
+/** How long a drill (a scripted failure scenario, `kvctl drill run`) injects its faults by default. */
 const DRILL_SECONDS = 10;
 const DRILL_SECONDS_MAX = 600;
 /** A drill loads the machine so heavily that two at once would distort each other's results. */
@@ -36,6 +36,10 @@ const seconds = integerIn(1, PARTITION_SECONDS_MAX);
 const side = v.pipe(v.array(replica), v.minLength(1));
 const PROCESS_ACTIONS = ['kill', 'restart', 'pause', 'resume', 'cut-off', 'reconnect', 'wipe'] as const;
 
+/**
+ * The body of POST /v1/local. `cut-off` isolates one replica, `cut` partitions the cluster into `sides`, and `mend`
+ * heals such a partition.
+ */
 const ACTION = v.variant('do', [
   v.strictObject({ do: v.picklist(PROCESS_ACTIONS), replica }),
   v.strictObject({ do: v.picklist(['kill-role', 'restore-role']), replica, role }),
@@ -51,7 +55,7 @@ const DRILL = v.strictObject({
   drill: v.pipe(v.string(), v.regex(/^[a-z0-9][a-z0-9-]*$/)),
   seconds: v.optional(integerIn(1, DRILL_SECONDS_MAX), DRILL_SECONDS),
 });
-/** Omitted faults are left unchanged. */
+/** The body of PUT /v1/local/faults. Omitted faults are left unchanged. */
 const FAULTS = v.partial(
   v.strictObject({
     /** If true, the replica is isolated from the other replicas. Clients can still reach it. */

@@ -1,6 +1,6 @@
 /**
- * GET /v1/slots traces slots through the replicas: what each slot contains, and when each replica accepted it, made it
- * durable, learned that it was chosen, and applied it (LIVE.md).
+ * GET /v1/slots traces slots (log positions) through the replicas: what each slot contains, and when each replica
+ * accepted it, made it durable, learned that it was chosen, and applied it (LIVE.md).
  */
 import { bytesField, type JsonFields, KvdError, noteJson, parseOperationId, rangeOfKey } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
@@ -96,6 +96,7 @@ const NO_TIMES = {
   applied: null,
 };
 
+/** One replica's times for a slot. `silent` means that the replica did not respond. */
 function timesIn({ id, times }: SlotTimesReport, index: number): JsonFields {
   return times === null ? { id, ...NO_TIMES, silent: true } : { id, ...(times[index] ?? NO_TIMES) };
 }

@@ -1,6 +1,7 @@
 /**
- * GET /v1/folders lists keys as if they were paths: the keys directly in a folder, and one line per subfolder. The
- * contents of subfolders are skipped, so the cost does not depend on how many keys they hold.
+ * GET /v1/folders lists keys as if they were paths, like an S3 listing with a delimiter: the keys directly in a folder,
+ * and one line per subfolder. The contents of subfolders are skipped, so the cost does not depend on how many keys they
+ * hold.
  */
 import { isUtf8 } from 'node:buffer';
 import { bytesField, type Entry, entryJson, prefixEnd, type ScanPage, type ScanRequest } from '@kvd/protocol';

@@ -1,6 +1,6 @@
 /**
- * POST /v1/restore restores the keys of a range to their state at a revision (restore.ts in `protocol`). With `plan` it
- * is a dry run that only shows what would change.
+ * POST /v1/restore restores the keys of a range to their state at a revision (restore.ts in @kvd/protocol). With `plan`
+ * it is a dry run that only shows what would change.
  */
 import {
   changedSince,
@@ -35,7 +35,9 @@ interface RestoreParams {
   readonly revision: Revision;
   /** Keys that were modified after this revision are not overwritten. 0 means the current revision. */
   readonly ifUnchangedSince: Revision;
+  /** A dry run. */
   readonly plan: boolean;
+  /** Allows a large restore to be split into several transactions. */
   readonly parts: boolean;
 }
 

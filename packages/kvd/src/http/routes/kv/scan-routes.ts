@@ -40,7 +40,7 @@ export async function scan(call: HttpCall): Promise<HttpResponse | void> {
   return jsonResponse(200, { count }, { 'Kvd-Revision': String(page.revision) });
 }
 
-/** Builds a scan request. It is linearizable and covers all keys, unless `overrides` overrides that. */
+/** Builds a scan request. It is linearizable and covers all keys, unless `overrides` says otherwise. */
 export function scanOf({ timeoutMs }: HttpCall, overrides: Partial<ScanRequest>): ScanRequest {
   return { ...PLAIN_SCAN, timeoutMs, consistency: 'linearizable', ...overrides };
 }

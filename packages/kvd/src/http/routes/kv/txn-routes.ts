@@ -1,6 +1,6 @@
 /**
- * POST /v1/txn runs a transaction written in JSON. POST /v1/outcome reports the outcome of an earlier request. See
- * docs/TRANSACTIONS.md and docs/ERRORS.md.
+ * POST /v1/txn runs a transaction written in JSON. POST /v1/outcome reports whether an earlier write, identified by its
+ * operation id or idempotency key, was executed. See docs/TRANSACTIONS.md and docs/ERRORS.md.
  */
 import { parseOperationId, parseTxnBody, readTxnJson, rejectField, REQUEST_BYTES_MAX } from '@kvd/protocol';
 import type { HttpCall } from '../../call.js';

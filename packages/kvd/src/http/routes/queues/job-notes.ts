@@ -1,4 +1,10 @@
-/** Stores the progress and the step results of a job that a worker has claimed over HTTP (JOBS.md, "Keys"). */
+/**
+ * Stores the progress and the step results of a job that a worker has claimed over HTTP (JOBS.md, "Keys").
+ *
+ * A step is a named checkpoint: later attempts receive its stored result and need not repeat it. A job's "notes" are a
+ * JSON object in the key `notes/ID`. They hold the progress, and below STRICT_QUEUES_VERSION also the steps. From that
+ * cluster version on, each step has its own key.
+ */
 import {
   type Compare,
   JOB_STEPS_MAX,
@@ -16,12 +22,14 @@ import type { QueueCall } from './queue-call.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
 
+/** Splits a JSON object into its members, each as JSON text. */
 const membersOf = (value: Uint8Array): Map<string, string> => jsonMembers(Buffer.from(value).toString());
 
 /** The results of the job's steps as JSON, by step name. */
 export async function stepsOf(queue: QueueCall, job: StoredJob): Promise<Map<string, string>> {
   const notes = membersOf(job.notes);
   const steps = jsonMembers(notes.get('steps') ?? '');
+  // `stepsOmitted` means that the replica left out the steps that have their own keys, so they are read here.
   if (!notes.has('stepsOmitted')) return steps;
   const from = Buffer.from(queue.keys.steps(job.id));
   const scan = scanOf(queue.call, { from, to: prefixEnd(from) });
@@ -58,6 +66,7 @@ export async function storeStep(
   return putUnlessChanged(queue, job, queue.keys.step(job.id, number), value, 0);
 }
 
+/** Whether the cluster version allows storing each step under its own key. */
 async function hasStepKeys({ call }: QueueCall): Promise<boolean> {
   try {
     return (await call.read('cluster-version', { type: 'cluster-version' })).version >= STRICT_QUEUES_VERSION;

@@ -44,7 +44,8 @@ export class QueueCall {
   }
 
   /**
-   * Reads jobs, by default the job named in the path.
+   * Reads jobs. `of` selects one job, those in a state or those of a worker, and `name` is the job id, cursor or
+   * worker. By default it reads the job named in the path.
    * @throws KvdError KVD_LEVEL_TOO_LOW if the cluster version does not support job dispatch
    */
   async readJobs(overrides: Partial<JobsRequest> = {}): Promise<JobsPage> {
@@ -60,7 +61,10 @@ export class QueueCall {
     return call.read('jobs', request, call.request.socket);
   }
 
-  /** Performs the requested write. Responds with `json`, or with "there is no `resourceName`" if a condition is false. */
+  /**
+   * Commits the transaction and responds with `json`. If a condition is false and `resourceName` is given, responds
+   * with 404 instead.
+   */
   async commitAndRespond(
     parts: TxnParts,
     json: object,
@@ -76,7 +80,7 @@ export class QueueCall {
   }
 
   /**
-   * Performs one of the several writes of a request.
+   * Performs a write without responding, for requests that consist of several writes.
    * @throws KvdError if it was not executed, or its outcome is unknown
    */
   async mutate(command: Mutation): Promise<SuccessResult> {

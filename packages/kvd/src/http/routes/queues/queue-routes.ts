@@ -41,7 +41,7 @@ const ENQUEUE_PARAMETERS = { delay_ms: 'delayMs', start_ms: 'startMs', ...JOB_PA
 
 type QueueHandler = (queue: QueueCall) => Promise<HttpResponse | void>;
 
-/** Handlers by method and by the path after the queue name. */
+/** Handlers by method and by the path after the queue name. `ID` stands for a job or schedule id. */
 const QUEUES: Readonly<Record<string, QueueHandler>> = {
   GET: listJobs,
   POST: addJob,
@@ -85,6 +85,7 @@ export const scheduleRoute = routeBy(SCHEDULES);
 /** With wait_ms, waits until the job has ended. */
 async function getJob(queue: QueueCall): Promise<HttpResponse> {
   const waitMs = queue.query('wait_ms').integer('wait_ms', 1, TIMEOUT_MS_MAX);
+  // For a single job, a nonzero `after` makes the read wait until the job has ended.
   const { jobs, next } = await queue.readJobs(waitMs === undefined ? {} : { after: 1, timeoutMs: waitMs });
   if (jobs[0] !== undefined) return rawJsonResponse(jobJson(jobs[0]));
   return next === null

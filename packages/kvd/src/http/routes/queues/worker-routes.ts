@@ -1,7 +1,7 @@
 /**
  * The HTTP routes for workers: taking jobs by long poll, and reporting on them. Each take request registers a worker
- * with a concurrency of one (JOBS.md), whose key is attached to a lease. The `claim` string combines the job's claim
- * and that lease.
+ * with a concurrency of one (JOBS.md), whose key is attached to a lease. A claim identifies one dispatch of a job to a
+ * worker, like a BullMQ lock token. The `claim` string of this API combines the job's claim and that lease.
  *
  * Rule: a worker's concurrency is above zero only while its request is waiting.
  * Why: a job dispatched to it later would never be delivered, which would cost the job an attempt.
@@ -64,8 +64,8 @@ export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
 }
 
 /**
- * Long poll: accepts one job until it is dispatched, the wait times out, or the client disconnects. Afterward the lease
- * has its full TTL.
+ * Long poll: registers the worker, and waits until a job is dispatched to it, the wait times out, or the client
+ * disconnects. Afterward the lease has its full TTL.
  */
 async function nextJob(
   queue: QueueCall,
@@ -76,6 +76,7 @@ async function nextJob(
   const worker = { of: 'worker', name: lease.toString(16) } as const;
   const setConcurrency = (concurrency: number) => {
     const success = [
+      // `room` is the stored name of a worker's concurrency.
       op.put(queue.keys.keyOf('worker', worker.name), JSON.stringify({ room: concurrency }), { lease }),
     ];
     return queue.mutate({ type: 'txn', compares: [], success, failure: [] });
@@ -96,7 +97,7 @@ async function nextJob(
   await Promise.all([setConcurrency(0), renew()]);
   const [job] = (await queue.readJobs(worker)).jobs;
   if (job === undefined || job.record.length > 0) return job;
-  // The job is too large for a worker's page.
+  // The job's record was omitted because it is too large for the response, so read the job by its id.
   return (await queue.readJobs({ name: job.id })).jobs.find(({ claim }) => claim === job.claim);
 }
 
