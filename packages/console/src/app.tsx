@@ -40,6 +40,7 @@ export function App() {
   return <Shell problem={current.problem} />;
 }
 
+/** The page after login. `problem` is the error message if the token's permissions could not be read. */
 function Shell({ problem }: { readonly problem: string }) {
   const admin = isAdmin.value;
   useAbortableEffect((signal) => whileVisible(signal, followCluster), [admin]);

@@ -12,7 +12,7 @@
  * - faults/: fault injection, within the limits that the cluster tolerates
  * - checkers/: the invariant checkers, which every run must satisfy
  * - reference/: a simple reference model of the data, which the checkers compare against
- * - bugs/: planted bugs, which test the checkers
+ * - bugs/: planted bugs (deliberate defects), which test the checkers
  */
 export { withRules } from './bugs/broken-cores.js';
 export type { Bug } from './bugs/bug.js';

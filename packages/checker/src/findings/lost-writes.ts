@@ -30,6 +30,7 @@ export function checkLostWrites(history: History): Findings {
   return findings;
 }
 
+/** Checks each final read against the writes to its key, and against the final reads of the other replicas. */
 function checkFinals(history: History, finals: readonly FinalRead[], findings: Findings): void {
   const changes = new Map<string, KeyAccess[]>();
   for (const { keys, steps } of partition(history).groups) {
@@ -55,6 +56,7 @@ function describeFinalRead({ value, modRevision }: FinalRead): string {
   return formatValue(value) + (modRevision === undefined ? '' : ` (revision ${modRevision})`);
 }
 
+/** Reports the acknowledged writes that one final read shows to be lost, or a final value that nobody wrote. */
 function checkFinal(
   history: History,
   changes: readonly KeyAccess[],
@@ -85,6 +87,7 @@ function checkFinal(
   );
 }
 
+/** For a key that was only ever incremented, checks that its final value is a possible sum of the increments. */
 function checkSum(
   history: History,
   changes: readonly KeyAccess[],

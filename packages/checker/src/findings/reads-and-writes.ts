@@ -13,7 +13,7 @@ import { groupBy, getOrCreate } from '../lists.js';
 /** A write to a key that took effect, or may have. */
 export interface ObservedWrite {
   readonly key: string;
-  /** See resultingValue. */
+  /** The value after the write: null for a deletion, undefined if it depends on the previous value. */
   readonly value: Value | undefined;
   readonly operation: Operation;
   readonly index: number;

@@ -32,6 +32,7 @@ export function checkRepeated(history: History): Findings {
     report(key, [index, ...readers], `${nameOperation(history, index)} took effect twice: ${proof}`);
   };
 
+  /** A value that was written once must have the same revision in every read. */
   function checkRevisionsOfValues(): void {
     const writerOf = soleWriters(history, writes);
     const firstReadings = new Map<ObservedWrite, ObservedRead>();
@@ -108,6 +109,7 @@ export function checkRepeated(history: History): Findings {
     }
   }
 
+  /** The store's revision cannot have advanced past `base` by more than the number of mutations. */
   function checkCount(base: number): void {
     const mutations: (Operation & ResponseFields)[] = history.operations.filter(
       ({ op }) => op !== 'get' && op !== 'scan',

@@ -90,6 +90,7 @@ export function checkRevisions(history: History): Findings {
     }
   }
 
+  /** No two mutations may have the same revision. */
   function checkShared(): void {
     for (const { index, revision, isCreator } of ofMutations) {
       const first = isCreator ? getOrCreate(operationByRevision, revision, () => index) : index;
@@ -103,6 +104,7 @@ export function checkRevisions(history: History): Findings {
     }
   }
 
+  /** A read at a revision must return what was written at that revision. */
   function checkReads(): void {
     const writerOf = soleWriters(history, writes);
     const firstReadings = new Map<string, ObservedRead>();
@@ -132,6 +134,7 @@ export function checkRevisions(history: History): Findings {
     }
   }
 
+  /** A key that a transaction compared by revision cannot have been written between that revision and its own. */
   function checkCompared(): void {
     const revisionOf = ({ revision = 0 }: ObservedWrite) => revision;
     const byRevision = new Map<string, ObservedWrite[]>();

@@ -12,6 +12,7 @@ import { type History, malformed, type Operation, type Outcome, type Value } fro
 interface JepsenEvent {
   readonly process: string;
   readonly type: 'invoke' | Outcome;
+  /** The kind of operation, which Jepsen calls the function (`:f`). */
   readonly f: 'get' | 'put' | 'append' | 'delete' | 'cas';
   readonly key: string;
   /** The value that was read, or is to be written or appended. For cas, the new value. */
@@ -43,7 +44,7 @@ const FUNCTIONS = new Map<unknown, JepsenEvent['f']>([
 /** The key in histories of a single register. */
 const REGISTER = 'register';
 
-/** Parses a line of Jepsen's log. Returns undefined for an action of the nemesis. */
+/** Parses a line of Jepsen's log. Returns undefined for an action of the nemesis, Jepsen's fault injector. */
 export function parseJepsenLine(text: string): JepsenEvent | undefined {
   const [, process = '', typeName, functionName, argument = ''] = LINE.exec(text) ?? [];
   if (process === ':nemesis') return undefined;

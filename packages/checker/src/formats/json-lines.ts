@@ -164,6 +164,7 @@ const decimal: Field = (from, name) => {
   return isInteger ? String(field) : rejectField(name, 'is neither an integer nor a decimal string');
 };
 
+/** The fields that describe an entry that was read. */
 const FOUND = { value, modRevision: count, version: count };
 const FINAL = { replica: participantName, key: text, ...FOUND, value: valueOrNull };
 const entries = list('an entry', () => ({ ...FOUND, key: text, value: text }));

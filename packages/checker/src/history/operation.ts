@@ -74,7 +74,7 @@ export type OperationRequest =
       readonly failure: readonly Action[];
     };
 
-/** An action in a transaction. See Call. */
+/** An action in a transaction: one of these kinds of `OperationRequest`. */
 export type Action = Extract<
   OperationRequest,
   { op: 'get' | 'put' | 'delete' | 'add' | 'scan' | 'delete-prefix' }

@@ -21,7 +21,7 @@ export interface RecorderOptions {
   readonly now: () => number;
   /** Called with each line of the JSON lines format, without a line terminator, as soon as the line is final. */
   readonly write?: (line: string) => void;
-  /** See History. */
+  /** The store's revision at the start of the history. See `History.baseRevision`. */
   readonly baseRevision?: number;
 }
 

@@ -1,6 +1,9 @@
 /**
  * Produces a one-sentence explanation for the common kinds of linearizability violation. It states only what follows
  * from the operations.
+ *
+ * The culprit is the operation whose response is impossible. Steps, ways and key accesses are defined in
+ * search/steps.ts.
  */
 import { type History, initialValueOf } from '../history/operation.js';
 import { formatValue } from '../history/text.js';

@@ -65,6 +65,7 @@ export interface Linearizability {
   readonly undecidedKeys: readonly string[];
 }
 
+/** Search budgets, in configurations visited: for the first attempt at a partition, and for the shortest restart. */
 const FIRST_TRY_STEPS = 50_000;
 const SHORT_TRY_STEPS = 20_000;
 /**
@@ -91,7 +92,7 @@ interface ViolatedGroup {
 }
 
 /**
- * Checks the operations of a history. For final reads, see withFinalReads.
+ * Checks the operations of a history. To include the final reads, pass the result of `withFinalReads()`.
  * @throws HistoryError when the history is too large
  */
 export function checkLinearizability(history: History, options: CheckOptions = {}): Linearizability {

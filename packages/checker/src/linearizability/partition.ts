@@ -6,6 +6,9 @@
  *
  * A scan is a read of every key under its prefix, including absent ones, and a prefix deletion is a deletion of each.
  * Neither connects keys: they are atomic only within each group.
+ *
+ * Steps, ways (alternative executions of a step) and moves (elementary checks and writes) are defined in
+ * search/steps.ts.
  */
 import { branchesOf, namedKeys, assignedRevision, type ActionWithResult } from '../history/actions.js';
 import { checkSize, type Compare, type History, type Operation } from '../history/operation.js';
@@ -31,7 +34,7 @@ export interface Partition {
 }
 
 /**
- * Splits a history.
+ * Partitions a history into groups of keys.
  * @throws HistoryError when there are more than MOVES_MAX moves
  */
 export function partition({ operations }: History): Partition {
@@ -92,7 +95,8 @@ export function partition({ operations }: History): Partition {
 
   function addDeletion(keys: readonly string[], deleted: number | undefined): void {
     const isCounted = deleted !== undefined && deleted > 0;
-    // The count does not identify which of several keys existed. If the keys span several groups, invalid-responses.ts checks it.
+    // The count does not identify which of several keys existed. If the keys span several groups, invalid-responses.ts
+    // checks it.
     if (isCounted && keys.length > 1 && distinct(keys.map((key) => locationOf(key).group)).length === 1) {
       addTally(
         at(keys, 0),

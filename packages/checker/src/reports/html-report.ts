@@ -26,6 +26,7 @@ export interface HtmlOptions {
   readonly details?: string;
 }
 
+/** The maximum number of operations in a chart that are shown only for context. */
 const CONTEXT_MAX = 60;
 const OPERATIONS_MAX = 200;
 const COLUMN_WIDTH = 160;

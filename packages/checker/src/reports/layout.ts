@@ -49,9 +49,14 @@ export interface Bar {
   readonly operation: Operation;
   /** Index of the operation in the history. */
   readonly index: number;
+  /** The columns in which the bar starts (`from`) and ends (`to`). */
   readonly from: number;
   /** Infinity when the operation never ended, or its end does not count. */
   readonly to: number;
+  /**
+   * `culprit`: its response is impossible. `piece`: another operation of the counterexample. `context`: shown only for
+   * orientation.
+   */
   readonly role: 'culprit' | 'piece' | 'context';
 }
 
@@ -66,7 +71,7 @@ export interface Timeline {
   readonly times: readonly number[];
 }
 
-/** Lays out the violation's operations in `piece`, together with the additional operations in `context`. */
+/** Lays out the violation's operations in `counterexample`, together with the additional operations in `context`. */
 export function makeTimeline(
   history: History,
   violation: Violation,

@@ -8,6 +8,10 @@
  *   for that.
  * - A string that was appended to must be a prefix of what the next read finds.
  * - When an unconditional write is taken, all in-flight writes that no step needs to observe are taken just before it.
+ *
+ * A register is a single key that is read and written. A step is one operation, and taking it appends it to the
+ * linearization. It is known if it was acknowledged, and open if its outcome is unknown (steps.ts). A swap is a step
+ * that requires one value and sets another, as a compare-and-swap does.
  */
 import type { Value } from '../history/operation.js';
 import { at, countWhile, suffixMinima, getOrCreate, sortedBy } from '../lists.js';
@@ -34,7 +38,7 @@ export interface SearchStep extends TimeInterval {
   written: ValueUsage | undefined;
 }
 
-/** The current position of a search. See `Frame` in search.ts. */
+/** The current position of a search. See `SearchFrame` in search.ts. */
 interface SearchPosition {
   readonly started: number;
   readonly inFlight: readonly SearchStep[];
@@ -145,7 +149,10 @@ export class Lookahead {
     );
   }
 
-  /** The rank by which some step must observe the effect of this one. */
+  /**
+   * The rank (index by end time) of this step or of the next step that requires its value, whichever is lower. Steps
+   * with a lower result are tried first.
+   */
   urgencyOf({ written, rank }: SearchStep, horizon: number): number {
     const next = written?.readers[countWhile(written.readers, ({ end }) => end < horizon)];
     return Math.min(rank, next?.rank ?? rank);

@@ -2,6 +2,9 @@
  * Shrinks a set of steps that cannot be linearized to a minimal counterexample. It tries the reductions of removal.ts,
  * first in large chunks and finally one by one, and keeps each one after which there is still no linearization. The
  * counterexample is therefore a proof on its own.
+ *
+ * A step is one operation, with its preconditions (what it must have read) and its effects (what it writes). See
+ * steps.ts.
  */
 import { at, countWhile, distinct, sortedBy } from '../lists.js';
 import { prefixThrough, effectOf, hasPrecondition, withoutKeys, withoutUnobserved } from './removal.js';

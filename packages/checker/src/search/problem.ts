@@ -3,6 +3,10 @@
  * were acknowledged and must appear in the linearization. Open steps may be omitted. There can be thousands of them and
  * they stay open forever, so they are indexed by the value they write. Steps are taken and undone in stack order. This
  * file only does bookkeeping; search.ts makes the decisions.
+ *
+ * A step is one operation, and taking it appends it to the linearization. An open step has an unknown outcome. A way is
+ * one possible execution of a step (steps.ts). The horizon is the earliest end time among the known steps not yet
+ * taken: only a step that starts by then can come next.
  */
 import type { Value } from '../history/operation.js';
 import { at, groupBy, minOf, getOrCreate, sortedBy } from '../lists.js';
@@ -41,6 +45,7 @@ export class SearchProblem {
   readonly slots: number;
   /** One bit for each open step that is taken. */
   readonly openTaken: Int32Array;
+  /** The steps taken so far, in order: the linearization being built. */
   readonly trail: SearchStep[] = [];
   /** Set only for a register: a single key whose steps each consist of one move, with no tally or addition. */
   readonly lookahead: Lookahead | undefined;

@@ -2,6 +2,9 @@
  * Reductions for shrinking a counterexample: what can be removed from steps that cannot be linearized so that the rest
  * is still a proof. Every reduction is sound: if the remaining steps cannot be linearized, neither could the original
  * ones.
+ *
+ * A step is one operation: known if it was acknowledged, open if its outcome is unknown. Its ways are its possible
+ * executions, each a sequence of elementary checks and writes called moves (steps.ts).
  */
 import type { Value } from '../history/operation.js';
 import { countWhile, groupBy, suffixMinima, prefixMaxima, getOrCreate, sortedBy } from '../lists.js';

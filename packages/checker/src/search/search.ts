@@ -17,6 +17,10 @@
  * and leave few choices. But if they find no linearization, that proves nothing, so a full search follows.
  *
  * The search has no clock. The caller's budget determines when it stops.
+ *
+ * A step is one operation: known if it was acknowledged, open if its outcome is unknown. A way is one possible
+ * execution of a step (steps.ts). A configuration is a node of the search: the steps taken so far, and the resulting
+ * values.
  */
 import { at, minOf } from '../lists.js';
 import type { SearchStep } from './lookahead.js';
@@ -55,11 +59,11 @@ export function search(problem: SearchProblem, budget: SearchBudget, variant = 0
 
 /** A configuration on the path of the search. */
 interface SearchFrame {
-  /** Number of known steps that have begun. */
+  /** The number of known steps that have started. */
   readonly started: number;
-  /** Those of them that are not taken. */
+  /** The known steps that have started but are not taken yet. */
   readonly inFlight: readonly SearchStep[];
-  /** The first end among these. Steps that start by then can be taken. */
+  /** The earliest end time in `inFlight`. Steps that start by then can be taken. */
   readonly horizon: number;
   /** Backtracking positions in the problem and in the state. */
   readonly depth: number;

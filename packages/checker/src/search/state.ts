@@ -1,5 +1,6 @@
 /**
- * The model state of a search: the values of all keys in a group. It executes ways on them, and can undo them.
+ * The model state of a search: the values of all keys in a group. It executes a way (the checks and writes of one
+ * operation, see steps.ts) on them, and can undo it.
  *
  * Two states have the same number exactly when all their values are equal. The number is the root of a binary tree over
  * the keys, in which every node interns the pair of its children (hash consing). Changing a key renumbers only its
@@ -65,6 +66,7 @@ export class ModelState {
     }
   }
 
+  /** The number that identifies the current state. Brings the tree up to date first. */
   get number(): number {
     const { nodes, values, stale } = this;
     for (let key = stale.pop(); key !== undefined; key = stale.pop()) {

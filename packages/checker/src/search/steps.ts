@@ -1,8 +1,8 @@
 /**
  * The data model of the search. A step is one operation's atomic preconditions and effects on a group of keys. It is
- * known if the operation was acknowledged, and otherwise open. A step has one or more ways (alternative executions),
- * each a sequence of moves (elementary checks and writes). Keys are identified by their index in the group. Most groups
- * have one key, and most steps one move. partition.ts creates steps; state.ts executes them.
+ * known if the operation was acknowledged, and open if its outcome is unknown. A step has one or more ways (alternative
+ * executions), each a sequence of moves (elementary checks and writes). Keys are identified by their index in the
+ * group. Most groups have one key, and most steps one move. partition.ts creates steps; state.ts executes them.
  */
 import type { Compare, Value } from '../history/operation.js';
 import { distinct } from '../lists.js';
@@ -118,6 +118,7 @@ function emptyAccess(step: Step, way: Way, key: number): KeyAccess {
   return { key, requires, excludes, tally, sets, appends, adds, step, way, start, end, inspectsValue: false };
 }
 
+/** Merges the next move of a way into the net access to its key. */
 function fold(access: KeyAccess, move: Move): void {
   const { requires, excludes, tally, sets, appends, adds } = move;
   const isUnwritten = !writes(access);

@@ -1,7 +1,8 @@
 /**
- * Preprocesses the steps of a register to make the search cheaper. Values that no step compares against are
- * indistinguishable, so they are merged into one. The time intervals of steps are narrowed where a value has only one
- * possible source. If only one step can have set a value that other steps require, then:
+ * Preprocesses the steps (operations, see steps.ts) of a register, which is a single key, to make the search cheaper.
+ * Values that no step compares against are indistinguishable, so they are merged into one. The time intervals of steps
+ * are narrowed where a value has only one possible source. If only one step can have set a value that other steps
+ * require, then:
  *
  * - The source took effect before each of them, even if its outcome is unknown. So it ends when the first of them ends.
  * - None of them took effect before the source. So they start when it starts.

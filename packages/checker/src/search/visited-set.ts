@@ -1,8 +1,9 @@
 /**
- * The set of configurations that a search has visited (memoization with dominance). Each has an exact key (a few words)
- * and a cost (a set of bits). Of two configurations with the same key, the one whose cost bits are a subset of the
- * other's dominates it: it can do everything the other can. So a configuration is new only if none that dominates it
- * has been visited. A hard search visits millions, so they are stored as 32-bit words, not as objects.
+ * The set of configurations, or search nodes, that a linearizability search has visited (memoization with dominance).
+ * Each has an exact key (a few words) and a cost (a set of bits). Of two configurations with the same key, the one
+ * whose cost bits are a subset of the other's dominates it: it can do everything the other can. So a configuration is
+ * new only if none that dominates it has been visited. A hard search visits millions, so they are stored as 32-bit
+ * words, not as objects.
  */
 
 /** The largest number of words, 4 bytes each. */

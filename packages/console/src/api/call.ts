@@ -17,8 +17,9 @@ export const endpointUrl = state('');
 export const hasNoQuorum = state(false);
 
 /**
- * `silent`: the endpoint does not respond, and whatever responds next may be a different cluster. `foreign`: a
- * different cluster responds. In both cases the page requests only the status, without the token.
+ * Whether requests may be sent to the current endpoint. `open`: yes. `silent`: the endpoint does not respond, and
+ * whatever responds next may be a different cluster. `foreign`: a different cluster responds. In the last two cases the
+ * page requests only the status, without the token.
  */
 export const reachability = state<'open' | 'silent' | 'foreign'>('open');
 

@@ -20,6 +20,7 @@ export interface ReplicaStatus {
   readonly chosenThrough?: number;
   readonly appliedThrough?: number;
   readonly revision?: number;
+  /** The Paxos roles of this replica that were killed by fault injection. */
   readonly down?: readonly string[];
   readonly members?: readonly Member[];
   readonly needsToken?: boolean;
@@ -33,23 +34,27 @@ export interface ReplicaStatus {
 }
 
 export interface ReplicaLoad {
+  /** CPU usage, as a fraction of one core. */
   readonly cpu: number;
   readonly residentBytes: number;
   readonly diskFreeBytes: number;
   readonly dataBytes: number;
   readonly requestsPerSecond: number;
+  /** The mean duration of recent log writes, or 0 if there were none. */
   readonly syncMs: number;
 }
 
 export interface Leadership {
   readonly leader: number;
   readonly since: number;
+  /** Why the leader campaigned. Only the leader itself reports this. */
   readonly why: string;
 }
 
 /** The event `replica` of `GET /v1/live`. */
 export interface ReplicaEvent {
   readonly id: number;
+  /** True if the replica has stopped reporting to its peers. */
   readonly silent: boolean;
   readonly status: ReplicaStatus | null;
   readonly load: ReplicaLoad | null;
@@ -66,11 +71,15 @@ export interface AuthInfo {
   readonly ranges?: readonly RangeFields[];
 }
 
-/** Like all keys, `from` and `to` may be base64. */
+/**
+ * A permission on a key range. The fields `from` and `to` are not declared here because, like all keys, they may be
+ * base64. Read them with `readBytesField()`.
+ */
 export interface RangeFields {
   readonly access: 'read' | 'write' | 'write-only';
 }
 
+/** A permission on all keys with a prefix. */
 export interface Grant {
   readonly access: 'read' | 'write';
   readonly prefix?: string;

@@ -6,6 +6,7 @@ import { Button, Form, Select } from '../ui/controls.js';
 import { useAsyncTask } from '../ui/hooks.js';
 import { HelpText, ErrorMessage, Preformatted } from '../ui/text.js';
 
+/** A line of a drill's streamed response: either progress, or the final verdict and report. */
 interface DrillLine {
   readonly progress?: string;
   readonly verdict?: string;

@@ -81,7 +81,7 @@ interface ContendedResourcesProps {
   readonly help: string;
   readonly all: readonly ContendedResource[];
   readonly holder: string;
-  /** The plural of `holder`. */
+  /** The plural of `holder`, which is the phrase after the holder's name, such as "holds it". */
   readonly holders?: string;
   readonly command: string;
 }

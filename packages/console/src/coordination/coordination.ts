@@ -41,6 +41,7 @@ export interface TokenInfo {
   readonly grants: readonly Grant[];
   readonly ranges?: readonly RangeFields[];
   readonly created: string;
+  /** When the token expires. Absent if it never does. */
   readonly ends?: string;
   readonly rate?: number;
   readonly rateBytes?: number;
@@ -55,6 +56,7 @@ export interface CoordinationState extends SystemResources {
   readonly semaphores: readonly ContendedResource[];
   readonly leases: readonly LeaseInfo[];
   readonly members: readonly MemberSummary[];
+  /** The replicas that are waiting to join the cluster. */
   readonly waiting: readonly { readonly id: number; readonly address: string }[];
   readonly auth: AuthInfo & { readonly tokens: readonly TokenInfo[] };
 }

@@ -176,7 +176,7 @@ export function QueueView({
   );
 }
 
-/** `1 of 3 attempts, added 12:00:01, started 12:00:02` */
+/** Summarizes a job, for example `1 of 3 attempts, added 12:00:01, started 12:00:02` */
 function jobSummaryOf({ attempt, attempts, addedMs, startMs, endMs }: JobInfo, state: JobState): string {
   const times = { added: addedMs, [state === 'delayed' ? 'starts' : 'started']: startMs, finished: endMs };
   const timestamps = Object.entries(times).map(([what, ms]) => (ms ? `, ${what} ${formatDateTime(ms)}` : ''));

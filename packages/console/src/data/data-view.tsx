@@ -1,4 +1,9 @@
-/** The Data view, a key browser: folders on one side, and the selected key or the folder's history on the other. */
+/**
+ * The Data view, a key browser: folders on one side, and the selected key or the folder's history on the other.
+ *
+ * A folder is a key prefix, normally ending in `/`. The URL holds the view's state: `at` is the folder, `key` the
+ * selected key, `was` a past revision to view, `show` the side panel, and `find` the search text.
+ */
 import { useSignal } from '@preact/signals';
 import { useEffect, useMemo, useRef } from 'preact/hooks';
 import { type Bytes, bytesOf, escapeForDisplay } from '../api/bytes.js';

@@ -1,4 +1,7 @@
-/** The keys and subfolders of a folder, loaded page by page and updated as changes arrive. */
+/**
+ * The keys and subfolders of a folder (a key prefix, with `/` as the separator), loaded page by page and updated as
+ * changes arrive.
+ */
 import { signal } from '@preact/signals';
 import { type Bytes, readBytesField, percentEncode } from '../api/bytes.js';
 import { errorMessageOf } from '../api/call.js';
@@ -23,6 +26,7 @@ export class FolderList {
   /** The rows are mutated in place, since there may be many. `version` is incremented on each change. */
   readonly rows: FolderRow[] = [];
   readonly version = signal(0);
+  /** The error message of the last request, or an empty string. */
   readonly problem = signal('');
   readonly isComplete = signal(false);
   /** The first key of the next page. Empty if nothing has been read yet, null if everything has been loaded. */
@@ -76,6 +80,7 @@ export class FolderList {
       if (from === '') this.#spanIndex = 0;
       const lines = await this.#fetchPage(from, from === '' ? first : PAGE_SIZE);
       if (from === '') this.rows.length = 0;
+      // A line with the field `more` ends an incomplete page. Its field `next` is the first key of the next page.
       const continuation = lines.find((line) => 'more' in line);
       if (continuation === undefined) this.#spanIndex += 1;
       this.#next =
@@ -106,7 +111,7 @@ export class FolderList {
     return readAllLines<object>(path, { signal: this.#requestAbort.signal });
   }
 
-  /** A key below this folder changed. */
+  /** Updates the rows after a key in this folder, or in one of its subfolders, has changed. */
   async onChange(key: Bytes, exists: boolean, revision: number): Promise<void> {
     const slash = key.indexOf('/', this.prefix.length);
     const isFolder = slash >= 0;

@@ -31,7 +31,7 @@ import type { FolderPanelProps } from './watch-prefix.js';
 const PAGE_SIZE = 50;
 /** How many revisions are scanned before the user has to request more. */
 const SCANNED_REVISIONS_MAX = 2_000;
-/** Events of one revision that the list shows. */
+/** The maximum number of changed keys shown for one revision. */
 const EVENTS_SHOWN = 5;
 
 /** With `showsDeleted`, the list initially shows only deletions. */

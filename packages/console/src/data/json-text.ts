@@ -4,6 +4,9 @@
  */
 
 export interface JsonToken {
+  /**
+   * `name`: a property name. `text`: a string. `word`: true, false or null. `mark`: punctuation, with its whitespace.
+   */
   readonly kind: 'name' | 'text' | 'number' | 'word' | 'mark';
   readonly text: string;
 }

@@ -26,6 +26,7 @@ export function KeyView({
   readonly revision: number;
   readonly closeHref: string;
 }) {
+  // Undefined while loading; null if the key does not exist.
   const entry = useSignal<Entry | null | undefined>(undefined);
   const { errorMessage, rerun } = useAsyncTask();
   const version = useSignal(0);
@@ -116,7 +117,7 @@ function LongName({ name }: { readonly name: Bytes }) {
   );
 }
 
-/** More would make the page slow. */
+/** The number of characters shown until the user expands a value. More would make the page slow. */
 const SHOWN_MAX = 100_000;
 const HEX_SHOWN_MAX = 4_096;
 const HEX_LINE = 16;

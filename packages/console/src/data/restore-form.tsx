@@ -11,6 +11,7 @@ import { HelpText, ErrorMessage } from '../ui/text.js';
 import type { KeySelector } from './history.js';
 import { NoteFields } from './note-fields.js';
 
+/** The summary line of a restore: the number of keys put, deleted and unchanged. */
 interface Totals {
   readonly put: number;
   readonly deleted: number;
@@ -34,6 +35,7 @@ interface RestoreFormProps {
 export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
   const selectedIndex = useSignal(0);
   const { by, name } = ranges[selectedIndex.value] as KeySelector;
+  // The lines of the dry run's response, which list the changes. Null while it is loading.
   const plan = useSignal<readonly object[] | null>(null);
 
   const successMessage = useSignal('');

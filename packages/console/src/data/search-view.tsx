@@ -36,7 +36,10 @@ export function SearchView({ folder, text, closeHref }: FolderPanelProps & { rea
   const { isBusy, errorMessage, run, stop } = useAsyncTask((error) =>
     isApiError(error, 404) ? 'The version of this replica does not support search.' : errorMessageOf(error),
   );
-  /** A request ends after a bounded amount of work, with or without a hit. */
+  /**
+   * Sends one search request. It ends after a bounded amount of work, with or without a hit. Its line with the field
+   * `more` then says where to continue.
+   */
   const fetchHits = async (from: Bytes, limit: number, signal: AbortSignal): Promise<void> => {
     const path = `/v1/search?text=${percentEncode(text)}&words&prefix=${percentEncode(folder)}&ignore_case&limit=${limit}&from=${percentEncode(from)}`;
     let nextKey: Bytes | null = null;

@@ -2,7 +2,7 @@
 import { type Signal, useSignal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
 
-/** In a longer text field, the browser takes seconds per keystroke. */
+/** The number of characters edited at a time. In a longer text field, the browser takes seconds per keystroke. */
 export const EDITOR_PART_LENGTH = 40_000;
 
 /** The text editor. A long text is edited one part at a time. */

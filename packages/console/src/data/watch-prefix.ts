@@ -29,10 +29,13 @@ export function onChanges(listener: Listener): () => void {
   return () => listeners.delete(listener);
 }
 
-/** A browser opens only six connections to a replica. */
+/** The maximum number of watches for one folder. A browser opens only six connections to a replica. */
 export const WATCHES_MAX = 3;
 
-/** @param isThrottled set while there are too many changes to show individually. The watch resumes after a pause */
+/**
+ * Watches a key range and notifies the listeners, until `stop` is aborted. `isThrottled` is set while there are too
+ * many changes to show individually. The watch resumes after a pause.
+ */
 export function watchChanges(span: KeySpan, stop: AbortSignal, isThrottled: Signal<boolean>): Promise<void> {
   let isFirst = true;
   const onOpen = (): void => {

@@ -9,6 +9,7 @@ import { type Fault, injectFault, processStateOf } from '../state/local.js';
 
 type FaultButton = readonly [fault: Fault, title: string, help: string];
 
+/** The buttons for each state of a replica's process. `cut-off` means partitioned from all other replicas. */
 const FAULTS: Readonly<Record<string, readonly FaultButton[]>> = {
   running: [
     ['kill', 'Kill', 'Kill the process immediately (SIGKILL)'],
@@ -85,7 +86,10 @@ export function FaultButtons({ id }: { readonly id: number }) {
   );
 }
 
-/** A value stored on only a minority of disks looks the same whether or not it was chosen, so it may be lost. */
+/**
+ * The warning shown before a disk is wiped. A value stored on only a minority of disks looks the same whether or not it
+ * was chosen, so it may be lost.
+ */
 function wipeWarning(id: number): string {
   const intactVoters = voters.value.filter((voter) => {
     const other = replicas.value.get(voter.id);

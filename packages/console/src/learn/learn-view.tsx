@@ -1,4 +1,8 @@
-/** The Learn view: a list of Paxos lessons, or the lesson selected by the URL. */
+/**
+ * The Learn view: a list of Paxos lessons, or the lesson selected by the URL.
+ *
+ * A lesson is a recorded simulator run, shown as a sequence of moments: narrated snapshots of the cluster (lesson.ts).
+ */
 import { useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect } from 'preact/hooks';
 import { Button } from '../ui/controls.js';

@@ -7,16 +7,18 @@ import { signal } from '@preact/signals';
 export interface Lesson {
   readonly name: string;
   readonly title: string;
+  /** A one-line summary. */
   readonly about: string;
   readonly seed: number;
   readonly moments: readonly Moment[];
 }
 
+/** One step of a lesson: a narrated snapshot of the cluster. The field names are those of lessons.json. */
 export interface Moment {
   readonly sentence: string;
-  /** The rule behind it. */
+  /** The general Paxos rule that explains this moment. */
   readonly why: string;
-  /** The next moment has its answer. */
+  /** A question for the reader. The next moment reveals the answer. */
   readonly question: Question | null;
   readonly isFault: boolean;
   readonly isElection: boolean;
@@ -32,6 +34,7 @@ export interface Moment {
 export interface Question {
   readonly text: string;
   readonly answers: readonly string[];
+  /** The index of the correct answer. */
   readonly right: number;
   /** For each answer, the explanation of why it is wrong. */
   readonly fails: readonly string[];
@@ -41,6 +44,7 @@ export interface LessonReplica {
   readonly id: number;
   readonly state: string;
   readonly promised: string;
+  /** The replicas that it is partitioned from. */
   readonly cutFrom: readonly number[];
   readonly log: readonly LogEntry[];
 }
@@ -49,6 +53,7 @@ export interface LogEntry {
   readonly slot: number;
   readonly value: string;
   readonly ballot: string;
+  /** True if this replica knows that the entry is chosen. */
   readonly isKnown: boolean;
 }
 
@@ -56,6 +61,7 @@ export interface LessonMessage {
   readonly from: number;
   readonly to: readonly number[];
   readonly lost: readonly number[];
+  /** The receivers to which the message is still in flight. */
   readonly underWay: readonly number[];
   readonly message: string;
   readonly ballot: string;
@@ -70,6 +76,7 @@ export const lessons = signal<readonly Lesson[] | null>(null);
 export async function loadLessons(): Promise<void> {
   if (lessons.value !== null) return;
   const { default: loaded } = await import('./lessons.json', { with: { type: 'json' } });
-  // lessons.test.ts in packages/sim checks the type, so that a new kind of file can still be written.
+  // The cast lets the build succeed with an outdated lessons.json, so that the file can be regenerated after its format
+  // changes. lessons.test.ts in packages/sim checks the type.
   lessons.value = loaded as unknown as readonly Lesson[];
 }

@@ -43,7 +43,7 @@ const UNAVAILABLE_REASONS: Readonly<Record<string, string>> = {
 
 export interface LiveDemo {
   readonly title: string;
-  /** How it ends. */
+  /** Tells the user how the cluster recovers from the fault. */
   readonly recoveryHint: string;
   readonly run: () => Promise<void>;
 }

@@ -1,4 +1,7 @@
-/** The messages sent since the previous moment, and the responses to clients. Heartbeats are omitted. */
+/**
+ * Part of a Paxos lesson: the messages sent since the lesson's previous step (moment), and the responses to clients.
+ * Heartbeats are omitted.
+ */
 import { Arrows, LaneNames } from '../ui/lanes.js';
 import type { LessonMessage, Moment } from './lesson.js';
 
@@ -42,6 +45,7 @@ export function Messages({ messages, replicas }: Moment) {
   );
 }
 
+/** What a client has received, by the value that the simulator recorded. */
 const ANSWERS: Readonly<Record<string, string>> = {
   '': 'is waiting for a response.',
   done: 'received an acknowledgment.',

@@ -1,4 +1,7 @@
-/** One moment of a lesson: the promise and the log on each disk, the messages, and the responses to clients. */
+/**
+ * Renders one step (moment) of a Paxos lesson: the promise and the log on each disk, the messages, and the responses to
+ * clients.
+ */
 import { Term } from '../ui/text.js';
 import type { LessonReplica, LogEntry, Moment } from './lesson.js';
 import { Messages, Clients, Dot } from './moment-messages.js';

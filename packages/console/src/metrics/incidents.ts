@@ -2,11 +2,17 @@
 import { formatDuration, formatLatency } from '../ui/format.js';
 
 export interface Incident {
+  /**
+   * The kind of incident: `no-leader`, `new-leader`, `silent` (unreachable), `full-disk`, `slow-disk` or `started`.
+   * This file adds `apart`: two replicas could not reach each other.
+   */
   readonly what: string;
+  /** The affected replica, or 0 for the whole cluster. */
   readonly replica: number;
   readonly at: number;
   /** When it ended, or null if it is ongoing. */
   readonly until: number | null;
+  /** The leader after the incident, and in `why` the reason for its campaign. */
   readonly leader?: number;
   readonly why?: string;
   /** For `apart`: the replica that lost contact with `replica`, in both directions. */
@@ -25,7 +31,7 @@ function overlap(a: Incident, b: Incident): boolean {
   return a.at <= end(b) && b.at <= end(a);
 }
 
-/** The newest first. */
+/** Merges the incidents (`problems`) that the replicas report into one list, newest first. */
 export function mergeIncidents(
   replicas: readonly { readonly id: number; readonly problems: readonly Incident[] }[],
 ): Incident[] {

@@ -18,6 +18,7 @@ const INCIDENTS_SHOWN = 8;
 
 interface HourResponse {
   readonly replicas: readonly ReplicaMetrics[];
+  /** The metrics of replicas from before they crashed or restarted, as retained by the other replicas. */
   readonly lostRows?: ReplicaMetrics['rows'];
 }
 

@@ -5,14 +5,18 @@ import type { Incident } from './incidents.js';
 
 export interface ReplicaMetrics {
   readonly id: number;
+  /** The length of the interval that each row covers. */
   readonly spanMs: number;
+  /** The upper bounds of the latency histogram's buckets. */
   readonly boundsMs: readonly number[];
   readonly rows: readonly {
     readonly at: number;
+    /** The number of writes. */
     readonly changes: number;
     readonly reads: number;
     /** Absent if the replica runs an older release. */
     readonly failed?: number;
+    /** The latency histogram: the number of requests in each bucket. */
     readonly times: readonly number[];
   }[];
   readonly disk: { readonly freeBytes: number; readonly totalBytes: number } | null;

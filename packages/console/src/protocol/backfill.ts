@@ -1,4 +1,7 @@
-/** Fills the board with the slots from before the page was opened (`GET /v1/slots`). */
+/**
+ * Fills the protocol board (board.ts), the table of log slots by replica, with the slots from before the page was
+ * opened (`GET /v1/slots`).
+ */
 import { readAllLines } from '../api/streams.js';
 import type { Board } from './board.js';
 import { applySlotLine, type SlotLine } from './slot-lines.js';

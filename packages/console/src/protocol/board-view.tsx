@@ -28,7 +28,7 @@ export interface BoardViewProps {
   readonly selected: Signal<string>;
   /** The replica that acts at the current position of a trace, or 0 for none. */
   readonly active?: number;
-  /** How many replicas vote. 0: all that are on the board. */
+  /** The number of voters. 0 means all replicas on the board. */
   readonly voters?: number;
   /** Changes whenever the board does. */
   readonly version: number;

@@ -1,7 +1,8 @@
 /**
- * The model of the protocol board, built from the steps that the replicas report: a column for each slot and each
- * election, recording what each replica did there. The live view and the trace player share this model. Steps arrive in
- * causal order, but some may be missing.
+ * The model of the protocol board, the table in the Protocol view. It is built from the steps (protocol events, see
+ * step.ts) that the replicas report. It has a row for each replica, and a column for each slot and each election,
+ * recording what each replica did there. The live view and the trace player share this model. Steps arrive in causal
+ * order, but some may be missing.
  */
 import { type Stage, STAGES, type Step } from './step.js';
 import { describeCommand, KEEP_ALIVE_LABELS } from './step-text.js';
@@ -23,7 +24,7 @@ export class SlotColumn {
 
   /**
    * @param at when it was proposed, or first seen
-   * @param place the time by which columns are sorted. It never changes, so columns do not move
+   * @param sortKey the time by which columns are sorted. It never changes, so columns do not move
    */
   constructor(
     readonly slot: number,
@@ -34,6 +35,7 @@ export class SlotColumn {
 
 export class ElectionColumn {
   readonly type = 'election';
+  /** Why the candidate campaigned. */
   why = '';
   /** `probing`: the candidate is only checking whether the others would support it (Raft: pre-vote). */
   phase: 'probing' | 'preparing' | 'won' | 'lost' = 'probing';
@@ -52,9 +54,10 @@ export class ElectionColumn {
 export type Column = SlotColumn | ElectionColumn;
 
 export class BoardRow {
-  /** 0: none is known. */
+  /** The leader that this replica follows, or 0 if none is known. */
   leader = 0;
 
+  /** The Paxos roles of this replica that were killed by fault injection. */
   readonly down = new Set<string>();
   stopped = false;
   /** The highest slot that the replica has applied. It applies them in order. */
@@ -84,7 +87,7 @@ export class Board {
   /** A summary of each request, by request name. */
   readonly #requests = new Map<string, string>();
 
-  /** @param kept the maximum number of columns retained */
+  /** @param columnsMax the maximum number of columns retained */
   constructor(ids: Iterable<number> = [], columnsMax = 60) {
     this.#columnsMax = columnsMax;
     for (const id of ids) this.row(id);

@@ -1,5 +1,6 @@
 /**
- * The protocol board of the live cluster. It keeps updating while other views are open, so that no election is missed.
+ * The protocol board (board.ts) of the live cluster: the table of log slots and elections by replica. It keeps updating
+ * while other views are open, so that no election is missed.
  */
 import { effect, signal } from '@preact/signals';
 import { connection, replicas } from '../state/cluster.js';

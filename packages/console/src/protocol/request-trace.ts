@@ -1,6 +1,9 @@
 /**
  * Reconstructs the path of one request through the replicas: selects the steps that belong to it and puts them in
  * order.
+ *
+ * A step is a protocol event that a replica reports (step.ts). A request has a name that identifies it in steps, and
+ * gets a new name (`as`) when it is forwarded to the leader.
  */
 import type { Step } from './step.js';
 

@@ -1,4 +1,4 @@
-/** Reads the lines of `GET /v1/slots` into the board of slots that the console shows. */
+/** Reads the lines of `GET /v1/slots` into the protocol board (board.ts), the table of log slots by replica. */
 import { STAGES } from './step.js';
 import type { Board } from './board.js';
 import { type Cell } from './board.js';
@@ -11,6 +11,7 @@ export interface SlotLine {
   readonly commands: readonly { readonly kind: string; readonly key?: string }[];
   readonly bytes: number;
   readonly revision: number;
+  /** For each replica, the times at which it reached the stages of this slot. */
   readonly replicas: readonly (Readonly<Record<string, number | null>> & { readonly id: number })[];
 }
 

@@ -1,4 +1,4 @@
-/** Descriptions of steps, written for readers who are not familiar with Paxos. */
+/** Descriptions of protocol steps (step.ts), written for readers who are not familiar with Paxos. */
 import type { Step, Stage } from './step.js';
 
 export const STAGE_LABELS: Readonly<Record<Stage, string>> = {

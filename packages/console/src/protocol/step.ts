@@ -1,5 +1,8 @@
 /**
- * A protocol step of a replica, as reported by `GET /v1/live` and by the simulator's trace files (LIVE.md).
+ * A protocol step: one event at a replica, such as a proposal, a disk write or an election, as reported by `GET
+ * /v1/live` and by the simulator's trace files (LIVE.md).
+ *
+ * The fields are those of the JSON format. Which of them are present depends on `type`.
  */
 
 export interface Step {
@@ -11,7 +14,9 @@ export interface Step {
   readonly value?: 'batch' | 'configuration' | 'noop';
   readonly commands?: number;
   readonly bytes?: number;
+  /** For a proposal: the names of the requests in the slot. */
   readonly requests?: readonly string[];
+  /** The name that identifies a request across steps. */
   readonly request?: string;
   readonly kind?: string;
   readonly key?: string | null;
@@ -19,11 +24,14 @@ export interface Step {
   /** For a request, its origin: `client`, `self`, or a replica's id. For a message, its sender. */
   readonly from?: number | string;
   readonly to?: number;
+  /** For a forwarded request: its name at the leader. */
   readonly as?: string;
+  /** For a read: whether its read round (Raft: ReadIndex) has started (`asked`) or completed (`confirmed`). */
   readonly phase?: 'asked' | 'confirmed';
   readonly revision?: number | null;
   readonly error?: string | null;
   readonly leader?: number;
+  /** For an election: why the replica campaigned. */
   readonly why?: string;
   readonly role?: string;
   /** On the leader's step: the other replicas that had voted. */

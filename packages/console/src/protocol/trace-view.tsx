@@ -1,6 +1,6 @@
 /**
- * The trace player: shows the board as it was at each step, forward and backward, up to the point where an invariant
- * was violated.
+ * The player for simulator traces: shows the protocol board (board.ts) as it was at each step, forward and backward, up
+ * to the point where an invariant was violated.
  */
 import { useComputed, useSignal } from '@preact/signals';
 import { Button } from '../ui/controls.js';

@@ -12,7 +12,7 @@ export interface Trace {
   readonly violationPosition: number | null;
 }
 
-/** @throws Error that names the line */
+/** @throws Error if a line is not a JSON object, or the header is missing */
 export function readTrace(text: string, name: string): Trace {
   const lines = text.split('\n').filter((line) => line.trim() !== '');
   const parsed = lines.map((line, i) => {

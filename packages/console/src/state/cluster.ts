@@ -34,8 +34,9 @@ const CPU_SAMPLES_MAX = 60;
 export interface ObservedReplica {
   readonly id: number;
   readonly address: string;
+  /** True if the replica has stopped reporting. */
   readonly silent: boolean;
-  /** When the replica was last heard; 0: never. */
+  /** When the replica last reported, or 0 if it never has. */
   readonly lastSeenMs: number;
   /** The last event of the replica, even if it is silent now. */
   readonly lastEvent: ReplicaEvent;
@@ -89,6 +90,7 @@ export const leadership = computed<Leadership | null>(() => {
   return selfReported?.lastEvent.leadership ?? reported.sort((a, b) => b.since - a.since)[0] ?? null;
 });
 
+/** The cluster's current health problems, most severe first. */
 export const problems = computed<readonly Finding[]>(() => {
   if (!isClusterKnown.value) return [];
   const id = endpointId.value;

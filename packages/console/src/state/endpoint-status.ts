@@ -1,10 +1,12 @@
-/** Reads the current endpoint's status, and verifies that it belongs to this page's cluster before sending the token. */
+/**
+ * Reads the current endpoint's status, and verifies that it belongs to this page's cluster before sending the token.
+ */
 import { ApiError, callJson, reachability, STATUS_PATH } from '../api/call.js';
 import type { ReplicaStatus } from '../api/types.js';
 
 const STATUS_TIMEOUT_MS = 3_500;
 
-/** The cluster of this page. Empty: it is not known yet. */
+/** The id of this page's cluster, or an empty string if it is not known yet. */
 let clusterId = '';
 /**
  * Whether the cluster reveals its id to unauthenticated clients. If so, a replica that does not reveal it belongs to

@@ -1,6 +1,6 @@
 /**
- * Merges the steps of all replicas into one causally ordered stream on a common clock. Replicas report their steps in
- * periodic batches, so steps are buffered briefly.
+ * Merges the protocol steps (events such as proposals and disk writes) of all replicas into one causally ordered stream
+ * on a common clock. Replicas report their steps in periodic batches, so steps are buffered briefly.
  */
 import { StepOrder } from '@kvd/replica/order';
 import { signal } from '@preact/signals';

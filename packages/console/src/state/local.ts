@@ -2,10 +2,11 @@
 import { signal } from '@preact/signals';
 import { call, callJson } from '../api/call.js';
 
+/** `cut-off` means running, but partitioned from all other replicas. */
 export type ProcessState = 'running' | 'stopped' | 'paused' | 'cut-off';
 
 export interface LocalClusterInfo {
-  /** Where `kvctl cluster` keeps the cluster. Absent: the replica is of an older release. */
+  /** Where `kvctl cluster` keeps the cluster. Absent if the replica runs an older release. */
   readonly directory?: string;
   readonly replicas: readonly {
     readonly id: number;
@@ -22,7 +23,7 @@ export type Fault = 'kill' | 'restart' | 'pause' | 'resume' | 'cut-off' | 'recon
 /** Null if this is not a local test cluster. */
 export const localCluster = signal<LocalClusterInfo | null>(null);
 
-/** The process of a replica; undefined: it is not known. */
+/** The state of a replica's process, or undefined if it is not known. */
 export function processStateOf(id: number): ProcessState | undefined {
   return localCluster.value?.replicas.find((replica) => replica.id === id)?.state;
 }

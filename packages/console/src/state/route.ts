@@ -15,7 +15,7 @@ addEventListener('hashchange', () => {
 
 export interface Route {
   readonly view: string;
-  /** Keys are among the values, and may have any bytes. */
+  /** The query parameters. Their values are byte strings, because some of them are keys. */
   readonly query: ReadonlyMap<string, Bytes>;
 }
 

@@ -8,6 +8,7 @@ import { failOverTo } from './failover.js';
 import { savedMembership } from './saved-membership.js';
 import { isInSpan, type KeyRange, type KeySpan, spanOf, spansWithin } from './key-range.js';
 
+/** `asking`: waiting for the replica's first response. `token-needed`: the login form is shown. `in`: logged in. */
 export type LoginSession =
   | { readonly phase: 'asking' }
   /** `loginError` is the reason why the last token was rejected; initially empty. */
@@ -60,18 +61,18 @@ export function rangesIn(fields: readonly RangeFields[] = []): readonly KeyRange
   }));
 }
 
-/** What the token may read of the keys with this prefix. */
+/** The ranges of keys with this prefix that the token may read. */
 export function readableIn(prefix: Bytes): readonly KeySpan[] {
   return spansWithin(prefix, [...readablePrefixes.value.map(spanOf), ...readableRanges.value]);
 }
 
-/** May the token read everything under a prefix? */
+/** True if the token may read all keys with this prefix. */
 export function mayRead(prefix: Bytes): boolean {
   const [first] = readableIn(prefix);
   return first?.from === prefix && first.to === spanOf(prefix).to;
 }
 
-/** May the page show this folder, although perhaps not all that is in it? */
+/** True if the token may read at least some keys with this prefix, so that the page can show the folder. */
 export function mayBrowse(prefix: Bytes): boolean {
   return readableIn(prefix).length > 0;
 }
@@ -84,7 +85,7 @@ export function mayWrite(key: Bytes): boolean {
   return isAdmin.value || writable.value.some((span) => isInSpan(key, span));
 }
 
-/** May the token write some keys with this prefix? */
+/** True if the token may write at least some keys with this prefix. */
 export function mayWriteIn(prefix: Bytes): boolean {
   return isAdmin.value || spansWithin(prefix, writable.value).length > 0;
 }
@@ -142,7 +143,7 @@ function tokenNeeded(): LoginSession {
   };
 }
 
-/** Logs in with a token. Empty: logs out. */
+/** Logs in with a token, or logs out if `value` is empty. */
 export async function logIn(value: string): Promise<void> {
   token.value = value.trim();
   if (token.value === '') session.value = tokenNeeded();

@@ -30,7 +30,7 @@ export interface AsyncTask {
 
 /**
  * Runs requests and tracks their busy and error state.
- * @param explain returns the message for an error, or an empty string to ignore it
+ * @param describeError returns the message for an error, or an empty string to ignore it
  */
 export function useAsyncTask(describeError: (error: unknown) => string = errorMessageOf): AsyncTask {
   const isBusy = useSignal(false);

@@ -32,8 +32,9 @@ interface ArrowsProps {
   readonly ids: readonly number[];
   readonly from: number;
   readonly to: readonly number[];
-  /** Those of `to` that the message has not reached. */
+  /** The receivers in `to` for which the message was lost. */
   readonly lost?: readonly number[];
+  /** The receivers in `to` to which the message is still in flight. */
   readonly underWay?: readonly number[];
 }
 

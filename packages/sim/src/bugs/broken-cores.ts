@@ -1,6 +1,8 @@
 /**
  * Deliberately faulty Paxos cores, for planted bugs. Most follow an incorrect rule (`Rules` of @kvd/paxos); the others
  * alter the core's inputs or outputs through its public methods.
+ *
+ * A planted bug is a deliberate defect that the simulator's invariant checkers must detect (mutation testing).
  */
 import {
   type ConfigurationHistory,

@@ -1,4 +1,8 @@
-/** The definition of a planted bug, and a helper that plants one in a class for the duration of a run. */
+/**
+ * The definition of a planted bug, and a helper that plants one in a class for the duration of a run.
+ *
+ * A planted bug is a deliberate defect that the simulator's invariant checkers must detect (mutation testing).
+ */
 import type { ReplicaOverrides } from '../overrides.js';
 import { PlantError, wrap, type Wrapper } from './patch.js';
 

@@ -1,4 +1,9 @@
-/** Planted bugs in the Paxos core: the handling of promises, votes, ballots and chosen values. */
+/**
+ * Planted bugs in the Paxos core: the handling of promises, votes, ballots and chosen values.
+ *
+ * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
+ * (bug.ts).
+ */
 import { compareBallots, majorityOf, RULES, votersOf } from '@kvd/paxos';
 import {
   IncarnationBlindCore,

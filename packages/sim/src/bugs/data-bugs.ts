@@ -1,5 +1,8 @@
 /**
  * Planted bugs in the data model: leases, watches, compaction, their handling in snapshots, transactions and outcomes.
+ *
+ * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
+ * (bug.ts).
  */
 import { leaseNumber } from '@kvd/protocol';
 import {

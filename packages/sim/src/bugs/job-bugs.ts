@@ -1,6 +1,9 @@
 /**
  * Planted bugs in job queues: the job dispatch that the state machine performs after a change, and time-driven
  * transitions.
+ *
+ * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
+ * (bug.ts).
  */
 import { JobDispatcher } from '@kvd/state';
 import { type Bug, inClass } from './bug.js';

@@ -1,6 +1,9 @@
 /**
  * Planted bugs in membership changes: when a replica starts voting, when it counts as caught up, and what a witness may
  * discard.
+ *
+ * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
+ * (bug.ts). A new configuration (set of members) takes effect `alpha` slots after the slot in which it is chosen.
  */
 import { type Configuration, type ConfigurationHistory, phase2Size, type Slot, votersOf } from '@kvd/paxos';
 import type { Replica } from '@kvd/replica';

@@ -1,4 +1,9 @@
-/** Planted bugs in quotas: miscounted usage, and limits that are not enforced. */
+/**
+ * Planted bugs in quotas: miscounted usage, and limits that are not enforced.
+ *
+ * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
+ * (bug.ts).
+ */
 import { QuotaAccounts } from '@kvd/state';
 import { afterInstall } from '../machine/observed-storage.js';
 import { type Bug, inClass } from './bug.js';

@@ -2,6 +2,9 @@
  * Regression bugs: real bugs that the simulator found in kvd, reintroduced as planted bugs. Each title names the seed
  * that found the bug. The simulator now generates different plans from those seeds, so the bugs are preserved rather
  * than the seeds.
+ *
+ * `name` is an identifier, and `title` describes the defect. `scenario` and `seed` select a run that exposes it today
+ * (bug.ts).
  */
 import type { Bug } from './bug.js';
 import { wrap } from './patch.js';

@@ -1,4 +1,9 @@
-/** Planted bugs in `Sender`, the core of `@kvd/client`. */
+/**
+ * Planted bugs in `Sender`, the core of `@kvd/client`.
+ *
+ * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
+ * (bug.ts).
+ */
 import { Sender, Session } from '@kvd/client/core';
 import { type Bug, inClass } from './bug.js';
 

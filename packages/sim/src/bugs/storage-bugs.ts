@@ -1,6 +1,9 @@
 /**
  * Planted bugs in the log, the state machine and the driver: what is durable, what is applied, and what is
  * acknowledged.
+ *
+ * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
+ * (bug.ts).
  */
 import { type RecoveredLog, ZERO_BALLOT } from '@kvd/paxos';
 import { SessionTable, StateStore } from '@kvd/state';

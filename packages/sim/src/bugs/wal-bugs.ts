@@ -1,4 +1,9 @@
-/** Planted bugs in the write-ahead log (WAL): one for each of its rules (ARCHITECTURE, "The write-ahead log"). */
+/**
+ * Planted bugs in the write-ahead log (WAL): one for each of its rules (ARCHITECTURE, "The write-ahead log").
+ *
+ * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
+ * (bug.ts). A round is one pass through the WAL file, from one checkpoint to the next.
+ */
 import type { LogStore } from '@kvd/replica';
 import { OrderedLogStore, WAL_VERSION, WriteAheadLog, decodeWalWrites } from '@kvd/storage';
 import { type Bug, inClass } from './bug.js';

@@ -1,4 +1,8 @@
-/** Checks that a replica's internal queues stay within their bounds. */
+/**
+ * Checks that a replica's internal queues stay within their bounds.
+ *
+ * `alpha` is the Paxos pipeline window: the maximum number of slots that can be in flight at once.
+ */
 import type { Replica } from '@kvd/replica';
 import { safety } from './violation.js';
 

@@ -1,6 +1,9 @@
 /**
  * The chain of chosen configurations, and which one governs each slot (S11). The invariant checkers derive it from the
  * contents of the disks. This code must never consult the code under test.
+ *
+ * A configuration is a set of members with their roles. It is stored in the log, and takes effect `alpha` slots after
+ * the slot in which it is chosen. S11 is a safety rule of PROTOCOL.md.
  */
 import type { Configuration, ConfigurationAt, Identity, Incarnation, Member, Slot } from '@kvd/paxos';
 
@@ -9,6 +12,7 @@ export class ConfigurationChain {
   chosenThrough: Slot = 0;
   private readonly list: ConfigurationAt[] = [];
 
+  /** The configuration with which the cluster was bootstrapped. */
   get founding(): Configuration | null {
     return this.list[0]?.configuration ?? null;
   }
@@ -74,6 +78,7 @@ export function votingMembers({ members }: Configuration): Member[] {
   return members.filter(({ role }) => role !== 'learner');
 }
 
+/** The voters that store data, that is, all but the witnesses. */
 export function dataVoters({ members }: Configuration): Member[] {
   return members.filter(({ role }) => role === 'voter');
 }
@@ -84,6 +89,7 @@ export function hasWitness({ members }: Configuration): boolean {
 
 export interface QuorumSizes {
   readonly voters: number;
+  /** The quorum sizes of Paxos phase 2 (`accept`) and phase 1 (`prepare`). */
   readonly accept: number;
   readonly prepare: number;
   /** The number of disks that can be lost at once without losing data or availability. */

@@ -24,7 +24,7 @@ export interface CheckedRun extends EndedRun {
   readonly hasCaughtUp: boolean;
 }
 
-/** @throws Violation */
+/** Runs all final checks, and throws a `Violation` for the first one that fails. */
 export function checkRun(run: CheckedRun): void {
   const { scenario, isUnrecoverable, history, guarantees, plan, convergence, reference, hasCaughtUp } = run;
   guarantees.checkAtEnd();

@@ -2,6 +2,9 @@
  * The invariant checker for membership (MEMBERSHIP.md): which replicas may campaign, whether a new voter has caught up,
  * and whether witnesses retain the entries that may still be needed (W1, W3). From the contents of each disk it also
  * determines when a membership change is complete, and which disk losses a configuration survives.
+ *
+ * A configuration is a set of members, and takes effect `alpha` slots after it is chosen. A witness votes but stores no
+ * data; a data voter does both. The disk budget (faults/disk-budget.ts) limits how many disks a run may destroy.
  */
 import type {
   Ballot,
@@ -60,13 +63,13 @@ export class MembershipChecker {
       );
   }
 
-  /** A replica applied a configuration. */
+  /** Called when a replica applies a configuration. */
   onConfigurationApplied(identity: Identity, { members }: Configuration): void {
     if (members.some(({ incarnation }) => incarnation === identity.incarnation))
       this.protocol.directories.recordOf(identity).hasAppliedOwnMembership = true;
   }
 
-  /** A configuration was chosen. Each new voter in it must have caught up. */
+  /** Called when a configuration is chosen. Each new voter in it must have caught up. */
   onConfigurationChosen(): void {
     const { chain } = this.protocol;
     const [before, now] = chain.all.slice(-2);

@@ -102,6 +102,7 @@ export class MonotonicReadChecker {
     };
   }
 
+  /** Identifies the state that the replica currently has loaded. It changes with every reload or installed snapshot. */
   private loadOf(replica: Identity): string {
     return `${replica.incarnation} ${this.states.loadCountOf(replica)}`;
   }

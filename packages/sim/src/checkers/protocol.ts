@@ -6,6 +6,9 @@
  * disk (S5).
  *
  * It counts votes independently and must never consult the code under test about what is chosen.
+ *
+ * S1, S2 and so on are the safety rules of PROTOCOL.md. A directory is one replica's data directory
+ * (directory-record.ts).
  */
 import type {
   Ballot,
@@ -184,8 +187,8 @@ export class ProtocolChecker {
   }
 
   /**
-   * A message was sent. `processNumber` is the number of the sending process; no two processes may use the same
-   * ballot.
+   * Called when a replica sends a message. `processNumber` is the number of the sending process; no two processes may
+   * use the same ballot.
    */
   onSent(identity: Identity, processNumber: number, message: PeerMessage): void {
     const directory = this.directories.recordOf(identity);
@@ -221,7 +224,7 @@ export class ProtocolChecker {
     }
   }
 
-  /** A replica applies a slot. */
+  /** Called when a replica applies a slot. */
   onApplied(identity: Identity, slot: Slot, value: Value): void {
     if (value.type === 'configuration') this.members.onConfigurationApplied(identity, value.configuration);
     const hash = hashOf(value);

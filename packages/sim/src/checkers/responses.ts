@@ -22,7 +22,10 @@ import type { ModelEntry, ModelEvent } from '../reference/versions.js';
 import { bytes, ENTIRE_KEYSPACE } from '../workload/keys.js';
 import { safety } from './violation.js';
 
-/** Simulated clients never read the history in reverse. The store's own tests compare both directions. */
+/**
+ * The request types that `checkRead()` does not check. Simulated clients never read the history in reverse
+ * (`history-back`); unit tests compare both directions.
+ */
 const UNCHECKED_TYPES = [
   'mutate',
   'members',

@@ -1,6 +1,9 @@
 /**
  * The invariant checker for rollback detection, when a data directory is restored from an older copy (S5). If a running
  * process has seen a later write than the copy contains, the replica must not continue under its old identity.
+ *
+ * A marker numbers a replica's log writes. Every frame carries its sender's latest marker, so peers can notice when it
+ * decreases.
  */
 import type { Identity, Incarnation, MarkerNumber } from '@kvd/paxos';
 import { decodePeerFrame } from '@kvd/replica';
@@ -8,6 +11,7 @@ import { safety } from './violation.js';
 
 /** A machine, and the process that runs on it. */
 export interface ReceivingProcess {
+  /** The machine's number. */
   readonly number: number;
   readonly processNumber: number;
 }

@@ -55,5 +55,6 @@ function numberedItemOf({ key, value }: ModelEntry): NumberedItem | null {
   if (queue !== undefined) return { prefix: queue, number: Number(sequence), jobId: value };
   const [, prefix, jobId = ''] = RUNNING.exec(key) ?? [];
   if (prefix === undefined) return null;
+  // The record of a running job stores its sequence number in the field `place` (JOBS.md).
   return { prefix, number: (JSON.parse(value) as { readonly place: number }).place, jobId };
 }

@@ -45,6 +45,7 @@ type StateMachineView = Pick<
 >;
 
 interface AppliedSlot {
+  /** The checksum of the slot's results. */
   readonly results: number;
   /** Null if only diverged replicas have applied the slot. */
   stateHash: string | null;
@@ -143,7 +144,7 @@ export class StateChecker {
       throw safety('S12', `${who} is at revision ${applied.revision}, another replica at ${known.revision}`);
   }
 
-  /** A replica loaded a state from a snapshot or from its disk. */
+  /** Called when a replica has loaded a state from a snapshot or from its disk. */
   onLoaded(identity: Identity, state: StateMachineView): void {
     this.loads.set(identity.incarnation, this.loadCountOf(identity) + 1);
     const known = this.slots.get(state.appliedThrough);

@@ -9,6 +9,7 @@ import { safety } from './violation.js';
 
 /** A watch that starts at the current revision. */
 interface WatchStart {
+  /** Its position in the order in which requests arrived at the replicas. */
   readonly arrivalIndex: number;
   /** The highest revision reported to any client when the watch was requested. */
   readonly known: Revision;

@@ -21,7 +21,9 @@ type Run = typeof simulate;
 /** When running many seeds, only this many failures are shrunk and printed in full. */
 const REPORTED_FAILURES_MAX = 5;
 
-/** Receives the exit status so far whenever a violation is found, before it is printed: printing may end the process. */
+/**
+ * Receives the exit status so far whenever a violation is found, before it is printed: printing may end the process.
+ */
 type StatusListener = (status: number) => void;
 
 /** Runs the command line and returns the exit status. `run` runs a plan; tests pass one that plants a bug. */

@@ -3,6 +3,9 @@
  * the disks of all machines and is exactly as strict as kvd's guarantee: every configuration that is or may come into
  * force survives the loss of its stated number of disks. A lost disk counts against the budget until its replica has
  * been readmitted and that membership change is complete (MEMBERSHIP.md).
+ *
+ * A configuration is a set of members. An incarnation identifies one data directory, so a replica that loses its disk
+ * returns as a new incarnation.
  */
 import type { Configuration, Member } from '@kvd/paxos';
 import { quorumsOf, votingMembers } from '../checkers/configurations.js';

@@ -2,6 +2,8 @@
  * Injects a plan's faults and reverts them. Any fault still active when the fault-free (calm) phase begins is repaired
  * then. Targets are chosen so that the cluster can recover: no more disks are lost at once than the membership
  * tolerates (`DiskBudget`).
+ *
+ * Each kind of fault, and its fields, is described in plan/plan.ts.
  */
 import type { Host } from '../machine/host.js';
 import type { NetworkNode } from '../network/network-node.js';
@@ -20,6 +22,7 @@ interface FaultyWorld extends SimCluster {
 export class FaultInjector {
   /** Pending repairs. They run at the start of the calm phase at the latest. */
   private readonly repairs = new Set<() => void>();
+  /** The machines that currently hold another replica's data directory. */
   private readonly swapped = new Set<NetworkNode>();
 
   constructor(private readonly world: FaultyWorld) {}
@@ -129,6 +132,7 @@ export class FaultInjector {
     }
   }
 
+  /** Crashes all machines, and restarts each at the address of the next one. */
   private rotateAddresses(downMs: number): void {
     const { hosts } = this.world;
     const addresses = hosts.map(({ address }) => address);
@@ -139,6 +143,7 @@ export class FaultInjector {
     }
   }
 
+  /** Damages or wipes a disk, unless that would exceed the disk budget. */
   private damage(host: Host, fault: Extract<Fault, { kind: 'flip-bit' | 'lose-tail' | 'wipe' }>): void {
     const { world } = this;
     const { disk } = host;
@@ -162,6 +167,7 @@ export class FaultInjector {
     if (!live) this.keepDown(host, fault.downMs);
   }
 
+  /** Copies the data directory now, and replaces the directory with that copy after `ageMs`. */
   private rollBack(host: Host, ageMs: number, downMs: number): void {
     const { world } = this;
     const copy = host.disk.copy();
@@ -231,6 +237,7 @@ export class FaultInjector {
     });
   }
 
+  /** Partitions a machine for the first half of every period, until `untilMs`. */
   private flap(host: Host, periodMs: number, untilMs: number): void {
     const { clock, plan } = this.world;
     if (clock.nowMs >= Math.min(untilMs, plan.calmMs)) return;

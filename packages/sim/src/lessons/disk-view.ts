@@ -1,4 +1,7 @@
-/** A human-readable view of the logs on the simulated disks: the promises, and the entry in each slot. */
+/**
+ * A human-readable view of the logs on the simulated disks, for the Paxos lessons and the playground: the promises, and
+ * the entry in each slot.
+ */
 import { compareBallots, formatBallot, type LogEntry, type Persist, type Slot, type Value } from '@kvd/paxos';
 import { decodeCommand } from '@kvd/protocol';
 import { decodeBatch, type LogStore } from '@kvd/replica';

@@ -2,7 +2,7 @@
  * The verified claims from which a lesson's narration is built. Each method checks its claim against the run's
  * recording and the disks, and returns the text for it. If the claim is false, the method throws and the lesson fails.
  *
- * "Since" means since the lesson's last narrated moment.
+ * Claims about events consider only what happened since the lesson's previous narrated step (moment).
  */
 import { EMPTY } from './disk-view.js';
 import { lastWith, REPLICAS, type LessonCluster, type RecordedStep } from './stage.js';

@@ -1,3 +1,8 @@
+/**
+ * A Paxos lesson for the console, about a new leader that completes its predecessor's slot. The script drives a
+ * simulated cluster (stage.ts) and narrates it (story.ts). Each `f.…()` is a claim that is verified against the run
+ * (facts.ts).
+ */
 import { type Lesson, sentenceOf } from './story.js';
 
 export const HALF_ACCEPTED: Lesson = {

@@ -1,3 +1,7 @@
+/**
+ * A Paxos lesson for the console, about why a replica with an empty disk must not vote. The script drives a simulated
+ * cluster (stage.ts) and narrates it (story.ts). Each `f.…()` is a claim that is verified against the run (facts.ts).
+ */
 import { type Lesson, sentenceOf } from './story.js';
 
 /** Several times the duration of an election. */

@@ -1,3 +1,7 @@
+/**
+ * A Paxos lesson for the console, about why a promise must be durable before it is sent. The script drives a simulated
+ * cluster (stage.ts) and narrates it (story.ts). Each `f.…()` is a claim that is verified against the run (facts.ts).
+ */
 import type { ReplicaOverrides } from '../overrides.js';
 import type { LessonCluster, LessonPut } from './stage.js';
 import { type Lesson, sentenceOf, type Narrator } from './story.js';

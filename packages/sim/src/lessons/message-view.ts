@@ -1,4 +1,4 @@
-/** A human-readable view of the messages between replicas. */
+/** A human-readable view of the messages between replicas, for the console's Paxos lessons. */
 import type { LessonCluster } from './stage.js';
 
 export interface MessageView {

@@ -163,6 +163,7 @@ export class LessonCluster {
     return this.host(id).replica?.status().chosenThrough ?? this.disk(id).chosenThrough;
   }
 
+  /** True if all replicas have applied the same slots, and at least one. */
   get isSettled(): boolean {
     const known = REPLICAS.map((id) => this.host(id).state?.appliedThrough ?? 0);
     return Math.min(...known) > 0 && Math.min(...known) === Math.max(...known);

@@ -1,6 +1,7 @@
 /**
- * Collects the narrated moments of a lesson. Each has a sentence built from verified facts, the disk contents at that
- * time, and the messages since the previous moment. The console displays them (packages/console/src/learn).
+ * Collects the narrated steps (moments) of a Paxos lesson. Each has a sentence built from verified facts, the disk
+ * contents at that time, and the messages since the previous moment. The console displays them
+ * (packages/console/src/learn).
  */
 import { type Fact, FactChecker, FalseClaimError } from './facts.js';
 import { type ReplicaOverrides, NO_OVERRIDES } from '../overrides.js';
@@ -39,6 +40,7 @@ export interface LessonMoment {
 export interface LessonQuestion {
   readonly text: string;
   readonly answers: readonly string[];
+  /** The index of the correct answer. */
   readonly right: number;
   /** For each answer, why it is wrong; an empty string for the correct one. */
   readonly fails: readonly string[];
@@ -46,6 +48,7 @@ export interface LessonQuestion {
 
 export interface ReplicaView {
   readonly id: number;
+  /** In order: leader, candidate, follower, without a leader, not running. The console maps these values to labels. */
   readonly state: 'leads' | 'stands' | 'follows' | 'waits' | 'down';
   readonly promised: string;
   /** The replicas that it cannot reach. */
@@ -78,12 +81,13 @@ export class Narrator {
   /** The cluster that each moment is about. */
   readonly #stages: LessonCluster[] = [];
   #stage: LessonCluster | null = null;
+  /** The number of recorded steps, the time and the number of faults at the previous moment. */
   #from = 0;
   #sinceMs = 0;
   #faults = 0;
   #pendingQuestion: QuestionSpec | null = null;
 
-  /** @param parts lets a test plant a bug in all clusters of the lesson */
+  /** @param overrides lets a test plant a bug in all clusters of the lesson */
   constructor(
     readonly seed: number,
     readonly overrides: ReplicaOverrides = NO_OVERRIDES,

@@ -3,8 +3,12 @@ import { DEFAULT_STATE_OPTIONS } from '@kvd/state';
 import type { openMemoryDirectory } from '@kvd/directory';
 import type { Random } from '../run/random.js';
 
-/** The workload's values are about five characters long. */
+/**
+ * Values of this size are stored out of line, separately from their records. It is small because the workload's values
+ * are about five characters long.
+ */
 const OUT_OF_LINE_BYTES = 4;
+/** The number of revisions in a span, the unit by which old versions of keys are grouped on disk. */
 const SPAN_REVISIONS = 32;
 const FIRST_PROCESS = 1;
 

@@ -1,6 +1,9 @@
 /**
  * A simulated disk: an in-memory data directory with read and write latency. It tracks the writes in flight, which a
  * crash loses. Writes complete in order. With two queues, log writes and state writes are ordered independently.
+ *
+ * The ack file records the number of the last acknowledged log write, so that a restart can detect a log that lost its
+ * last writes (its tail). Fault plans call it `side`, and the in-memory directory calls the WAL `ahead`.
  */
 import { type MemoryContent, type Schedule, StoreError } from '@kvd/storage';
 import { MemoryDisk } from '@kvd/directory';
@@ -11,6 +14,7 @@ import type { Random } from '../run/random.js';
 /** The number of earlier versions of the ack file to keep. A power failure can revert the file to one of them. */
 const ACK_FILE_VERSIONS = 8;
 const ACK_FILE_VERSION_EVERY = 3;
+/** The number of initial versions that are never evicted: the one that was synced when the directory was formatted. */
 const SYNCED_AT_FORMAT = 1;
 /** Layout of the ack file (ack-file.ts): two sectors, each with a CRC after its content. */
 const ACK_FILE_SECTOR_BYTES = 512;

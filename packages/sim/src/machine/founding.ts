@@ -1,4 +1,4 @@
-/** The founding members with which a cluster is bootstrapped, and the addresses on which machines listen. */
+/** The initial (founding) members with which a cluster is bootstrapped, and the addresses on which machines listen. */
 import { WITNESS_SUFFIX } from '@kvd/protocol';
 import type { FoundingReplica } from '@kvd/replica';
 import type { Plan } from '../plan/plan.js';

@@ -6,6 +6,7 @@ import { type Configuration, clusterVersionOf, type Value } from '@kvd/paxos';
 import { HOST_MESSAGES_VERSION, CHOSEN_NOTIFICATION_VERSION, TOKENS_VERSION } from '@kvd/protocol';
 import { decodePeerFrame, type PeerMessage } from '@kvd/replica';
 
+/** The message types that were introduced with `CHOSEN_NOTIFICATION_VERSION`. */
 const PROMPT_MESSAGE_TYPES: ReadonlySet<PeerMessage['type']> = new Set([
   'eager-answer',
   'notice',

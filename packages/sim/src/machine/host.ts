@@ -72,6 +72,7 @@ export class Host implements NetworkNode {
    * effect.
    */
   private isDying = false;
+  /** The number of asynchronous operations in progress, such as opening the data directory. */
   private asyncWork = 0;
   clusterId = '';
   /** The cluster version that its release supports (WIRE.md). */
@@ -129,8 +130,8 @@ export class Host implements NetworkNode {
   }
 
   /**
-   * Changes the address on which the next process listens. `candidateAddresses` lists the addresses at which replicas may now be
-   * found.
+   * Changes the address on which the next process listens. `candidateAddresses` lists the addresses at which replicas
+   * may now be found.
    */
   move(address: string, candidateAddresses: readonly string[]): void {
     this.address = address;
@@ -142,7 +143,9 @@ export class Host implements NetworkNode {
     this.joins = true;
   }
 
-  /** Records that the disk's content is lost or incorrect. If `isUndetectable` is true, no startup check can detect it. */
+  /**
+   * Records that the disk's content is lost or incorrect. If `isUndetectable` is true, no startup check can detect it.
+   */
   loseDisk(isUndetectable: boolean): void {
     const { processNumber, identity, world } = this;
     if (identity === null) return;
@@ -315,6 +318,7 @@ export class Host implements NetworkNode {
     };
   }
 
+  /** Runs one event of the process, then kills the process if its crash trigger fired during the event. */
   private run(run: () => void): void {
     const { processNumber } = this;
     this.world.guard(run);
@@ -329,6 +333,9 @@ export class Host implements NetworkNode {
     if (trigger.count <= 0) this.isDying = true;
   }
 
+  /**
+   * Creates and starts the replica on the opened data directory, with the invariant checkers and overrides attached.
+   */
   private boot(opened: OpenedDirectory): void {
     const { world, id } = this;
     this.identity = opened.identity;
@@ -367,7 +374,7 @@ export class Host implements NetworkNode {
     };
     this.dialer.set(options.founding ?? options.contacts ?? []);
     observeLog(opened.log, opened.identity, this.storageOwner(), world);
-    // Search for a rare bug with the WAL disabled, so that its seed does not depend on the WAL's rounds.
+    // Search for a rare bug with the WAL disabled, so that its seed does not depend on the timing of WAL checkpoints.
     if ('seed' in overrides) writeAsAtLevel(opened.log, 0);
     overrides.log?.(opened.log, context);
     const ports: ReplicaPorts = {
@@ -507,6 +514,7 @@ export class Host implements NetworkNode {
     });
   }
 
+  /** Called when the data directory cannot be opened, so the process refuses to start. */
   private onRefused(error: unknown): void {
     this.world.eventLog.trace(this.id, () => `cannot start: ${String(error)}`);
     if (error instanceof DirectoryError && error.kind === 'removed') this.isRemoved = true;

@@ -10,6 +10,7 @@ export interface MachineOptions {
   readonly isWitness: boolean;
   /** The cluster version that its release supports. */
   readonly supportedVersion: number;
+  /** True if its data directory may take part in bootstrapping a new cluster. */
   readonly mayFound: boolean;
   readonly newClusterId: string;
 }

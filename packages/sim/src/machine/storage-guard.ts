@@ -1,7 +1,7 @@
 /**
- * Handles the failures that prevent a simulated process from continuing, as kvd's own SimStorageGuard does. When the disk
- * is full, it reopens and verifies the log, with exponential backoff. After any other failure it exits the process,
- * which is then restarted. A removed replica exits permanently.
+ * Handles the failures that prevent a simulated process from continuing, as the daemon's `StorageGuard` does. When the
+ * disk is full, it reopens and verifies the log, with exponential backoff. After any other failure it exits the
+ * process, which is then restarted. A removed replica exits permanently.
  */
 import type { Replica, ReplicaFailure } from '@kvd/replica';
 import { KvState } from '@kvd/state';
@@ -49,6 +49,7 @@ export class SimStorageGuard {
     }
   }
 
+  /** Verifies the stored state in the background, and exits the process if it is damaged. */
   scrub(): void {
     const { process } = this;
     const { opened } = process;

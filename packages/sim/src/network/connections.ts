@@ -82,6 +82,7 @@ export class Connections {
     const { world } = this;
     const host = this.listeningHost(to);
     if (host === null) return false;
+    // The event log identifies the sender and the receiver by one number.
     world.eventLog.markBytes(EVENT_KIND.client, client.id * 16 + to, frame);
     const { processNumber, identity } = host;
     let check: (response: Response) => void = () => undefined;

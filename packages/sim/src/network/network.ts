@@ -33,8 +33,9 @@ interface LinkEnd {
   /** The replica at the other end, as known to the process at this end. */
   peer: Identity | null;
   outbox: Uint8Array[];
+  /** When the last normal frame arrives at this end. */
   lastArrivalMs: number;
-  /** When the last urgent frame arrives. */
+  /** When the last urgent frame, which may overtake normal frames, arrives at this end. */
   lastAheadMs: number;
   bytesInFlight: number;
 }
@@ -163,6 +164,10 @@ export class Network {
     }
   }
 
+  /**
+   * Partitions one direction of a link. If `isDetected` is true, the connection breaks after a timeout; otherwise it
+   * just goes silent.
+   */
   block(from: number, to: number, isDetected: boolean): void {
     const key = pair(from, to);
     this.blocks.set(key, (this.blocks.get(key) ?? 0) + 1);

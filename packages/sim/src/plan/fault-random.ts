@@ -1,6 +1,9 @@
 /**
  * Building blocks for the faults of random plans and scenarios: cluster-aware random draws, and constructors for common
  * faults.
+ *
+ * A plan is the description of one simulator run (plan.ts). The founding members are those that bootstrap the cluster;
+ * spare machines may join later.
  */
 import { Random, times } from '../run/random.js';
 import type {

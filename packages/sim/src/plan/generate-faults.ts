@@ -1,6 +1,8 @@
 /**
  * Generates the faults and the network conditions of a random plan. Faults are grouped into episodes, because two
  * simultaneous faults find more bugs than two that are an hour apart.
+ *
+ * Each kind of fault, and its fields, is described in plan.ts. S3, S7 and so on are the safety rules of PROTOCOL.md.
  */
 import { type Random, times } from '../run/random.js';
 import { crash, isolate, type FaultRandom, sortedByTime } from './fault-random.js';

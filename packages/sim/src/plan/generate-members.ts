@@ -32,7 +32,7 @@ export function withMembers(random: Random, drawn: Plan): Plan {
   if (!random.chance(MEMBERSHIP_PROBABILITY)) return drawn;
   const plan = withMachines(random, drawn);
   const { faults, replicas, spares } = plan;
-  // Some faults hit a spare instead.
+  // Redirect some faults to a spare machine.
   const moved = faults.map((fault) =>
     random.chance(0.25) && 'replica' in fault && fault.replica !== 'leader' && spares > 0
       ? { ...fault, replica: replicas + random.integer(1, spares) }
@@ -60,7 +60,7 @@ function withMachines(random: Random, drawn: Plan): Plan {
     acceptQuorum: witnesses.length === 0 && random.chance(0.2) ? random.integer(1, replicas) : 0,
     readmit: random.chance(0.15) ? 'manual' : 'auto',
     clockRates: [...drawn.clockRates, ...times(spares, () => 1)],
-    // A change takes alpha slots.
+    // A membership change takes effect after alpha slots, so keep alpha small.
     alpha: Math.min(drawn.alpha, 32),
   };
 }

@@ -1,4 +1,8 @@
-/** Generates the client operations of a plan. Most of them are timed to overlap with faults. */
+/**
+ * Generates the client operations of a plan. Most of them are timed to overlap with faults.
+ *
+ * The kinds of operation are described in plan.ts.
+ */
 import { type Random, times } from '../run/random.js';
 import { sortedByTime } from './fault-random.js';
 import type { Fault, PlannedOperation, OperationKind, PlanShape } from './plan.js';
@@ -24,6 +28,7 @@ const DATA_KINDS = weighted({
   leases: 1,
   watch: 1,
 });
+/** The number of data model operations for each unit of `amount`. */
 const PER_AMOUNT = 8;
 const TTL_MS_MIN = 150;
 
@@ -94,7 +99,8 @@ function drawData(
 }
 
 /**
- * Generates `count` long-running clients that start during the fault phase. With tenants, the plan must be `guarded`.
+ * Generates `count` long-running clients that start during the fault phase. A `tenant` is a token with a quota, and
+ * requires a plan with `authEnabled`. An `odd-writer` is a fuzzer that writes malformed values.
  */
 export function drawLongRunningClients(
   kind: 'tenant' | 'odd-writer',

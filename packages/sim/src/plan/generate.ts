@@ -9,8 +9,12 @@ import { withMembers } from './generate-members.js';
 import { drawOperations, drawLongRunningClients } from './generate-operations.js';
 import type { Fault, Plan, PlanShape } from './plan.js';
 
-/** Together with the grace period that follows, this makes every run last at least thirty virtual seconds (World). */
+/**
+ * The time at which faults stop. Together with the grace period that follows, this makes every run last at least thirty
+ * virtual seconds (World).
+ */
 const CALM_MS = 24_000;
+/** Cluster sizes, as a weighted list: each appears in proportion to its probability. */
 const SIZES = [3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 5, 5, 5, 4, 2, 3, 5, 4, 1, 7, 6, 3, 9, 3, 8, 3, 3];
 /** One in this many runs is in slow motion: hours of cluster time pass, so sessions and idempotency keys expire. */
 const SLOW_MOTION_EVERY = 24;
@@ -53,8 +57,8 @@ function withTenants(plan: Plan): Plan {
 }
 
 /**
- * `limits` is a separate random stream for some options, so that drawing them does not change the rest of a seed's
- * plan.
+ * Draws the cluster, its timing and its clients. `limits` is a separate random stream for some options, so that drawing
+ * them does not change the rest of a seed's plan.
  */
 export function drawShape(random: Random, replicas: number, limits: Random): PlanShape {
   const tickMs = random.pick([20, 30, 50, 50]);

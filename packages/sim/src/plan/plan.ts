@@ -2,6 +2,9 @@
  * The plan of a run: everything that a seed determines, as plain data. It describes the cluster, the network
  * conditions, the faults and the operations. Faults and operations are lists that can be shortened, so a failing run
  * can be shrunk and replayed. This file executes nothing.
+ *
+ * Faults are printed as JSON in traces and failure reports. In a fault, `forMs` is its duration, and `downMs` is how
+ * long the process stays down.
  */
 import type { PaxosRole } from '@kvd/replica';
 
@@ -17,7 +20,7 @@ export interface CrashTrigger {
 /** What happens to the writes in flight when a process dies: none, some or all of them reach the disk. */
 export type WritesAtCrash = 'lost' | 'some' | 'all';
 
-/** The parts of a directory that can be damaged. */
+/** The parts of a data directory that can be damaged. `side` is the ack file, and `identity` the identity file. */
 export type DamagedPart = 'log' | 'state' | 'side' | 'identity';
 
 export type FaultAction =
@@ -29,6 +32,7 @@ export type FaultAction =
       readonly writes: WritesAtCrash;
       /** The ack file reverts to an older version, as in a power failure. */
       readonly sideLags: boolean;
+      /** If set, the crash is delayed until the trigger fires. */
       readonly fuse: CrashTrigger | null;
     }
   /** A power failure: all processes die at once. */
@@ -79,6 +83,7 @@ export type FaultAction =
       readonly kind: 'flip-bit';
       readonly replica: FaultTarget;
       readonly part: DamagedPart;
+      /** Selects the bit, as a fraction from 0 to 1. */
       readonly where: number;
       readonly live: boolean;
       readonly downMs: number;
@@ -87,6 +92,7 @@ export type FaultAction =
       readonly kind: 'lose-tail';
       readonly replica: FaultTarget;
       readonly part: 'log' | 'state';
+      /** The number of most recent writes that the disk loses. */
       readonly batches: number;
       readonly downMs: number;
     }
@@ -116,8 +122,9 @@ export type FaultAction =
     }
   /** The replica campaigns immediately, without a probe (Raft: pre-vote). */
   | { readonly kind: 'campaign'; readonly replica: FaultTarget }
+  /** For a while, the network has the worse conditions in `weather`. */
   | { readonly kind: 'storm'; readonly weather: NetworkConditions; readonly forMs: number }
-  /** The operator requests a membership change. */
+  /** The operator requests the membership change `ask`. */
   | { readonly kind: 'members'; readonly ask: PlannedMemberChange }
   /** A spare machine is started, so that it can join on request. */
   | { readonly kind: 'join'; readonly replica: number }
@@ -174,6 +181,7 @@ export interface ClientPlan {
   readonly session: boolean;
   /** The maximum number of operations in flight. */
   readonly concurrency: number;
+  /** The timeout of one attempt. `deadlineMs` is that of the whole call, including retries. */
   readonly attemptMs: number;
   readonly deadlineMs: number;
   /** The mean delay between an unusable response and the next attempt. */
@@ -187,8 +195,11 @@ export interface ClientPlan {
 }
 
 /**
- * The kinds of client operation (workload/perform.ts). `watch` starts a watcher that stays for the rest of the run.
- * `rights` runs through the lifecycle of a token.
+ * The kinds of client operation (workload/perform.ts). The `-past` kinds read at a past revision. `keyed-put` uses an
+ * idempotency key. `transfer` moves money between bank accounts. `fenced-add` abandons an increment and queries its
+ * outcome. `hold` acquires and holds a lock. `audit` reads everything from one replica. `watch` starts a watcher that
+ * stays for the rest of the run. `rights` runs through the lifecycle of a token. `odd-writer` is the fuzzer, and
+ * `tenant` is a token with a quota.
  */
 export type OperationKind =
   | 'put'
@@ -253,6 +264,7 @@ export interface Plan {
   readonly tickMs: number;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
+  /** The Paxos pipeline window: a new configuration takes effect this many slots after it is chosen. */
   readonly alpha: number;
   readonly inFlightSlots: number;
   readonly batchCommands: number;
@@ -271,6 +283,7 @@ export interface Plan {
   /** Mean time of a synced write, and of a read. */
   readonly syncMs: number;
   readonly readMs: number;
+  /** The number of keys that the basic operations use. */
   readonly keys: number;
   /** The start of the calm phase, in which no faults occur. */
   readonly calmMs: number;

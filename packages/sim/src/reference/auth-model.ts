@@ -2,6 +2,9 @@
  * The reference model of tokens and authorization: two maps, plus the production table of the permissions that each
  * command requires. The permission check itself also uses the production function, so this model verifies only that all
  * replicas apply it identically.
+ *
+ * The field names follow the commands of @kvd/protocol: `rights` are a token's permissions, `more` its key ranges and
+ * roles, and `endsMs` its expiry by the wall clock.
  */
 import {
   type Principal,
@@ -31,7 +34,12 @@ import {
 
 interface ModelToken extends Token {
   rights: TokenPermissions;
+  /**
+   * The log position at which it was created, which distinguishes it from earlier tokens of the same name. 0 before
+   * TOKEN_IDENTITY_VERSION.
+   */
   readonly identity: number;
+  /** Its expiry in cluster time, or 0 if it has none. */
   endsAtMs: number;
   more: ExtendedPermissions;
   password: Password | null;
@@ -258,7 +266,10 @@ function isAdmin({ rights, more }: ModelToken): boolean {
   return rights.admin || more.roles.includes(ROOT_ROLE);
 }
 
-/** 0: not an admin, or an admin that expires; 1: has only a certificate; 2: has a secret or a password. */
+/**
+ * Ranks an admin token by how reliably it keeps the cluster accessible. 0: not an admin, or an admin that expires; 1:
+ * has only a certificate; 2: has a secret or a password.
+ */
 function strengthOf(token: ModelToken): number {
   if (!isAdmin(token) || token.rights.endsMs !== 0) return 0;
   return hasSecret(token) || token.password !== null ? 2 : 1;

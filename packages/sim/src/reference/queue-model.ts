@@ -1,6 +1,11 @@
 /**
  * The reference model of the automatic behavior of job queues, as specified in JOBS.md. It scans all keys every time,
  * so it has no index that could become stale.
+ *
+ * A queue is a set of keys under `kvd/queue/NAME/`. `job/ID` holds a job's data. Its state is a key under `ready/`
+ * (waiting), `later/` (delayed), `running/`, `failed/` or `done/`. `tries/ID` counts its attempts, `worker/NAME`
+ * registers a worker, and `begun` lists recent starts for the rate limit. In the stored JSON, `room` is a worker's
+ * concurrency, `place` a job's sequence number, and `order` its position including its priority.
  */
 import { STRICT_QUEUES_VERSION } from '@kvd/protocol';
 import {
@@ -43,8 +48,9 @@ export class QueueModel {
   }
 
   /**
-   * `due` lists the queues to process even if unchanged; their due timers are processed too. `added` maps the key of
-   * each new job to the key under which the job waits.
+   * Runs the automatic transitions that follow the events (cleanup, timers, requeuing, dispatch), and returns all
+   * events of the revision. `due` lists the queues to process even if unchanged; their due timers are processed too.
+   * `added` maps the key of each new job to the key under which the job waits.
    */
   settle(due: readonly string[] = [], added: ReadonlyMap<string, string> = new Map()): readonly ModelEvent[] {
     const changed = [...this.changed];
@@ -59,6 +65,7 @@ export class QueueModel {
     return this.events;
   }
 
+  /** If `key` is a job's `job/ID` key, deletes the job's other keys. */
   private deleteJobKeys(key: string, exceptKey = ''): void {
     const [, queue = '', id] = /^(kvd\/queue\/[^/]+\/)job\/(.+)$/.exec(key) ?? [];
     if (id === undefined) return;
@@ -97,6 +104,7 @@ export class QueueModel {
     }
   }
 
+  /** Requeues the running jobs of workers whose lease has ended. */
   private requeueLostJobs(queue: string): void {
     const reported = this.isStrict
       ? [...this.names(`${queue}offline/`), ...this.names(`${queue}started/`)]
@@ -121,6 +129,9 @@ export class QueueModel {
     }
   }
 
+  /**
+   * Records that a job's worker died during this attempt. `wasAlone` is true if the worker had started no other job.
+   */
   private recordCrash(queue: string, id: string, attempt: number, wasAlone: boolean): void {
     const before = recordIn(this.get(`${queue}crashes/${id}`)?.value);
     const attempts = Number(
@@ -140,11 +151,13 @@ export class QueueModel {
     return nonNegativeInteger(Number(this.get(`${queue}tries/${id}`)?.value));
   }
 
+  /** True if this attempt must run alone on its worker, because the job is suspected of crashing workers. */
   private isIsolated(queue: string, id: string): boolean {
     const { isolatedAttempt } = recordIn(this.get(`${queue}crashes/${id}`)?.value);
     return this.isStrict && isolatedAttempt === this.triesOf(queue, id) + 1;
   }
 
+  /** Assigns waiting jobs to the least loaded workers, within their concurrency and the queue's rate limit. */
   private dispatch(queue: string): void {
     if (this.get(`${queue}paused`) !== null) return;
     const { clusterMs, wallMs } = this.time;

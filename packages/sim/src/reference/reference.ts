@@ -2,6 +2,10 @@
  * The reference model: replays the chosen log as simply as possible, on maps from which nothing is ever removed just to
  * save space. It shares only the codec with the production code. Every result, every revision and every response to a
  * historical read is compared with it.
+ *
+ * Some commands wrap another one: `keyed` adds an idempotency key, `noted` an author and a reason, `asked` the
+ * requesting token, and `guarded` preconditions for the etcd API. `tend-queues` runs the queue timers, and
+ * `compact-programs` compacts the system keyspace.
  */
 import type { Configuration, ConfigurationAt } from '@kvd/paxos';
 import {
@@ -57,6 +61,7 @@ type UnwrappedCommand = Exclude<Command, { type: 'keyed' | 'noted' | 'asked' }>;
 
 interface ModelSession {
   activeMs: number;
+  /** The lowest sequence number whose result is still kept. */
   lowest: number;
   readonly principal: string;
   readonly results: Map<number, CommandResult>;
@@ -73,6 +78,7 @@ export interface ModelLease {
 interface ModelCommandContext {
   readonly position: number;
   readonly wallMs: number;
+  /** The idempotency key, or empty for none. */
   readonly key: Uint8Array;
   /** The name of the requesting token. */
   readonly tokenName: string;

@@ -1,4 +1,8 @@
-/** The reference model of what a schedule does when it fires, as specified in JOBS.md. */
+/**
+ * The reference model of what a schedule does when it fires, as specified in JOBS.md.
+ *
+ * A schedule is stored in its queue's key `schedule/ID`, and the data of its jobs in `scheduled/ID`.
+ */
 import { op, type ScheduleTime, type SkipReason, type TxnOperation } from '@kvd/protocol';
 import { recordIn, type MvccModel, nonNegativeInteger } from './versions.js';
 

@@ -1,4 +1,8 @@
-/** The reference model of transactions: exactly as @kvd/protocol specifies them, on plain maps. */
+/**
+ * The reference model of transactions: exactly as @kvd/protocol specifies them, on plain maps.
+ *
+ * Transactions also append to journals, and add and move jobs. The keys of a job queue are described in queue-model.ts.
+ */
 import {
   type Compare,
   type ErrorCode,
@@ -214,6 +218,10 @@ function enqueue(
   return { type: 'enqueued', id: name, added: true };
 }
 
+/**
+ * Moves a job to the state `to`. A running job moves only if `claim` is 0 or identifies its current dispatch. A delayed
+ * or failed job can only be moved to `waiting`.
+ */
 function moveJob(
   { versions, changed, context, added }: TxnBranchState,
   { queue, id: name, to, claim, delayMs, keepMs, value }: Extract<TxnOperation, { type: 'move-job' }>,

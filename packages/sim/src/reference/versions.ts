@@ -24,7 +24,10 @@ export function recordIn(value: string | undefined): Readonly<Record<string, unk
   }
 }
 
-/** The fields of a key `done`, without the result. That is opaque bytes, and need not be JSON. */
+/**
+ * Parses the record of a finished job (`done/ID`), without its result. The result is opaque bytes, and need not be
+ * JSON.
+ */
 export function doneRecordIn(value: string | undefined): Readonly<Record<string, unknown>> {
   const at = value?.indexOf(',"result":') ?? -1;
   return recordIn(at < 0 ? value : `${value?.slice(0, at)}}`);

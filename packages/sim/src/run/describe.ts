@@ -3,7 +3,7 @@ import type { Ballot, LogEntry, Value } from '@kvd/paxos';
 import type { Response, WatchMessage } from '@kvd/protocol';
 import { decodePeerFrame, type PeerMessage } from '@kvd/replica';
 
-/** Describes the messages in a frame between replicas. */
+/** Describes the messages in a frame between replicas. The marker is the number of the sender's latest log write. */
 export function describeFrame(bytes: Uint8Array): string {
   const messages: string[] = [];
   decodePeerFrame(bytes, ({ marker, message }) =>

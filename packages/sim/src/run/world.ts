@@ -1,6 +1,9 @@
 /**
  * A simulated world: clock, network, machines, clients and invariant checkers, built from a plan and run to completion.
  * The same plan produces the same run, event by event. The first violation ends the run; nothing is retried.
+ *
+ * A plan (plan/plan.ts) lists the faults and client operations of one run. Faults stop at `calmMs`, after which the
+ * cluster must recover.
  */
 import {
   NO_TOKEN,
@@ -51,6 +54,7 @@ const BOUNDS_EVERY_MS = 500;
  */
 const PROBE_WAIT_FRACTION = 0.4;
 const PROBE_POLL_MS = 200;
+/** Machines that duplicate a replica's id are numbered from here. */
 const DUPLICATE_NUMBER_BASE = 100;
 /** The minimum duration of a run, however early the clients finish. */
 const RUN_MS_MIN = 30_000;
@@ -58,6 +62,7 @@ const RUN_MS_MIN = 30_000;
 const EVENTS_MAX = 3_000_000;
 
 export interface RunOptions {
+  /** Overrides components of the replicas, to plant a bug. */
   readonly parts?: ReplicaOverrides;
   /** Also collect the human-readable trace. */
   readonly trace?: boolean;

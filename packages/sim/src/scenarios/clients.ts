@@ -1,4 +1,9 @@
-/** Scenarios with clock jumps, client retries, and killed Paxos roles. */
+/**
+ * Scenarios with clock jumps, client retries, and killed Paxos roles.
+ *
+ * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
+ * plan/plan.ts.
+ */
 import { inSlowMotion, SLOW_MOTION_FACTORS } from '../plan/generate.js';
 import { laggingFollowerReturns } from '../plan/generate-faults.js';
 import { drawLongRunningClients } from '../plan/generate-operations.js';

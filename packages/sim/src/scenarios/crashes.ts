@@ -1,4 +1,9 @@
-/** Scenarios with process crashes and lagging replicas. */
+/**
+ * Scenarios with process crashes and lagging replicas.
+ *
+ * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
+ * plan/plan.ts.
+ */
 import { CLUSTER_VERSION } from '@kvd/protocol';
 import { liveness } from '../checkers/violation.js';
 import { crash, isolate } from '../plan/fault-random.js';
@@ -93,6 +98,7 @@ export const CRASHES: readonly Scenario[] = [
       crashes('some', null),
     ),
     expect: ({ foundingHosts }) => {
+      // The status field `level` is the cluster version.
       const versions = foundingHosts.map(({ replica }) => replica?.status().level);
       if (versions.some((level) => level !== CLUSTER_VERSION))
         throw liveness('level', `the cluster version was not raised: ${versions.join(', ')}`);

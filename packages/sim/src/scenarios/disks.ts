@@ -1,4 +1,9 @@
-/** Scenarios with disks that are full, slow, damaged, swapped or wiped. */
+/**
+ * Scenarios with disks that are full, slow, damaged, swapped or wiped.
+ *
+ * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
+ * plan/plan.ts.
+ */
 import { safety } from '../checkers/violation.js';
 import { crash, isolate, wipe } from '../plan/fault-random.js';
 import type { Fault } from '../plan/plan.js';

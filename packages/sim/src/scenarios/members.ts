@@ -1,4 +1,9 @@
-/** Scenarios with membership changes: members that join, leave, lose their disks and return. */
+/**
+ * Scenarios with membership changes: members that join, leave, lose their disks and return.
+ *
+ * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
+ * plan/plan.ts.
+ */
 import { liveness, safety } from '../checkers/violation.js';
 import { memberChange, crash, isolate, type FaultRandom, wipe } from '../plan/fault-random.js';
 import type { Fault, PlannedMemberChange, Plan } from '../plan/plan.js';
@@ -29,7 +34,7 @@ function expectCompleted(...types: readonly PlannedMemberChange['type'][]): (run
   };
 }
 
-/** Adds spare machines. A change takes alpha slots, so alpha is small. */
+/** Adds spare machines. A membership change takes effect after alpha slots, so alpha is kept small. */
 function withSpares(spares: number): (plan: Plan) => Partial<Plan> {
   return ({ alpha }) => ({ spares, alpha: Math.min(alpha, 8) });
 }

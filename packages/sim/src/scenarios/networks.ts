@@ -1,4 +1,9 @@
-/** Scenarios with leaders and network links that fail and recover. */
+/**
+ * Scenarios with leaders and network links that fail and recover.
+ *
+ * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
+ * plan/plan.ts.
+ */
 import { liveness } from '../checkers/violation.js';
 import { crash, isolate } from '../plan/fault-random.js';
 import { partialBroadcast, pausedLeader } from '../plan/generate-faults.js';

@@ -1,4 +1,10 @@
-/** Scenarios in which Paxos roles are killed and restored while other faults affect the same machines. */
+/**
+ * Scenarios in which a replica's Paxos roles (proposer, acceptor, learner) are killed and restored while other faults
+ * affect the same machines.
+ *
+ * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
+ * plan/plan.ts.
+ */
 import { memberChange, crash, isolate, type FaultRandom } from '../plan/fault-random.js';
 import type { Fault, FaultTarget } from '../plan/plan.js';
 import { add, every, type Scenario } from './scenario.js';

@@ -1,4 +1,9 @@
-/** The definition of a scenario, and the fault generators, plan overrides and expectations that scenarios share. */
+/**
+ * The definition of a scenario, and the fault generators, plan overrides and expectations that scenarios share.
+ *
+ * A scenario is a named kind of simulator run that targets one situation. The seed still determines its timing and its
+ * targets.
+ */
 import { liveness } from '../checkers/violation.js';
 import { memberChange, type FaultRandom } from '../plan/fault-random.js';
 import type {
@@ -89,6 +94,7 @@ export function spacedOut(draw: (random: FaultRandom) => FaultAction): FaultGene
 
 // Faults
 
+/** Generates 4 to 10 crashes. If `what` is set, each one occurs in the middle of a send or a write. */
 export function crashes(writes: WritesAtCrash, what: CrashTrigger['what'] | null): FaultGenerator {
   return atRandomTimes(4, 10, (random) => ({
     kind: 'crash',

@@ -1,6 +1,9 @@
 /**
  * Scenarios with witnesses. Two data replicas and a third replica that only votes survive the loss of any one of the
  * three.
+ *
+ * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
+ * plan/plan.ts.
  */
 import { crash, isolate, type FaultRandom, wipe } from '../plan/fault-random.js';
 import type { Plan } from '../plan/plan.js';

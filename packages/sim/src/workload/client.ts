@@ -240,6 +240,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
       this.connect(this.random.pick(this.network.replicaIds), true);
   }
 
+  /** Sometimes follows a response with a stale read or a watch, to test monotonic reads (follow-up.ts). */
   private followUp(answered: Request, answeredBy: ReplicaId): void {
     const { random, network, guarantees, plan } = this;
     const { compactRevision } = guarantees.reference;
@@ -284,6 +285,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     this.startWaiting();
   }
 
+  /** Sends one attempt of a request, checks its response, and drops the connection if the response is late. */
   private attempt(connection: SimConnection, operation: Sent): void {
     const { clock, plan, guarantees } = this;
     const call = this.calls.get(operation) ?? INTERNAL_CALL;

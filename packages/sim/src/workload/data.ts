@@ -1,4 +1,8 @@
-/** Workload operations for the data model: transactions, counters, bank transfers, compaction, and outcome queries. */
+/**
+ * Workload operations for the data model: transactions, counters, bank transfers, compaction, and outcome queries.
+ *
+ * The bank is a set of account keys whose balances must always have the same sum.
+ */
 import { type Command, encodeCommand, NO_ORIGIN, op, type Origin } from '@kvd/protocol';
 import { times } from '../run/random.js';
 import type { CallCallback } from './caller.js';
@@ -10,6 +14,7 @@ import { unconditional, drawParts, type TxnParts } from './transactions.js';
 /** An idempotency key expires an hour after its first use. Retries must have finished by then. */
 const IDEMPOTENCY_SAFE_MS = 1_200_000;
 
+/** The errors that are legitimate responses to these operations. */
 const ACCEPTED = ['KVD_NOT_AN_INTEGER', 'KVD_LEASE_NOT_FOUND', 'KVD_FENCED', 'KVD_LEVEL_TOO_LOW'] as const;
 const RETRY_SAFE = { retrySafe: true, accepts: ACCEPTED };
 
@@ -26,6 +31,7 @@ export const DATA_OPERATIONS = {
   transfer,
   compact: ({ caller, random, stream, done }) => {
     const revision = Math.max(0, caller.guarantees.highestSeenRevision - random.integer(0, 40));
+    // Sometimes compact as the etcd API does, in a `guarded` command that fails if the revision is already compacted.
     if (stream('guards').chance(0.3)) {
       const command = { type: 'compact', revision } as const;
       return mutateOnce(
@@ -35,6 +41,7 @@ export const DATA_OPERATIONS = {
         ['KVD_COMPACTED', 'KVD_FUTURE_REVISION', 'KVD_LEVEL_TOO_LOW'],
       );
     }
+    // `compact-programs` compacts only the system keyspace.
     const type = stream('programs').pick(['compact', 'compact-programs']);
     caller.mutate(
       { type, revision },

@@ -10,8 +10,10 @@ import { mutateOnce, resultOf, type WorkloadTask } from './requests.js';
 import { unconditional } from './transactions.js';
 
 const PREFIX = `kvd/queue/${FUZZ_QUEUE}/`;
+/** The errors that are legitimate responses to its writes. `READ_REFUSALS` are those for its reads. */
 const REFUSALS = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_BAD_REQUEST'] as const;
 const READ_REFUSALS = ['KVD_LEVEL_TOO_LOW', 'KVD_TIMEOUT', 'KVD_UNAVAILABLE', 'KVD_STATE_DIVERGED'] as const;
+/** Field names of the queue's stored JSON records (JOBS.md). */
 const FIELDS = ['room', 'jobs', 'perMs', 'everyMs', 'cron', 'nextMs', 'worker', 'place', 'count', 'keepMs'];
 
 const nested = (depth: number): string => '['.repeat(depth) + ']'.repeat(depth);
@@ -49,7 +51,7 @@ export function performFuzzer({ caller, random, ttlMs = 0, done }: WorkloadTask)
     mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...parts }), next, REFUSALS);
   }
 
-  /** Any response is acceptable, as long as it can be encoded and decoded. */
+  /** Lists the jobs in each state. Any response is acceptable, as long as it can be encoded and decoded. */
   function list(): void {
     const read = {
       type: 'jobs',

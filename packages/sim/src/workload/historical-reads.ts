@@ -95,7 +95,10 @@ function drawReadOptions({ caller, random }: WorkloadTask): {
   };
 }
 
-/** Reads and checks the balances at a revision; 0 means the current one. Passes null if they could not be read. */
+/**
+ * Reads the balances of the bank accounts at a revision and checks their sum; 0 means the current revision. Passes null
+ * if they could not be read.
+ */
 export function readBank(
   caller: WorkloadClient,
   revision: number,

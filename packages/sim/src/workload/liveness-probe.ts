@@ -1,4 +1,8 @@
-/** The liveness probe at the end of a run: one client for each member, with its own keys and operation indices. */
+/**
+ * The liveness probe at the end of a run: one client for each member, with its own keys and operation indices.
+ *
+ * After all faults have ended, each of these clients writes to and reads from its replica, which must respond.
+ */
 import type { ReplicaId } from '@kvd/paxos';
 import type { ClientPlan, PlannedOperation, OperationKind, Plan } from '../plan/plan.js';
 

@@ -3,8 +3,8 @@
  * they complete or cannot succeed. If the cluster does not automatically readmit replicas with a new disk, the operator
  * does so. It knows the current membership and sends the same requests as kvctl.
  *
- * A requested change may still take effect later. `possibleConfigurations` returns the configurations that could result, so that no
- * disk that one of them needs is destroyed.
+ * A requested change may still take effect later. `possibleConfigurations` returns the configurations that could
+ * result, so that no disk that one of them needs is destroyed.
  */
 import type { Configuration, Member, ReplicaId } from '@kvd/paxos';
 import {
@@ -29,6 +29,7 @@ interface OperatorWorld extends SimCluster {
   readonly budget: DiskBudget;
 }
 
+/** The operator's client id. */
 const OPERATOR = 999;
 /** Within this time, every replica detects that a machine has died, because its connections are found to be dead. */
 const FAILURE_DETECTION_MS = 2000;

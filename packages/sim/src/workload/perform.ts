@@ -1,6 +1,8 @@
 /**
  * Dispatches each operation of the plan to its implementation. The operations on single keys and ranges are implemented
  * here. No value is written twice.
+ *
+ * The kinds of operation are described in plan/plan.ts.
  */
 import { NO_ORIGIN } from '@kvd/protocol';
 import type { PlannedOperation, OperationKind } from '../plan/plan.js';

@@ -1,6 +1,9 @@
 /**
  * A simulated queue worker, run by a lease holder: it registers its concurrency, long-polls for the jobs dispatched to
  * it, and completes, fails or abandons them.
+ *
+ * A claim is a number that identifies one dispatch of a job to a worker. In the worker's record, `room` is its
+ * concurrency.
  */
 import { op, QueueKeys, type StoredJob, type TxnOperation } from '@kvd/protocol';
 import type { Random } from '../run/random.js';
@@ -10,6 +13,7 @@ import { unconditional } from './transactions.js';
 
 const QUEUE = 'a';
 const KEYS = new QueueKeys(QUEUE);
+/** The errors that are legitimate responses to its writes. `REFUSED` are those for its polls. */
 const ACCEPTED = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_BAD_REQUEST'] as const;
 const REFUSED = ['KVD_LEVEL_TOO_LOW', 'KVD_TIMEOUT', 'KVD_UNAVAILABLE', 'KVD_STATE_DIVERGED'] as const;
 

@@ -14,6 +14,7 @@ import { unconditional } from './transactions.js';
 const QUEUE = 'tenants';
 const QUEUE_PREFIX = `kvd/queue/${QUEUE}/`;
 const PREFIXES = ['own/', 'shared/', QUEUE_PREFIX, 'kvd/journal/tenants/'] as const;
+/** The errors that are legitimate responses to these commands. */
 const REFUSALS = [
   'KVD_FORBIDDEN',
   'KVD_UNAUTHENTICATED',
@@ -100,7 +101,7 @@ function drawWrite(random: Random, unique: string, lease: number): Command {
     () => txn(op.put(`${QUEUE_PREFIX}worker/${lease.toString(16)}`, '{"room":2}', { lease })),
     () => txn(op.moveJob(QUEUE, job, random.pick(['done', 'failed', 'waiting']), { value })),
   ];
-  // The lease ends the schedule, which would otherwise keep the run from becoming quiet.
+  // The lease ends the schedule, which would otherwise keep the run from becoming idle.
   if (random.chance(0.95)) return random.pick(writes)();
   return txn(
     op.put(`${QUEUE_PREFIX}schedule/${unique}`, '{"everyMs":900}', { lease }),

@@ -60,7 +60,8 @@ export function performTokenLifecycle(task: WorkloadTask): void {
     );
   const writeAfter = (): void => put(`${PREFIX}b`, mustFail('wrote with a revoked token', readAfter));
   /**
-   * Some of the writes follow the revocation in the log, where the reference model checks whether they are authorized.
+   * Revokes the token while writes with it are in flight. Some of the writes follow the revocation in the log, where
+   * the reference model checks whether they are authorized.
    */
   const revokeWhileUsed = (): void => {
     let open = CONCURRENT_WRITES;

@@ -93,8 +93,8 @@ function withManyRanges(random: Random, parts: Required<TxnParts>): TxnParts {
 }
 
 /**
- * Lets some transactions add entries to journals and jobs to queues, or delete all of them. `index` is the number of the
- * transaction: no two write the same value.
+ * Lets some transactions add entries to journals and jobs to queues, or delete all of them. `index` is the number of
+ * the transaction: no two write the same value.
  */
 function withEntries(random: Random, parts: TxnParts, index: number): TxnParts {
   if (random.chance(0.5)) return parts;

@@ -2,7 +2,7 @@
  * A simulated watcher of a key range. It receives events from one replica until that replica dies or ends the watch, or
  * the watcher switches replicas, and then resumes from the same revision on another. Sometimes it reads slowly. It
  * checks everything against the reference model: it must receive all events of its range, in order and exactly once,
- * and each batch must name its predecessor.
+ * and each batch must carry the revision of the previous batch.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import {
