@@ -36,7 +36,10 @@ export interface DirectoryIdentity extends Identity {
   readonly mayFound: boolean;
   /** True if the replica keeps no state. Only written if it is true. */
   readonly witness: boolean;
-  /** The cluster version that a release must support to open the log (PROTOCOL, "Levels"). Only written if above 0. */
+  /**
+   * The cluster version that a release must support to open the log (PROTOCOL, "Cluster versions"). Only
+   * written if above 0.
+   */
   readonly level: number;
 }
 

@@ -65,7 +65,10 @@ export interface Configuration {
   readonly members: readonly Member[];
   /** Size of a phase-2 quorum; 0: a majority of the voting members. */
   readonly acceptQuorum: number;
-  /** The cluster version, which every member supports. It never decreases. Defaults to 0. (PROTOCOL.md, "Levels") */
+  /**
+   * The cluster version, which every member supports. It never decreases. Defaults to 0. (PROTOCOL.md,
+   * "Cluster versions")
+   */
   readonly level?: number;
 }
 

@@ -1,8 +1,8 @@
 /**
  * Cluster versions (`level` in JSON and on disk). A cluster version defines which commands and configurations a release
- * supports (PROTOCOL, "Levels"). A cluster runs at the highest version that all its members support, which is recorded
- * in the configuration. A command that requires a version enters the log only in a slot whose configuration has that
- * version. By cluster version and release:
+ * supports (PROTOCOL, "Cluster versions"). A cluster runs at the highest version that all its members support, which is
+ * recorded in the configuration. A command that requires a version enters the log only in a slot whose configuration
+ * has that version. By cluster version and release:
  *
  *     0   0.1.0   the features of the first release
  *     1   0.2.0   a put that keeps the key's lease

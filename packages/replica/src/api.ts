@@ -183,7 +183,7 @@ export interface ReplicaStatus {
   readonly copying?: { readonly from: ReplicaId; readonly bytes: number; readonly ms: number };
   /** The slot of the latest configuration that the replica knows, or 0 if it knows none. */
   readonly configurationSlot: Slot;
-  /** The cluster version, which every member supports (PROTOCOL.md, "Levels"). */
+  /** The cluster version, which every member supports (PROTOCOL.md, "Cluster versions"). */
   readonly level: number;
   /** The highest cluster version that this replica supports. */
   readonly ownLevel: number;

@@ -1,6 +1,6 @@
 /**
  * Authorizes the requests that this process serves by itself: status, metrics, chaos, backups and new connections.
- * Everything else is authorized by the state machine (AUTH.md, "Where it is decided").
+ * Everything else is authorized by the state machine (AUTH.md, "Authorization").
  *
  * The local state may be stale, and a witness has none. So the leader is consulted before a request is rejected, and
  * before admin permissions are granted. A witness always consults it. If the leader does not respond, the last known

@@ -1,6 +1,6 @@
 /**
  * Tracks the cluster version, which gates new features during a rolling upgrade: the log may contain only what every
- * member supports (PROTOCOL.md, "Levels").
+ * member supports (PROTOCOL.md, "Cluster versions").
  */
 import { type Identity, clusterVersionOf, type Member, type PaxosNode, type ReplicaId } from '@kvd/paxos';
 import {

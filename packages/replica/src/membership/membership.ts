@@ -368,7 +368,7 @@ export class MembershipManager {
    *   version 0, because it may return with its old release.
    * Why safe: a replica that does not support the version cannot decode this configuration, and learns no slot after
    *   it. Commands that need the version are proposed only where the configuration is in force, which is after it.
-   *   (PROTOCOL, "Levels")
+   *   (PROTOCOL, "Cluster versions")
    */
   private raiseClusterVersion(latest: ConfigurationAt): void {
     const { members } = latest.configuration;

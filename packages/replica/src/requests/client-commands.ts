@@ -1,6 +1,6 @@
 /**
  * Inspects the encoded commands of clients before they are proposed: rejects those that only replicas may send, adds
- * the client's token (AUTH.md, "How a request says who asks"), and lists their operations.
+ * the client's token (AUTH.md, "Request authentication"), and lists their operations.
  */
 import {
   decodeCommand,

@@ -1,6 +1,6 @@
 /**
- * Decides how the loss of a worker affects a job whose handler had started, and isolates poison jobs (JOBS.md, "Workers
- * that crash"). Pure.
+ * Decides how the loss of a worker affects a job whose handler had started, and isolates poison jobs (JOBS.md, "Worker
+ * crashes"). Pure.
  *
  * Rule: the loss of a worker fails a job only if it was the only job running there.
  * Why: any of the worker's jobs may have crashed the process. A shared loss is therefore excused, and after repeated
