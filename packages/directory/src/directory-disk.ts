@@ -12,7 +12,7 @@ export type StorePart = 'log' | 'state';
  *
  *     log                the database of the log, and its write-ahead log (WAL) file
  *     state, values      the databases of the state (state-store.ts)
- *     acknowledged       the ack file (ack-file.ts)
+ *     acknowledged       the ack file: the number of the last acknowledged log write (ack-file.ts)
  *     identity.json      the replica that the directory belongs to (identity-file.ts)
  *     formatting         exists while the directory is being formatted
  *     state-condemned    why the next startup must drop the state
@@ -74,7 +74,7 @@ export interface DirectoryDisk {
   verify(parts: readonly StorePart[]): Promise<VerificationResult>;
   /**
    * Checks that the disk is responsive. Call it before marking anything as corrupt.
-   * @throws StoreError away: nothing is known about the data
+   * @throws StoreError away: the disk is unreachable, so nothing is known about the data
    */
   assertResponsive(): Promise<void>;
   newIncarnation(): Incarnation;

@@ -1,4 +1,7 @@
-/** Creates or opens the state in a data directory, and drops it if it is unusable. */
+/**
+ * Creates or opens the state machine's databases in a data directory, and drops them if they are unusable. The marker
+ * file `state-condemned` records that the state was found corrupt, and why.
+ */
 import { damaged, type LoadedLog, loadFrom, type OrderedStore, writeAll } from '@kvd/storage';
 import { formatStateOps, freshState, type LoadedState, loadState } from '@kvd/state';
 import type { DirectoryDisk } from './directory-disk.js';
@@ -22,7 +25,7 @@ export async function createState(disk: DirectoryDisk): Promise<OpenedState> {
 }
 
 /**
- * Opens the state. A state that is missing, damaged or marked as corrupt (condemned) is dropped, and then rebuilt from
+ * Opens the state. A state that is missing, damaged or marked as corrupt is dropped, and then rebuilt from
  * the log or from another replica. `damage` is what verification found. A dropped state is reported in `notices`.
  */
 export async function openState(

@@ -1,6 +1,6 @@
 /**
  * Opens a replica's data directory (ARCHITECTURE, "The log"). A new directory is formatted, another replica's is
- * rejected, and a used one is verified. A damaged one is quarantined ("set aside"): renamed, but never deleted or
+ * rejected, and a used one is verified. A damaged one is quarantined: moved to `set-aside/`, but never deleted or
  * repaired. Only a state may be dropped, because its log or another replica can rebuild it.
  *
  * Its files are described at `DataDirectoryPart` (directory-disk.ts).
@@ -62,7 +62,8 @@ export interface OpenedDirectory {
   readonly clusterId: ClusterId;
   readonly foundingList: string;
   /**
-   * Permanently false once the directory has been quarantined: the replica then takes no part in founding a cluster.
+   * Permanently false once the directory has been quarantined: the replica then takes no part in founding
+   * (bootstrapping) a new cluster.
    */
   readonly mayFound: boolean;
   /** True if the directory was formatted at this startup. */
@@ -246,6 +247,7 @@ function checkOwner(disk: DirectoryDisk, request: OpenDirectoryOptions, identity
     const message = `${disk.name} has format ${identity.format}, but this release supports ${known}`;
     throw new DirectoryError('newer-format', message);
   }
+  // `level` is the identity file's name for the cluster version.
   if (identity.level > CLUSTER_VERSION) {
     const message = `${disk.name} requires cluster version ${identity.level}, but this release supports only up to ${CLUSTER_VERSION}`;
     throw new DirectoryError('newer-format', message);

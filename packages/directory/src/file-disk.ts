@@ -49,10 +49,14 @@ const RESERVE = 'reserve';
 const LEVELDB_DATA_FILE = /\.(ldb|sst|log)$|^MANIFEST-/;
 
 /**
- * Maximum number of obsolete values in a state. Their keys are kept on disk and in memory. They are deleted in bulk,
- * because each deletion creates a table that overlaps others.
+ * Maximum number of obsolete values in a state: large values that no record refers to any more (state-store.ts). Their
+ * keys are kept on disk and in memory. They are deleted in bulk, because each deletion creates a table that overlaps
+ * others.
  */
 const OBSOLETE_VALUES_MAX = 4096;
+/**
+ * The disk space that deleted values may take up before it is reclaimed, in addition to half that of the live values.
+ */
 const DEAD_BYTES_MAX = 64 * MIB;
 
 /** Subdirectories that a replica or a file system creates. */
@@ -100,6 +104,7 @@ export async function openDirectory(path: string, request: OpenDirectoryOptions)
       return opened;
     } catch (error) {
       const { kind, message } = asStoreError(error);
+      // `away` means that the disk is unreachable. That is retried.
       if (kind !== 'away') {
         if (isFileError(error)) throw new DirectoryError('io', `${disk.name}: ${error.message}`);
         throw error;
@@ -268,8 +273,9 @@ export class FileDisk implements DirectoryDisk {
 }
 
 /**
- * Opens both databases of a state, state/ and values/. `mayCreate`: creates values/ if it is missing, as in
- * older directories (identity-file.ts). The verification must not create it. @throws StoreError
+ * Opens both databases of a state, state/ and values/. With `mayCreate`, it creates values/ if that is missing, as in
+ * older directories (identity-file.ts). The verification must not create it.
+ * @throws StoreError
  */
 export function openStateStore(
   directory: string,

@@ -28,11 +28,14 @@ export interface DirectoryIdentity extends Identity {
   /** Empty until it is known. */
   readonly clusterId: ClusterId;
   /**
-   * `ID=HOST:PORT,…` sorted by id, as given when the directory was formatted. Empty if the replica joined an
-   * existing cluster.
+   * The founding (initial) members as `ID=HOST:PORT,…` sorted by id, as given when the directory was formatted. Empty
+   * if the replica joined an existing cluster.
    */
   readonly founding: string;
-  /** False once the directory has been quarantined, and for a replica that joined an existing cluster. */
+  /**
+   * True if the replica may take part in founding a cluster. False once the directory has been quarantined, and for a
+   * replica that joined an existing cluster.
+   */
   readonly mayFound: boolean;
   /** True if the replica keeps no state. Only written if it is true. */
   readonly witness: boolean;

@@ -42,7 +42,7 @@ export class MemoryDisk {
   /** `ahead` is the WAL file, with one record per sector. */
   readonly stores = new Map<MemoryDatabaseName | 'ahead', MemoryContent>();
   readonly texts = new Map<DataDirectoryPart, string>();
-  /** The ack file; null if there is none. */
+  /** The ack file (ack-file.ts); null if there is none. */
   ackFile: Buffer | null = null;
   /** What was quarantined, and why. */
   readonly quarantined: { readonly label: string; readonly reason: string }[] = [];

@@ -23,7 +23,7 @@ export function damageReasonOf(error: unknown): string {
   throw error;
 }
 
-/** Runs `task`. If the disk is full, releases the reserve file and retries. */
+/** Runs `task`. If the disk is full, deletes the reserve (a ballast file) to free space, and retries. */
 export async function withReserveFallback<T>(disk: DirectoryDisk, task: () => Promise<T>): Promise<T> {
   try {
     return await task();
@@ -34,7 +34,10 @@ export async function withReserveFallback<T>(disk: DirectoryDisk, task: () => Pr
   }
 }
 
-/** The text of a marker file left for this startup. An unreadable file still counts as present. */
+/**
+ * The text of a marker file left for this startup, or null if there is none. A `-condemned` file marks the log or the
+ * state as corrupt. An unreadable file still counts as present.
+ */
 export function readMarkerFile(
   disk: DirectoryDisk,
   part: 'removed' | 'log-condemned' | 'state-condemned',

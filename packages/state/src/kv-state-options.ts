@@ -1,3 +1,4 @@
+/** The tuning options of the state machine (kv-state.ts), and their defaults. */
 import { DEFAULT_SPAN_REVISIONS } from './history/version-spans.js';
 import { DEFAULT_OUT_OF_LINE_BYTES } from './kv/kv-record.js';
 
@@ -6,13 +7,15 @@ export interface KvStateOptions {
   readonly cacheBytes: number;
   /** Values of this size or larger are stored separately (kv-record.ts). At least 1. May differ between replicas. */
   readonly outOfLineBytes: number;
-  /** The keys of a range or a lease are deleted in bulk (delete-set.ts) if there are at least this many. Default: 256. */
+  /**
+   * The keys of a range or a lease are deleted in bulk (delete-set.ts) if there are at least this many. Default: 256.
+   */
   readonly bulkDeleteKeysMin?: number;
   /** The number of revisions in a history span (version-spans.ts). Must never change for a data directory. */
   readonly spanRevisions: number;
   /**
-   * Where superseded versions are written. `one-order` is the layout of data directories older than the first release
-   * (identity-file.ts); tests and the simulator use it.
+   * Where superseded versions are written. `one-order` sorts them by key alone. It is the layout of data directories
+   * older than the first release (identity-file.ts); tests and the simulator use it.
    */
   readonly versionLayout: 'spans' | 'one-order';
   /** False for a scratch copy whose history is never read. Default: true. */
@@ -23,11 +26,14 @@ export interface KvStateOptions {
    * The maximum number of keys that one page of a count covers; it may be exceeded by a few thousand. Default: 250,000.
    */
   readonly countPageKeysMax?: number;
-  /** The highest supported cluster version. Default: LEVEL. The simulator uses it to emulate older releases. */
+  /**
+   * The highest supported cluster version. Default: CLUSTER_VERSION. The simulator uses it to emulate older releases.
+   */
   readonly supportedVersion?: number;
   /**
-   * Only for `kvctl recover`, never for a replica. Returns true where an outcome query is a placeholder for a skipped
-   * command. The stored error then states that the command was skipped.
+   * Only for `kvctl recover`, never for a replica. A recovery replaces each command that it skips with an outcome
+   * query, which stores an error for retries of that command. This returns true for such a placeholder, so that the
+   * error states that the command was skipped.
    */
   readonly isSkipped?: (slot: number, index: number) => boolean;
 }

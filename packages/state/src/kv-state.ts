@@ -5,6 +5,10 @@
  * The on-disk state advances from the end of one slot to the end of a later one in a single synced batch, or is
  * replaced by a snapshot. It must never contain a partial slot, and nothing may be applied after an apply that failed
  * midway.
+ *
+ * A flush has two steps: `freeze()` captures the pending changes, and `writeFrozen()` writes them while later slots
+ * are applied. It ends with the head, the state's metadata record. A snapshot is installed under a new key prefix,
+ * called a generation (state-records.ts).
  */
 import type { Slot, Value } from '@kvd/paxos';
 import type { CommandResult, Revision } from '@kvd/protocol';
@@ -382,7 +386,8 @@ export class KvState extends StateQueries implements StateMachine {
     if (page.ops.length > 0) return yield* wait((done) => this.writeHead(after, page.ops, done));
     // The next write persists this.
     this.diskHead = after;
-    // Under load the sweep is deferred to a later round, because it is more efficient in large batches.
+    // Under load the sweep, which deletes unreferenced values (state-store.ts), is deferred to a later round, because
+    // it is more efficient in large batches.
     if (this.frozen === null && this.dirtyKeys === 0) this.store.sweep();
   }
 

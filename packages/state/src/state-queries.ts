@@ -81,6 +81,7 @@ export abstract class StateQueries {
     return this.model.compactRevisionOf(keyStringRangeOf(range));
   }
 
+  /** Samples of the history's size over time, from which the leader decides what to compact (history-meter.ts). */
   get marks(): HistoryMarks {
     const { user, system } = this.model.keySpace.meters;
     return { user: user.marks, system: system.marks };
@@ -179,11 +180,12 @@ export abstract class StateQueries {
     return jobsPage(this.model, request);
   }
 
-  /** Returns and resets the long polls to wake, as keys built by `waitsFor()`. */
+  /** Returns and resets the long polls to wake, as keys built by `longPollKeyOf()`. */
   takeJobChanges(isWanted: boolean): Iterable<string> | null {
     return this.model.queues.takeWakeups(isWanted);
   }
 
+  /** Whether a queue's worker is registered, and whether its connection is open. */
   presenceOf(queue: string, worker: string): WorkerPresenceState {
     const { queues } = this.model;
     const found = queues.get(toKeyString(queue))?.workers.get(toKeyString(worker));
@@ -210,6 +212,7 @@ export abstract class StateQueries {
     return this.model.auth;
   }
 
+  /** Authorizes a read. Returns the reason for denying it, or null if it is allowed. */
   refusalOf(needs: () => readonly RequiredPermission[], token: TokenId, wallMs: number): Refusal | null {
     return this.model.permissionChecker.authorize(needs, token, wallMs);
   }

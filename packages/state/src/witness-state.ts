@@ -1,6 +1,6 @@
 /**
  * The state machine of a witness, which votes but stores no state (MEMBERSHIP, "Witnesses"). Applying a slot only
- * counts it.
+ * advances `appliedThrough` and tracks the membership.
  *
  * It must never report more progress than its log has. A replica whose state is ahead of its log removes the entries in
  * between, and a witness could remove entries that no other replica has.

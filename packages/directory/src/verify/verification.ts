@@ -4,8 +4,8 @@
  * Rule: only data that was read and found wrong counts as damage. A check that timed out or exited early proves
  *   nothing: the disk may come back later than the machine, and LevelDB also aborts when it cannot create a thread. In
  *   that case our own code reads the files. If it finds nothing wrong either, the check is retried.
- * Why it matters: a replica that quarantines its log has lost its vote. The disks of several replicas may be
- *   unresponsive at the same time.
+ * Why it matters: a replica that quarantines its log has forgotten its promises, and may no longer vote. The disks of
+ *   several replicas may be unresponsive at the same time.
  */
 import type { StorePart, VerificationResult } from '../directory-disk.js';
 import type { StoreErrorKind } from '@kvd/storage';
@@ -28,8 +28,8 @@ export interface CheckRunner {
   /** Initial inactivity timeout of a check. */
   readonly inactivityTimeoutMs: number;
   /**
-   * Runs a check. In `files` mode it runs without LevelDB, and can then find damage but cannot confirm that the data is
-   * intact.
+   * Runs a check. `whole` is the complete check. In `files` mode it runs without LevelDB, and can then find damage but
+   * cannot confirm that the data is intact.
    * @throws DirectoryError locked; StoreError: the disk failed for a reason other than damage
    */
   run(

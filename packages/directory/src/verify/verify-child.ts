@@ -80,7 +80,7 @@ export async function checkTablesInChild(directory: string, signal: AbortSignal)
 
 /**
  * Waits until the disk proves responsive: it accepts a synced write, and some file can be read.
- * @throws StoreError away: the disk fails this probe
+ * @throws StoreError away: the disk is unreachable
  */
 export async function assertDiskResponds(directory: string, waitOptions: DiskWaitOptions): Promise<void> {
   for (;;) {

@@ -2,6 +2,9 @@
  * Verifies a log at startup (ARCHITECTURE, "The log"): a single pass distinguishes a log that kept everything it
  * acknowledged from one that may have lost a promise. It never repairs. In kvd it runs in a child process
  * (verify-main.ts), because LevelDB may crash on a corrupt table.
+ *
+ * Each write of the log has a numbered marker, a commit record that lists the records written. A marker owns a record
+ * until a later write replaces or deletes it (marker-series.ts). `acknowledged` is the marker number in the ack file.
  */
 import type { MarkerNumber, RecoveredLog } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
@@ -51,6 +54,7 @@ export function verifyLog(
       const lost = lostTailError(loaded, acknowledged);
       if (lost !== null) return done(lost, null);
       let found = 0;
+      // The log is truncated through the slot `cutThrough`.
       const range = { gte: entryKey(recovered.cutThrough + 1), lt: entryKey(Number.MAX_SAFE_INTEGER) };
       forEachPair(
         store.range(range),

@@ -50,7 +50,7 @@ const PAUSE_FACTOR = 4;
 /**
  * File system errors that indicate damage: a file is missing, is not a regular file, or is shorter than LevelDB expects
  * (reading a mapped table past its end is an invalid argument). All other errors concern the disk or its limits. An
- * exhausted quota must not cost a replica its vote.
+ * exhausted quota must not cause a replica to quarantine its log and lose its vote.
  */
 const DAMAGE = /no such file|invalid argument|is a directory|not a directory/i;
 

@@ -27,7 +27,10 @@ export function verifyLogPart(
   });
 }
 
-/** With `isFullCheck`, also reads every record and compares the content hash, which takes longer the larger the state is. */
+/**
+ * With `isFullCheck`, also reads every record and compares the content hash, which takes longer the larger the state
+ * is.
+ */
 export function verifyStatePart(store: OrderedStore, isFullCheck: boolean, done: Done<void>): void {
   loadState(store, (error) => {
     if (error !== null || !isFullCheck) return done(error, undefined);

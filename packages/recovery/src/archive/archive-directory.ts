@@ -89,7 +89,7 @@ export class ArchiveDirectory {
     await this.write(IDENTITY, [Buffer.from(`${JSON.stringify(identity)}\n`)]);
   }
 
-  /** The name under which the replicas keep an archive spool of their log for this archive. */
+  /** The archive's unique name. Replicas spool the log entries that it has not received yet under this name. */
   async name(): Promise<string> {
     const { name, clusterId } = parseJsonObject((await this.#identity()) ?? '');
     return String(name ?? clusterId);

@@ -80,7 +80,7 @@ async function readOnce(directory: ArchiveDirectory): Promise<ArchiveReport> {
 /**
  * Deletes the files that are not needed to restore any point in the last `keepMs`, and merges small files. The caller
  * must hold the lock. The current time is capped at the latest time that the replicas reported, so that a fast local
- * clock cannot cause the archive to be deleted.
+ * clock cannot cause the archive to be deleted. Returns the last slot in the archive.
  */
 export async function maintainArchive(
   directory: ArchiveDirectory,

@@ -1,5 +1,5 @@
 /**
- * The binary format of the chosen log, as replicas stream it (GET /v1/log) and as archives store it:
+ * The binary format of the committed (chosen) log, as replicas stream it (GET /v1/log) and as archives store it:
  *
  *     magic (8): "kvd log\n"
  *     block, block, … (blocks.ts); the bodies are MessagePack, except that of the end:
@@ -72,7 +72,9 @@ export interface StateCheckpoint {
 
 export interface LogEnd {
   readonly lastSlot: Slot;
+  /** The time of the latest batch. */
   readonly latestMs: number;
+  /** Everything chosen up to this time is in the archive. */
   readonly completeMs: number;
   readonly revision: Revision;
   readonly sha256: Buffer;

@@ -21,7 +21,7 @@ const SPANS_MS = [60_000, 3_600_000];
 
 /**
  * The files that are not needed to restore any point since `oldestMs`. A pure function.
- * @param parts all segments in the directory, including those outside any recovery window
+ * @param segments all segments in the directory, including those outside any recovery window
  */
 export function expiredFilesOf(
   bases: readonly BaseBackup[],

@@ -19,7 +19,9 @@ export interface BaseBackup extends BaseBackupName {
 }
 
 export interface ArchiveSegment extends SegmentName {
+  /** The time of the segment's latest batch. */
   readonly latestMs: number;
+  /** Everything chosen up to this time is in the archive. */
   readonly completeMs: number;
   readonly revision: Revision;
   readonly bytes: number;

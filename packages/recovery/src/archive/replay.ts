@@ -31,7 +31,8 @@ const FLUSH_BYTES = 32 * 1024 * 1024;
 const BYTES_PAST_TARGET_MAX = 32 * 1024 * 1024;
 
 /**
- * More revisions than any slot creates. Commands are decoded twice only within this distance of the target revision.
+ * More revisions than any slot creates. Only within this distance of the target revision is an entry decoded in
+ * advance, to see whether it may reach the target.
  */
 const NEAR_REVISIONS = 100_000;
 
@@ -75,8 +76,8 @@ async function installBase(
   slot: Slot,
   onProgress: BackupProgress | undefined,
 ): Promise<void> {
-  // The backup's head is meant for a new cluster. To replay the log, the state needs the old cluster's compact revision
-  // and leader.
+  // The backup's head (the state's metadata) is meant for a new cluster. To replay the log, the state needs the old
+  // cluster's compact revision and leader.
   const headOf = ({ head, compactRevision, leader }: BackupHeader): StateHead => ({
     ...head,
     compactRevision,

@@ -1,4 +1,7 @@
-/** Resolves a recovery target time to the last slot as of that time. */
+/**
+ * Resolves a recovery target time to the last slot as of that time, by searching the timestamps of the archived batches
+ * (time-search.ts in state). The leaders' clocks may have been wrong, so there can be several candidates.
+ */
 import type { Slot } from '@kvd/paxos';
 import { type ClockStamp, searchByTime, timeText } from '@kvd/state';
 import { ArchiveError } from '@kvd/storage';

@@ -10,8 +10,8 @@
  *     kind 2, any number   records: a chunk of a snapshot stream (snapshot.ts), split between two of its items
  *     kind 3, last         trailer: records (8) | keys (8) | SHA-256 of everything before this block (32)
  *
- * Numbers are big-endian. Records are stored as on disk, each with its checksum. The history is omitted, and the head
- * marks all revisions below its own as compacted.
+ * Numbers are big-endian. Records are stored as on disk, each with its checksum. The history is omitted, and the state
+ * head (the state's metadata record) marks all revisions below its own as compacted.
  *
  * The hash in the trailer detects a block that is missing, duplicated or from another file. The content hash in the
  * head is compared with that of the records.

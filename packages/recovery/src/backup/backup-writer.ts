@@ -53,7 +53,7 @@ export class BackupWriter {
     while (!this.ended) {
       const chunk = yield* wait<Uint8Array | null>((done) => this.snapshot.next(bytesMax, done));
       if (chunk === null) return this.encodeTrailer();
-      // The header and the trailer replace the head and the end of the stream.
+      // The backup's header and trailer replace the first (`head`) and last (`end`) items of the snapshot stream.
       const records = decodeChunk(chunk).filter(({ type }) => type === 'record');
       this.records += records.length;
       if (records.length > 0)

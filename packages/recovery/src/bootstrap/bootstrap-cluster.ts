@@ -1,11 +1,12 @@
 /**
- * Bootstraps (seeds) a new cluster from a state. A restore takes the state from a backup, a disaster recovery from the
+ * Bootstraps a new cluster from a state. A restore takes the state from a backup, a disaster recovery from the
  * survivors of a lost cluster. The data directories of all members are created together, because they contain each
  * other's incarnations.
  *
- * The new cluster skips the founding step. Its first configuration belongs to `slot`, not to slot 1. Every log starts
- * with chosenThrough = cutThrough = slot, so phase 1 starts above it. The oldest configuration also governs the slots
- * that no configuration is old enough for (ConfigurationHistory.at), as on any replica that started from a snapshot.
+ * The new cluster skips the founding step, in which members agree on their first configuration in slot 1. Its first
+ * configuration belongs to `slot` instead. Every log starts out chosen and truncated (`cutThrough`) through that slot,
+ * so phase 1 starts above it. A configuration normally takes effect alpha slots after its own, but the oldest one also
+ * governs the slots before that (ConfigurationHistory.at), as on any replica that started from a snapshot.
  *
  * In each directory the ack file is written first and identity.json last. So an interrupted directory looks like a
  * used one without an identity. kvd quarantines it and does not found a cluster with it.
@@ -56,10 +57,11 @@ export interface BootstrapRequest {
   readonly members: readonly BootstrapMember[];
   /** Where the new log begins: above every slot that the old cluster may still choose. */
   readonly slot: Slot;
-  /** The state. It is closed when the seeding ends. */
+  /** The state. It is closed when the bootstrap ends. */
   readonly snapshot: Pick<SnapshotReader, 'next' | 'close'>;
   /** Added to the snapshot's revision; at least 1. */
   readonly revisionStep: number;
+  /** The number of slots after which a new configuration takes effect. */
   readonly alpha: number;
   /** Size of a phase-2 quorum; 0 means a majority. */
   readonly acceptQuorum: number;
@@ -219,6 +221,7 @@ function configurationOf(request: BootstrapRequest, incarnations: readonly strin
     replaces: 0,
     members,
     acceptQuorum,
+    // `level` is the serialized name of the cluster version.
     ...(clusterVersion > 0 && { level: clusterVersion }),
   };
 }

@@ -51,7 +51,9 @@ export function convertChunk(chunk: Uint8Array, conversion: SnapshotConversion):
   return Buffer.concat(decodeChunk(chunk).map(convert).map(encodeItem));
 }
 
-/** The head of a state without history and leader. Nothing below its revision can be read. */
+/**
+ * Returns the head (the state's metadata record) without history and leader. Nothing below its revision can be read.
+ */
 export function withoutHistory(head: StateHead): StateHead {
   const { revision } = head;
   const retainedHistory = { compactedThrough: revision, records: 0, hash: new Hash64() };

@@ -1,7 +1,7 @@
 /**
- * Salvages damaged states. A state that lacks only its history counts as intact. If no state is intact, the best of the
- * others is salvaged. No log is replayed on a salvaged state, because the effect of a command may depend on data that
- * is missing.
+ * Salvages damaged states during a disaster recovery. A survivor is the data directory of a surviving replica. A state
+ * that lacks only its history counts as intact. If no state is intact, the best of the others is salvaged. No log is
+ * replayed on a salvaged state, because the effect of a command may depend on data that is missing.
  */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
@@ -27,7 +27,7 @@ export async function withoutDamagedHistory(
     }
     await extractFromCopy(copy, extractedPathOf(copy), waitOptions);
     const stateCopy = `${copy}-present`;
-    // A state that was marked as corrupt (condemned) may be complete, but its content is wrong.
+    // A state that was marked as corrupt (by the file `state-condemned`) may be complete, but its content is wrong.
     const isMarkedCorrupt = existsSync(join(copy, 'state-condemned'));
     const state = isMarkedCorrupt
       ? null

@@ -1,4 +1,7 @@
-/** Deletes keys from a recovered state that would make the new cluster fail again (APPLY-FAILURES, "Skipping a command"). */
+/**
+ * Deletes keys from a recovered state that would make the new cluster fail again (APPLY-FAILURES, "Skipping a
+ * command").
+ */
 import { encodeCommand, NO_ORIGIN, INTERNAL_TOKEN } from '@kvd/protocol';
 import { ApplyError, encodeBatch, NO_LEADER } from '@kvd/replica';
 import { applyOffline, type KvState } from '@kvd/state';
@@ -14,6 +17,7 @@ export async function deleteKeys(state: KvState, keys: readonly Uint8Array[]): P
     throw new RecoverError('bad-key', `the recovered state has no key ${quoted(missing)}`);
   for (const key of keys) {
     const plain = encodeCommand({ type: 'delete', origin: NO_ORIGIN, key });
+    // `asked` is the envelope that attaches a token to a command.
     const command = state.authState.enabled
       ? encodeCommand({ type: 'asked', token: INTERNAL_TOKEN, command: plain })
       : plain;

@@ -40,6 +40,7 @@ export function describeValue(value: Value): DescribedValue {
 
 function describe(decoded: DecodedCommand, idempotencyKey: Uint8Array): DescribedCommand {
   switch (decoded.type) {
+    // A command with an Idempotency-Key.
     case 'keyed':
       return describe(decoded.inner, decoded.idempotencyKey);
     case 'error':

@@ -6,6 +6,9 @@
  * LevelDB does not report what it skips. Scanning forwards, it skips everything up to a key that a flipped bit has made
  * too high. Scanning backwards, it misses little in that case, but loses the part of a block before the damage. It may
  * also crash the process. So a state is scanned from both ends, each time in a separate process (inspect-child.ts).
+ *
+ * The layout of the disk keys is in state-records.ts. `unseal()` verifies a record's checksum, and throws if it is
+ * wrong.
  */
 import {
   ALL_KEYS,

@@ -76,6 +76,7 @@ export async function extractFromCopy(
   waitOptions: DiskWaitOptions,
 ): Promise<void> {
   for (const end of ['first', 'last']) {
+    // The task `sift` extracts the intact records, scanning from the given end.
     const messages = await runChild([copy, 'sift', target, end], waitOptions);
     const failed = messages.find(({ failure }) => failure !== undefined);
     if (failed !== undefined) throw asStoreError(new Error(failed.failure));

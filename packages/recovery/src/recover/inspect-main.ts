@@ -3,9 +3,10 @@
  *
  *     node inspect-main.js COPY copy DIRECTORY     creates the copy
  *     node inspect-main.js COPY salvage SLOT       salvages a damaged log, starting at a slot
- *     node inspect-main.js COPY sift TARGET END    extracts a damaged state's intact records, from the `first` or `last` one
+ *     node inspect-main.js COPY sift TARGET END    extracts a damaged state's intact records
  *
- * It prints one JSON object per line (inspect-child.ts).
+ * END is `first` or `last`: the end of the database from which it is scanned. The process prints one JSON object per
+ * line (inspect-child.ts).
  */
 import { encodeConfigurations, encodeLogEntry } from '@kvd/replica';
 import { Level } from 'level';

@@ -53,6 +53,7 @@ export interface Survivor {
    * if there was none.
    */
   readonly repairedStateDamage: string | null;
+  /** The head (metadata record) of its state; null if it has no usable state. */
   readonly state: StateHead | null;
   /** The directory that holds the state with this head, laid out as a data directory. */
   readonly stateCopy: string;
@@ -110,7 +111,7 @@ export async function withSalvage(
   };
 }
 
-/** The survivor as evidence for `judge()`. */
+/** Converts the survivor to the input of `analyzeLogs()`. */
 export function evidenceOf(survivor: Survivor): SurvivorLog {
   const { logDamage, promised, chosenThrough, truncatedThrough, state } = survivor;
   const intact = logDamage === null;

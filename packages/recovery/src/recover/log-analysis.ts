@@ -22,10 +22,11 @@
  *   that no acknowledged write is missing if `lost` is below q.
  * 5. Slots are applied, and writes acknowledged, in order. So nothing was ever acknowledged from the first slot that
  *   cannot be chosen onward, though individual later slots may be chosen.
- * 6. A survivor that accepted in s knew everything through s - alpha. So the configuration is known for every slot in
- *   which a survivor accepted something. Later slots may depend on configurations that are accepted but perhaps not
- *   chosen; there, anything that one of them allows is possible. If `lost` is already at least q in slot K + 1, the
- *   lost replicas may have continued without the survivors indefinitely, and there is no bound.
+ * 6. A configuration takes effect alpha slots after its own, and a survivor that accepted in s knew everything through
+ *   s - alpha. So the configuration is known for every slot in which a survivor accepted something. Later slots may
+ *   depend on configurations that are accepted but perhaps not chosen; there, anything that one of them allows is
+ *   possible. If `lost` is already at least q in slot K + 1, the lost replicas may have continued without the survivors
+ *   indefinitely, and there is no bound.
  */
 import {
   type Ballot,
@@ -91,7 +92,10 @@ export interface LogAnalysis {
   readonly provenThrough: Slot;
   /** All slots from knownThrough + 1 to the last one in which a survivor holds anything. */
   readonly slots: readonly SlotVerdict[];
-  /** Slots that may hold acknowledged writes that no survivor has; `last` is null if there is no bound. */
+  /**
+   * Slots that may hold acknowledged writes that no survivor has ("unseen" values); `last` is null if there is no
+   * bound.
+   */
   readonly unseen: { readonly first: Slot; readonly last: Slot | null } | null;
   /** The last slot up to which there is a value to keep in every slot. */
   readonly keepThrough: Slot;

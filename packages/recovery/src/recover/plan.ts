@@ -1,4 +1,9 @@
-/** The recovery plan: what a disaster recovery would do and what may be lost, as data for kvctl and other programs. */
+/**
+ * The recovery plan: what a disaster recovery would do and what may be lost, as data for kvctl and other programs.
+ *
+ * kvctl prints these fields as JSON, so their names must not change. `knownThrough` is the last slot that a survivor
+ * knows to be chosen, and `provenThrough` the last up to which the logs together prove it (log-analysis.ts).
+ */
 import {
   type ClusterId,
   ConfigurationHistory,
@@ -33,6 +38,7 @@ export interface PlannedDirectory {
   /** The promised ballot, as COUNTER.REPLICA. */
   readonly promised: string;
   readonly chosenThrough: Slot;
+  /** The log is truncated through this slot. */
   readonly cutThrough: Slot;
   /** Number of entries above chosenThrough. */
   readonly accepted: number;
@@ -48,13 +54,17 @@ export interface PlannedDirectory {
 export interface PlannedSlot {
   readonly slot: Slot;
   readonly verdict: SlotStatus;
+  /** True if the recovered state includes the slot. */
   readonly kept: boolean;
   /** True if a value that no survivor has may have been chosen here instead. */
   readonly unseen: boolean;
+  /** False if no write in this slot can have been acknowledged, because it or an earlier slot cannot be chosen. */
   readonly acknowledged: boolean;
   /** COUNTER.REPLICA; null if no survivor holds anything here. */
   readonly ballot: string | null;
+  /** The voters that accepted the value at that ballot. */
   readonly holders: readonly ReplicaId[];
+  /** The size of a phase-2 quorum, and below, the number of lost voters. Both are 0 if no configuration is known. */
   readonly quorum: number;
   readonly lost: number;
   /** The revision before the slot was replayed, and the one after. Null if the slot is not kept. */
@@ -70,6 +80,7 @@ export interface SlotRange {
 
 export interface RecoveryPlan {
   readonly clusterId: ClusterId;
+  /** The number of slots after which a new configuration takes effect. */
   readonly alpha: number;
   /** True if the recovered state has every write that was ever acknowledged. */
   readonly nothingLost: boolean;

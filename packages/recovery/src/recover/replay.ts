@@ -1,6 +1,7 @@
 /**
  * Builds the recovered state. It starts from the survivor's state that the logs can be replayed furthest from, and
- * applies the chosen and kept slots to it (log-analysis.ts). It works on private copies, using KvState as a replica does.
+ * applies the chosen and kept slots to it (log-analysis.ts). It works on private copies, using KvState as a replica
+ * does.
  */
 import type { LogEntry, Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';

@@ -32,8 +32,9 @@ export interface SalvagedLog {
 
 /**
  * The WAL records that are newer than those readable in the database, by key string. They are not written to the
- * database, because a damaged one may reject writes. Without a head, the WAL file may also contain writes from earlier
- * rounds of its reuse.
+ * database, because a damaged one may reject writes. Each record carries the number of the write (the marker) that
+ * stored it. If the log's head record is unreadable, the result may also contain older writes, because the WAL file is
+ * reused.
  */
 function newerWalRecords(store: OrderedStore, file: WalFile): Map<string, Buffer> {
   const markerOf = (key: Buffer): number => orNull(() => unseal(key, store.get(key) as Buffer).marker) ?? 0;

@@ -1,9 +1,9 @@
 /**
  * Builds a new state from the intact records of a damaged one (extract-records.ts).
  *
- * If the content hash in its head shows that all current records are there, only the history was damaged, and the new
- * state is as good as an intact one. Otherwise records are missing, and each record that is kept must be valid on its
- * own:
+ * If the content hash in its head (the state's metadata record) shows that all current records are there, only the
+ * history was damaged, and the new state is as good as an intact one. Otherwise records are missing, and each record
+ * that is kept must be valid on its own:
  *
  * - A **key** is kept if its record is intact and no later change to it is known. If the newer record is lost, LevelDB
  *   may return the previous one, or a deleted key. The history reveals this, as far back as it goes.
@@ -11,7 +11,7 @@
  *   usual.
  * - The keys charged to each **token** are recounted.
  * - An **idempotency key** is kept with its result.
- * - A **journal** continues far above all known sequence numbers (journals.ts), since its last one may be lost.
+ * - A **journal** continues far above all known sequence numbers (journal-table.ts), since its last one may be lost.
  * - All **sessions** are ended. If one of their results were missing, a retry would be applied twice, and that cannot
  *   be ruled out. A client that uses such a session is notified that it has ended.
  */
@@ -229,7 +229,7 @@ class StateSalvager {
   }
 }
 
-/** Key and record as StateRecords takes them. */
+/** Strips the generation prefix from a pair's key, which leaves the logical key that StateRecords takes. */
 const logical = ([key, record]: Pair): [logical: Buffer, record: Buffer] => [
   key.subarray(PREFIX_BYTES),
   record,
@@ -267,8 +267,8 @@ function regrantLease(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
 }
 
 /**
- * The generation with the most keys. Without the head it is unknown which generation is current, but those of a
- * snapshot install hold fewer keys.
+ * The generation (the key prefix of one copy of the state) with the most keys. Without the head it is unknown which
+ * generation is current, but those of a snapshot install hold fewer keys.
  */
 async function fullestGeneration(extracted: OrderedStore): Promise<number> {
   const keys = new Map<number, number>();

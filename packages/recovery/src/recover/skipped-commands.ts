@@ -60,8 +60,8 @@ export class CommandSkipper {
   readonly isSkipped = (slot: Slot, index: number): boolean => this.parts.get(slot)?.has(index) ?? false;
 
   /**
-   * Applies the next entry. Returns false if it failed: the state is then back at its last flush, and the caller replays
-   * from there.
+   * Applies the next entry. Returns false if it failed: the state is then back at its last flush, and the caller
+   * replays from there.
    * @throws RecoverError apply-failed: no skip helps; bad-skip: the slot has no such command
    */
   async apply(state: KvState, entry: LogEntry): Promise<boolean> {
@@ -104,7 +104,9 @@ export class CommandSkipper {
     }
   }
 
-  /** Finds the cause of a failure outside any command: the last command of the shortest prefix of the batch that fails. */
+  /**
+   * Finds the cause of a failure outside any command: the last command of the shortest prefix of the batch that fails.
+   */
   private async bisect(state: KvState, entry: LogEntry): Promise<SlotPart> {
     let longestGood = -1;
     let shortestBad = commandsOf(entry.value).length;
@@ -182,7 +184,10 @@ function commandsOf(value: Value): readonly Uint8Array[] {
   return value.type === 'batch' ? decodeBatch(value.bytes).commands : [];
 }
 
-/** The batch with each skipped command replaced by a fence, so that all other commands keep their positions. */
+/**
+ * The batch with each skipped command replaced by a fence (see `fenceFor()`), so that all other commands keep their
+ * positions.
+ */
 function withoutSkipped(value: Value, isOmitted: (part: SlotPart) => boolean): Value {
   if (value.type !== 'batch') return value;
   const batch = decodeBatch(value.bytes);
@@ -192,7 +197,10 @@ function withoutSkipped(value: Value, isOmitted: (part: SlotPart) => boolean): V
   return { type: 'batch', bytes: encodeBatch({ ...batch, clusterMs, commands }) };
 }
 
-/** A command that prevents any retry of this one from being applied. It is sent with the same token. */
+/**
+ * Returns an outcome query for the command, which prevents any retry of it from being applied. It is sent with the same
+ * token, in an `asked` envelope.
+ */
 function fenceFor(logged: Uint8Array): Uint8Array {
   const { token, command } = splitToken(logged);
   const request = outcomeRequestFor(command);

@@ -1,4 +1,7 @@
-/** Builds a state from the records of another one, and computes its hashes. */
+/**
+ * Builds a new state from salvaged records of another one (salvage-state.ts), and computes its hashes. The head is the
+ * state's metadata record, and a logical key is a disk key without its generation prefix (state-records.ts).
+ */
 import { closeStore, type Hash64, type OrderedStore, type StoreOp, writeAll } from '@kvd/storage';
 import { makeDirectory, openStateStore } from '@kvd/directory';
 import {

@@ -54,8 +54,8 @@ export function describeLoggedCommand(
 }
 
 /**
- * Lists the queues, schedules or leases that a leader-initiated command acts on. That is where an operator has to
- * remove the cause.
+ * Lists the queues, schedules or leases that a leader-initiated command acts on (`tend-queues` fires queue timers).
+ * That is where an operator has to remove the cause.
  */
 function subjectsOfLeaderCommand(bytes: Uint8Array): JsonFields {
   const command = decodeCommand(bytes);

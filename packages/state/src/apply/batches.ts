@@ -1,4 +1,10 @@
-/** Decodes the batch of a slot. A command that cannot be decoded becomes an error result. */
+/**
+ * Decodes the batch of commands in a log slot. A command that cannot be decoded becomes an error result.
+ *
+ * A logged command may be wrapped in envelopes, whose names are part of the wire format: `asked` adds the requesting
+ * token, `keyed` an Idempotency-Key, `noted` the author and reason for the history, and `guarded` the preconditions
+ * that etcd's API needs.
+ */
 import {
   type Command,
   type CommandResult,
@@ -20,7 +26,7 @@ export type DecodedCommand =
   | {
       readonly type: 'plain';
       readonly command: PlainCommand;
-      /** As claimed by the client. Empty if the client did not provide one. */
+      /** The author's name, as claimed by the client. Empty if the client did not provide one. */
       readonly principal: string;
       readonly reason: string;
       /** The cluster version that the command requires. */
@@ -53,6 +59,7 @@ type RangeDelete =
 
 /** Operations for which apply has to scan all keys in a range. */
 export type RangeRead = RangeDelete | RangeCompare;
+/** Ranges that apply processes together, in order. See `rangeGroupsOf()`. */
 export type RangeGroup = readonly RangeRead[];
 
 /** The empty batch, for a slot that does not contain one. */

@@ -1,4 +1,7 @@
-/** What a command knows besides the state and its own fields, and the note that it leaves in the history. */
+/**
+ * The context in which a command is applied, and the revision note: the metadata (author, time, reason) that the
+ * history stores with each revision.
+ */
 import { type Command, nameOfOwner, type Origin, type Principal, type RevisionNote } from '@kvd/protocol';
 import type { QuotaOwner } from '../auth/quota-owner.js';
 import type { PreparedRanges, SlotTally } from '../kv/delete-ranges.js';

@@ -70,8 +70,10 @@ export class CommandDispatcher {
       case 'expire-leases':
         for (const lease of command.leases) this.leases.expire(lease, context);
         return DONE;
+      // Proposed by the leader to fire queue timers and run schedules.
       case 'tend-queues':
         return this.queueTimers.run(command, context);
+      // `compact-programs` compacts only the system keyspace (the keys below `kvd/`).
       case 'compact':
       case 'compact-programs':
         return compact(this.model, command);
@@ -113,6 +115,7 @@ export class CommandDispatcher {
         );
       case 'set-retention':
         return setRetention(model, command);
+      // Sets a journal's retention policy.
       case 'keep-journal':
         return setJournalRetention(model, command, context);
       case 'token-create':
@@ -135,8 +138,8 @@ export class CommandDispatcher {
   }
 
   /**
-   * Runs a command only if what its sender has read is still valid: the history from a revision on, and the users and
-   * roles. etcd's API needs this.
+   * Runs a command only if its preconditions hold: the history is not compacted through `historyFrom`, and users and
+   * roles have not changed since `authRevision`. 0 disables either check. etcd's API needs this.
    */
   private runGuarded(
     guard: CommandOf<'guarded'>,

@@ -1,4 +1,8 @@
-/** The membership configurations that a state retains (S9): the one in effect for the next slot, and all later ones. */
+/**
+ * The membership configurations that a state retains (S9): the one in effect for the next slot, and all later ones.
+ *
+ * A configuration chosen in slot s takes effect at slot s + alpha. Rule numbers such as S9 refer to PROTOCOL.md.
+ */
 import { type Configuration, type ConfigurationAt, clusterVersionOf, type Slot } from '@kvd/paxos';
 
 /** Adds the configuration chosen in `slot`. One that does not replace the latest is a no-op (S11). */

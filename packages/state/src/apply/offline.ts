@@ -4,9 +4,13 @@ import type { Revision } from '@kvd/protocol';
 import { asPromise } from '@kvd/storage';
 import type { KvState } from '../kv-state.js';
 
+/** During a flush, the number of log entries that are applied before yielding to the event loop. */
 const ENTRIES_PER_TURN = 16;
 
-/** @param lastRevision see KvState.apply */
+/**
+ * Prefetches what the slot needs from disk, and applies it.
+ * @param lastRevision the commands after the one that creates this revision are skipped
+ */
 export async function applyOffline(
   state: KvState,
   { slot, value }: { readonly slot: Slot; readonly value: Value },
@@ -51,7 +55,7 @@ export class BackgroundFlush {
     }
   }
 
-  /** Flushes everything. */
+  /** Waits for the flush in progress, and then flushes the remaining changes. */
   async end(): Promise<void> {
     await this.#writing;
     await flushOffline(this.state);

@@ -57,8 +57,8 @@ export class SlotPreparer {
     const prepared: PreparedSlot = { value, batch, ranges: NO_RANGES };
     this.prepared = prepared;
     const clusterVersion = model.clusterVersionAt(model.appliedThrough + 1);
-    // A command above the slot's cluster version is a no-op. Members on that version cannot even tell that it has
-    // ranges, so its ranges are left out.
+    // A command above the slot's cluster version is a no-op. Members on that version cannot decode its ranges, so no
+    // replica counts them.
     const supported = batch.commands.filter((_, index) => requiredVersionAt(batch, index) <= clusterVersion);
     const groups = supported.map(plainCommandOf).flatMap(rangeGroupsOf);
     const all = groups.flat();

@@ -46,7 +46,8 @@ export class RevisionCommitter {
 
   /**
    * Returns an error if the jobs that these changes delete or replace have too many steps. Deleting a job also deletes
-   * its steps, so without a limit a small command could create an arbitrarily large revision.
+   * its steps (the stored results of a multi-step job), so without a limit a small command could create an arbitrarily
+   * large revision.
    */
   checkDeletedSteps(
     changes: readonly (KeyRecordChange | DeleteSet)[],
@@ -59,8 +60,8 @@ export class RevisionCommitter {
   }
 
   /**
-   * The dispatcher cannot inspect the keys of a bulk deletion. If some of them belong to queues, the leader's timers
-   * follow up.
+   * Commits changes that include bulk deletions. The job dispatcher cannot inspect the keys of a bulk deletion. If some
+   * of them belong to queues, the leader's queue timers trigger the resulting changes later.
    */
   private commitLarge(
     changes: readonly (KeyRecordChange | DeleteSet)[],

@@ -2,8 +2,8 @@
  * Applies one slot of the log to the state: advances cluster time, authorizes each command, and passes it to
  * command-dispatcher.ts.
  *
- * Rule: the outcome depends only on the log. Apply has no clock other than the times in the batch, reads nothing but the
- *   state, and never writes to disk. (S6)
+ * Rule: the outcome depends only on the log. Apply has no clock other than the times in the batch, reads nothing but
+ *   the state, and never writes to disk. (S6)
  */
 import type { Slot, Value } from '@kvd/paxos';
 import {
@@ -138,7 +138,10 @@ export class SlotApplier {
     model.idempotency.expire(clusterMs);
   }
 
-  /** S12: the running hash covers every effect of the slot, because it includes the content hash. */
+  /**
+   * Extends the running hash, a hash chain over all slots that replicas compare to detect divergence (S12). It covers
+   * every effect of the slot, because it includes the content hash.
+   */
   updateRunningHash(slot: Slot): void {
     const { model } = this;
     const content = model.contentHash();

@@ -1,6 +1,6 @@
 /**
- * The replicated state as it is held in memory: the keyspace, the tables, the queue indexes and the position in the log.
- * slot-applier.ts changes it, the read requests of each feature query it, and kv-state.ts flushes it.
+ * The replicated state as it is held in memory: the keyspace, the tables, the queue indexes and the position in the
+ * log. slot-applier.ts changes it, the read requests of each feature query it, and kv-state.ts flushes it.
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import {
@@ -31,6 +31,7 @@ import type { SessionTable } from '../session/session-table.js';
 import { clusterVersionAt } from './configurations.js';
 
 export class StateModel {
+  /** The key prefix under which this state is stored. Each snapshot install uses a new one (state-records.ts). */
   readonly generation: number;
   readonly keySpace: KeySpace;
   /** Where earlier versions are stored on disk. */
@@ -52,6 +53,7 @@ export class StateModel {
   configurations: readonly ConfigurationAt[];
   /** The highest ballot of any applied batch. */
   leader: LeaderBallot;
+  /** A hash chain over all applied slots, which replicas compare to detect divergence. */
   readonly runningHash: Hash64;
   /** The highest cluster version that this build supports. */
   readonly supportedVersion: number;
@@ -95,11 +97,12 @@ export class StateModel {
     return this.keySpace.revision;
   }
 
+  /** An order-independent hash of all keys and tables. */
   contentHash(): Hash64 {
     return this.tables.hashWith(this.keySpace.hash);
   }
 
-  /** Reads the on-disk record under a logical key. */
+  /** Reads an on-disk record by its logical key, which is its disk key without the generation prefix. */
   readonly readFromDisk = (logical: Buffer): Buffer | undefined =>
     this.store.get(stateKey(this.generation, logical));
 
@@ -139,14 +142,15 @@ export class StateModel {
   }
 
   /**
-   * Returns the current head of the state. The fields that describe the on-disk history are taken from the existing
-   * head.
+   * Builds the head: the metadata record that each flush writes (state-records.ts). The fields that describe the
+   * on-disk history are taken from the existing head.
    */
   head({ retainedHistory, systemHistoryFrom }: StateHead): StateHead {
     const { generation, appliedThrough, revision, clusterMs, configurations, compactRevision, retention } =
       this;
     const { user, system } = this.keySpace.meters;
-    // Members on a lower cluster version would not understand the marks.
+    // Members on a lower cluster version would not understand the marks (samples of the history size,
+    // history-meter.ts).
     const hasMarks = this.clusterVersionAt(appliedThrough + 1) >= SYSTEM_HISTORY_VERSION;
     const marks = {
       user: hasMarks ? [...user.marks] : [],

@@ -1,6 +1,9 @@
 /**
- * The base class of the state's tables, which hold everything except the keys. Tables are held in memory, and flushes
- * write what changed.
+ * The base class of the state's tables, which hold everything except the keys: leases, tokens, idempotency results and
+ * so on. Tables are held in memory, and flushes write what changed.
+ *
+ * A record's logical key is its disk key without the generation prefix (state-records.ts). A key string holds one byte
+ * in each character. To seal a record is to wrap it in a checksummed envelope (record-envelope.ts).
  */
 
 import { Hash64, keyBytes, keyText, recordHash, seal, type StoreOp } from '@kvd/storage';
@@ -15,8 +18,8 @@ export class Table {
   }
 
   /**
-   * Returns the changes since the last call, as operations on logical keys. Each is sealed with `flush` when it is
-   * written.
+   * Returns the changes since the last call, as operations on logical keys. Each record is sealed lazily, with the
+   * flush number `flush`.
    */
   takeChanges(flush: number): Iterable<StoreOp> {
     const { dirty } = this;

@@ -1,4 +1,9 @@
-/** Describes a change to tokens or roles for the audit log event `rights-changed`. */
+/**
+ * Describes a change to tokens or roles for the audit log event `rights-changed`.
+ *
+ * The field names are released: `rights` holds permissions, and `given` is true for a grant and false for a revocation.
+ * In a token, `more` holds its roles and its permissions on key ranges.
+ */
 import type { RangeGrant, AuthChange, AuthCommand } from '@kvd/protocol';
 import type { TokenEntry } from './token-entry.js';
 

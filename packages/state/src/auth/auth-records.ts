@@ -1,6 +1,9 @@
 /**
- * The on-disk records of the auth table. Each is stored under a name: a token under its own, and every other record under
- * one that no token can have.
+ * The on-disk records of the auth table. Each is stored under a name: a token under its own, and every other record
+ * under one that no token can have.
+ *
+ * The strings that are passed to the codecs label the fields in decoding errors. "Rights" is the older word for
+ * permissions.
  */
 import {
   bin,
@@ -50,6 +53,7 @@ export const ROLE_PREFIX = '\x02';
 export const LOGIN_KEYS_KEY = '\x03';
 export const CHANGE_COUNT_KEY = '\x04';
 export const ACCOUNT_PREFIX = '\x05';
+/** The number of changes to tokens, roles and settings (`AuthTable.changeCount`). */
 export const CHANGE_COUNT = uint('changes of rights');
 /** The concatenated login keys, newest last. */
 export const LOGIN_KEYS_RECORD = record<{ keys: Uint8Array }>('login keys', {
@@ -70,6 +74,10 @@ export const REVOCATION = record<Revocation>('revoked name', {
   wallMs: uint('time'),
 });
 
+/**
+ * A token's record. Later cluster versions appended two groups of fields. A group is omitted while it holds only
+ * defaults, so that earlier releases can read the record.
+ */
 export const TOKEN = extendedRecord<
   Token,
   Omit<StoredToken, keyof Token | 'quota'>,
@@ -94,6 +102,7 @@ export const TOKEN = extendedRecord<
     omitsFields: ({ quota }) => quota.maxKeys + quota.maxBytes + quota.rateBytes === 0,
   },
 );
+/** The values of the appended fields for a record that lacks them. */
 export const LEGACY_TOKEN_DEFAULTS = {
   identity: 0,
   endsAtMs: 0,

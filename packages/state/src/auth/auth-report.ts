@@ -1,4 +1,7 @@
-/** Serves the request for tokens, roles and permissions. */
+/**
+ * Builds the response to a request for tokens, roles and permissions. The field names are released: `rights` holds a
+ * token's permissions, `used` its storage usage, and `held` counts its sessions, leases and idempotency keys.
+ */
 import {
   type AuthReport,
   type HeldResourceCounts,
@@ -8,7 +11,10 @@ import {
 } from '@kvd/protocol';
 import type { StateModel } from '../apply/state-model.js';
 
-/** Fields that members on a lower cluster version do not support are omitted. */
+/**
+ * Fields that members on a lower cluster version do not support are omitted.
+ * @param list report all tokens, not only the requesting one
+ */
 export function authReport(model: StateModel, token: TokenId, wallMs: number, list: boolean): AuthReport {
   const { roles = [], ...report } = model.auth.report(token, wallMs, list);
   const clusterVersion = model.clusterVersionAt(model.appliedThrough + 1);

@@ -2,6 +2,9 @@
  * The authentication and authorization table: tokens, their permissions, and whether authentication is enabled. The
  * table is part of the replicated state and depends only on the log. It is held in memory, and flushes write what
  * changed. The rules are in AUTH.md. The error texts are replicated, so they must never change.
+ *
+ * Some serialized field names need explaining: `rights` holds a token's basic permissions, `more` its roles and key
+ * range permissions, and `endsMs` its expiry time. `given` is true for a grant and false for a revocation.
  */
 import {
   type Principal,
@@ -84,8 +87,8 @@ export class AuthTable extends Table {
   /** Incremented whenever the table changes, so that open watches are authorized again. */
   version = 0;
   /**
-   * The number of commands that have changed tokens, roles or `enabled`, counted from ETCD_COMPAT_VERSION on. Identical on all
-   * replicas.
+   * The number of commands that have changed tokens, roles or `enabled`, counted from ETCD_COMPAT_VERSION on. Identical
+   * on all replicas.
    */
   changeCount = 0;
   private isEnabled = false;
@@ -133,6 +136,7 @@ export class AuthTable extends Table {
     return next;
   }
 
+  /** Looks up a token by the id of its secret, its login or its client certificate. */
   private find(presentedId: TokenId): TokenEntry | undefined {
     const id = wireIdOf(presentedId, TOKEN_IDENTITY_VERSION);
     const existing = this.byId.get(id);
@@ -226,8 +230,8 @@ export class AuthTable extends Table {
   }
 
   /**
-   * Converts token expiry to cluster time. Tokens created before TOKEN_IDENTITY_VERSION expire by the wall clock. From that
-   * cluster version on, all tokens expire by cluster time, which never moves backward and is not affected by one
+   * Converts token expiry to cluster time. Tokens created before TOKEN_IDENTITY_VERSION expire by the wall clock. From
+   * that cluster version on, all tokens expire by cluster time, which never moves backward and is not affected by one
    * machine with a wrong clock.
    */
   convertExpiryToClusterTime(wallMs: number): void {
@@ -310,8 +314,8 @@ export class AuthTable extends Table {
       case 'token-revoke':
         return this.revoke(command.name, call);
       case 'auth-enable': {
-        // Enabling again would invalidate the first admin's token. Only the owner of a machine would want that (`requesterName` is
-        // empty).
+        // Enabling again would invalidate the first admin's token. Only the operator of a replica's machine may do
+        // that, and such a request has no token name.
         if (this.isEnabled && call.requesterName !== '')
           return errorResult('KVD_CONDITION_FALSE', 'rights are on already; kvctl token makes more tokens');
         const created = this.newToken(command.name, command.token, ADMIN, call);

@@ -9,6 +9,7 @@ const ADMIN_KINDS = ['none', 'by certificate', 'by secret or password'] as const
 type AdminKind = (typeof ADMIN_KINDS)[number];
 
 function adminKindOf(token: StoredToken): AdminKind {
+  // `rights.endsMs` is the token's expiry time, or 0 if it never expires.
   if (!isAdmin(token) || token.rights.endsMs !== 0) return 'none';
   return hasSecret(token) || token.password !== null ? 'by secret or password' : 'by certificate';
 }
@@ -27,9 +28,9 @@ export function hasPermanentAdmin(tokens: readonly StoredToken[]): boolean {
 }
 
 /**
- * Returns an error if changing or revoking `token` would lock the admins out. `remaining` holds all tokens as they would
- * be afterward. A certificate-only admin is no substitute for one with a secret or a password, because the certificate
- * may not be in anyone's possession. Members on a lower cluster version do not make that distinction.
+ * Returns an error if changing or revoking `token` would lock the admins out. `remaining` holds all tokens as they
+ * would be afterward. A certificate-only admin is no substitute for one with a secret or a password, because the
+ * certificate may not be in anyone's possession. Members on a lower cluster version do not make that distinction.
  */
 export function checkLastAdmin(
   token: StoredToken,

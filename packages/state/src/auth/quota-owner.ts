@@ -1,6 +1,7 @@
 /**
- * The client that requests one more unit of a resource with a shared limit, and the check whether there is capacity for
- * it (capacity-reserve.ts in protocol).
+ * Cluster-wide limits that all clients share, such as the number of sessions or leases. The quota owner is the client
+ * that a new resource is charged to. A reserve above each limit is kept for owners that hold little, so that one client
+ * cannot lock out the others (capacity-reserve.ts in protocol).
  */
 import { hasCapacityFor, TOKEN_IDENTITY_VERSION } from '@kvd/protocol';
 
@@ -13,6 +14,7 @@ export interface QuotaOwner {
   readonly clusterVersion: number;
 }
 
+/** True if the owner may acquire one more unit of a resource that is limited to `max`. */
 export function isWithinSharedLimit(
   { isReplica, clusterVersion }: QuotaOwner,
   ownerUsage: number,

@@ -1,6 +1,7 @@
 /**
  * Roles: named sets of key range permissions (role-based access control). They are part of the auth table
- * (rights.ts), which writes and hashes the records and grants a role's permissions to the tokens that have the role.
+ * (auth-table.ts), which writes and hashes the records and grants a role's permissions to the tokens that have the
+ * role.
  */
 import {
   BACKUP_ROLE,
@@ -67,6 +68,7 @@ export class RoleTable {
     return this.grant(role, ranges, command);
   }
 
+  /** Adds a permission to the role if `given` is true, and otherwise revokes it. */
   private grant(
     role: string,
     ranges: readonly RangeGrant[],
@@ -77,7 +79,7 @@ export class RoleTable {
       return errorResult('KVD_NOT_FOUND', `the role ${role} has no right to exactly this range`);
     if (given && others.length >= ROLE_GRANTS_MAX)
       return errorResult('KVD_OVERLOADED', `the role ${role} has ${ROLE_GRANTS_MAX} rights`);
-    // The command's bytes are a view into a whole batch.
+    // Copy the range: the command's bytes are a view into the buffer of a whole batch, which must not be retained.
     const { access, from, to } = grant;
     const copy = { access, from: Uint8Array.from(from), to: Uint8Array.from(to) };
     this.byName.set(role, given ? [...others, copy].toSorted(byRange) : others);

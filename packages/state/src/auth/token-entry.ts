@@ -1,4 +1,8 @@
-/** A token as the auth table holds it in memory, and the functions that derive values from one. */
+/**
+ * A token as the auth table holds it in memory, and the functions that derive values from one.
+ *
+ * In a stored token, `rights` holds the basic permissions, and `more` the roles and key range permissions.
+ */
 import {
   type Principal,
   principalOf,

@@ -5,8 +5,8 @@ import type { CommandOf } from '../apply/command-context.js';
 import type { StateModel } from '../apply/state-model.js';
 
 /**
- * Advances the compact revision: of all keys, or with `compact-programs` of the system keyspace only. compactor.ts
- * removes the records from disk later.
+ * Advances the compact revision: of all keys, or with `compact-programs` of the system keyspace (the keys below `kvd/`)
+ * only. compactor.ts removes the records from disk later.
  */
 export function compact(
   model: StateModel,

@@ -1,7 +1,7 @@
 /**
  * Finds the revisions that changed the keys in a range without scanning unrelated revisions. It uses the current
- * records and the earlier versions, which are stored sorted by key (version-spans.ts). Each version holds the revision
- * that created it and the one that superseded it.
+ * records and the earlier versions, which are stored in partitions (spans) that are sorted by key (version-spans.ts).
+ * Each version holds the revision that created it and the one that superseded it.
  */
 import type { Revision, ScanRequest } from '@kvd/protocol';
 import { nextPairs, type Coroutine } from '@kvd/storage';

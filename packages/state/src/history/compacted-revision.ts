@@ -1,4 +1,8 @@
-/** Keeps the parts of the latest compact revision that the compactor has removed from the disk, for key-changes.ts. */
+/**
+ * Caches the events of the compact revision itself after the compactor has removed them from disk. etcd clients may
+ * start a watch at that revision (key-changes.ts). The events are held in parts, as they were stored: a part is a run
+ * of consecutive events of one revision.
+ */
 import type { Revision } from '@kvd/protocol';
 import type { RevisionPart } from './history-records.js';
 

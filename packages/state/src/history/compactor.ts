@@ -3,9 +3,12 @@
  * need. For each revision in turn, it removes the versions that the revision superseded, and then the revision's own
  * record. A record that also describes a later revision is left intact.
  *
- * The system keyspace is compacted further than other keys (system-keyspace.ts in protocol). When only the events of system
- * keys are removed from a record, the rest of it is rewritten. Each event keeps its index within its revision, because
- * a reader may resume from there.
+ * The system keyspace is compacted further than other keys (system-keyspace.ts in protocol). When only the events of
+ * system keys are removed from a record, the rest of it is rewritten. Each event keeps its index within its revision,
+ * because a reader may resume from there.
+ *
+ * A revision's events are stored in one or more parts (history-records.ts). The head is the state's metadata record. It
+ * holds the count and hash of the history records on disk, so each page also returns its updated fields.
  */
 import { type HistoryPosition, isSystemKey, type Revision } from '@kvd/protocol';
 import {
@@ -56,8 +59,8 @@ export const systemCompactedThrough = (
 ): Revision => Math.max(head.compactRevision, head.systemCompactRevision);
 
 /**
- * Builds the next page of removals. With `systemKeysOnly`, it covers only system keys; use that when there is nothing else
- * to remove. `flush` is the sequence number of the write.
+ * Builds the next page of removals. With `systemKeysOnly`, it covers only system keys; use that when there is nothing
+ * else to remove. `flush` is the sequence number of the write.
  * @throws StoreError damaged
  */
 export function* compactPage(

@@ -20,7 +20,10 @@ import {
   missingHistoryError,
 } from './history-pages.js';
 
-/** A page of the changes before `query.before`. Compacted history is omitted without an error. */
+/**
+ * A page of the changes before `query.before`. The history is read in parts, each a run of consecutive events of one
+ * revision. Compacted history is omitted without an error.
+ */
 export class BackwardHistoryPage extends HistoryPageBuilder {
   /** Events before this position are still to be read. */
   private position: HistoryPosition;

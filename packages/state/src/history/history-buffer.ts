@@ -1,6 +1,7 @@
 /**
- * The write buffer for history that is not yet on disk: earlier versions of keys, and the events of revisions. It has
- * two layers, which are frozen and flushed together with those of write-back.ts.
+ * The write buffer for history that is not yet on disk: earlier versions of keys, and the events of revisions. Like the
+ * memtables of an LSM tree it has two layers: the active one takes new changes while a flush writes the frozen one.
+ * They are frozen and flushed together with those of write-back.ts.
  */
 import type { HistoryPosition, Revision } from '@kvd/protocol';
 import { addSealed, ByteArena, Hash64, seal, type StoreOp } from '@kvd/storage';
@@ -216,7 +217,8 @@ export class HistoryRecords {
     for (const [key, version] of layer.versions()) {
       const logical = spans.keyOf(key, version);
       yield this.counted(logical, sealVersion(logical, flush, version));
-      // Only the stub counts toward the size of the history, not the value.
+      // A large value is stored separately from its record (kv-record.ts), and does not count toward the history's
+      // hash.
       if (hasNewValue(version.record, flushed)) yield valueOp(key, version.record);
     }
     for (const record of layer.revisions.records)

@@ -1,9 +1,11 @@
 /**
  * Tracks how much space the history takes and when it was written. The leader uses this to decide what to compact
- * (leader-maintenance.ts). There is one meter for the system keyspace and one for all other keys (system-keyspace.ts in protocol).
+ * (leader-maintenance.ts). There is one meter for the system keyspace and one for all other keys (system-keyspace.ts in
+ * protocol).
  *
- * A meter keeps a small number of marks, each a sample of a past moment. It drops a mark where they are densest, so
- * that each covers about the same share of the retained history.
+ * A meter keeps a small number of samples, called marks. Each holds a revision, its cluster time, and the cumulative
+ * number of revisions and bytes. When there are too many, it drops one where they are densest, so that each covers
+ * about the same share of the retained history.
  */
 import type { ClusterMs, Revision } from '@kvd/protocol';
 import type { HistoryMark } from '@kvd/replica';

@@ -1,6 +1,6 @@
 /**
- * Builds pages of history. The base class, shared by forward and backward reads, collects the events in a key range
- * together with the keys' values.
+ * Builds pages of history. The base class, shared by forward and backward reads, collects the events in a key range.
+ * Stored events hold only keys and revisions, so the values are looked up in the current records or earlier versions.
  */
 import {
   type Entry,

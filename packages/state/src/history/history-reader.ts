@@ -2,6 +2,9 @@
  * Historical reads: a key as of a revision, and the events of past revisions. Memory is searched first and then the
  * disk, both as they were when the read began. History may be compacted during a read, so each read checks for that
  * when it finishes.
+ *
+ * Events are read in parts, each a run of consecutive events of one revision. Earlier versions are stored in partitions
+ * called spans (version-spans.ts).
  */
 import type { Entry, HistoryPage, HistoryPosition, Revision } from '@kvd/protocol';
 import type { HistoryQuery } from '@kvd/replica';

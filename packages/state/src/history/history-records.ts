@@ -1,6 +1,7 @@
 /**
- * The on-disk format of the history: earlier versions of keys, and the events of each revision. The records are sealed
- * (record-envelope.ts). Nothing here does I/O.
+ * The on-disk format of the history: earlier versions of keys, and the events of each revision. The records are sealed,
+ * that is, wrapped in a checksummed envelope (record-envelope.ts). The keys below are logical keys, which lack the
+ * generation prefix (state-records.ts). Sizes in bytes are in parentheses. Nothing here does I/O.
  *
  *     g + span (5) + key' + revision (8)
  *                                  body: revision that superseded it (8) | the record as it was (kv-record.ts)
@@ -8,9 +9,9 @@
  *     w + revision (8) + index (4) body: [part, …], a part [revision, note, index, more, [kind, key, before, …]]
  *                                  and, from TIME_INDEX_VERSION on, the cluster time
  *
- * Versions: spans are explained in version-spans.ts. key' is the key with 00 escaped as 00 FF, followed by 00 00. The
- * versions of a key are therefore adjacent, and keys sort in byte order. A version is valid from its revision until the
- * one that superseded it.
+ * Versions: a span is a partition that covers a fixed number of revisions (version-spans.ts). key' is the key with 00
+ * escaped as 00 FF, followed by 00 00. The versions of a key are therefore adjacent, and keys sort in byte order. A
+ * version is valid from its revision until the one that superseded it.
  *
  * Revisions: small ones share a record, and a large one is split into parts across several records. `index` is the
  * position of the part's first event within the revision. `more` means that another part follows in the next record.
@@ -44,14 +45,14 @@ export interface Version {
   readonly revision: number;
   /** The revision that replaced or deleted it. */
   readonly superseded: number;
-  /** A stub if its value is stored separately on disk (kv-record.ts). */
+  /** Lacks the value (is a stub) if that is stored separately on disk (kv-record.ts). */
   readonly record: KvRecord;
 }
 
 /** A change to one key. */
 export interface StoredEvent {
   readonly kind: 'put' | 'delete';
-  /** The key, as a key string. */
+  /** The key, as a key string (one character per byte). */
   readonly key: string;
   /** The revision of the version that it superseded; 0 if the key was absent. */
   readonly before: number;
@@ -219,7 +220,10 @@ export function decodeRevisions(logical: Buffer, body: Buffer): RevisionPart[] {
   });
 }
 
-/** Below STRICT_QUEUES_VERSION, a queue can derive a key from a hand-written one and exceed the limit by a few bytes. */
+/**
+ * Below STRICT_QUEUES_VERSION, a queue can derive a key from one that a client wrote directly, and exceed the limit by
+ * a few bytes.
+ */
 export const STORED_KEY_BYTES_MAX = 2 * KEY_BYTES_MAX;
 
 function readPart(reader: MsgpackReader): RevisionPart {

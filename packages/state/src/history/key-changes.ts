@@ -4,7 +4,7 @@
  *
  * The result comes from the revision's record while that is still stored, and afterwards from a copy that the compactor
  * leaves in memory. Neither is part of the replicated state, so a replica may not know: after a restart or a snapshot,
- * or if the revision is very large. It then returns null, never a part of the revision.
+ * or if the revision is very large. It then returns null, never an incomplete result.
  */
 import { overlapsSystemKeys, type Revision, type ScanRequest } from '@kvd/protocol';
 import { keyBytes, type Coroutine } from '@kvd/storage';
@@ -25,7 +25,7 @@ export interface KeyChangesQuery extends Pick<ScanRequest, 'from' | 'to'> {
   readonly revision: Revision;
 }
 
-/** What a revision did to the keys of a range, in the original order. Null: this replica does not know all of it. */
+/** Returns a revision's changes to the keys of a range, in their original order, or null if some are unavailable. */
 export function* keyChangesAt(
   model: StateModel,
   query: KeyChangesQuery,
@@ -34,7 +34,7 @@ export function* keyChangesAt(
   const range = keyStringRangeOf(query);
   const events: StoredEvent[] = [];
   let isComplete = false;
-  // Returns whether to read on. Parts may be repeated; one that does not follow the events so far is skipped.
+  // Returns true to continue reading. Parts may be repeated; one that does not follow the events so far is skipped.
   const take = (part: RevisionPart): boolean => {
     if (part.revision === revision && part.index === events.length) {
       events.push(...part.events);

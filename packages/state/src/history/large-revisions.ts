@@ -1,6 +1,6 @@
 /**
- * The records of a revision with very many events (history-records.ts). Each is encoded only when the flush
- * writes it or a watcher reads it.
+ * The records of a revision with very many events (history-records.ts). Such a revision comes from a bulk deletion, and
+ * is split across many records. Each is encoded lazily, when the flush writes it or a watcher reads it.
  */
 import type { Revision, RevisionNote } from '@kvd/protocol';
 import { DeleteSet } from '../kv/delete-set.js';

@@ -1,4 +1,7 @@
-/** Finds the last revision at or before a given time. */
+/**
+ * Finds the last revision at or before a given time. The retained history is divided into ranges of equal length, which
+ * time-search.ts searches by their timestamps. In the result, `madeMs` is when the revision was created.
+ */
 import { KvdError, type Revision, type RevisionAt, type RevisionAtRequest } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
 import { asPromise, run } from '@kvd/storage';

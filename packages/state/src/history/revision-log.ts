@@ -2,6 +2,8 @@
  * Buffers the events of revisions that are not yet on disk, in the form in which a flush will write them
  * (history-records.ts). They are encoded immediately, because many objects that live until the next flush would burden
  * the garbage collector.
+ *
+ * Small revisions share a record. A revision that does not fit is split into parts, each a run of consecutive events.
  */
 import type { Revision, RevisionNote } from '@kvd/protocol';
 import {
@@ -18,6 +20,7 @@ import {
 } from './history-records.js';
 import { type EventList, largeRecords } from './large-revisions.js';
 
+/** The initial size of the scratch buffer. */
 const FIRST_BYTES = 4 * 1024;
 
 export class RevisionLog {

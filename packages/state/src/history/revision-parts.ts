@@ -1,6 +1,7 @@
 /**
- * Reads the events of revisions from disk and from memory, both as they were when the read began. Parts that were being
- * flushed may appear twice, so callers must check the revision numbers.
+ * Reads the events of revisions from disk and from memory, both as they were when the read began. Events are stored in
+ * parts, each a run of consecutive events of one revision (history-records.ts). Parts that were being flushed may
+ * appear twice, so callers must check the revision numbers.
  */
 import type { HistoryPosition, Revision } from '@kvd/protocol';
 import { nextPairs, type Pair, type RangeReader, type Coroutine } from '@kvd/storage';

@@ -38,9 +38,12 @@ interface ClockSpan {
   /** The span covers the timestamps from `first` to `end` - 1. */
   readonly first: number;
   end: number;
-  /** How far the span's wall clock is ahead of the steady time. */
+  /**
+   * How far the span's wall clock is ahead of the steady time, which is the estimated real time since the first
+   * timestamp (`#steadyMs`).
+   */
   readonly offsetMs: number;
-  /** How much the steady time may have fallen short up to this span. */
+  /** The maximum accumulated drift: how far the steady time may lag behind real time at this span. */
   readonly slowMs: number;
 }
 
@@ -161,6 +164,7 @@ export class TimeIndex {
     return { faults: Math.ceil(least), correctSpans: correct };
   }
 
+  /** Returns the index of the last change up to `atMs`, assuming that these clocks were correct. */
   #lastBy(correct: CorrectSpans, isOutageBefore: boolean, atMs: number): number {
     return this.#timesBy(correct, isOutageBefore).findLastIndex((ms) => ms <= atMs);
   }

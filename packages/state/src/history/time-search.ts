@@ -1,6 +1,7 @@
 /**
- * Finds the last change before a point in time in a long log without reading all of it. It reads the first timestamp of
- * each part, and then the parts around that time.
+ * Finds the last change before a point in time in a long log without reading all of it. The caller divides the log into
+ * parts, such as archive segments or ranges of revisions. The search reads the first timestamp of each part, and then
+ * all timestamps of the parts around that time. time-index.ts corrects for wrong clocks.
  */
 import type { Revision } from '@kvd/protocol';
 import { TimeIndex, type ClockStamp } from './time-index.js';
@@ -59,8 +60,8 @@ export async function searchByTime<S extends ClockStamp>(
 }
 
 /**
- * Builds the message that the time is ambiguous between these revisions. A null `madeMs` means that the revision's time
- * is unknown.
+ * Builds the message that the time is ambiguous between these revisions. `madeMs` is when a revision was created, or
+ * null if that is unknown.
  */
 export function ambiguousTimeMessage(
   atMs: number,

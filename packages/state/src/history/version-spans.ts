@@ -31,21 +31,22 @@ export const DEFAULT_SPAN_REVISIONS = 2 ** 18;
 interface FoundVersion {
   readonly logical: Buffer;
   readonly sealed: Buffer;
-  /** A stub if the value is stored separately. */
+  /** Lacks the value (is a stub) if that is stored separately. */
   readonly record: KvRecord;
 }
 
 export class VersionSpans {
   /**
    * `revisions` is the length of a span, and must never change for a data directory. `writes` selects where new
-   * versions are written; reads check both places.
+   * versions are written: in spans, or sorted by key alone (`one-order`) as in older data directories; reads check both
+   * places.
    */
   constructor(
     private readonly revisions: number,
     private readonly writes: 'spans' | 'one-order',
   ) {}
 
-  /** The logical key for a new version of `key`. */
+  /** The logical key (the disk key without its generation prefix) for a new version of `key`. */
   keyOf(key: string, { revision, superseded }: Pick<Version, 'revision' | 'superseded'>): Buffer {
     return versionKey(this.writes === 'spans' ? this.spanOf(superseded) : null, key, revision);
   }

@@ -1,4 +1,8 @@
-/** Applies the changes to journals other than appends, which are operations of a transaction (kv/txn.ts). */
+/**
+ * Applies the changes to journals other than appends, which are operations of a transaction (kv/txn.ts).
+ *
+ * A journal is an append-only log for clients, whose entries are keys with consecutive sequence numbers.
+ */
 import { type CommandResult, journalPrefix, JOURNALS_VERSION } from '@kvd/protocol';
 import { DONE } from '../apply/batches.js';
 import type { CommandContext, CommandOf } from '../apply/command-context.js';

@@ -1,4 +1,7 @@
-/** Reads a page of a journal: its entries, with the author and time of each. */
+/**
+ * Reads a page of a journal, an append-only log whose entries are numbered keys. The author and time of each entry come
+ * from the note that the history stores with its revision.
+ */
 import {
   type Entry,
   JOURNAL_END,
@@ -62,8 +65,9 @@ export function* journalPage(
 }
 
 /**
- * The key suffix at which a journal's entries end. A key written by hand with a number of 10^15 or more does not raise
- * `last` (numberInKey). A reader that mistook it for an entry would wait for entries after it, and miss all later ones.
+ * The key suffix at which a journal's entries end. A key that a client wrote directly with a number of 10^15 or more
+ * does not raise `last` (numberInKey). A reader that mistook it for an entry would wait for entries after it, and miss
+ * all later ones.
  */
 function endOf(last: number): string {
   return journalDigits(Math.max(1e15, last + 1));

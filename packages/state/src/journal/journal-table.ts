@@ -1,13 +1,14 @@
 /**
- * Sequence number allocation and retention for journals. The table holds the last number allocated in each journal, and
- * in every other numbered key sequence, such as a queue's. Entries are ordinary keys that any client with permission
- * may delete; allocation continues from this table, so no number is reused. The table is part of the replicated state
- * and depends only on the log. It is held in memory, and flushes write what changed.
+ * Sequence number allocation and retention for journals (append-only logs whose entries are numbered keys). The table
+ * holds the last number allocated in each journal, and in every other numbered key sequence, such as a queue's. Entries
+ * are ordinary keys that any client with permission may delete; allocation continues from this table, so no number is
+ * reused. The table is part of the replicated state and depends only on the log. It is held in memory, and flushes
+ * write what changed.
  *
  * **A new cluster** restored from a backup, or recovered from the remains of a lost cluster, may be missing numbers
- * that the old cluster allocated. Its first number is therefore RESTORE_STEP above all known numbers (see `beginSlot()`).
- * If it has no journal yet, the old cluster may have created one in the meantime. The starting point is then derived
- * from the slot, because a new cluster's slots are offset by the same amount (SLOT_STEP).
+ * that the old cluster allocated. Its first number is therefore RESTORE_STEP above all known numbers (see
+ * `beginSlot()`). If it has no journal yet, the old cluster may have created one in the meantime. The starting point is
+ * then derived from the slot, because a new cluster's slots are offset by the same amount (SLOT_STEP).
  */
 import { crc32 } from 'node:zlib';
 import type { ClusterId, Slot } from '@kvd/paxos';
@@ -231,7 +232,7 @@ export class JournalTable {
     for (const prefix of this.journals.keys()) this.dirty.add(prefix);
   }
 
-  /** Returns the changes since the last call, as operations on logical keys, sealed with `flush`. */
+  /** Returns the changes since the last call, as store operations whose records carry the flush number `flush`. */
   takeChanges(flush: number): StoreOp[] {
     const ops = [...this.dirty].map((prefix) => {
       const key = logicalKey(KIND_JOURNAL, Buffer.from(prefix));
@@ -282,8 +283,8 @@ export class JournalTable {
   }
 
   /**
-   * The highest number that the state machine itself allocated. Numbers written by hand may be far higher, and affect
-   * only their own journal.
+   * The highest number that the state machine itself allocated. Numbers in keys that clients wrote directly may be far
+   * higher, and affect only their own journal.
    */
   private highest(): number {
     let highest = this.base.floor;

@@ -1,13 +1,16 @@
 /**
- * Allocates the sequence numbers of the journal entries and jobs that one command adds. They take effect when `commit()`
- * is called, together with the command's changes.
+ * Allocates the sequence numbers of the journal entries and jobs that one command adds. They take effect when
+ * `commit()` is called, together with the command's changes.
  */
 import type { ClusterMs } from '@kvd/protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import type { QuotaOwner } from '../auth/quota-owner.js';
 import { type JournalTable, TOO_MANY_JOURNALS } from './journal-table.js';
 
-/** Hand-written keys occupy every number that was tried. The text is replicated, so it must never change. */
+/**
+ * Keys that a client wrote directly occupy every number that was tried. The text is replicated, so it must never
+ * change.
+ */
 const NO_FREE_NUMBER = errorResult(
   'KVD_BAD_REQUEST',
   'somebody has put the keys of the next entries: delete those that are none',

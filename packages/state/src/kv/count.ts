@@ -53,6 +53,7 @@ export function* countPage(
 ): Coroutine<CountedPage | null> {
   const { store, generation, keySpace } = model;
   const { keyCount } = keySpace;
+  // The overlay holds the unflushed changes in the range. The total number of keys is known without reading any.
   const overlay = isEverything(range)
     ? null
     : overlayPage(range, keySpace.writeBack.layers(), false, Number.POSITIVE_INFINITY, () => true);

@@ -2,6 +2,9 @@
  * Prefetching and limits for range deletions and range compares. Both have to read a key range from disk, but apply
  * must not block on disk I/O. `prepare` therefore first loads the on-disk contents of each range in a batch. Apply then
  * overlays the in-memory changes, including those of earlier commands in the same batch.
+ *
+ * Those changes are held in layers (write-back.ts). The keys of a range are returned as a DeleteSet, even for a
+ * compare.
  */
 import {
   FEW_TXN_RANGES_MAX,
@@ -55,8 +58,8 @@ const LOAD_PAGE = 1024;
 const LEASED_PAGE = 512;
 
 /**
- * The maximum number of ranges that one slot reads. Commands with further ranges are rejected as overloaded. `clusterVersion` is
- * the cluster version at the slot, so that all replicas reject the same commands.
+ * The maximum number of ranges that one slot reads. Commands with further ranges are rejected as overloaded.
+ * `clusterVersion` is the cluster version at the slot, so that all replicas reject the same commands.
  */
 export function rangesPerSlotMax(clusterVersion: number): number {
   return clusterVersion >= MANY_RANGES_VERSION ? 1024 : FEW_RANGES_PER_SLOT;

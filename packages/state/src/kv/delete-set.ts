@@ -35,7 +35,10 @@ export class DeleteSet {
     this.count(record, 1);
   }
 
-  /** Returns the record without copying it. It may be a stub. Returns null if it was not retained, or if `i` is -1. */
+  /**
+   * Returns the record without copying it. It may lack its value (be a stub, kv-record.ts). Returns null if it was not
+   * retained, or if `i` is -1.
+   */
   recordAt(i: number): KvRecord | null {
     const index = this.offsets[i] ?? NOT_RETAINED;
     return index === NOT_RETAINED ? null : this.arena.view(index, this.lengths[i] as number);

@@ -1,4 +1,7 @@
-/** Ranges of user keys, in memory and on disk. */
+/**
+ * Ranges of user keys, in memory and on disk. In memory a key is a key string: one character per byte, so that strings
+ * sort in byte order.
+ */
 import type { ScanRequest } from '@kvd/protocol';
 import { type KeyRange, keyText } from '@kvd/storage';
 import { generationPrefix, KIND_KEY, kindRange, kvKey } from '../persistence/state-records.js';
@@ -17,6 +20,7 @@ export function isInRange(key: string, { from, to }: KeyStringRange): boolean {
   return key >= from && (to === '' || key < to);
 }
 
+/** The range of disk keys that holds the records of these keys. `generation` selects the state (state-records.ts). */
 export function diskRange(generation: number, { from, to }: KeyStringRange): KeyRange {
   const prefix = generationPrefix(generation);
   const { lt: end } = kindRange(generation, KIND_KEY, KIND_KEY);

@@ -2,6 +2,9 @@
  * The multi-version keyspace: the keys, with their history and leases. Every change to keys goes through `commit`,
  * which creates one revision and updates the hashes, the history, the leases and the watchers. (ARCHITECTURE,
  * "History")
+ *
+ * Keys are held as key strings, with one character per byte. A stub is a record whose large value is stored separately
+ * and has not been read (kv-record.ts).
  */
 import { isSystemKey, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
 import type { AppliedRevision } from '@kvd/replica';
@@ -35,6 +38,7 @@ import { RecentHashes } from './recent-hashes.js';
 
 const NO_LEASE = { id: 0 };
 const BULK_DELETE_KEYS_MIN = 256;
+/** If a transaction deletes more ranges than this, the threshold for a bulk deletion is divided by it. */
 const FEW_RANGES = 8;
 /** The size of the numeric fields in a revision note, and the overhead of a version beyond its key and record. */
 const NOTE_BYTES = 32;
@@ -102,8 +106,8 @@ export class KeySpace {
   }
 
   /**
-   * Like `before()`, but without a copy. Use it only for a change that is committed before any other lookup. The commit
-   * copies whatever it retains.
+   * Like `recordToSupersede()`, but without a copy. Use it only for a change that is committed before any other lookup.
+   * The commit copies whatever it retains.
    */
   peek(key: string): KvRecord | null {
     const known = this.writeBack.peek(key);
@@ -120,7 +124,8 @@ export class KeySpace {
 
   /** Returns the record as stored on disk. Stubs are not cached. */
   private loadStored(key: string): KvRecord | null {
-    // A queue can derive a key of any length from a hand-written value. No such key exists, and the cache cannot hold it.
+    // A queue can derive a key of any length from a value that a client wrote directly. No such key exists, and the
+    // cache cannot hold it.
     if (key.length > STORED_KEY_BYTES_MAX) return null;
     const diskKey = kvKey(this.prefix, key);
     const bytes = this.store.get(diskKey);

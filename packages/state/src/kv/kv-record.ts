@@ -29,6 +29,7 @@ import { type LeaseName, longLeaseId, readLease, writeLease } from '../lease/lea
 
 const INLINE = 1;
 const OUT_OF_LINE = 2;
+// Byte offsets of the fields.
 const HASH_A = 1;
 const HASH_B = 5;
 const CREATE = 9;
@@ -58,8 +59,9 @@ export type KvRecord = Buffer;
 
 /** A change to one key. `after` is null if the key is deleted. */
 export interface KeyRecordChange {
-  /** The key, as a key string. */
+  /** The key, as a key string (one character per byte). */
   readonly key: string;
+  /** The key's record before the change, or null if the key did not exist. */
   readonly before: KvRecord | null;
   readonly after: KvRecord | null;
 }
@@ -69,7 +71,7 @@ interface PutOptions {
   readonly lease: LeaseName;
   /** See `DEFAULT_OUT_OF_LINE_BYTES`. At least 1. */
   readonly outOfLineBytes: number;
-  /** Below 2^32. */
+  /** The number of the quota account. Below 2^32. */
   readonly account?: number;
 }
 
@@ -120,6 +122,7 @@ export const accountOf = (record: KvRecord): number =>
     (spareAt(record, VERSION) << (2 * SPARE_BITS))) >>>
   0;
 
+/** `hashA` and `hashB` return the two 32-bit halves of the record's hash. */
 export const hashA = (record: KvRecord): number => record.readUInt32BE(HASH_A);
 export const hashB = (record: KvRecord): number => record.readUInt32BE(HASH_B);
 
@@ -168,8 +171,9 @@ export const storedPartOf = (record: KvRecord): KvRecord =>
 /** The value's own record, if the value is stored separately. Shares the bytes. */
 export const valueRecordOf = (record: KvRecord): Buffer => record.subarray(VALUE_RECORD);
 
-/** Read the check from a value's record and, below, from the corresponding stub. */
+/** The check (checksum) as stored in a value's record. */
 export const checkOfValueRecord = (record: Buffer): number => record.readUInt32BE(CHECK - VALUE_RECORD);
+/** The check of the value, as stored in its stub. */
 export const checkOfStub = (stub: KvRecord): number => stub.readUInt32BE(CHECK);
 
 /** Mixes a CRC-32 with a length. The same call turns the result back into the CRC-32. */

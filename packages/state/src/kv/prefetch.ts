@@ -3,8 +3,9 @@
  * block on disk I/O, so these reads have to precede it (delete-ranges.ts). If the leader does them before proposing, no
  * other command has to wait for them.
  *
- * The prefetch does not affect the command's result. Apply combines the prefetched data with the layers written since.
- * If anything is missing, because another leader proposed the command or much has changed, it is read before apply.
+ * The prefetch does not affect the command's result. Apply combines the prefetched data with the in-memory changes
+ * (layers, write-back.ts) made since. If anything is missing, because another leader proposed the command or much has
+ * changed, it is read before apply.
  */
 import type { Done } from '@kvd/replica';
 import { runInSerialQueue, SerialQueue, type Coroutine } from '@kvd/storage';

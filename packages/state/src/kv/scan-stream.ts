@@ -17,7 +17,7 @@ const READ_MAX = 50_000;
  */
 const DISK_PAGE = 1025;
 const DISK_PAGE_MIN = 64;
-/** The read sizes when a filter (`sieve`) excludes records. Filtering is faster than the disk. */
+/** The read sizes when a filter (`prefilter`) excludes records. Filtering is faster than the disk. */
 const FILTERED_READ_MAX = 8192;
 const FILTERED_DISK_PAGE = 1024;
 

@@ -1,4 +1,9 @@
-/** Evaluates an atomic transaction and returns its changes and results, without modifying the state. */
+/**
+ * Evaluates an atomic transaction and returns its changes and results, without modifying the state.
+ *
+ * As in etcd, the compares select the `success` or the `failure` branch. Besides reading and writing keys, a branch can
+ * append to journals and add or move jobs, which writes keys that the state machine generates (JOBS.md, "Keys").
+ */
 import {
   type Compare,
   type CompareNumber,
@@ -187,6 +192,7 @@ class TxnBranch {
   }
 
   private put(operation: OperationOf<'put'>): ErrorResult | null {
+    // `keeps` is etcd's ignore_value and ignore_lease: the key must exist, and keeps its value or its lease.
     const { keeps, keepLease = keeps?.lease } = operation;
     const key = keyText(operation.key);
     const before = keeps?.value ? this.space.lookup(key) : this.space.recordToSupersede(key);
@@ -194,7 +200,7 @@ class TxnBranch {
     const refusal = operation.lease === 0 ? null : this.attach(operation.lease, key);
     if (refusal !== null) return refusal;
     const value = keeps?.value && before !== null ? valueOf(before) : operation.value;
-    // A short command must not write more than a long one could.
+    // Values that are kept are not in the request, so its size limit has to be enforced here too.
     this.putBytes += value.length;
     if (this.putBytes > REQUEST_BYTES_MAX)
       return errorResult('KVD_TOO_LARGE', 'the values that are kept are too large together');
@@ -211,6 +217,7 @@ class TxnBranch {
   }
 
   private enqueue(operation: OperationOf<'enqueue'>): ErrorResult | null {
+    // `terms` holds the job's further options, such as its priority and start time.
     const { queue, data, id, delayMs, terms } = operation;
     const prefix = queuePrefix(queue);
     const jobs = `${prefix}job/`;

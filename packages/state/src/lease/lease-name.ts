@@ -1,13 +1,15 @@
 /**
  * The encoding of a lease in keys and records: eight bytes that hold its full id of up to 63 bits, which an etcd client
- * may choose. All other code identifies the lease by its number, which is derived from the id (`leaseNumber()`).
+ * may choose. All other code identifies the lease by a number of up to 53 bits, which is derived from the id
+ * (`leaseNumber()`).
  */
 import { type LeaseId, leaseNumber } from '@kvd/protocol';
 import { readU53, writeU53 } from '@kvd/storage';
 
 export interface LeaseName {
+  /** The number that identifies the lease within kvd. */
   readonly id: LeaseId;
-  /** Only if the id is above 2^53 - 1. */
+  /** The full id. Present only if it is above 2^53 - 1. */
   readonly leaseId?: bigint;
 }
 

@@ -4,6 +4,9 @@
  *
  * A lease does not expire by itself. The leader proposes its expiry and apply checks that it is due, so no replica's
  * local clock decides.
+ *
+ * Each lease has one record, and each attached key an empty attachment record. `logical` is a record's disk key without
+ * the generation prefix (state-records.ts), and `sealed` is the record in its checksummed envelope.
  */
 import {
   type ClusterMs,
@@ -198,6 +201,7 @@ export class LeaseTable extends Table {
     return next.slice(0, last < 0 ? max : Math.max(1, last)).map(({ id }) => id);
   }
 
+  /** Returns one lease with its keys or, if `lease` is 0, a page of the leases after the id `after`. */
   page(lease: LeaseId, after: LeaseId, now: ClusterMs, revision: Revision): LeasesPage {
     const found: LeaseState[] = [];
     let more = false;

@@ -1,4 +1,7 @@
-/** What a flush writes: the state at the end of a slot, as operations in pages. */
+/**
+ * Generates the writes of a flush. A flush first freezes the changes up to the end of a slot, as an LSM tree freezes
+ * its memtable, and then turns them into store operations in pages, while later slots are being applied.
+ */
 import type { Revision } from '@kvd/protocol';
 import type { StoreOp } from '@kvd/storage';
 import type { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
@@ -11,11 +14,14 @@ import type { Layer, WriteBack } from './write-back.js';
 const PAGE_OPS = 256;
 
 export interface FrozenState {
-  /** Does not account for the retained history, which is known only when the flush is written. */
+  /**
+   * The state's metadata record. Does not account for the retained history, which is known only when the flush is
+   * written.
+   */
   readonly head: StateHead;
   readonly layer: Layer;
   readonly history: HistoryLayer;
-  /** Operations on logical keys. */
+  /** The changes of each table, on logical keys: disk keys without the generation prefix (state-records.ts). */
   readonly tables: readonly Iterable<StoreOp>[];
 }
 

@@ -1,6 +1,6 @@
 /**
  * Out-of-line values, which are stored separately from their records (kv-record.ts): how they are written, read and
- * verified.
+ * verified. A record without its value is called a stub.
  *
  * The flush that first writes a record, whether as the current one or as an earlier version, also writes its value.
  * Compaction removes both. On disk, stubs and values therefore correspond one to one. All values up to the revision of

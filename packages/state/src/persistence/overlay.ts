@@ -1,4 +1,7 @@
-/** Computes the overlay of a key range: the changes in the in-memory layers that override what is on disk. */
+/**
+ * Computes the overlay of a key range: the unflushed changes in the in-memory layers (write-back.ts) that override what
+ * is on disk.
+ */
 import { isDeletedIn, type DeleteSet } from '../kv/delete-set.js';
 import type { KeyStringRange } from '../kv/key-range.js';
 import type { KvRecord } from '../kv/kv-record.js';

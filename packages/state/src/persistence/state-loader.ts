@@ -1,6 +1,9 @@
 /**
  * Reads a state from disk: at startup, on a reload, for scrubbing and for verification. Sessions, leases and
  * idempotency records are loaded into memory; the records of keys stay on disk.
+ *
+ * The head is the state's metadata record. It names the current generation, the key prefix under which all other
+ * records are stored. A logical key is a disk key without that prefix (state-records.ts).
  */
 import type { Done } from '@kvd/replica';
 import {
@@ -275,7 +278,7 @@ function readStateHead(store: OrderedStore): { readonly flush: number; readonly 
 }
 
 /**
- * Returns the user key and the record, which may be a stub, of a pair of kind k.
+ * Returns the user key and the record, which may be a stub, of an on-disk pair of kind KIND_KEY.
  * @throws StoreError damaged
  */
 export function checkedPair([key, record]: Pair): { readonly key: Buffer; readonly record: Buffer } {

@@ -1,4 +1,7 @@
-/** Reads a consistent view of a state's two databases (state-store.ts). */
+/**
+ * Reads a consistent view of a state's two databases (state-store.ts): first the records, then the large values that
+ * are stored separately. It hides outdated values, which no record refers to but which have not been deleted yet.
+ */
 import type { Done } from '@kvd/replica';
 import { asStoreError, countPairs, type KeyCount, keyText, type Pair, type RangeReader } from '@kvd/storage';
 import { isOutdatedKey, isValueKey, valueOfOutdated } from './state-records.js';
@@ -11,8 +14,8 @@ export class StateReader implements RangeReader {
   private recordsRead = false;
 
   /**
-   * `values` is null if there are none. `hasOldValues` means that there may be values among the records. `hasOnlyKeyRecords`
-   * means that all ranges contain only visible records.
+   * `values` is null if there are none. `hasOldValues` means that there may be values among the records.
+   * `hasOnlyKeyRecords` means that all ranges contain only visible records.
    */
   constructor(
     private readonly records: RangeReader,

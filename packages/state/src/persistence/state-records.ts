@@ -9,8 +9,8 @@
  *     G + generation (4) + j + lease + key        a key's attachment to a lease
  *     G + generation (4) + k + key                a key's record (kv-record.ts)
  *     G + generation (4) + l + lease              a lease
- *     G + generation (4) + n + prefix             the last sequence number allocated under the prefix (journal-table.ts)
- *     G + generation (4) + r + name               a token; empty name: whether authentication is enabled (rights.ts)
+ *     G + generation (4) + n + prefix             the prefix's last allocated sequence number (journal-table.ts)
+ *     G + generation (4) + r + name               a token, role or other auth record (auth-records.ts)
  *     G + generation (4) + s + session            a session
  *     G + generation (4) + t + session + block    a session's stored results for RESULTS_PER_BLOCK sequence numbers
  *     G + generation (4) + u + session + number   a stored result too large for a block
@@ -26,7 +26,8 @@
  *     V + generation (4) + v + revision + key     out-of-line value (kv-record.ts) of the record with this modRevision
  *
  * The part after the generation is the logical key. Values sort in the order in which they are written, so LevelDB
- * moves their tables down its levels without rewriting them. Nothing here does I/O.
+ * moves their tables down its levels without rewriting them. Sizes in bytes are in parentheses. To seal a record is to
+ * wrap it in a checksummed envelope (record-envelope.ts). Nothing here does I/O.
  */
 import type { ConfigurationAt, MarkerNumber, Slot } from '@kvd/paxos';
 import {
@@ -101,9 +102,10 @@ export const PREFIX_BYTES = 1 + GENERATION_BYTES;
 /** The offset of the user key within the disk key of its record. */
 export const USER_KEY_OFFSET = PREFIX_BYTES + 1;
 export const GENERATION_MAX = 2 ** 32 - 1;
+/** The maximum of each 32-bit half of a hash. */
 const LANE_MAX = 2 ** 32 - 1;
 
-/** The head of the state: all of its singleton fields. */
+/** The head: the state's metadata record, which every flush rewrites. */
 export interface StateHead {
   readonly generation: number;
   readonly appliedThrough: Slot;
@@ -122,8 +124,12 @@ export interface StateHead {
   readonly leader: LeaderBallot;
   /** Reads of system keys below this revision are also rejected. 0 if it was never set. */
   readonly systemCompactRevision: Revision;
-  /** The position from which the disk still has the events of system keys. Like `retainedHistory`, it differs between replicas. */
+  /**
+   * The position from which the disk still has the events of system keys. Like `retainedHistory`, it differs between
+   * replicas.
+   */
   readonly systemHistoryFrom: HistoryPosition;
+  /** Samples of the history's size over time (history-meter.ts). */
   readonly marks: HistoryMarks;
 }
 
@@ -144,7 +150,7 @@ interface RetainedHistory {
   readonly hash: Hash64;
 }
 
-/** The head of a state whose history was never measured. */
+/** The head fields of a state below SYSTEM_HISTORY_VERSION, which has no samples of its history's size. */
 export const NOT_MEASURED: Pick<StateHead, 'systemCompactRevision' | 'systemHistoryFrom' | 'marks'> = {
   systemCompactRevision: 0,
   systemHistoryFrom: { revision: 0, index: 0 },
@@ -300,7 +306,7 @@ export function valueKey(key: Uint8Array, revision: Revision): Buffer {
   return logical;
 }
 
-/** The user's key in a disk key of kind k. */
+/** The user's key in a disk key of kind KIND_KEY. */
 export function userKey(key: Buffer): Buffer {
   return key.subarray(USER_KEY_OFFSET);
 }

@@ -9,11 +9,11 @@
  *
  * Rule: the records are authoritative. New values are synced before the records of their batch. A value that a batch
  *   removes is only marked as outdated (`O`) among the records, and is deleted by a later batch.
- * Why safe: after any crash, every readable stub has its value. A crash can only leave behind values that no record
- *   refers to. Each of these is either marked as outdated, or has a higher revision than the head because its flush did
- *   not complete. Ranges that end at the head's revision return neither kind. Outdated values are deleted before a
- *   value is written under their key. The values of an interrupted flush are deleted before anything is written,
- *   because the next head may have their revision.
+ * Why safe: after any crash, every readable stub (a record whose value is stored separately) has its value. A crash can
+ *   only leave behind values that no record refers to. Each of these is either marked as outdated, or has a higher
+ *   revision than the head because its flush did not complete. Ranges that end at the head's revision return neither
+ *   kind. Outdated values are deleted before a value is written under their key. The values of an interrupted flush are
+ *   deleted before anything is written, because the next head may have their revision.
  *
  * If the disk loses synced values: the records hold the key of the last value written (`L`), so a missing tail is
  * detected at startup. Other losses are detected when the value is read, and by the scrub.
@@ -82,7 +82,7 @@ interface StateDatabases {
   readonly paced: boolean;
   /**
    * Outdated values are deleted all at once when there are more than this many, or when they take up too much space.
-   * Each such sweep makes LevelDB write a table that overlaps with others.
+   * Each such bulk deletion (a sweep) makes LevelDB write a table that overlaps with others.
    */
   readonly outdatedMax: number;
   /** Deleted values may take up this much disk space, plus half of what the live values take. */
@@ -109,7 +109,7 @@ export class StateStore implements OrderedStore {
   private hasUnfinished = false;
   /** The key of the last value written. Empty if it was removed, and null if there never was one. */
   private lastValueKey: Buffer | null = null;
-  /** True if `last` could not be read. The next batch then rewrites it. */
+  /** True if `lastValueKey` could not be read. The next batch then rewrites it. */
   private isLastUnknown = false;
   /** The space used by deleted values, and the highest key deleted by this process. */
   private deadBytes = 0;

@@ -11,7 +11,9 @@ import { SortedKeys } from './sorted-keys.js';
 /** Sorting a layer's keys costs as much as this many full passes over them. */
 const PASSES_MAX = 16;
 
-/** An in-memory layer of changes (a memtable): records by key string (bytes.ts). Null marks a deleted key. */
+/**
+ * An in-memory layer of changes (a memtable): records by key string (one character per byte). Null marks a deleted key.
+ */
 export class Layer {
   private readonly records = new Map<string, KvRecord | null>();
   /** Built lazily, after a scan or after many range lookups. */
@@ -103,7 +105,7 @@ export class WriteBack {
 
   /**
    * Like `get()`, but the result is valid only until the next call to any method. If the record is on disk and its
-   * value is stored separately, the result is a stub.
+   * value is stored separately, the result is a stub: the record without its value.
    */
   peek(key: string): KvRecord | null | undefined {
     const dirty = this.dirty(key);

@@ -1,4 +1,8 @@
-/** Applies the leader's `tend-queues` command: runs the schedules that are due, and fires the queue timers. */
+/**
+ * Applies the command that the leader proposes when queue work is due (`tend-queues` on the wire). It runs the
+ * schedules listed in `times`, and fires the timers of the listed `queues`: delayed jobs become waiting, and finished
+ * jobs expire.
+ */
 import {
   type CommandResult,
   type Enqueue,
@@ -41,7 +45,9 @@ export class QueueTimerCommands {
     return DONE;
   }
 
-  /** Below STRICT_QUEUES_VERSION, as in release 0.4.0: all schedules and timers share one revision, or fail together. */
+  /**
+   * Below STRICT_QUEUES_VERSION, as in release 0.4.0: all schedules and timers share one revision, or fail together.
+   */
   private runInOneRevision(command: CommandOf<'tend-queues'>, call: CommandContext): CommandResult {
     const { keySpace, queues, clusterMs } = this.model;
     const runs = command.times.flatMap((time) => scheduledRunOf(time, queues, keySpace, call.wallMs) ?? []);
@@ -54,7 +60,9 @@ export class QueueTimerCommands {
     return DONE;
   }
 
-  /** The schedule always advances to its next run time. If its job cannot be added, the reason is stored in its record. */
+  /**
+   * The schedule always advances to its next run time. If its job cannot be added, the reason is stored in its record.
+   */
   private runSchedule(run: ScheduledRun, call: CommandContext): void {
     if (run.job === null) return this.advanceWithoutJob(run, undefined, call);
     const skipReason = this.advanceWithJob(run, run.job, call);

@@ -3,8 +3,9 @@
  * crashes"). Pure.
  *
  * Rule: the loss of a worker fails a job only if it was the only job running there.
- * Why: any of the worker's jobs may have crashed the process. A shared loss is therefore excused, and after repeated
- *   losses the job is isolated: it runs alone. This terminates, because an isolated attempt is never excused.
+ * Why: any of the worker's jobs may have crashed the process. A loss that several jobs share is therefore excused (not
+ *   held against them), and after repeated losses the job is isolated: it runs alone. This terminates, because an
+ *   isolated attempt is never excused.
  */
 import type { CrashRecord } from '@kvd/protocol';
 
@@ -31,7 +32,8 @@ export function afterCrash(
     const excused = (before?.excused ?? 0) + 1;
     return { count, excused, isolatedAttempt: isRepeated || next >= attempts ? next : 0 };
   }
-  // The job was alone, so it is the likely cause of the earlier losses, too. But its process may also serve other queues.
+  // The job was alone, so it is the likely cause of the earlier losses, too. But its process may also serve other
+  // queues.
   const isIsolated = next === attempts || (isRepeated && next < attempts);
   return { count, excused: 0, isolatedAttempt: isIsolated ? next : 0 };
 }

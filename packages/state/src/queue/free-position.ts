@@ -6,8 +6,8 @@ import { fromKeyString, prefixOf } from './queue-keys.js';
 import type { QueuePosition } from './queue-position.js';
 
 /**
- * Returns the job's old position. If a client has written another job there by hand (as `kvctl load` does), returns a
- * position after all other jobs of the same priority, or an error if no sequence number can be allocated.
+ * Returns the job's old position. If a client has written another job's key there directly (as `kvctl load` does),
+ * returns a position after all other jobs of the same priority, or an error if no sequence number can be allocated.
  */
 export function freePosition(
   queue: QueueIndex,

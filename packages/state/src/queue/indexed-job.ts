@@ -20,7 +20,10 @@ export interface DelayedJob {
   readonly state: 'delayed';
   readonly id: string;
   readonly position: QueuePosition;
-  /** The wall-clock time at which it becomes a waiting job. A bigint, because 16 hand-written digits may exceed 2^53. */
+  /**
+   * The wall-clock time at which it becomes a waiting job. A bigint, because a key that a client wrote directly may
+   * hold any 16 digits.
+   */
   readonly dueMs: bigint;
 }
 
@@ -83,8 +86,9 @@ export function dueMsOf(job: DelayedJob | DoneJob): number {
 }
 
 /**
- * The sort key of a done job, which is its `untilMs` with one exception. A hand-written 9999999999999999 rounds to
- * 10^16. Earlier releases compare times as text, where that sorts directly after 10^15, and all replicas must agree.
+ * The sort key of a done job, which is its `untilMs` with one exception. The value 9999999999999999, which a client may
+ * write directly, rounds to 10^16. Earlier releases compare times as text, where that sorts directly after 10^15, and
+ * all replicas must agree.
  */
 export function expiryOrderOf({ untilMs }: DoneJob): number {
   return untilMs === 1e16 ? 1e15 + 0.5 : untilMs;

@@ -11,6 +11,7 @@ const RESULT_RETENTION_MIN_MS = 60_000;
  * cluster version do not write it.
  */
 export function jobFields({ attempts, backoffMs, terms }: Enqueue, addedMs: number | null): string {
+  // `terms` holds the job's further options.
   const { attemptTimeoutMs = 0, keepMs = 0 } = terms ?? {};
   const fields = {
     attempts,

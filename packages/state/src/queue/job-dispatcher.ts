@@ -1,8 +1,8 @@
 /**
  * The job dispatcher: assigns waiting jobs to workers, and requeues the jobs of workers that were lost (JOBS.md).
  *
- * Workers do not compete for jobs. Whenever a command changes a queue's keys, for example by adding a job, finishing one
- * or expiring a worker's lease, the dispatcher adds the changes that follow from it to the same revision. A worker
+ * Workers do not compete for jobs. Whenever a command changes a queue's keys, for example by adding a job, finishing
+ * one or expiring a worker's lease, the dispatcher adds the changes that follow from it to the same revision. A worker
  * learns of its jobs through a long poll (jobs-page.ts).
  *
  * The dispatcher reads a queue through its index and writes keys to a draft of the revision. Each write updates the
@@ -230,7 +230,7 @@ export class JobDispatcher {
       if (assignment === undefined || !this.tryConsumeMove()) break;
       const { job, worker } = assignment;
       draft.delete(keyIn(queue, stateKeyOf(job)));
-      // Drop a hand-written entry whose job is also in another state, or does not exist.
+      // Drop an entry, written directly by a client, whose job is also in another state, or does not exist.
       if (queue.findJob(job.id) !== undefined || !draft.has(keyIn(queue, `job/${job.id}`))) continue;
       const running = { worker, ...positionFields(job.position), startMs: wallMs };
       draft.put(keyIn(queue, `running/${job.id}`), JSON.stringify(running));
@@ -238,6 +238,7 @@ export class JobDispatcher {
     }
     if (rateLimit !== null && dispatched > 0) {
       const recentStarts = withJobStarts(rateLimit, queue.recentStarts, clusterMs, dispatched);
+      // The key `begun` stores the recent job starts (rate-limit.ts).
       draft.put(keyIn(queue, 'begun'), JSON.stringify(recentStarts));
     }
   }

@@ -1,4 +1,7 @@
-/** Indexes the keys that accompany a job and are deleted with it: its attempts, error, progress, steps and result. */
+/**
+ * Indexes the keys that accompany a job and are deleted with it: its attempt count (`tries/`), crashes (`crashes/`),
+ * last error (`error/`), progress (`notes/`), the stored results of its steps (`step/`), and its result (`done/`).
+ */
 import { type CrashRecord, stepKey } from '@kvd/protocol';
 
 export interface JobExtras {

@@ -55,7 +55,7 @@ export class PendingJobs {
   readonly waiting = new SortedSet<WaitingJob, WaitingKey>(byPosition);
   /** In the order in which they become due. */
   readonly delayed = new SortedSet<DelayedJob, DelayedKey>(byDueTime);
-  /** An id has one entry, unless a client wrote further keys for it by hand. Only then is a set allocated. */
+  /** An id has one entry, unless a client wrote further keys for it directly. Only then is a set allocated. */
   private readonly byId = new Map<string, PendingJob | SortedSet<PendingJob>>();
 
   get size(): number {

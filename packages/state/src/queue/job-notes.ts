@@ -1,6 +1,7 @@
 /**
- * Builds the `notes` of a job for its worker: the value of the key `notes`, together with the job's steps and crashes. The
- * steps appear where 0.4.0 stored them, so that a worker of that release does not repeat them.
+ * Builds the `notes` field that a worker receives with a job: a JSON object with the job's progress (the key
+ * `notes/ID`), the results of its completed steps, and its crash record. The steps appear where release 0.4.0 stored
+ * them, so that a worker of that release does not repeat them.
  */
 import { joinJsonMembers, jsonMembers, parseRecordJson, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';

@@ -1,5 +1,6 @@
 /**
- * Serves job queries from the keys and the queue table.
+ * Serves job queries from the keys and the queue indexes. The request's `of` selects the query: `worker` is a worker's
+ * long poll for its jobs, `one` reads or awaits a single job, and a job state lists the jobs in that state.
  *
  * Rule: whatever the keys contain, a page can be encoded and fits in one message.
  */
@@ -46,8 +47,8 @@ export function jobsPage(model: StateModel, request: JobsRequest): JobsPage | nu
 type PageContents = Pick<JobsPage, 'jobs' | 'next'>;
 
 /**
- * A worker's long poll for what has changed since the revision `after`. In the response, `next` is null if the page lists
- * all of the worker's jobs, empty if it lists only the new ones, and WORKER_GONE if the worker is not registered.
+ * A worker's long poll for what has changed since the revision `after`. In the response, `next` is null if the page
+ * lists all of the worker's jobs, empty if it lists only the new ones, and WORKER_GONE if the worker is not registered.
  */
 function pollWorker(
   model: StateModel,

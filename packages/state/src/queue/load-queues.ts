@@ -1,4 +1,6 @@
-/** Builds the queue table from the keys on disk. */
+/**
+ * Rebuilds the in-memory indexes of all queues (queue-table.ts) from their keys on disk, whenever a state is loaded.
+ */
 import type { Done } from '@kvd/replica';
 import { forEachPair, keyBytes, keyText, type OrderedStore } from '@kvd/storage';
 import { checkRecord } from '../kv/kv-record.js';

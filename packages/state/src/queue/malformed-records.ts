@@ -1,4 +1,9 @@
-/** Decides which keys a queue ignores, because no kvd client would have written them (JOBS.md, "Malformed records"). */
+/**
+ * Decides which keys a queue ignores, because no kvd client would have written them (JOBS.md, "Malformed records").
+ *
+ * Queue keys are ordinary keys, so a client with write permission can store anything under them. The kind of a key is
+ * the path segment after the queue's name: `kvd/queue/NAME/KIND/REST`.
+ */
 import {
   JOB_ATTEMPTS_MAX,
   JOB_DELAY_MS_MAX,

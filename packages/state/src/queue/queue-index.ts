@@ -1,9 +1,10 @@
 /**
  * The in-memory index of one job queue.
  *
- * A queue is stored as ordinary keys under `kvd/queue/NAME/` (JOBS.md, "Keys"). Apply cannot scan keys on disk, so every
- * change to one of them is passed to `update()`, which parses it into the records below. The index then answers the
- * dispatcher's questions: which job is next, which worker is free, and what state a job is in. It never writes a key.
+ * A queue is stored as ordinary keys under `kvd/queue/NAME/` (JOBS.md, "Keys"). Apply cannot scan keys on disk, so
+ * every change to one of them is passed to `update()`, which parses it into the records below. The index then answers
+ * the dispatcher's questions: which job is next, which worker is free, and what state a job is in. It never writes a
+ * key.
  *
  * Rule: the index depends only on the current keys, not on the order in which they were written.
  * Why: a restarted replica rebuilds it from the keys, and must dispatch jobs exactly as the others do.
@@ -102,7 +103,10 @@ export class QueueIndex {
     return crashes !== null && crashes.isolatedAttempt === (tries ?? 0) + 1;
   }
 
-  /** Returns the job in its current state. If hand-written keys put it in several, the first one found here applies. */
+  /**
+   * Returns the job in its current state. If keys that a client wrote directly put it in several, the first one found
+   * here applies.
+   */
   findJob(id: string): IndexedJob | undefined {
     return this.running.get(id) ?? this.pending.get(id) ?? this.failed.get(id) ?? this.done.get(id);
   }

@@ -57,7 +57,7 @@ export function toKeyString(name: string): string {
   return keyText(Buffer.from(name));
 }
 
-/** True if a command could name this queue. Keys written by hand may contain any bytes. */
+/** True if a command could name this queue. Keys that a client wrote directly may contain any bytes. */
 export function isQueueName(text: string): boolean {
   return text.length <= JOURNAL_NAME_BYTES_MAX && isPrintable(text);
 }

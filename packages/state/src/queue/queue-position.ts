@@ -10,10 +10,10 @@
 export interface QueuePosition {
   /**
    * The priority as a sort key: lower ranks start first, and 0 is the default priority. It is not the priority itself,
-   * because a hand-written key can spell priority 0 in three ways, which sort differently.
+   * because a key that a client wrote directly can spell priority 0 in three ways, which sort differently.
    */
   readonly rank: number;
-  /** The job's sequence number in the queue. A bigint, because 16 hand-written digits may exceed 2^53. */
+  /** The job's sequence number in the queue. A bigint, because the 16 digits of such a key may exceed 2^53. */
   readonly sequence: bigint;
 }
 

@@ -14,8 +14,8 @@ const JOB_END_KINDS: ReadonlySet<string> = new Set(['job', 'failed', 'done']);
 export class QueueTable {
   readonly timers = new QueueTimers();
   /**
-   * The long polls to wake (longPollKeyOf): workers that have gained or lost jobs, and jobs that may have ended. Null if no
-   * request is waiting.
+   * The long polls to wake, as keys built by `longPollKeyOf()`: workers that have gained or lost jobs, and jobs that
+   * may have ended. Null if no request is waiting.
    */
   private wakeups: Set<string> | null = null;
   /**
@@ -74,8 +74,8 @@ export class QueueTable {
   }
 
   /**
-   * Returns and resets the long polls to wake, as keys built by `longPollKeyOf()`. They are collected until the next call only
-   * if `isWanted` is true. Returns null if they were not being collected.
+   * Returns and resets the long polls to wake, as keys built by `longPollKeyOf()`. They are collected until the next
+   * call only if `isWanted` is true. Returns null if they were not being collected.
    */
   takeWakeups(isWanted: boolean): Iterable<string> | null {
     const collected = this.wakeups;
@@ -103,7 +103,7 @@ export class QueueTable {
   }
 }
 
-/** The key, and if it is an alias, also the key that shares its entry in the index. */
+/** Returns the key together with any key that shares its entry in the index, as `paused` and `paused/` do. */
 function withAliased(key: string): readonly string[] {
   const queueKey = parseQueueKey(key) as QueueKey;
   if (queueKey.rest !== '') return [key];

@@ -48,7 +48,10 @@ export class QueueTimers {
     }
   }
 
-  /** What the leader should propose now. Calling it moves the returned queues to the end of the round-robin order. */
+  /**
+   * Returns the work that the leader should propose now. Calling it moves the returned queues to the end of the
+   * round-robin order.
+   */
   nextRound(now: ClockReading, keys: KeyReader, isWanted: ScheduleFilter): DueQueueWork {
     for (const queue of this.changed) this.dueMs.set(queue, earliestWorkMs(queue));
     this.changed.clear();

@@ -1,6 +1,6 @@
 /**
  * A queue's sliding window rate limit: how many jobs may start. The state records job start times in the key `begun`,
- * as a small number of marks.
+ * as a small number of marks: counters for time buckets.
  *
  * Rule: a mark counts until its newest job is older than the limit's window.
  * Why: this way no interval of that length, wherever it begins, contains more job starts than allowed.

@@ -1,6 +1,6 @@
 /**
- * Parses the values of a queue's keys into typed records. Any client with write permission can store any bytes under these
- * keys, so every function here is total: it never throws, takes linear time and does not recurse.
+ * Parses the values of a queue's keys into typed records. Any client with write permission can store any bytes under
+ * these keys, so every function here is total: it never throws, takes linear time and does not recurse.
  */
 import {
   type CrashRecord,

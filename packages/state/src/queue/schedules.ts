@@ -4,6 +4,8 @@
  *
  * Rule: a run takes effect only if its time is still the schedule's next run time.
  * Why: two leaders may propose the same run.
+ *
+ * The key `schedule/ID` holds a schedule's timetable and job options, and `scheduled/ID` the data of its jobs.
  */
 import {
   canonicalJson,
@@ -78,7 +80,10 @@ export function scheduledRunOf(
   return { job: isRun ? job : null, accounts, advance };
 }
 
-/** True if the job's record would exceed the value size limit. That happens only with data written by hand. */
+/**
+ * True if the job's record would exceed the value size limit. That happens only if a client wrote the data key
+ * directly.
+ */
 export function isTooLarge({ data }: Enqueue): boolean {
   return data.length > JOB_DATA_BYTES_MAX;
 }

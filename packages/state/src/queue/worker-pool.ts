@@ -1,4 +1,6 @@
-/** The workers of one queue: the jobs assigned to each, which workers can take another job, and which have been lost. */
+/**
+ * The workers of one queue: the jobs assigned to each, which workers can take another job, and which have been lost.
+ */
 import { compareText } from '@kvd/storage';
 import type { RunningJob } from './indexed-job.js';
 import { SortedSet } from './sorted-set.js';
@@ -9,7 +11,9 @@ interface WorkerStatus {
   isRegistered: boolean;
   /** The number of jobs that it runs at a time. */
   concurrency: number;
-  /** The `modRevision` of `worker/NAME`. The dispatcher rewrites that key to notify the worker that it has lost a job. */
+  /**
+   * The `modRevision` of `worker/NAME`. The dispatcher rewrites that key to notify the worker that it has lost a job.
+   */
   modRevision: number;
   /** True if its connection has closed and it has not reconnected. */
   isOffline: boolean;

@@ -18,8 +18,9 @@ import type { AuthTable } from '../auth/auth-table.js';
 import { largeBytesOf, type Session, type SessionTable } from './session-table.js';
 
 /**
- * Stored in place of a result after a client queries the outcome of an operation that was never applied. No command
- * returns this error by itself. The text is part of the content hash, so it must never change.
+ * Stored in place of a result after a client queries the outcome of an operation that was never applied. It fences the
+ * operation, so that a delayed copy is rejected. No command returns this error by itself. The text is part of the
+ * content hash, so it must never change.
  */
 const FENCED = errorResult(
   'KVD_FENCED',

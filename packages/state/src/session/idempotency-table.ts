@@ -40,8 +40,10 @@ const ANY_COMMAND = '0'.repeat(2 * DIGEST_BYTES);
 
 interface IdempotencyEntry {
   readonly createdMs: ClusterMs;
+  /** A hash of the command, which detects reuse of the key for a different one. */
   readonly digest: string;
   readonly result: CommandResult;
+  /** The encoded size of the result if it is large (`largeBytesOf()`), otherwise 0. */
   readonly largeBytes: number;
 }
 
@@ -152,7 +154,10 @@ export class IdempotencyTable extends Table {
     if (largeBytes > 0) this.largeBytesByOwner.add(owner, keys * largeBytes);
   }
 
-  /** Loads one record. @throws StoreError damaged */
+  /**
+   * Loads one record, given its logical key (state-records.ts) and its checksummed (sealed) bytes.
+   * @throws StoreError damaged
+   */
   load(logical: Buffer, sealed: Buffer): void {
     const { body } = unseal(logical, sealed);
     if (this.isFull) throw damaged('too many idempotency keys');
@@ -170,7 +175,8 @@ export class IdempotencyTable extends Table {
 }
 
 /**
- * Returns the owner prefix of a token-scoped key, or an empty string if there is none. See `scopedKey()` in ExactlyOnce.
+ * Returns the owner prefix of a token-scoped key, or an empty string if there is none. See `scopedKey()` in
+ * ExactlyOnce.
  */
 function ownerIn(text: string): string {
   const end = text.indexOf('\0');

@@ -5,6 +5,9 @@
  * On disk, results are stored in blocks of RESULTS_PER_BLOCK sequence numbers. Most results are discarded before a
  * flush. A block is rewritten only when it gains a result, so it may still contain discarded ones; results below the
  * session's lowest unanswered sequence number are ignored.
+ *
+ * In the methods that load records, `logical` is a disk key without its generation prefix (state-records.ts), and
+ * `sealed` is the record in its checksummed envelope.
  */
 import { crc32 } from 'node:zlib';
 import {
@@ -44,8 +47,8 @@ export const ACTIVITY_GRANULARITY_MS = 10_000;
 export interface Session {
   readonly id: SessionId;
   /**
-   * The owner of the session (`Principal.owner`). Without a token, this is the author that the client claims, which may be
-   * empty.
+   * The owner of the session (`Principal.owner`). Without a token, this is the author that the client claims, which may
+   * be empty.
    */
   readonly principal: string;
   activeMs: ClusterMs;
@@ -202,7 +205,7 @@ export class SessionTable {
     }
   }
 
-  /** Returns the changes since the last call, as operations on logical keys, sealed with `flush`. */
+  /** Returns the changes since the last call, as store operations whose records carry the flush number `flush`. */
   takeChanges(flush: number): StoreOp[] {
     const ops: StoreOp[] = [];
     for (const session of this.removed.values()) {

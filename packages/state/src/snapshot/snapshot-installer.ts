@@ -1,6 +1,7 @@
 /**
- * The snapshot installer. It writes a snapshot to disk alongside the current state, under a new generation, and
- * verifies each record and the whole state. KvState then switches to it in one final step (S10).
+ * The snapshot installer. It writes a snapshot to disk alongside the current state, under a new key prefix (a
+ * generation, state-records.ts), and verifies each record and the whole state. KvState then switches to it in one final
+ * step (S10).
  */
 import type { Slot } from '@kvd/paxos';
 import type { Done, SnapshotInstaller } from '@kvd/replica';
@@ -20,7 +21,7 @@ import { StateRecords, type Tables } from '../persistence/state-loader.js';
 import { generationRanges, type StateHead, stateKey } from '../persistence/state-records.js';
 import { type SnapshotItem, decodeChunk } from './snapshot.js';
 
-/** What the installer needs from its owner. `commit` makes the generation the current state. */
+/** What the installer needs from KvState. `commitInstall()` makes the generation the current state. */
 export interface InstallTarget {
   readonly store: OrderedStore;
   commitInstall(head: StateHead, tables: Tables, done: Done<void>): void;

@@ -3,14 +3,15 @@
  * format is:
  *
  *     1 | length (4) | head                                          first
- *     2 | key length (2) | record length (4) | key | record          each record, by logical key, out-of-line values last
+ *     2 | key length (2) | record length (4) | key | record          records by logical key, out-of-line values last
  *     3 | number of records (8)                                      last
  *
- * A chunk contains only complete items. Records are in their on-disk form, with their checksums, and the head holds the
- * content hash of the whole state.
+ * A chunk contains only complete items. Records are in their on-disk form, with their checksums, and the head (the
+ * state's metadata record) holds the content hash of the whole state. A logical key is a disk key without its
+ * generation prefix (state-records.ts).
  *
- * A snapshot of only the **present** state is used for backups. It has no history, and all values are inline in their
- * records.
+ * A snapshot of only the current state (the extent `present`) is used for backups. It has no history, and all values
+ * are inline in their records.
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import { decodeAs, encodeAs, PAGE_BYTES_MAX } from '@kvd/protocol';
