@@ -60,6 +60,9 @@ const deterministic: Record<string, readonly string[]> = {
   replica: ['node:assert', 'node:buffer', 'node:crypto', 'node:zlib'],
 };
 
+/** The cache of importsOf(). */
+const importsByFile = new Map<string, string[]>();
+
 const forbiddenGlobals = new Set([
   'Date',
   'Promise',
@@ -203,6 +206,13 @@ test('the test runner reports any kind of failure by name, then the total, and l
       test('diagnostics of other types', (t) => {
         t.fail('odd', { diff: 5, source: { a: 1 }, stack: [1], at: 'here' });
         t.end();
+      });
+      test('an uncaught exception', () => new Promise(() => setImmediate(() => { throw new Error('thrown'); })));
+      test('an unhandled rejection', () => new Promise(() => void Promise.reject(new Error('rejected'))));`,
+    'late.test.ts': `
+      import { test } from 'tap';
+      test('an exception after the last test', async () => {
+        process.once('beforeExit', () => setTimeout(() => { throw new Error('too late'); }, 1));
       });`,
     'sound.test.ts': `
       import { test } from 'tap';
@@ -222,7 +232,14 @@ test('the test runner reports any kind of failure by name, then the total, and l
   const { status, stdout, stderr } = runTests('test');
   t.match(stdout, /x an error that refers to itself > round and round/, stderr);
   t.match(stdout, /x diagnostics of other types > odd/);
-  t.match(stdout, /\n1 passed, 2 failed\n$/);
+  t.match(
+    stdout,
+    /x an uncaught exception > thrown\n +at \S*test.circular\.test\.ts:11:/,
+    'with its location',
+  );
+  t.match(stdout, /x an unhandled rejection > rejected/);
+  t.match(stdout, /FAIL +test.late\.test\.ts/);
+  t.match(stdout, /\n2 passed, 5 failed\n$/);
   t.equal(status, 1);
   t.strictSame(fs.readdirSync(tmp), []);
   t.notMatch(fs.readdirSync(path.join(checkout, '.tap/fixtures')).join(), /test-sound/);
@@ -232,7 +249,7 @@ test('the test runner reports any kind of failure by name, then the total, and l
   const next = runTests('test/sound.test.ts', earlier);
   t.match(
     next.stdout,
-    /\nWhat failed:\n.*round and round.*\n2 passed, 2 failed\n$/s,
+    /\nWhat failed:\n.*round and round.*\n3 passed, 5 failed\n$/s,
     'a later run repeats it',
   );
   t.equal(next.status, 1);
@@ -330,7 +347,11 @@ function checkImport(
 }
 
 function importsOf(file: string): string[] {
-  return ts.preProcessFile(read(file), true, true).importedFiles.map((imported) => imported.fileName);
+  const imports =
+    importsByFile.get(file) ??
+    ts.preProcessFile(read(file), true, true).importedFiles.map((imported) => imported.fileName);
+  importsByFile.set(file, imports);
+  return imports;
 }
 
 function relativeImportsOf(file: string): string[] {

@@ -38,6 +38,7 @@ export class TestBundle {
       sourcesContent: false,
       // Without this, esbuild would follow the `paths` of tsconfig files.
       tsconfigRaw: {},
+      alias: { 'async-hook-domain': path.join(root, 'scripts/lib/test-domain.mjs') },
       plugins: [compiledSources, installedLibraries, originalLocations],
       banner: { js: `const require = process.getBuiltinModule('module').createRequire(import.meta.url);` },
       logLevel: 'silent',

@@ -6,6 +6,7 @@ import { inspect } from 'node:util';
 import { Parser } from 'tap-parser';
 import { root, run } from './run.mjs';
 import { Scratch } from './scratch.mjs';
+import { withSourceLocations } from './source-locations.mjs';
 
 const slowMs = 2_000;
 /**
@@ -80,7 +81,7 @@ export async function runTestFile(file, bundle, priority, node = process.execPat
     `${title}  ${seconds(performance.now() - startedAt)}`,
     ...(counts.failed > 0 ? failures : []),
   ];
-  return { ...counts, interrupted, report: report.filter(Boolean).join('\n') };
+  return { ...counts, interrupted, report: withSourceLocations(report.filter(Boolean).join('\n')) };
 }
 
 /** Runs the file with a temporary folder of its own, which goes in any case. */
@@ -88,7 +89,7 @@ async function runInScratch(node, file, bundle, onSpawn) {
   const scratch = new Scratch(file);
   let killer;
   try {
-    return await run(node, ['--enable-source-maps', main, file, bundle], {
+    return await run(node, [main, file, bundle], {
       env: {
         ...withoutTap(process.env),
         PATH: `${path.dirname(node)}${path.delimiter}${process.env.PATH}`,

@@ -6,7 +6,7 @@
 import path from 'node:path';
 import { test } from 'tap';
 import { kvctlBin, runProgram, startCluster } from '../support/cluster.js';
-import { assertNothingLost, letRun, Writers } from '../support/writers.js';
+import { assertNothingLost, Writers } from '../support/writers.js';
 
 test('acknowledged writes survive a crash of the leader and of all replicas, and watchers see each once', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
@@ -27,15 +27,19 @@ test('acknowledged writes survive a crash of the leader and of all replicas, and
   await watch.started;
 
   const writers = new Writers(cluster, 4, 20);
-  await letRun(500);
+  const moreWrites = async (): Promise<void> => {
+    const count = writers.acknowledgedAt.length + 60;
+    await cluster.waitFor('more writes', () => writers.acknowledgedAt.length >= count || undefined);
+  };
+  await moreWrites();
   const leader = await cluster.leader();
   await cluster.kill(leader);
-  await letRun(1_000);
+  await moreWrites();
   await cluster.restart(leader);
-  await letRun(500);
+  await moreWrites();
   await Promise.all(cluster.ids.map((id) => cluster.kill(id)));
   await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
-  await letRun(500);
+  await moreWrites();
   await assertNothingLost(t, cluster, writers);
   t.same(writers.errors, [], 'no writer saw an error');
 

@@ -6,13 +6,16 @@
 import type { ReplicaId } from '@kvd/paxos';
 import { type Command, type CommandResult, encodeCommand, type Request, type Response } from '@kvd/protocol';
 import type { KvdOptions } from '@kvd/kvd';
-import { connectAll, type OpenedReplica, openReplica, REPLICAS } from './open-replica.js';
+import { DEFAULT_STATE_OPTIONS } from '@kvd/state';
+import { connectAll, type OpenedReplica, openReplica, REPLICAS, type Wiring } from './open-replica.js';
 
 const WALL_MS = 1_700_000_000_000;
 const TIMEOUT_MS = 60_000;
 const ROUNDS_MAX = 10_000;
 /** A link with this many bytes in flight counts as congested (`isLate()`). */
 const LATE_BYTES = 64 * 1024;
+/** The index of the default cache is so large that allocating it triggers a full garbage collection. */
+const STATE_OPTIONS = { ...DEFAULT_STATE_OPTIONS, cacheBytes: 8 * 1024 * 1024 };
 
 export interface Member extends OpenedReplica {
   /** While true, the disk reports no completed writes. */
@@ -177,21 +180,22 @@ export class ManualCluster {
   private async open(id: ReplicaId): Promise<Member> {
     const ends: (() => void)[] = [];
     const completions: (() => void)[] = [];
-    const opened = await openReplica(id, this.options, {
+    const wiring: Wiring = {
       send: (to, bytes) => {
         const frames = this.slow.get(`${id} ${to}`)?.frames ?? this.frames;
-        frames.push({ from: id, to, bytes: Uint8Array.from(bytes) });
+        frames.push({ from: id, to, bytes: new Uint8Array(bytes) });
         return true;
       },
       isLate: (to) => this.isLate(id, to),
       sendAhead: (to, bytes) => {
-        if (this.isLate(id, to)) this.frames.push({ from: id, to, bytes: Uint8Array.from(bytes) });
+        if (this.isLate(id, to)) this.frames.push({ from: id, to, bytes: new Uint8Array(bytes) });
         return this.isLate(id, to);
       },
       arriving: () => this.others(id).filter((from) => this.isArriving(`${from} ${id}`)),
       endOfTurn: (task) => void ends.push(task),
       completed: (task) => void completions.push(task),
-    });
+    };
+    const opened = await openReplica(id, this.options, wiring, STATE_OPTIONS);
     return { ...opened, hangs: false, ends, completions };
   }
 }

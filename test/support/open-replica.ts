@@ -6,7 +6,7 @@ import type { Identity, ReplicaId } from '@kvd/paxos';
 import type { KvdOptions } from '@kvd/kvd';
 import { CLUSTER_VERSION } from '@kvd/protocol';
 import { Replica, type Transport } from '@kvd/replica';
-import type { KvState } from '@kvd/state';
+import { DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
 import { MemoryDisk, openMemoryDirectory } from '@kvd/directory';
 import { type Schedule, scheduleMicrotask } from '@kvd/storage';
 import { seededRandom } from './random.js';
@@ -37,6 +37,7 @@ export async function openReplica(
   id: ReplicaId,
   options: KvdOptions,
   wiring: Wiring,
+  stateOptions = DEFAULT_STATE_OPTIONS,
 ): Promise<OpenedReplica> {
   const disk = new MemoryDisk();
   let schedule: Schedule = scheduleMicrotask;
@@ -45,6 +46,7 @@ export async function openReplica(
     {
       replicaId: id,
       founding: REPLICAS.map((peer) => `${peer}=${addressOf(peer)}`).join(','),
+      state: stateOptions,
       newIncarnation: () => String(id).repeat(32),
     },
     (task, kind) => schedule(task, kind),

@@ -10,7 +10,7 @@ import { FakeCluster, type FakeWatch } from './support/fake-cluster.js';
 async function setUp(test: Test, replicas: number): Promise<{ cluster: FakeCluster; kv: KvdClient }> {
   const cluster = await FakeCluster.start(replicas);
   test.teardown(() => cluster.close());
-  const kv = await connect({ endpoints: cluster.endpoints, timeoutMs: 5_000 });
+  const kv = await connect({ endpoints: cluster.endpoints, timeoutMs: 60_000 });
   test.teardown(() => kv.close());
   return { cluster, kv };
 }

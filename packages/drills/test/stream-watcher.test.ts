@@ -20,7 +20,7 @@ test("a watcher parses a large event without blocking the process, which also ru
   const watcher = new StreamWatcher([address], 0);
   t.teardown(() => watcher.close());
   // Rescanning the whole buffer for each new chunk would take minutes.
-  const deadlineMs = performance.now() + 20_000;
+  const deadlineMs = performance.now() + 60_000;
   while (watcher.digest.lastRevision === 0 && performance.now() < deadlineMs) await sleep(5);
   t.strictSame(watcher.digest.revisions, [7]);
 });

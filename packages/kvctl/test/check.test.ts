@@ -4,6 +4,8 @@ import fs from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { test } from 'tap';
+import { runCli } from '../src/cli/run-cli.js';
+import { describeError, exitCodeOf } from '../src/errors.js';
 
 const root = fileURLToPath(new URL('../../..', import.meta.url));
 const data = path.join(root, 'packages/checker/test/data');
@@ -14,6 +16,16 @@ function check(args: readonly string[], input?: string | Buffer) {
     ...(input === undefined ? {} : { input }),
   });
   return { status, stdout, stderr };
+}
+
+/** Runs the command in this process, which is cheaper, and returns how it failed; null if it did not. */
+async function failureOf(...args: readonly string[]): Promise<object | null> {
+  try {
+    await runCli(['check', ...args]);
+    return null;
+  } catch (error) {
+    return { status: exitCodeOf(error), ...describeError(error) };
+  }
 }
 
 const PUT = '{"client":"a","op":"put","key":"k","value":"1","start":0,"end":1,"outcome":"ok"}\n';
@@ -77,28 +89,31 @@ test('too little time to decide: exit 5', (t) => {
   t.end();
 });
 
-test('a malformed file: exit 4 with the line; bad usage: exit 2', (t) => {
+test('a malformed file: exit 4 with the line; bad usage: exit 2', async (t) => {
   t.match(check(['-'], `${PUT}\nnonsense\n`), {
     status: 4,
     stdout: '',
     stderr:
       /HISTORY_MALFORMED: stdin: line 3: not JSON with one operation per line: column 1: expected a value, found 'nonsense'/,
   });
+  t.match(check(['no-such-file']), { status: 2, stderr: /cannot read no-such-file/ });
+
   const raw = Buffer.from(PUT.replace('"k"', '"k?"'));
   raw[raw.indexOf('?')] = 0xff;
-  t.match(check(['-'], Buffer.concat([Buffer.from(PUT), raw])), {
+  const directory = t.testdir({ valid: PUT, empty: '', binary: Buffer.concat([Buffer.from(PUT), raw]) });
+  const valid = path.join(directory, 'valid');
+  t.match(await failureOf(path.join(directory, 'binary')), {
     status: 4,
-    stderr: /HISTORY_MALFORMED: stdin: line 2: not UTF-8/,
+    code: 'HISTORY_MALFORMED',
+    message: /binary: line 2: not UTF-8/,
   });
-  t.match(check(['-', '--format', 'edn'], PUT), { status: 4, stderr: /line 1/ });
-  t.match(check(['-'], ''), { status: 4, stderr: /no operation/ });
-  t.match(check(['no-such-file']), { status: 2, stderr: /cannot read no-such-file/ });
-  t.match(check(['-', '--time-limit', '0'], PUT), { status: 2 });
-  t.match(check(['-', '--format', 'xml'], PUT), { status: 2 });
-  t.match(check(['-', '--report', '/no-such-directory/out.html'], PUT), {
+  t.match(await failureOf(valid, '--format', 'edn'), { status: 4, message: /line 1/ });
+  t.match(await failureOf(path.join(directory, 'empty')), { status: 4, message: /no operation/ });
+  t.match(await failureOf(valid, '--time-limit', '0'), { status: 2 });
+  t.match(await failureOf(valid, '--format', 'xml'), { status: 2 });
+  t.match(await failureOf(valid, '--report', path.join(directory, 'missing', 'out.html')), {
     status: 2,
-    stderr: /cannot write/,
+    message: /cannot write/,
   });
-  t.match(check([]), { status: 2 });
-  t.end();
+  t.match(await failureOf(), { status: 2 });
 });

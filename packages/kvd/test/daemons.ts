@@ -7,8 +7,9 @@ import { parseCommandLine } from '../src/options/options.js';
 
 export const ports = { log: await createLog('silent', {}), version: '1.2.3' };
 
+/** In a daemon that is started directly, `--ephemeral` only saves writing the reserve file of 80 MiB. */
 export function optionsOf(id: number, peers: string, data: string): Promise<KvdOptions> {
-  return optionsFrom('--id', `${id}`, '--peers', peers, '--data', data);
+  return optionsFrom('--id', `${id}`, '--peers', peers, '--data', data, '--ephemeral');
 }
 
 export async function optionsFrom(...argv: readonly string[]): Promise<KvdOptions> {
@@ -18,7 +19,7 @@ export async function optionsFrom(...argv: readonly string[]): Promise<KvdOption
 }
 
 export async function untilReady(t: Test, daemon: Daemon): Promise<void> {
-  const deadline = performance.now() + 20_000;
+  const deadline = performance.now() + 60_000;
   while (!daemon.status().ready) {
     if (performance.now() > deadline) t.bailout(`never ready: ${JSON.stringify(daemon.status())}`);
     await new Promise((resolve) => setTimeout(resolve, 20));

@@ -63,6 +63,9 @@ async function turnsUntil(isSo: () => boolean): Promise<void> {
   while (!isSo()) await new Promise((resolve) => setImmediate(resolve));
 }
 
+/** More than the socket buffers hold. The tests only read it. */
+const largeState = await stateOf(400, 200_000);
+
 test('a snapshot is a backup of the state on disk, with its revision and hash', async (t) => {
   const state = await stateOf(300, 1000);
   const { port, replica } = await serve(t, {}, state);
@@ -96,12 +99,11 @@ test('a snapshot waits until every acknowledged write is on disk, or times out',
 });
 
 test('a client that does not read pauses the snapshot (backpressure), and nothing is read ahead', async (t) => {
-  const state = await stateOf(400, 200_000);
   let parts = 0;
   const counted: BackupState = {
     durableThrough: 400,
     openDurable: (extent, done) =>
-      state.openDurable(extent, (error, snapshot) => {
+      largeState.openDurable(extent, (error, snapshot) => {
         const next = snapshot?.next.bind(snapshot);
         if (snapshot && next) {
           snapshot.next = (bytesMax, then) => {
@@ -126,8 +128,7 @@ test('a client that does not read pauses the snapshot (backpressure), and nothin
 });
 
 test('at most two snapshots run concurrently; a client that disconnects frees capacity for another', async (t) => {
-  const state = await stateOf(400, 200_000);
-  const { port } = await serve(t, {}, state);
+  const { port } = await serve(t, {}, largeState);
   const [one, two] = await Promise.all([asked(port), asked(port)]);
   t.match((await call(port, 'GET', '/v1/snapshot')).json(), { code: 'KVD_OVERLOADED' });
   one.destroy();

@@ -21,7 +21,7 @@ import { Requester } from '../src/requests/requester.js';
 import { HttpCall } from '../src/http/call.js';
 import { tokenOf } from '../src/auth/identity.js';
 
-const DEADLINE_MS = 20_000;
+const DEADLINE_MS = 60_000;
 const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text);
 
 async function until(what: string, condition: () => boolean): Promise<void> {

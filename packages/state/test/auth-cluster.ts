@@ -12,7 +12,7 @@ import { encodeBatch } from '@kvd/replica';
 import type { MemoryStore } from '@kvd/storage';
 import { KvState } from '../src/kv-state.js';
 import { freshState, loadState, type LoadedState } from '../src/persistence/state-loader.js';
-import { freshMemoryStore } from './fresh-store.js';
+import { freshMemoryStore, SMALL_CACHE } from './fresh-store.js';
 import { apply, call, flush } from './helpers.js';
 
 export const WALL = 1_700_000_000_000;
@@ -24,7 +24,7 @@ export class Cluster {
   state: KvState;
 
   private constructor(readonly store: MemoryStore) {
-    this.state = new KvState(store, freshState());
+    this.state = new KvState(store, freshState(), SMALL_CACHE);
   }
 
   static async start(level = TOKEN_IDENTITY_VERSION): Promise<Cluster> {
@@ -65,7 +65,7 @@ export class Cluster {
     await flush(this.state);
     const before = this.state.stateHash;
     const loaded = await call<LoadedState | null>((done) => loadState(this.store, done));
-    this.state = new KvState(this.store, loaded as LoadedState);
+    this.state = new KvState(this.store, loaded as LoadedState, SMALL_CACHE);
     if (this.state.stateHash !== before) throw new Error('a restart finds another state');
   }
 }

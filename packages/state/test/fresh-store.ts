@@ -4,8 +4,15 @@ import type { Test } from 'tap';
 import { LevelStore, MemoryContent, MemoryStore, type OrderedStore } from '@kvd/storage';
 import { levelDbOptions } from '@kvd/directory';
 import type { KvState } from '../src/kv-state.js';
+import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from '../src/kv-state-options.js';
 import { formatStateOps } from '../src/persistence/state-loader.js';
 import { call, run, scratch } from './helpers.js';
+
+/**
+ * The default options with a cache of 8 MiB, for tests that create many small states. The index of the default cache
+ * is so large that allocating it triggers a full garbage collection.
+ */
+export const SMALL_CACHE: KvStateOptions = { ...DEFAULT_STATE_OPTIONS, cacheBytes: 8 * 1024 * 1024 };
 
 export const KINDS = ['a memory store', 'LevelDB'] as const;
 

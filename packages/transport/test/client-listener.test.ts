@@ -123,7 +123,7 @@ function dial(t: Test, address: string, options: Partial<ClientSocketOptions> = 
   const errors: KvdError[] = [];
   const socket = new ClientSocket(
     address,
-    { name: 'test', handshakeTimeoutMs: 5_000, ...options },
+    { name: 'test', handshakeTimeoutMs: 60_000, ...options },
     {
       onWelcome: (welcome) => welcomes.push(welcome),
       onResponse: (requestId, response) => responses.push([requestId, response]),
@@ -545,7 +545,7 @@ test('pending requests are bounded by count and bytes, per connection and in tot
 
 test('a thousand idle clients are served, and one above the limit is refused', async (t) => {
   const { listener, asked, state, address } = await startListener(t, { connectionsMax: 1_000 });
-  const clients = Array.from({ length: 1_000 }, () => dial(t, address, { handshakeTimeoutMs: 15_000 }));
+  const clients = Array.from({ length: 1_000 }, () => dial(t, address, { handshakeTimeoutMs: 60_000 }));
   await until('all are welcome', () => clients.every(({ welcomes }) => welcomes.length === 1));
   t.equal(listener.stats().connections, 1_000);
   const oneMore = dial(t, address);

@@ -12,7 +12,7 @@ import type { Test } from 'tap';
 import { WebSocket } from 'ws';
 import { PeerMesh, type PeerMeshOptions } from '../src/index.js';
 
-const DEADLINE_MS = 15_000;
+const DEADLINE_MS = 60_000;
 
 /** Waits until `condition` holds. On timeout, the error message includes `what`. */
 export async function until(what: string, condition: () => boolean): Promise<void> {

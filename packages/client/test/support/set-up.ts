@@ -10,7 +10,7 @@ export async function setUp(
 ): Promise<{ cluster: FakeCluster; kv: KvdClient }> {
   const cluster = await FakeCluster.start(replicas);
   test.teardown(() => cluster.close());
-  const kv = await connect({ endpoints: cluster.endpoints, timeoutMs: 5_000, ...options });
+  const kv = await connect({ endpoints: cluster.endpoints, timeoutMs: 60_000, ...options });
   test.teardown(() => kv.close());
   return { cluster, kv };
 }

@@ -100,7 +100,8 @@ export class Replicas {
   private readonly numbers = new Map<string, number>();
   private readonly said: (Promised | Accepted)[] = [];
   private readonly saidNumbers = new Map<string, number>();
-  private readonly memo = new Map<string, readonly RecordStep[]>();
+  /** The steps that are known for each record, by its number. */
+  private readonly memos: Map<number | string, readonly RecordStep[]>[] = [];
   private readonly synced: number[] = [];
   private readonly restarted: number[] = [];
   private readonly wiped: number[] = [];
@@ -123,7 +124,7 @@ export class Replicas {
    * page.
    */
   stepsOf(number: number, mask: number): readonly RecordStep[] {
-    return this.remember(`${number} ${mask}`, () => {
+    return this.remember(number, mask, () => {
       const prepares = this.pagesAsked(number).map(([ballot, from]) =>
         this.stepOf(
           number,
@@ -150,7 +151,7 @@ export class Replicas {
     const { disk } = this.record(other);
     const entry = slot <= disk.mark ? disk.entries.find((one) => one.slot === slot) : undefined;
     if (!entry) return [];
-    return this.remember(`${number} fetch ${nameOf(entry.value)}`, () => {
+    return this.remember(number, `fetch ${nameOf(entry.value)}`, () => {
       const act = (replica: Replica): void => replica.learner.onChosen(0, [entry], slot);
       return [this.stepOf(number, `fetches slot ${slot}`, act)].flatMap((step) => step ?? []);
     });
@@ -203,9 +204,14 @@ export class Replicas {
     return this.record(number).sent.map((n) => this.said[n] as Promised | Accepted);
   }
 
-  private remember(key: string, compute: () => readonly RecordStep[]): readonly RecordStep[] {
-    let steps = this.memo.get(key);
-    if (!steps) this.memo.set(key, (steps = compute()));
+  private remember(
+    number: number,
+    key: number | string,
+    compute: () => readonly RecordStep[],
+  ): readonly RecordStep[] {
+    const memo = (this.memos[number] ??= new Map<number | string, readonly RecordStep[]>());
+    let steps = memo.get(key);
+    if (!steps) memo.set(key, (steps = compute()));
     return steps;
   }
 

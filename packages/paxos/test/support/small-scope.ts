@@ -36,6 +36,8 @@ const LIKED: readonly (readonly string[])[] = [
 ];
 /** More than half the size of a promise page. */
 const LARGE_BYTES = 600_000;
+/** 2^17: the numbers of three lists fit into the 53 bits of a key. */
+const LISTS_MAX = 131_072;
 
 /** The production components that a test may replace with broken ones. */
 export interface Parts extends ReplicaParts {
@@ -103,8 +105,9 @@ export class Model {
   private readonly slots: readonly Slot[];
   private readonly broadcasts: readonly Broadcast[];
   private readonly numbers = new Map<unknown, number>();
-  private readonly acceptsMemo = new Map<string, readonly number[]>();
-  private readonly chosenMemo = new Map<string, readonly Chosen[]>();
+  private readonly acceptsMemo = new Map<number, Map<number, readonly number[]>>();
+  private readonly acceptBitsMemo = new Map<Ballot, number>();
+  private readonly chosenMemo = new Map<number, readonly Chosen[]>();
 
   constructor(
     private readonly parts: Parts,
@@ -128,7 +131,9 @@ export class Model {
   canonical(state: State): State {
     const [a, b, c] = state.records;
     if (a <= b && b <= c) return state;
-    return { ...state, records: state.records.toSorted((x, y) => x - y) as [number, number, number] };
+    const lowest = Math.min(a, b, c);
+    const highest = Math.max(a, b, c);
+    return withRecords(state, [lowest, a + b + c - lowest - highest, highest]);
   }
 
   keyOf(state: State): string {
@@ -197,7 +202,7 @@ export class Model {
   ): void {
     const { replicas } = this;
     steps.push({ actor, action, state: replaced(state, actor, replicas.sync(to)), learned });
-    if (replicas.isSynced(to)) return;
+    if (replicas.isSynced(to) || state.crashes === this.bounds.crashes) return;
     const waiting = state.records.filter((number, i) => i !== actor && !replicas.isSynced(number)).length;
     if (waiting >= this.bounds.crashes - state.crashes) return;
     steps.push({ actor, action: `${action}, unsynced`, state: replaced(state, actor, to), learned });
@@ -224,12 +229,14 @@ export class Model {
 
   /** Numbers of the accepts that may be sent now. */
   private accepts(state: State): readonly number[] {
-    return BALLOTS.flatMap((of, i) => {
+    const numbers: number[] = [];
+    for (const [i, of] of BALLOTS.entries()) {
       const lists = state.records.map((number) => this.replicas.promisesOf(number, of));
       const sent = state.sent & this.acceptBits(of);
-      const key = `${i} ${sent} ${this.keyOfLists(lists)}`;
-      return memoized(this.acceptsMemo, key, () => this.acceptsAfter(lists, of, i, sent));
-    });
+      const memo = memoized(this.acceptsMemo, sent * BALLOTS.length + i, () => new Map());
+      numbers.push(...memoized(memo, this.keyOfLists(lists), () => this.acceptsAfter(lists, of, i, sent)));
+    }
+    return numbers;
   }
 
   /** The accepts allowed by any subset of the promises made for the proposer's ballot, in slot order. */
@@ -315,7 +322,9 @@ export class Model {
   }
 
   private acceptBits(of: Ballot): number {
-    return this.bitsOf((one) => one.type === 'accept' && compareBallots(one.ballot, of) === 0);
+    return memoized(this.acceptBitsMemo, of, () =>
+      this.bitsOf((one) => one.type === 'accept' && compareBallots(one.ballot, of) === 0),
+    );
   }
 
   private acceptNumber(of: Ballot, slot: Slot, value: string): number {
@@ -329,14 +338,15 @@ export class Model {
   }
 
   /** Equal lists are the same array (interned), so each can be assigned a number. */
-  private keyOfLists(lists: readonly unknown[]): string {
-    return lists
-      .map((list) => {
-        let number = this.numbers.get(list);
-        if (number === undefined) this.numbers.set(list, (number = this.numbers.size));
-        return number;
-      })
-      .join();
+  private keyOfLists(lists: readonly unknown[]): number {
+    let key = 0;
+    for (const list of lists) {
+      let number = this.numbers.get(list);
+      if (number === undefined) this.numbers.set(list, (number = this.numbers.size));
+      if (number >= LISTS_MAX) throw new Error('more lists than a key can tell apart');
+      key = key * LISTS_MAX + number;
+    }
+    return key;
   }
 }
 
@@ -357,12 +367,16 @@ function valueOf(name: string, length: number): Value {
 }
 
 function replaced(state: State, actor: number, number: number): State {
-  const records: [number, number, number] = [...state.records];
-  records[actor] = number;
-  return { ...state, records };
+  const [a, b, c] = state.records;
+  return withRecords(state, [actor === 0 ? number : a, actor === 1 ? number : b, actor === 2 ? number : c]);
 }
 
-function memoized<T>(memo: Map<string, T>, key: string, compute: () => T): T {
+/** Runs millions of times. A literal is several times faster than a spread. */
+function withRecords({ sent, crashes, wipes }: State, records: State['records']): State {
+  return { records, sent, crashes, wipes };
+}
+
+function memoized<K, T>(memo: Map<K, T>, key: K, compute: () => T): T {
   let value = memo.get(key);
   if (value === undefined) memo.set(key, (value = compute()));
   return value;

@@ -4,7 +4,7 @@
  */
 import type { Done, SnapshotReader } from '@kvd/replica';
 import { cpSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { type Test, test } from 'tap';
 import type { BackupError } from '@kvd/storage';
 import { openDirectory, type OpenedDirectory } from '@kvd/directory';
@@ -192,16 +192,16 @@ test('an incompletely seeded directory is quarantined at the next start, and doe
   const root = join(scratch(t), 'new');
   const killed = join(scratch(t), 'killed');
   // At each chunk, copies what a crash would leave: just started, half written, or complete except for the identity
-  // files.
+  // files. The reserve is left out, because it is large and holds no data.
   let copies = 0;
   const reader = readerOf(chunks, () => {
-    cpSync(root, `${killed}-${copies}`, { recursive: true });
+    cpSync(root, `${killed}-${copies}`, { recursive: true, filter: (path) => basename(path) !== 'reserve' });
     copies += 1;
   });
   await bootstrapCluster(root, await requestOf(state, { snapshot: reader }));
   t.ok(copies > 2, `${copies} copies`);
   for (let i = 0; i < copies; i += 1) {
-    const request = { replicaId: 1, founding: '1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3' };
+    const request = { replicaId: 1, founding: '1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3', reserve: false };
     const again = await openDirectory(join(`${killed}-${i}`, 'replica-1'), request);
     t.match(again, { isNew: true, mayFound: false });
     t.equal(again.repairNotices.length, 1);

@@ -180,13 +180,13 @@ for (const seed of [1, 2]) {
     /** The last writer of each key, and the length of its value. */
     let keys = new Map<string, { by: string; length: number }>();
     const count = (all: typeof keys, name: string): TokenStorageUsage => {
-      const own = [...all].filter(
-        ([key, { by }]) => by === name && rights.get(name)?.includes(key.slice(0, 2)),
-      );
-      return {
-        keys: own.length,
-        bytes: own.reduce((sum, [key, { length }]) => sum + key.length + length, 0),
-      };
+      const usage = { keys: 0, bytes: 0 };
+      for (const [key, { by, length }] of all) {
+        if (by !== name || !rights.get(name)?.includes(key.slice(0, 2))) continue;
+        usage.keys += 1;
+        usage.bytes += key.length + length;
+      }
+      return usage;
     };
     const seen = { refused: 0, large: 0 };
 

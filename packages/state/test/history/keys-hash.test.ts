@@ -20,7 +20,11 @@ test('the hash at a revision is the same when it is current, later on, and in an
   const int = (below: number): number => Math.floor(random() * below);
   const states: KvState[] = [];
   for (const spanRevisions of [50, 1_000]) {
-    const opened = await openDirectory(scratch(t), { replicaId: 1, founding: '1=127.0.0.1:1' });
+    const opened = await openDirectory(scratch(t), {
+      replicaId: 1,
+      founding: '1=127.0.0.1:1',
+      reserve: false,
+    });
     t.teardown(() => opened.close());
     const { store } = kept(opened.state);
     const options = { cacheBytes: 0, outOfLineBytes: 8, spanRevisions, versionLayout: 'spans' } as const;

@@ -145,9 +145,9 @@ for (const kind of KINDS) {
       }
       if (step % 4 === 0) {
         const entries = await scanAll(state, { limit: 1 + pick(50) });
-        t.same(
-          entries.map((found) => [text(found.key), text(found.value)]),
-          [...model].sort(([a], [b]) => (a < b ? -1 : 1)),
+        t.equal(
+          entries.map((found) => `${text(found.key)},${text(found.value)}`).join('\n'),
+          [...model].sort(([a], [b]) => (a < b ? -1 : 1)).join('\n'),
         );
       }
     }

@@ -18,7 +18,7 @@ import { encodeBatch, type SnapshotReader } from '@kvd/replica';
 import { KvState } from '../../src/kv-state.js';
 import { DEFAULT_STATE_OPTIONS } from '../../src/kv-state-options.js';
 import { freshState } from '../../src/persistence/state-loader.js';
-import { freshMemoryStore } from '../fresh-store.js';
+import { freshMemoryStore, SMALL_CACHE } from '../fresh-store.js';
 import { call, flush, INCARNATION, install, readSnapshot } from '../helpers.js';
 import { LEASE, WORKER_TOKEN } from './odd-commands.js';
 import { START_MS } from './odd-values.js';
@@ -98,7 +98,10 @@ export class Replicas {
   ) {}
 
   static async start(level: number, withAuth: boolean): Promise<Replicas> {
-    const replicas = new Replicas(new KvState(await freshMemoryStore(), freshState()), await newTwin());
+    const replicas = new Replicas(
+      new KvState(await freshMemoryStore(), freshState(), SMALL_CACHE),
+      await newTwin(),
+    );
     replicas.first.watchRevisions(true);
     await replicas.setLevel(level);
     const asked = (command: Command): Uint8Array =>
