@@ -32,7 +32,7 @@ test('an embedding application can set every kvd option, in camelCase', async (t
       () => '',
       (error: Error) => flagsToCamelCase(error.message),
     );
-    t.match(refusal, /^$| needs |^a cluster cannot be founded like this|must not be above/, name);
+    t.match(refusal, /^$| needs | requires |^invalid initial cluster configuration|must not be above/, name);
     t.notMatch(refusal, /--|no option/, name);
   }
 });

@@ -205,9 +205,9 @@ test('TLS needs a certificate, its key and a CA', async (t) => {
     mode: 'require',
     clients: 'optional',
   });
-  t.equal(await refusal(t, [...REQUIRED, ...files.slice(0, 4)]), '--tls-cert needs --tls-ca, too');
-  t.equal(await refusal(t, [...REQUIRED, ...files.slice(4)]), '--tls-ca needs --tls-cert and --tls-key, too');
-  t.match(await refusal(t, [...REQUIRED, '--tls', 'accept']), '--tls needs --tls-cert and');
+  t.equal(await refusal(t, [...REQUIRED, ...files.slice(0, 4)]), '--tls-cert requires --tls-ca');
+  t.equal(await refusal(t, [...REQUIRED, ...files.slice(4)]), '--tls-ca requires --tls-cert and --tls-key');
+  t.match(await refusal(t, [...REQUIRED, '--tls', 'accept']), '--tls requires --tls-cert and');
   t.match(
     await refusal(t, [...REQUIRED, ...files, '--tls', 'off']),
     '--tls must be require or accept: "off"',

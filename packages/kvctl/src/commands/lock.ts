@@ -56,7 +56,7 @@ export const LOCK_COMMANDS: CommandRows = {
       value: optionalText('the value to publish as leader, such as an address'),
       program,
       ttl: read(lockTtl, parseTtl),
-      observe: flag('without VALUE: print every new leader, too'),
+      observe: flag('without VALUE: also print every new leader'),
     },
     epilogue:
       'With VALUE it waits until it is elected, and leads while the program runs (-- CMD …) or until stdin closes.',

@@ -19,7 +19,7 @@ export const WATCH_COMMANDS: CommandRows = {
       from: optionalText('start at this key'),
       to: optionalText('end before this key'),
       'from-revision': number('start at this revision, which may be in the past [now]'),
-      previous: flag('show the previous value, too'),
+      previous: flag('also show the previous value'),
       limit: number('exit after this many events [no limit]'),
       'keep-going': flag('continue when the program fails'),
     },

@@ -49,7 +49,7 @@ function checkFounding(
     role,
   }));
   const reason = whyInvalid({ clusterId: '', alpha, replaces: 0, members, acceptQuorum });
-  checkUsage(reason === '', `a cluster cannot be founded like this: ${reason}`);
+  checkUsage(reason === '', `invalid initial cluster configuration: ${reason}`);
 }
 
 function checkJoining({ address, listen, acceptQuorum }: KvdOptions, join: readonly string[]): void {

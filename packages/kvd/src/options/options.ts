@@ -250,7 +250,7 @@ function etcdOf(
     return { listen, address: formatAddress(advertise ?? { host, port: listen.port }) };
   }
   if (advertise === undefined) return null;
-  throw badUsage('--etcd-advertise needs --etcd, too');
+  throw badUsage('--etcd-advertise requires --etcd');
 }
 
 const TLS_FILES = ['tls-cert', 'tls-key', 'tls-ca'] as const;
@@ -265,7 +265,7 @@ function tlsOf(values: OptionValues): TlsSettings | null {
   const first = names.find((name) => values[name] !== undefined);
   if (first === undefined) return null;
   const missing = TLS_FILES.filter((name) => values[name] === undefined).map((name) => `--${name}`);
-  throw badUsage(`--${first} needs ${missing.join(' and ')}, too`);
+  throw badUsage(`--${first} requires ${missing.join(' and ')}`);
 }
 
 function witnessOf({ witness = false, peers, join }: OptionValues, id: number): boolean | null {

@@ -105,7 +105,7 @@ export class TlsPort {
       /^its/,
       'your',
     );
-    return new KvdError('KVD_UNAUTHENTICATED', message.replace('trusted here', 'trusted by this replica'));
+    return new KvdError('KVD_UNAUTHENTICATED', message);
   }
 
   /** Closes the connections that have not been passed to the HTTP server. */

@@ -62,7 +62,7 @@ export const DUEL: Lesson = {
 
     await stage.untilElected(3);
     stage.campaign(2);
-    await stage.until('replica 2 stands again', () => stage.disk(2).promised === '4.2');
+    await stage.until('replica 2 campaigns again', () => stage.disk(2).promised === '4.2');
     story.narrate(
       (f) => sentenceOf`${f.leads(3)}. But now ${f.campaigned(2)}.`,
       'The roles are now reversed, so the next entry will also be rejected.',

@@ -65,7 +65,7 @@ export const HALF_ACCEPTED: Lesson = {
 
     stage.heal([1], [3]);
     stage.start(1);
-    await stage.until('all know the same', () => stage.hasEqualLogs);
+    await stage.until('all logs are equal', () => stage.hasEqualLogs);
     story.narrate(
       (f) => sentenceOf`${f.restarted(1)}, and ${f.logsAreEqual()}.`,
       'It learns what was chosen while it was down. Nothing was lost, and nothing was chosen twice.',

@@ -26,7 +26,7 @@ export const LOST_DISK: Lesson = {
     stage.wipe(2);
     stage.kill(1);
     stage.heal([3], [1, 2]);
-    await stage.until('replica 3 misses its leader', () => stage.leaderOf(3) === 0);
+    await stage.until('replica 3 has no leader', () => stage.leaderOf(3) === 0);
     stage.start(2);
     await stage.until('replica 2 is back', () => stage.host(2).isUp);
     const orange = stage.put(3, 'orange');

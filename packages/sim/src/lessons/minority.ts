@@ -38,13 +38,13 @@ export const MINORITY: Lesson = {
       },
     );
 
-    await stage.until('it has asked in vain', () => stage.nowMs > 900);
+    await stage.until('its proposals have gone unanswered', () => stage.nowMs > 900);
     story.narrate(
       (f) => sentenceOf`${f.hasNoResponse('green')}, because ${f.isNotChosen('green')}.`,
       'One of three is not a majority. A leader without a majority can keep proposing values, but none of them is chosen.',
     );
 
-    await stage.until('another one leads', () => stage.leader === 2);
+    await stage.until('replica 2 is the leader', () => stage.leader === 2);
     story.narrate(
       (f) => sentenceOf`${f.campaigned(2)}, and ${f.promised(3, 2)}. So ${f.leads(2)}.`,
       'Two of three are a majority, so they can continue without the third. A ballot numbers one attempt to lead, like a term in Raft. A replica that promises a ballot rejects all lower ones.',
