@@ -221,7 +221,7 @@ test('rejections, events and progress notifications also count as reporting a re
     judge.onRequest(first, look())(seen(revision));
     objects(t, 'older', () => judge.onRequest(first, look())(seen(revision - 1)), name);
   };
-  const future = refused('KVD_FUTURE_REVISION', 'revision 9 was asked for, but this replica is at 7');
+  const future = refused('KVD_FUTURE_REVISION', 'cannot read revision 9: this replica is at 7');
   tells('a refusal', (judge) => judge.onRequest(first, look(9))(future), 7);
   const compacted = refused('KVD_COMPACTED', 'revision 2 is compacted, the oldest that can be read is 4');
   tells('another refusal', (judge) => judge.onRequest(first, look(2))(compacted), 4);

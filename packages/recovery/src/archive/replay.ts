@@ -226,15 +226,20 @@ class Replay {
   }
 }
 
-/** True if the entry may create this many revisions. Each command creates at most one, except for lease expiry. */
+/** True if the entry may create this many revisions. */
 function mayAdvanceBy({ value }: Entry, revisions: number): boolean {
   if (value.type !== 'batch' || revisions > NEAR_REVISIONS) return false;
   let revisionsMax = 0;
-  for (const decoded of decodableCommands(value.bytes)) {
-    const isExpiry = decoded.type === 'plain' && decoded.command.type === 'expire-leases';
-    revisionsMax += isExpiry ? decoded.command.leases.length : 1;
-  }
+  for (const decoded of decodableCommands(value.bytes)) revisionsMax += revisionsMaxOf(decoded);
   return revisionsMax >= revisions;
+}
+
+/** A command creates at most one revision, except that each expired lease and each run of a schedule has its own. */
+function revisionsMaxOf(decoded: DecodedCommand): number {
+  if (decoded.type !== 'plain') return 1;
+  const { command } = decoded;
+  if (command.type === 'expire-leases') return command.leases.length;
+  return command.type === 'tend-queues' ? command.times.length + 1 : 1;
 }
 
 /** Returns no commands if decoding throws. Applying the entry then reports that failure. */

@@ -3,7 +3,7 @@
  * had.
  */
 import type { Value } from '@kvd/paxos';
-import { type Command, encodeCommand } from '@kvd/protocol';
+import { type Command, encodeCommand, STRICT_QUEUES_VERSION } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/replica';
 import { readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -23,10 +23,8 @@ import { apply, call, del, flush, put, scanAll, scratch, text } from '../../../s
 
 const CLUSTER = 'cd'.repeat(16);
 const VOTER = { replicaId: 1, role: 'voter', incarnation: 'ab'.repeat(16), address: '127.0.0.1:1' } as const;
-const FOUNDED: Value = {
-  type: 'configuration',
-  configuration: { clusterId: CLUSTER, alpha: 16, replaces: 0, members: [VOTER], acceptQuorum: 0 },
-};
+const FOUNDING = { clusterId: CLUSTER, alpha: 16, replaces: 0, members: [VOTER], acceptQuorum: 0 };
+const FOUNDED: Value = { type: 'configuration', configuration: FOUNDING };
 const HOUR = 3_600_000;
 
 /** A replica's state, and an archive that follows it. */
@@ -143,11 +141,40 @@ test('a revision can be restored when leases expired in its slot, each with its 
   t.equal(followed.state.revision, before + 4);
   followed.mark();
   await followed.save(HOUR + 9_001);
-  const back = await restoreFromArchive(followed.folder.path, { revision: before + 3 });
-  t.equal(back.state.revision, before + 3);
-  t.notOk((await contentOf(back.state)).includes('after=1'));
-  await back.close();
+  await assertRestoresEachRevision(t, followed, before);
 });
+
+test('a revision can be restored when several schedules ran in one command, each with its own revision', async (t) => {
+  const followed = await follow(t);
+  const configuration = { ...FOUNDING, alpha: 1, level: STRICT_QUEUES_VERSION };
+  await followed.take({ type: 'configuration', configuration: { ...configuration, replaces: 1 } });
+  // The new cluster version takes effect after alpha slots.
+  for (let slot = 0; slot < FOUNDING.alpha; slot += 1) await followed.do(5, HOUR, []);
+  const ids = ['a', 'b', 'c'];
+  const schedules = ids.map((id) => put(`kvd/queue/q/schedule/${id}`, '{"everyMs":1000,"nextMs":1}'));
+  await followed.do(5, HOUR, schedules);
+  await followed.base(HOUR);
+  const before = followed.state.revision;
+  const times = ids.map((id) => ({ queue: 'q', id, atMs: 1, nextMs: 2 * HOUR }));
+  await followed.do(5, HOUR + 1, [{ type: 'tend-queues', queues: [], times }, put('after', '1')]);
+  t.equal(followed.state.revision, before + 4);
+  followed.mark();
+  await followed.save(HOUR + 2);
+  await assertRestoresEachRevision(t, followed, before);
+});
+
+async function assertRestoresEachRevision(
+  t: Test,
+  { state, folder }: Followed,
+  after: number,
+): Promise<void> {
+  for (let revision = after + 1; revision <= state.revision; revision += 1) {
+    const restored = await restoreFromArchive(folder.path, { revision });
+    t.equal(restored.state.revision, revision);
+    t.same(await contentOf(restored.state), await contentOf(state, revision), `revision ${revision}`);
+    await restored.close();
+  }
+}
 
 test('a batch from a leader that was superseded before the base backup has no effect after it', async (t) => {
   const followed = await follow(t);

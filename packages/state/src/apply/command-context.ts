@@ -25,6 +25,11 @@ export interface CommandContext {
   readonly ranges: PreparedRanges;
   /** Totals that all commands of the slot share. */
   readonly slotTally: SlotTally;
+  /**
+   * The target of a point-in-time restore, at which a command that creates several revisions must stop. Infinity on a
+   * replica.
+   */
+  readonly lastRevision: number;
   /** Empty if the request had none. */
   readonly idempotencyKey: Uint8Array;
   /** The name of the requesting token. Empty if the request had no token. */

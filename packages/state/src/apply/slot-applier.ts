@@ -99,6 +99,7 @@ export class SlotApplier {
         wallMs,
         ranges,
         slotTally,
+        lastRevision,
         idempotencyKey: NO_IDEMPOTENCY_KEY,
         tokenName: principal?.name ?? '',
         isAdmin: principal?.admin ?? false,

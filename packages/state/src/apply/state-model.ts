@@ -109,7 +109,7 @@ export class StateModel {
   /** @throws KvdError KVD_FUTURE_REVISION, KVD_COMPACTED: the range cannot be read as of this revision */
   checkRevision(revision: Revision, range: KeyStringRange): void {
     if (revision > this.revision) {
-      const message = `revision ${revision} was asked for, but this replica is at ${this.revision}`;
+      const message = `cannot read revision ${revision}: this replica is at ${this.revision}`;
       throw new KvdError('KVD_FUTURE_REVISION', message);
     }
     const oldest = this.compactRevisionOf(range);

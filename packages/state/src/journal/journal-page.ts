@@ -45,7 +45,7 @@ export function* journalPage(
     // been deleted.
     const [first] = (yield* findEntries(model, prefix, Buffer.from(prefix), 1)).numbered;
     if (first === undefined || first.index >= from) {
-      const message = `the first entry of journal '${journal}' that is there is ${first?.index ?? last + 1}, not ${from}`;
+      const message = `entry ${from} of journal '${journal}' is no longer retained: the oldest is ${first?.index ?? last + 1}`;
       throw new KvdError('KVD_COMPACTED', message);
     }
   }

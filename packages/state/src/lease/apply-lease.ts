@@ -33,6 +33,7 @@ export class LeaseCommands {
 
   /** Expires the lease, unless it was renewed after the leader proposed its expiry. */
   expire(id: LeaseId, context: CommandContext): void {
+    if (this.model.revision >= context.lastRevision) return;
     const lease = this.model.leases.get(id);
     if (lease === undefined || lease.expiresMs > this.model.clusterMs) return;
     this.revoke(id, context, systemNote(this.model, context, `lease ${id} expired`));

@@ -40,6 +40,7 @@ export class QueueTimerCommands {
     for (const time of command.times) {
       const run = scheduledRunOf(time, queues, keySpace, call.wallMs);
       if (run !== null) this.runSchedule(run, call);
+      if (this.model.revision >= call.lastRevision) return DONE;
     }
     this.commit([], { due: this.queuesNamedBy(command) }, call);
     return DONE;
