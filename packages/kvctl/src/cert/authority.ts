@@ -17,7 +17,7 @@ import {
   type Name,
   SubjectAlternativeNameExtension,
   SubjectKeyIdentifierExtension,
-  X509Certificate as Parsed,
+  X509Certificate as ParsedCertificate,
   X509CertificateGenerator,
 } from '@peculiar/x509';
 import { createHash, createPublicKey, type KeyObject, webcrypto, X509Certificate } from 'node:crypto';
@@ -178,7 +178,7 @@ export class CertificateAuthority {
     nowMs: number,
     untilMs: number,
   ): Promise<X509Certificate> {
-    const { subjectName: subject, extensions: all } = new Parsed(old.raw);
+    const { subjectName: subject, extensions: all } = new ParsedCertificate(old.raw);
     const extensions = all.filter(
       (each) =>
         !(each instanceof SubjectKeyIdentifierExtension || each instanceof AuthorityKeyIdentifierExtension),
@@ -188,7 +188,7 @@ export class CertificateAuthority {
 
   get #issuer(): Issuer {
     const { raw, publicKey } = this.certificate;
-    return { subject: new Parsed(raw).subjectName, publicKey };
+    return { subject: new ParsedCertificate(raw).subjectName, publicKey };
   }
 
   #expiryOf({ nowMs, days }: CertificateLifetime): number {
