@@ -101,7 +101,7 @@ test('the exit status is set before a violation is printed, so a closed pipe can
   t.intercept(process.stdout, 'write', { value: () => events.push('write') > 0 });
   await main(
     ['--seed', String(seed), '--no-shrink'],
-    (plan) => simulate(plan, { parts: bug }),
+    (plan) => simulate(plan, { overrides: bug }),
     (status) => events.push(status),
   );
   t.same(events.slice(0, 2), [EXIT.safety, 'write']);
@@ -114,7 +114,7 @@ async function withBug(t: Test, bug: Bug, seed: number, ...more: string[]): Prom
   t.intercept(process.stderr, 'write', { value: () => true });
   const args = ['--seed', String(seed), '--replicas', String(bug.replicas), ...more];
   if (bug.scenario !== undefined) args.push('--scenario', bug.scenario);
-  const code = await main(args, (plan, options) => simulate(plan, { ...options, parts: bug }));
+  const code = await main(args, (plan, options) => simulate(plan, { ...options, overrides: bug }));
   return { code, stdout: written.join(''), stderr: '' };
 }
 

@@ -106,6 +106,6 @@ test('a run in an infinite loop is stopped with a liveness violation', async (t)
       again();
     },
   };
-  const { violation } = await simulate(planOf(1, 1, null), { parts: circle });
+  const { violation } = await simulate(planOf(1, 1, null), { overrides: circle });
   t.match(violation, { kind: 'liveness', rule: 'busy' });
 });

@@ -13,7 +13,7 @@ export function onAbort(signal: AbortSignal, task: () => void): () => void {
   return () => {
     if (!tasks.delete(task) || tasks.size > 0) return;
     // A listener left on a long-lived signal would keep alive every signal that AbortSignal.any() derived from it.
-    signal.removeEventListener('abort', run);
+    signal.removeEventListener('abort', onAbortEvent);
     waiting.delete(signal);
   };
 }
@@ -26,11 +26,11 @@ export function isTimeout({ reason }: AbortSignal): boolean {
 function listen(signal: AbortSignal): Set<() => void> {
   const tasks = new Set<() => void>();
   waiting.set(signal, tasks);
-  signal.addEventListener('abort', run, { once: true });
+  signal.addEventListener('abort', onAbortEvent, { once: true });
   return tasks;
 }
 
-function run(event: Event): void {
+function onAbortEvent(event: Event): void {
   const signal = event.target as AbortSignal;
   const tasks = waiting.get(signal) ?? [];
   waiting.delete(signal);

@@ -31,7 +31,7 @@ export interface ClientSettings {
 }
 
 /** The names of all options of connect(). */
-const NAMES: Readonly<Record<keyof ConnectOptions, true>> = {
+const CONNECT_OPTION_NAMES: Readonly<Record<keyof ConnectOptions, true>> = {
   endpoints: true,
   timeoutMs: true,
   connectTimeoutMs: true,
@@ -47,7 +47,7 @@ const NAMES: Readonly<Record<keyof ConnectOptions, true>> = {
   tls: true,
   signal: true,
 };
-export const CONNECT_OPTIONS = Object.keys(NAMES) as readonly (keyof ConnectOptions)[];
+export const CONNECT_OPTIONS = Object.keys(CONNECT_OPTION_NAMES) as readonly (keyof ConnectOptions)[];
 
 /**
  * Returns a function that reads and validates the current token. The error message does not include the value, because

@@ -65,10 +65,10 @@ interface ScanCursor {
  * The options that each kind of read supports, besides those common to all calls (see checkOptions()). A read may share
  * its options object with a put that has a lease.
  */
-const GET = ['revision', 'lease', 'keepLease'];
-const COUNT = [...GET, ...RANGE_OPTIONS, 'reverse'];
-const SCAN = [...COUNT, 'limit'];
-const HISTORY = [...RANGE_OPTIONS, 'key', 'fromRevision', 'limit', 'lease'];
+const GET_OPTIONS = ['revision', 'lease', 'keepLease'];
+const COUNT_OPTIONS = [...GET_OPTIONS, ...RANGE_OPTIONS, 'reverse'];
+const SCAN_OPTIONS = [...COUNT_OPTIONS, 'limit'];
+const HISTORY_OPTIONS = [...RANGE_OPTIONS, 'key', 'fromRevision', 'limit', 'lease'];
 /** The maximum number of entries that list() returns when no limit is given. */
 const LIST_MAX = 10_000;
 
@@ -85,7 +85,7 @@ export class Reads {
     checkKey(task.key);
     // Avoid decoding the key from its bytes again.
     const text = typeof key === 'string' ? key : undefined;
-    return this.caller.submit(task, (response) => asEntry(response, text), options, GET);
+    return this.caller.submit(task, (response) => asEntry(response, text), options, GET_OPTIONS);
   }
 
   /** Reads an entry, and the revision at which it was read. */
@@ -156,13 +156,13 @@ export class Reads {
   private async *pages(
     options: ScanOptions,
   ): AsyncGenerator<{ entries: Entry[]; revision: number }, void, void> {
-    checkOptions(options, SCAN);
+    checkOptions(options, SCAN_OPTIONS);
     let remaining = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);
     const { keysOnly = false, reverse = false } = options;
-    const snapshot = this.snapshot(options);
-    while (remaining > 0 && !isEmptyRange(snapshot.range)) {
+    const cursor = this.newCursor(options);
+    while (remaining > 0 && !isEmptyRange(cursor.range)) {
       const limit = Math.min(remaining, SCAN_PAGE_ENTRIES);
-      const page = await this.page(snapshot, options, { limit, keysOnly, countOnly: false, reverse });
+      const page = await this.page(cursor, options, { limit, keysOnly, countOnly: false, reverse });
       yield { entries: page.entries.map((entry) => new Entry(entry)), revision: page.revision };
       remaining -= page.entries.length;
       if (page.next === null) return;
@@ -170,12 +170,12 @@ export class Reads {
   }
 
   async count(options: CountOptions): Promise<number> {
-    checkOptions(options, COUNT);
-    const snapshot = this.snapshot(options);
+    checkOptions(options, COUNT_OPTIONS);
+    const cursor = this.newCursor(options);
     let count = 0;
-    while (!isEmptyRange(snapshot.range)) {
+    while (!isEmptyRange(cursor.range)) {
       const pageOptions = { limit: 0, keysOnly: true, countOnly: true, reverse: false };
-      const page = await this.page(snapshot, options, pageOptions);
+      const page = await this.page(cursor, options, pageOptions);
       count += page.count;
       if (page.next === null) break;
     }
@@ -189,25 +189,25 @@ export class Reads {
     callOptions: OperationOptions,
   ): Promise<{ count: number; next: Uint8Array | null }> {
     const options = commonOptionsOf(callOptions);
-    const snapshot: ScanCursor = {
+    const cursor: ScanCursor = {
       range,
       revision: 0,
       isRevisionImplicit: true,
       consistency: 'linearizable',
     };
     let count = 0;
-    while (!isEmptyRange(snapshot.range)) {
+    while (!isEmptyRange(cursor.range)) {
       const pageOptions = { limit: keysMax - count, keysOnly: true, countOnly: true, reverse: false };
-      const page = await this.page(snapshot, options, pageOptions);
+      const page = await this.page(cursor, options, pageOptions);
       count += page.count;
       if (page.next === null) break;
-      if (count >= keysMax) return { count, next: snapshot.range.from };
+      if (count >= keysMax) return { count, next: cursor.range.from };
     }
     return { count, next: null };
   }
 
   async *history(options: HistoryOptions): AsyncGenerator<HistoryRevision, void, void> {
-    checkOptions(options, HISTORY);
+    checkOptions(options, HISTORY_OPTIONS);
     const consistency = this.caller.consistency(options);
     const range = options.key === undefined ? toRange(options) : toKeys('history', options);
     let remaining = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);
@@ -224,7 +224,7 @@ export class Reads {
     while (remaining > 0 && start !== null && start.revision <= through) {
       const limit = Number.isFinite(remaining) ? remaining : 0;
       const task = { type: 'history', consistency, ...range, start, limit } as const;
-      const page: HistoryPage = await this.caller.submit(task, asHistory, options, HISTORY);
+      const page: HistoryPage = await this.caller.submit(task, asHistory, options, HISTORY_OPTIONS);
       through = Math.min(through, page.revision);
       start = page.next;
       for (const part of page.revisions) {
@@ -240,7 +240,7 @@ export class Reads {
     }
   }
 
-  private snapshot(options: GetOptions & CountOptions): ScanCursor {
+  private newCursor(options: GetOptions & CountOptions): ScanCursor {
     const revision = checkRevision('revision', options.revision);
     return {
       range: toRange(options),
@@ -250,31 +250,35 @@ export class Reads {
     };
   }
 
-  /** Reads the next page, and advances `snapshot` past it. */
+  /** Reads the next page, and advances `cursor` past it. */
   private async page(
-    snapshot: ScanCursor,
+    cursor: ScanCursor,
     options: ReadOptions,
     pageOptions: { limit: number; keysOnly: boolean; countOnly: boolean; reverse: boolean },
   ): Promise<ScanPage> {
-    const task = { type: 'scan', ...snapshot.range, revision: snapshot.revision, ...pageOptions } as const;
-    const { consistency } = snapshot;
+    const task = { type: 'scan', ...cursor.range, revision: cursor.revision, ...pageOptions } as const;
+    const { consistency } = cursor;
     let page: ScanPage;
     try {
-      page = await this.caller.submit({ ...task, consistency }, asPage, options, SCAN);
+      page = await this.caller.submit({ ...task, consistency }, asPage, options, SCAN_OPTIONS);
     } catch (error) {
       // This replica is behind the one that served the first page of a stale scan. At a fixed revision a
       // linearizable read gives the same result.
       const lags = error instanceof KvdError && error.code === 'KVD_FUTURE_REVISION';
-      if (!lags || consistency !== 'stale' || !snapshot.isRevisionImplicit || task.revision === 0)
-        throw error;
-      snapshot.consistency = 'linearizable';
-      page = await this.caller.submit({ ...task, consistency: 'linearizable' }, asPage, options, SCAN);
+      if (!lags || consistency !== 'stale' || !cursor.isRevisionImplicit || task.revision === 0) throw error;
+      cursor.consistency = 'linearizable';
+      page = await this.caller.submit(
+        { ...task, consistency: 'linearizable' },
+        asPage,
+        options,
+        SCAN_OPTIONS,
+      );
     }
-    snapshot.revision = page.revision;
+    cursor.revision = page.revision;
     if (page.next !== null) {
       const next = copyBytes(page.next);
-      const { from, to } = snapshot.range;
-      snapshot.range = pageOptions.reverse ? { from, to: next } : { from: next, to };
+      const { from, to } = cursor.range;
+      cursor.range = pageOptions.reverse ? { from, to: next } : { from: next, to };
     }
     return page;
   }

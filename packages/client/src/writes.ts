@@ -44,7 +44,7 @@ const CONDITIONS = ['ifUnchanged', 'ifAbsent', 'ifRevision'];
  * A deletion leaves no key to attach to a lease, so it accepts the lease options and may share its options object with
  * a put.
  */
-const LEASE = ['lease', 'keepLease'];
+const LEASE_OPTIONS = ['lease', 'keepLease'];
 
 export class Writes {
   constructor(
@@ -72,12 +72,12 @@ export class Writes {
       return this.caller.trace('delete', key, () => deleteInTransaction(this.transact, key, options));
     const task = { type: 'delete', key: toBytes(key), note: noteOf(options) } as const;
     checkKey(task.key);
-    return this.caller.submit(task, asDeleted, options, LEASE);
+    return this.caller.submit(task, asDeleted, options, LEASE_OPTIONS);
   }
 
   async deleteRange(range: RangeOptions, deleteOptions: DeleteRangeOptions = {}): Promise<DeleteResult> {
     const fullRange = toDeleteRange(checkObject('range', range));
-    checkOptions(checkObject('options', deleteOptions), LEASE);
+    checkOptions(checkObject('options', deleteOptions), LEASE_OPTIONS);
     // A reason or timeout given in the same object as the bounds also applies.
     const options = { ...(range as DeleteRangeOptions), ...deleteOptions };
     const { inParts, onPart = () => {} } = options;
@@ -142,7 +142,7 @@ async function applyConditionally(
   operation: TxnOperation,
   options: PutOptions,
 ): Promise<TxnResult> {
-  checkOptions(checkObject('options', options), [...CONDITIONS, ...LEASE]);
+  checkOptions(checkObject('options', options), [...CONDITIONS, ...LEASE_OPTIONS]);
   const { ifUnchanged, ifAbsent, ifRevision } = options;
   const compares: Compare[] = [];
   if ('ifUnchanged' in options) compares.push(compare.unchanged(key, ifUnchanged));

@@ -86,7 +86,7 @@ t.test('a replica may be silent while a large message is in transit', async (t) 
   t.equal(sent.length, 0);
   line.isMoving = false;
   t.ok(alive(75_000), 'asked');
-  link.onMoving(75_900);
+  link.onTransferProgress(75_900);
   t.ok(alive(76_100), 'a pong reports a message that is arriving');
   t.ok(alive(90_900), 'asked again');
   t.notOk(alive(91_900), 'no answer');

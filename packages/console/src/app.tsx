@@ -102,7 +102,7 @@ function Header({ views, now: current }: { readonly views: readonly View[]; read
 }
 
 /** The login form, shown if the cluster requires a token. */
-function LogIn({ refusal }: { readonly refusal: string }) {
+function LogIn({ refusal: loginError }: { readonly refusal: string }) {
   const text = useSignal('');
   return (
     <main class="log-in">
@@ -110,7 +110,7 @@ function LogIn({ refusal }: { readonly refusal: string }) {
         <h1>This cluster requires a token</h1>
         <label for="token">Token</label>
         <TextField id="token" type="password" autocomplete="off" autofocus placeholder="kvd_…" text={text} />
-        <ErrorMessage text={refusal} />
+        <ErrorMessage text={loginError} />
         <button type="submit" class="primary" disabled={text.value.trim() === ''}>
           Log in
         </button>

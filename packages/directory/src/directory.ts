@@ -109,12 +109,12 @@ const NO_CLUSTER = '';
  */
 export async function openOnDisk(
   disk: DirectoryDisk,
-  request: OpenDirectoryOptions,
+  options: OpenDirectoryOptions,
 ): Promise<OpenedDirectory> {
-  const { founding, witness } = request;
+  const { founding, witness } = options;
   const context: OpenContext = {
     disk,
-    request,
+    options,
     founding,
     witness,
     clusterId: NO_CLUSTER,
@@ -133,7 +133,7 @@ export async function openOnDisk(
 /** The state of one attempt to open a directory. */
 interface OpenContext {
   readonly disk: DirectoryDisk;
-  readonly request: OpenDirectoryOptions;
+  readonly options: OpenDirectoryOptions;
   /** The founding list recorded in the directory, otherwise the requested one. */
   founding: string | null;
   witness: boolean | undefined;
@@ -168,9 +168,9 @@ async function inspectDirectory(context: OpenContext): Promise<DirectoryIdentity
     if (text !== null) {
       const identity = decodeIdentity(text);
       adoptIdentity(context, identity);
-      const condemned = readMarkerFile(disk, 'log-condemned');
-      if (disk.exists('log') && condemned === null) return identity;
-      reason = condemned ?? 'log/ is missing';
+      const corruptionMark = readMarkerFile(disk, 'log-condemned');
+      if (disk.exists('log') && corruptionMark === null) return identity;
+      reason = corruptionMark ?? 'log/ is missing';
     }
   } catch (error) {
     if (!(error instanceof StoreError)) throw error;
@@ -208,7 +208,7 @@ function adoptAfterInterruptedFormat(context: OpenContext): void {
  * @throws DirectoryError foreign, and others
  */
 function adoptIdentity(context: OpenContext, identity: DirectoryIdentity): void {
-  checkOwner(context.disk, context.request, identity);
+  checkOwner(context.disk, context.options, identity);
   context.witness ??= identity.witness;
   checkWitnessRole(context, identity);
   refuseIfRemoved(context.disk);
@@ -235,7 +235,7 @@ function refuseIfRemoved(disk: DirectoryDisk): void {
 }
 
 /** A directory of another replica or format is rejected, not quarantined. */
-function checkOwner(disk: DirectoryDisk, request: OpenDirectoryOptions, identity: DirectoryIdentity): void {
+function checkOwner(disk: DirectoryDisk, options: OpenDirectoryOptions, identity: DirectoryIdentity): void {
   if (identity.format < FORMAT_OF_CLUSTER_VERSION_0) {
     const what = `${disk.name} has format ${identity.format}, which no release of kvd wrote; nothing was changed`;
     const remedy =
@@ -252,21 +252,21 @@ function checkOwner(disk: DirectoryDisk, request: OpenDirectoryOptions, identity
     const message = `${disk.name} requires cluster version ${identity.level}, but this release supports only up to ${CLUSTER_VERSION}`;
     throw new DirectoryError('newer-format', message);
   }
-  if (identity.replicaId !== request.replicaId) {
-    const message = `${disk.name} belongs to replica ${identity.replicaId}, this is replica ${request.replicaId}`;
+  if (identity.replicaId !== options.replicaId) {
+    const message = `${disk.name} belongs to replica ${identity.replicaId}, this is replica ${options.replicaId}`;
     throw new DirectoryError('foreign', message);
   }
 }
 
 /** @throws DirectoryError the given list matches neither the founders nor the known members */
 function checkFounding(
-  { disk, request }: OpenContext,
+  { disk, options }: OpenContext,
   { founding }: DirectoryIdentity,
   log?: LoadedLog,
 ): void {
-  if (!request.founding) return;
+  if (!options.founding) return;
   const members = log?.recovered.configurations.at(-1)?.configuration.members ?? [];
-  const requested = foundingMembers(request.founding);
+  const requested = foundingMembers(options.founding);
   if (requested === foundingMembers(founding) || matchesMembers(requested, members)) return;
   const written =
     founding === ''
@@ -274,7 +274,7 @@ function checkFounding(
       : `${disk.name} belongs to a cluster founded by '${founding}'`;
   const memberIds = members.map(({ replicaId }) => replicaId).join(', ');
   const known = memberIds === '' ? '' : `, and its known members are ${memberIds}`;
-  const message = `${written}, but the founding members given are '${request.founding}'${known}`;
+  const message = `${written}, but the founding members given are '${options.founding}'${known}`;
   throw new DirectoryError('founding-differs', message);
 }
 
@@ -303,7 +303,7 @@ async function format(context: OpenContext): Promise<OpenedDirectory> {
     throw new DirectoryError('founding-missing', `${disk.name} is new: the founding members must be given`);
   }
   const mayFound = context.mayFound && founding !== '' && !disk.exists('set-aside');
-  const { replicaId } = context.request;
+  const { replicaId } = context.options;
   const incarnation = disk.newIncarnation();
   const witness = isWitness(context);
   const format = FORMAT_OF_CLUSTER_VERSION_0;
@@ -316,7 +316,7 @@ async function format(context: OpenContext): Promise<OpenedDirectory> {
   await writeAll(logStore, formatLogOps(loaded.recovered.identity));
   const state = witness ? null : await createState(disk);
   disk.createAckFile(formatAckFile(loaded.recovered.marker));
-  if (context.request.reserve !== false) disk.setReserve(true);
+  if (context.options.reserve !== false) disk.setReserve(true);
   disk.writeText('identity.json', encodeIdentity(identity));
   disk.remove(['formatting']);
   return assemble(context, identity, { logStore, loaded, state }, true);
@@ -371,7 +371,7 @@ function assemble(
   parts: OpenedStores,
   isNew: boolean,
 ): OpenedDirectory {
-  const { disk, request, repairNotices } = context;
+  const { disk, options, repairNotices } = context;
   const verify = (done: Done<void>): void => {
     disk.verify(['log']).then(
       ({ logDamage }) => done(logDamage === null ? null : damaged(logDamage), undefined),
@@ -400,7 +400,7 @@ function assemble(
   const state =
     parts.state === null
       ? new WitnessState(log)
-      : new KvState(parts.state.store, parts.state.loaded, request.state ?? DEFAULT_STATE_OPTIONS);
+      : new KvState(parts.state.store, parts.state.loaded, options.state ?? DEFAULT_STATE_OPTIONS);
   return {
     log,
     state,
@@ -428,8 +428,8 @@ function assemble(
       disk.writeText('log-condemned', reason);
     },
     recordRemoval: (message) => disk.writeText('removed', message),
-    setReserve: (held) => disk.setReserve(held && context.request.reserve !== false),
-    hasReserve: () => context.request.reserve === false || disk.hasReserve(),
+    setReserve: (held) => disk.setReserve(held && context.options.reserve !== false),
+    hasReserve: () => context.options.reserve === false || disk.hasReserve(),
     async close() {
       await closeStore(log);
       await closeStore(state);

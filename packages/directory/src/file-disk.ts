@@ -91,14 +91,14 @@ const UNREACHABLE_RETRY_MS = 5_000;
  * @throws DirectoryError it cannot be used by this replica; nothing in it was changed
  * @throws StoreError the disk failed
  */
-export async function openDirectory(path: string, request: OpenDirectoryOptions): Promise<OpenedDirectory> {
-  const disk = new FileDisk(resolve(path), request.replicaId, request.diskWait);
+export async function openDirectory(path: string, options: OpenDirectoryOptions): Promise<OpenedDirectory> {
+  const disk = new FileDisk(resolve(path), options.replicaId, options.diskWait);
   for (;;) {
     try {
       await waitUntilDiskResponds(disk.name, disk.diskWait);
       const isUnused = isEmptyAndOurs(disk.name);
       makeDirectory(disk.name);
-      const opened = await openOnDisk(disk, request);
+      const opened = await openOnDisk(disk, options);
       if (isUnused) restrictToOwner(disk.name);
       disk.diskWait.onWait?.(null);
       return opened;

@@ -106,16 +106,16 @@ const NO_TIMERS: MemoryProcessPorts = { after: () => undefined, shouldKillCheck:
  */
 export async function openMemoryDirectory(
   disk: MemoryDisk,
-  request: OpenDirectoryOptions & { readonly newIncarnation: () => Incarnation },
+  options: OpenDirectoryOptions & { readonly newIncarnation: () => Incarnation },
   schedule: Schedule = scheduleMicrotask,
   stateSchedule: Schedule = schedule,
   ports: MemoryProcessPorts = NO_TIMERS,
 ): Promise<OpenedDirectory> {
   const schedules = { log: schedule, state: stateSchedule };
-  const process = new MemoryProcess(disk, schedules, request.newIncarnation, ports);
+  const process = new MemoryProcess(disk, schedules, options.newIncarnation, ports);
   disk.lock(process);
   try {
-    const opened = await openOnDisk(process, request);
+    const opened = await openOnDisk(process, options);
     return {
       ...opened,
       async close() {
@@ -290,7 +290,7 @@ class MemoryProcess implements DirectoryDisk {
     const { ports } = this;
     const verification = new Verification({
       inactivityTimeoutMs: INACTIVITY_TIMEOUT_MS,
-      run: (selectedParts, _how, inactivityTimeoutMs) => this.check(selectedParts, inactivityTimeoutMs),
+      run: (selectedParts, _mode, inactivityTimeoutMs) => this.check(selectedParts, inactivityTimeoutMs),
       pause: (ms) => new Promise((resolve) => ports.after(ms, resolve)),
       onWait: () => undefined,
     });
@@ -316,14 +316,14 @@ class MemoryProcess implements DirectoryDisk {
       return Promise.resolve({ reports, timedOut: false, reason: 'it was killed' });
     const first = this.opened.length;
     return new Promise((resolve, reject) => {
-      let isOver = false;
+      let isFinished = false;
       const end = (timedOut: boolean): void => {
-        isOver = true;
+        isFinished = true;
         resolve({ reports, timedOut, reason: timedOut ? 'the disk did not respond' : '' });
       };
       const watch = (completedOps: number): void =>
         this.ports.after(inactivityTimeoutMs, () => {
-          if (isOver) return;
+          if (isFinished) return;
           if (completedOps !== this.completedOps) return watch(this.completedOps);
           for (const store of this.opened.splice(first)) store.crash();
           end(true);
@@ -332,7 +332,7 @@ class MemoryProcess implements DirectoryDisk {
       this.checkParts(parts, reports).then(
         () => end(false),
         (error: Error) => {
-          isOver = true;
+          isFinished = true;
           reject(error);
         },
       );

@@ -12,7 +12,7 @@ import { DrillNetwork } from './cluster/network.js';
 import { CONNECT_MS } from './load/drill-client.js';
 import { LoadGenerator } from './load/load.js';
 import type { LiveProgress } from './report/live-progress.js';
-import type { DrillCheck, DrillSetting, Injection } from './report/result.js';
+import type { DrillCheck, DrillSettings, Injection } from './report/result.js';
 
 export interface DrillContextOptions {
   /** Receives progress updates. */
@@ -48,7 +48,7 @@ export class DrillContext {
   startMs = performance.now();
 
   constructor(
-    readonly setting: DrillSetting,
+    readonly setting: DrillSettings,
     readonly cluster: DrillCluster,
     readonly options: DrillContextOptions,
   ) {
@@ -100,7 +100,7 @@ export class DrillContext {
 
   /** Starts replicas without waiting for them. Initial members are connected through their proxies. */
   restart(...ids: readonly number[]): void {
-    for (const id of ids) this.cluster.start(id, this.network.dialOf(id));
+    for (const id of ids) this.cluster.start(id, this.network.dialFlagOf(id));
   }
 
   /** Restarts replicas and waits until they are ready. */

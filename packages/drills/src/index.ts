@@ -16,7 +16,7 @@ export type { Drill } from './drill.js';
 export { LiveProgress } from './report/live-progress.js';
 export { reportPage } from './report/report-html.js';
 export { resultText, summaryText } from './report/report-text.js';
-export { type DrillResult, type DrillSetting, resultLine } from './report/result.js';
+export { type DrillResult, type DrillSettings, resultLine } from './report/result.js';
 export { runDrill } from './run-drill.js';
 
 /** All drills, in the order in which they are listed and run. */

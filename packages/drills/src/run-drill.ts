@@ -14,7 +14,7 @@ import type { Templates } from './cluster/templates.js';
 import { type Drill, DrillUnsupportedError } from './drill.js';
 import { staleScan } from './load/drill-client.js';
 import { WRITE_ONCE_PREFIX, SHARED_PREFIX } from './load/workload.js';
-import type { DrillResult, DrillSetting, FinishedDrill } from './report/result.js';
+import type { DrillResult, DrillSettings, FinishedDrill } from './report/result.js';
 import { DrillContext, type DrillContextOptions } from './drill-context.js';
 
 /** The longest tolerated unavailability of a cluster whose majority is always up and connected. */
@@ -36,7 +36,7 @@ export interface RunOptions extends DrillContextOptions {
 /** @throws `RunSetupError` if the template cluster cannot be bootstrapped */
 export async function runDrill(
   drill: Drill,
-  setting: DrillSetting,
+  setting: DrillSettings,
   options: RunOptions,
 ): Promise<DrillResult> {
   const dir = path.join(options.dir, drill.name);

@@ -86,7 +86,7 @@ t.test('a replica dials the proxies of its own links', async (t) => {
   const network = new DrillNetwork();
   await network.open([1, 2, 3], addressOf, Math.random);
   t.teardown(() => network.close());
-  const lists = [1, 2, 3].map((id) => network.dialOf(id).split(','));
+  const lists = [1, 2, 3].map((id) => network.dialFlagOf(id).split(','));
   t.same(
     lists.map((list) => list.map((entry) => entry.split('=')[0])),
     [
@@ -96,7 +96,7 @@ t.test('a replica dials the proxies of its own links', async (t) => {
     ],
   );
   t.equal(new Set(lists.flat()).size, 6, 'no two share a link');
-  t.equal(network.dialOf(4), '', 'who joined talks to all directly');
+  t.equal(network.dialFlagOf(4), '', 'who joined talks to all directly');
   t.throws(() => network.reset(1, 4), /no link from 1 to 4/);
 });
 

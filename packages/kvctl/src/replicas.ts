@@ -118,14 +118,16 @@ async function fetchEndpointReports(
 export function clustersIn(reports: readonly ReplicaReport[]): ReplicaReport[][] {
   const clusterOf = (report: ReplicaReport): string => textOf(report, 'clusterId');
   const ids = [...new Set(reports.map(clusterOf))].filter((id) => id !== '');
-  const homeOf = ({ id }: ReplicaReport): string | undefined =>
+  const clusterOfMember = ({ id }: ReplicaReport): string | undefined =>
     ids.find((cluster) =>
       reports.some(
         (other) => clusterOf(other) === cluster && membersOf(other).some((member) => member.id === id),
       ),
     ) ?? ids[0];
   if (ids.length < 2) return [[...reports]];
-  return ids.map((cluster) => reports.filter((report) => (clusterOf(report) || homeOf(report)) === cluster));
+  return ids.map((cluster) =>
+    reports.filter((report) => (clusterOf(report) || clusterOfMember(report)) === cluster),
+  );
 }
 
 /** The error for replicas that belong to several clusters. */

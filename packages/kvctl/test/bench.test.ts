@@ -7,7 +7,7 @@ import { Meter } from '../../bench/src/load/meter.js';
 import { ClosedLoop, OpenLoop } from '../../bench/src/load/pacer.js';
 import { Progress } from '../../bench/src/load/progress.js';
 import { benchFields, benchText } from '../../bench/src/load/report.js';
-import { type BenchArgs, toBenchSetting } from '../src/commands/bench-setting.js';
+import { type BenchArgs, toBenchSettings } from '../src/commands/bench-setting.js';
 import { runCli } from '../src/cli/run-cli.js';
 import { exitCodeOf } from '../src/errors.js';
 
@@ -139,19 +139,19 @@ t.test('the meter reports no latencies without operations', async (t) => {
 
 t.test('settings: defaults depend on other options', async (t) => {
   const infinity = Number.POSITIVE_INFINITY;
-  t.match(toBenchSetting(given), {
+  t.match(toBenchSettings(given), {
     inFlight: 64,
     valueBytes: 100,
     rate: null,
     durationMs: 10_000,
     count: infinity,
   });
-  t.match(toBenchSetting({ ...given, rate: 5 }), { inFlight: 1_024, rate: 5 });
-  t.match(toBenchSetting({ ...given, count: 5 }), { durationMs: infinity, count: 5 });
-  t.match(toBenchSetting({ ...given, count: 5, duration: 700 }), { durationMs: 700, count: 5 });
-  t.match(toBenchSetting({ ...given, workload: 'ycsb-a' }), { valueBytes: 1_000, watchers: 0 });
-  t.match(toBenchSetting({ ...given, workload: 'watch' }), { watchers: 1 });
-  t.match(toBenchSetting({ ...given, connections: 100 }), { inFlight: 100 });
+  t.match(toBenchSettings({ ...given, rate: 5 }), { inFlight: 1_024, rate: 5 });
+  t.match(toBenchSettings({ ...given, count: 5 }), { durationMs: infinity, count: 5 });
+  t.match(toBenchSettings({ ...given, count: 5, duration: 700 }), { durationMs: 700, count: 5 });
+  t.match(toBenchSettings({ ...given, workload: 'ycsb-a' }), { valueBytes: 1_000, watchers: 0 });
+  t.match(toBenchSettings({ ...given, workload: 'watch' }), { watchers: 1 });
+  t.match(toBenchSettings({ ...given, connections: 100 }), { inFlight: 100 });
 });
 
 /** Runs kvctl in this process. Nothing listens at the endpoint. */
@@ -211,7 +211,7 @@ t.test('valid arguments get as far as contacting the cluster', async (t) => {
 });
 
 t.test('the report has all figures', async (t) => {
-  const setting = toBenchSetting({ ...given, workload: 'ycsb-a', rate: 50, keys: 1_000 });
+  const setting = toBenchSettings({ ...given, workload: 'ycsb-a', rate: 50, keys: 1_000 });
   const facts = {
     target: { replicas: 3, reachable: 2, leader: 1, versions: ['0.1.0'] },
     consistency: 'stale',
@@ -262,7 +262,7 @@ t.test('the report has all figures', async (t) => {
 });
 
 t.test('for the watch workload, the top-level figures are those of its events', async (t) => {
-  const setting = toBenchSetting({ ...given, workload: 'watch', watchers: 2 });
+  const setting = toBenchSettings({ ...given, workload: 'watch', watchers: 2 });
   const meter = new Meter();
   meter.open(0, 1_000);
   meter.recordSuccess('put', 0, 1);

@@ -5,7 +5,13 @@ import { IncidentHistory, type ProblemSnapshot } from '../src/live/incident-hist
 import { HourStats } from '../src/live/hour-stats.js';
 import type { RequestCounts } from '../src/metrics/request-meter.js';
 
-const WELL: ProblemSnapshot = { leader: 1, why: '', silent: [], hasFullDisk: false, hasSlowDisk: false };
+const WELL: ProblemSnapshot = {
+  leader: 1,
+  why: '',
+  disconnected: [],
+  hasFullDisk: false,
+  hasSlowDisk: false,
+};
 
 test('a replica keeps request statistics for one hour, and disk usage for longer', async (t) => {
   const tally = { writes: 0, reads: 0, failed: 0, boundsMs: [1, 10], times: [0, 0, 0] };
@@ -38,13 +44,13 @@ test('a replica keeps request statistics for one hour, and disk usage for longer
 
 test('each problem is recorded once, with its start and end', async (t) => {
   const problems = new IncidentHistory(1, 0);
-  problems.sample({ ...WELL, leader: 0, silent: [2, 3] }, 1_000);
+  problems.sample({ ...WELL, leader: 0, disconnected: [2, 3] }, 1_000);
   problems.sample(WELL, 6_000);
   t.match(problems.json, [{ what: 'started', replica: 1 }], 'nobody knows the others at once');
-  problems.sample({ ...WELL, leader: 0, silent: [2] }, 10_000);
-  problems.sample({ ...WELL, leader: 3, why: 'replica 2 was silent', silent: [2] }, 10_400);
+  problems.sample({ ...WELL, leader: 0, disconnected: [2] }, 10_000);
+  problems.sample({ ...WELL, leader: 3, why: 'replica 2 was silent', disconnected: [2] }, 10_400);
   problems.sample(WELL, 20_000);
-  problems.sample({ ...WELL, silent: [2] }, 21_000);
+  problems.sample({ ...WELL, disconnected: [2] }, 21_000);
   problems.sample(WELL, 22_000);
   problems.sample({ ...WELL, leader: 2 }, 50_000);
   problems.sample({ ...WELL, leader: 2, hasFullDisk: true }, 60_000);
@@ -56,7 +62,7 @@ test('each problem is recorded once, with its start and end', async (t) => {
     { what: 'full-disk', replica: 1, at: 60_000, until: null },
   ]);
   for (let at = 100_000; at < 10_000_000; at += 10_000) {
-    problems.sample({ ...WELL, silent: [3] }, at);
+    problems.sample({ ...WELL, disconnected: [3] }, at);
     problems.sample(WELL, at + 1_000);
   }
   t.equal(problems.json.length, 200, 'the oldest are forgotten');

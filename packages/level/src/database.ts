@@ -7,7 +7,7 @@ import { CONNECT_OPTIONS, type ConnectOptions } from '@kvd/client';
 import { checkValue } from '@kvd/protocol';
 import { isUint8Array } from 'node:util/types';
 import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
-import { type Format, fromBytes, type Stored, toBytes } from './bytes.js';
+import { type Format, fromBytes, type Encoded, toBytes } from './bytes.js';
 import { Cursor } from './cursor.js';
 import { LevelError } from './errors.js';
 import { type Bounds, isEmpty, Keyspace } from './keyspace.js';
@@ -48,8 +48,8 @@ interface ClearOptions extends Bounds {
 }
 
 type BatchOperation =
-  | { readonly type: 'put'; readonly key: Stored; readonly value: Stored }
-  | { readonly type: 'del'; readonly key: Stored };
+  | { readonly type: 'put'; readonly key: Encoded; readonly value: Encoded }
+  | { readonly type: 'del'; readonly key: Encoded };
 
 /**
  * An abstract-level database on a kvd cluster. It opens and connects by itself.
@@ -61,7 +61,7 @@ type BatchOperation =
  *
  * Limits, errors, and what goes beyond abstract-level's contract: docs/LEVEL.md.
  */
-export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V> {
+export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, V> {
   readonly #connectOptions: ConnectOptions;
   readonly #keyspace: Keyspace;
   readonly #order = new OperationOrder();
@@ -108,35 +108,38 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
     this.#remote = null;
   }
 
-  async _get(key: Stored, { valueEncoding, snapshot }: ReadOptions): Promise<Stored | undefined> {
+  async _get(key: Encoded, { valueEncoding, snapshot }: ReadOptions): Promise<Encoded | undefined> {
     const remote = this.#connected();
     const at = this.#keyspace.key(key);
     const value = await this.#readOne(snapshot, (revision) => remote.get(at, revision));
     return value && fromBytes(value, valueEncoding);
   }
 
-  async _getMany(keys: Stored[], { valueEncoding, snapshot }: ReadOptions): Promise<(Stored | undefined)[]> {
+  async _getMany(
+    keys: Encoded[],
+    { valueEncoding, snapshot }: ReadOptions,
+  ): Promise<(Encoded | undefined)[]> {
     const remote = this.#connected();
     const values = await this.#readMany(keys, snapshot, (key, revision) => remote.get(key, revision));
     return values.map((value) => value && fromBytes(value, valueEncoding));
   }
 
-  async _has(key: Stored, { snapshot }: Pick<ReadOptions, 'snapshot'>): Promise<boolean> {
+  async _has(key: Encoded, { snapshot }: Pick<ReadOptions, 'snapshot'>): Promise<boolean> {
     const remote = this.#connected();
     const at = this.#keyspace.key(key);
     return this.#readOne(snapshot, (revision) => remote.has(at, revision));
   }
 
-  async _hasMany(keys: Stored[], { snapshot }: Pick<ReadOptions, 'snapshot'>): Promise<boolean[]> {
+  async _hasMany(keys: Encoded[], { snapshot }: Pick<ReadOptions, 'snapshot'>): Promise<boolean[]> {
     const remote = this.#connected();
     return this.#readMany(keys, snapshot, (key, revision) => remote.has(key, revision));
   }
 
-  async _put(key: Stored, value: Stored): Promise<void> {
+  async _put(key: Encoded, value: Encoded): Promise<void> {
     await this.#write([this.#toWrite({ type: 'put', key, value })]);
   }
 
-  async _del(key: Stored): Promise<void> {
+  async _del(key: Encoded): Promise<void> {
     await this.#write([this.#toWrite({ type: 'del', key })]);
   }
 
@@ -171,7 +174,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
     const order = { reverse, keysOnly: !values, limit: toLimit(limit), signal };
     const cursor = new Cursor(this.#connected(), this.#revision(snapshot, signal), { range, ...order });
     // The cast is needed depending on what tsc has checked before this file.
-    return new KvdIterator(this as AbstractLevel<Stored, K, V>, options, cursor, this.#keyspace);
+    return new KvdIterator(this as AbstractLevel<Encoded, K, V>, options, cursor, this.#keyspace);
   }
 
   _snapshot(options: { owner: unknown }): KvdSnapshot {
@@ -195,7 +198,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Stored, K, V
 
   /** Reads all keys at one revision. */
   #readMany<T>(
-    keys: readonly Stored[],
+    keys: readonly Encoded[],
     snapshot: unknown,
     read: (key: Uint8Array, revision: number) => Promise<T>,
   ): Promise<T[]> {

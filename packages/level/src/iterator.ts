@@ -1,7 +1,7 @@
 /** The iterator over entries: adapts a Cursor to abstract-level. The key and value iterators wrap it. */
 import type { Entry } from '@kvd/client';
 import { AbstractIterator, type AbstractIteratorOptions, type AbstractLevel } from 'abstract-level';
-import { type Format, fromBytes, type Stored } from './bytes.js';
+import { type Format, fromBytes, type Encoded } from './bytes.js';
 import type { Cursor } from './cursor.js';
 import type { Bounds, Keyspace } from './keyspace.js';
 
@@ -18,15 +18,15 @@ export interface EncodedIteratorOptions extends Bounds {
   readonly signal?: AbortSignal;
 }
 
-type Item = [key: Stored | undefined, value: Stored | undefined];
+type Item = [key: Encoded | undefined, value: Encoded | undefined];
 
-export class KvdIterator<K, V> extends AbstractIterator<AbstractLevel<Stored, K, V>, K, V> {
+export class KvdIterator<K, V> extends AbstractIterator<AbstractLevel<Encoded, K, V>, K, V> {
   readonly #cursor: Cursor;
   readonly #keyspace: Keyspace;
   readonly #options: EncodedIteratorOptions;
 
   constructor(
-    database: AbstractLevel<Stored, K, V>,
+    database: AbstractLevel<Encoded, K, V>,
     options: EncodedIteratorOptions,
     cursor: Cursor,
     keyspace: Keyspace,
@@ -50,7 +50,7 @@ export class KvdIterator<K, V> extends AbstractIterator<AbstractLevel<Stored, K,
     return this._nextv(Number.POSITIVE_INFINITY);
   }
 
-  _seek(target: Stored): void {
+  _seek(target: Encoded): void {
     this.#cursor.seek(this.#keyspace.locate(target));
   }
 

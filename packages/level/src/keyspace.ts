@@ -5,7 +5,7 @@
  * next possible kvd key.
  */
 import { checkKey, KEY_BYTES_MAX, prefixEnd } from '@kvd/protocol';
-import { concat, type Stored, toBytes } from './bytes.js';
+import { concat, type Encoded, toBytes } from './bytes.js';
 import { LevelError } from './errors.js';
 
 /** Keys k with from <= k < to. `to` null: no upper bound. */
@@ -16,10 +16,10 @@ export interface Range {
 
 /** Level's range options, encoded. */
 export interface Bounds {
-  readonly gt?: Stored;
-  readonly gte?: Stored;
-  readonly lt?: Stored;
-  readonly lte?: Stored;
+  readonly gt?: Encoded;
+  readonly gte?: Encoded;
+  readonly lt?: Encoded;
+  readonly lte?: Encoded;
 }
 
 const NO_KEYS: Range = { from: new Uint8Array(0), to: new Uint8Array(0) };
@@ -39,8 +39,8 @@ export class Keyspace {
   }
 
   /** @throws LevelError LEVEL_INVALID_KEY */
-  key(stored: Stored): Uint8Array {
-    const key = this.locate(stored);
+  key(encoded: Encoded): Uint8Array {
+    const key = this.locate(encoded);
     try {
       checkKey(key);
     } catch (error) {
@@ -49,9 +49,9 @@ export class Keyspace {
     return key;
   }
 
-  /** The position of `stored` in the cluster's key order, even if it is not a valid key. */
-  locate(stored: Stored): Uint8Array {
-    return concat(this.#prefix, toBytes(stored));
+  /** The position of `encoded` in the cluster's key order, even if it is not a valid key. */
+  locate(encoded: Encoded): Uint8Array {
+    return concat(this.#prefix, toBytes(encoded));
   }
 
   /** Strips the database's prefix from a cluster key. */

@@ -40,7 +40,7 @@ export class Election {
   }
 
   /** Records a message from a leader at or above the ballot that we promised. Only such a leader counts as alive. */
-  heardLeader(ballot: Ballot): void {
+  onLeaderMessage(ballot: Ballot): void {
     this.resetTimer();
     this.failures = 0;
     if (this.leaderBallot && compareBallots(ballot, this.leaderBallot) === 0) return;
@@ -53,10 +53,10 @@ export class Election {
    * Called when our acceptor has promised a candidate, or sends it more pages. The candidate gets as much time as a
    * leader would. Otherwise replicas with large promises would depose each other, and none would lead.
    */
-  heardCandidate(ballot: Ballot): void {
+  onCandidateMessage(ballot: Ballot): void {
     // A leader also sends prepares, to members that have not promised yet.
     if (this.leaderBallot && compareBallots(ballot, this.leaderBallot) === 0) {
-      this.heardLeader(ballot);
+      this.onLeaderMessage(ballot);
       return;
     }
     if (this.candidateBallot && compareBallots(ballot, this.candidateBallot) === 0) {

@@ -47,7 +47,7 @@ export class Leadership {
    */
   private barrier: Slot = 0;
   /** The members that want to be notified at once of the next chosen slot, for instance because they have watches. */
-  private readonly awaiting = new Set<ReplicaId>();
+  private readonly noticeSubscribers = new Set<ReplicaId>();
   /** The last slot that was announced to all members as chosen. */
   private notifiedThrough: Slot = 0;
   private ticksSinceHeartbeat = 0;
@@ -55,7 +55,7 @@ export class Leadership {
   /** The members that have responded at this ballot since a quorum last did. */
   private readonly responded = new Map<ReplicaId, Incarnation>();
   /** For each member, the ticks for which a large message has been arriving from it without any response in between. */
-  private readonly arriving = new Map<ReplicaId, number>();
+  private readonly arrivingTicks = new Map<ReplicaId, number>();
   /** For each member, the first slot of the last prepare sent to it, and the last round that had begun then. */
   private readonly lastPrepares = new Map<ReplicaId, { readonly fromSlot: Slot; readonly round: number }>();
   /** For each member, the last round that had begun while a large message was in flight to or from it. */
@@ -115,7 +115,7 @@ export class Leadership {
     return Math.max(this.proposedThrough, this.promises.lastReported, this.promises.chosenThrough);
   }
 
-  get proposing(): number {
+  get inFlightCount(): number {
     return this.inFlight.size;
   }
 
@@ -154,8 +154,8 @@ export class Leadership {
   onHeartbeatAnswer(from: Identity, ballot: Ballot, round: number, wantsNotice = false): void {
     if (compareBallots(ballot, this.ballot) !== 0) return;
     this.recordResponse(from);
-    if (wantsNotice) this.awaiting.add(from.replicaId);
-    else this.awaiting.delete(from.replicaId);
+    if (wantsNotice) this.noticeSubscribers.add(from.replicaId);
+    else this.noticeSubscribers.delete(from.replicaId);
     this.reads.onResponse(from, round);
   }
 
@@ -166,16 +166,16 @@ export class Leadership {
   onArriving(peer: ReplicaId): void {
     this.lastBackloggedRound.set(peer, this.reads.round);
     const incarnation = this.promises.votes().get(peer);
-    const ticks = (this.arriving.get(peer) ?? 0) + 1;
+    const ticks = (this.arrivingTicks.get(peer) ?? 0) + 1;
     if (incarnation === undefined || ticks > this.context.options.timing.electionTicks * HOLD_OFF_TIMEOUTS)
       return;
-    this.arriving.set(peer, ticks);
+    this.arrivingTicks.set(peer, ticks);
     this.responded.set(peer, incarnation);
   }
 
   /** The member may reconnect with an older release, which does not support notices. */
   onDisconnected(peer: ReplicaId): void {
-    this.awaiting.delete(peer);
+    this.noticeSubscribers.delete(peer);
   }
 
   onRead(token: number): void {
@@ -189,7 +189,7 @@ export class Leadership {
    * Why it matters: a follower that accepted our value at our ballot takes our chosenThrough to refer to that value.
    *   (S4)
    */
-  settle(): boolean {
+  dropChosenInFlight(): boolean {
     for (const [slot, flight] of this.inFlight) {
       if (slot > this.chosenThrough) break;
       this.inFlight.delete(slot);
@@ -234,7 +234,7 @@ export class Leadership {
 
   private recordResponse({ replicaId, incarnation }: Identity): void {
     this.responded.set(replicaId, incarnation);
-    this.arriving.delete(replicaId);
+    this.arrivingTicks.delete(replicaId);
   }
 
   /** True if a phase-2 quorum has responded since the last time one did. */
@@ -317,15 +317,15 @@ export class Leadership {
   }
 
   get hasPendingNotice(): boolean {
-    return this.awaiting.size > 0 && this.notifiedThrough < this.chosenThrough;
+    return this.noticeSubscribers.size > 0 && this.notifiedThrough < this.chosenThrough;
   }
 
   /** Sends chosenThrough to the waiting members. The others learn it from the next message. */
-  notifyAwaiting(): void {
+  sendChosenNotice(): void {
     if (!this.hasPendingNotice) return;
     const { ballot, chosenThrough } = this;
     this.notifiedThrough = chosenThrough;
-    const to = this.peers().filter((id) => this.awaiting.has(id));
+    const to = this.peers().filter((id) => this.noticeSubscribers.has(id));
     this.context.out.sendNow(to, { type: 'notice', ballot, chosenThrough });
   }
 

@@ -40,7 +40,7 @@ export class MessageHandler {
         acceptor.onPrepare(from.replicaId, message);
         this.proposer?.onHigherBallot(acceptor.promised);
         if (compareBallots(message.ballot, acceptor.promised) === 0)
-          this.context.election.heardCandidate(message.ballot);
+          this.context.election.onCandidateMessage(message.ballot);
         return;
       case 'promise':
         return this.proposer?.onPromise(from, message);
@@ -128,7 +128,7 @@ export class MessageHandler {
   private followLeader(ballot: Ballot): void {
     this.proposer?.onHigherBallot(ballot);
     if (this.proposer?.state.phase === 'probing') this.proposer.abandon();
-    this.context.election.heardLeader(ballot);
+    this.context.election.onLeaderMessage(ballot);
   }
 
   /**

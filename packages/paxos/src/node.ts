@@ -277,7 +277,7 @@ export class PaxosNode {
    * Why safe: an acceptor that is restored earlier is replaced by one built from what the recovery has read. A vote
    *   cast in between would be forgotten.
    */
-  poison(): void {
+  onLogFailure(): void {
     this.persisting = true;
     this.killRole('acceptor');
     this.killRole('learner');
@@ -339,7 +339,7 @@ export class PaxosNode {
         else this.out.refusedReads.push(input.token);
         return;
       case 'tell-chosen':
-        return this.proposer?.leadership?.notifyAwaiting();
+        return this.proposer?.leadership?.sendChosenNotice();
       case 'persist-chosen-through':
         return this.out.forceChosenThrough();
       case 'try-log':

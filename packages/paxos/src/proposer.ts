@@ -162,7 +162,7 @@ export class Proposer {
     if (this.state.phase === 'preparing') this.finishPrepare(this.state);
     const leadership = this.leadership;
     if (!leadership) return;
-    if (leadership.settle()) this.context.out.confirmedReads.push(...leadership.pump());
+    if (leadership.dropChosenInFlight()) this.context.out.confirmedReads.push(...leadership.pump());
     else this.abandonAndBackOff();
   }
 

@@ -34,8 +34,8 @@ export class RollbackDetector {
    * high as before, and the rollback can no longer be detected.
    */
   higherThan(incarnation: Incarnation, marker: MarkerNumber, message: Message | null): MarkerNumber | null {
-    const heard = this.highestMarkers.get(incarnation) ?? 0;
-    if (marker < heard) return message === null || ASSERTIONS.has(message.type) ? heard : null;
+    const highestSeen = this.highestMarkers.get(incarnation) ?? 0;
+    if (marker < highestSeen) return message === null || ASSERTIONS.has(message.type) ? highestSeen : null;
     this.highestMarkers.delete(incarnation);
     this.highestMarkers.set(incarnation, marker);
     if (this.highestMarkers.size > INCARNATIONS_MAX) this.forgetOldest();

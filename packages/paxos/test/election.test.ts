@@ -33,7 +33,7 @@ test('the election jitter doubles with every attempt, up to a limit', async (t) 
 test('hearing from a leader resets the timeout and the attempt count', async (t) => {
   const election = electionWith(0);
   for (let i = 0; i < 9; i++) t.notOk(election.tick());
-  election.heardLeader(ballot(1, 1));
+  election.onLeaderMessage(ballot(1, 1));
   t.equal(election.leader, 1);
   t.equal(ticksToCampaign(election), 10);
 });
@@ -41,7 +41,7 @@ test('hearing from a leader resets the timeout and the attempt count', async (t)
 test('while a leader is alive, probes from other replicas are rejected, but those of the leader are granted', async (t) => {
   const election = electionWith(0.9);
   t.ok(election.grantsProbe(3), 'nobody leads');
-  election.heardLeader(ballot(1, 1));
+  election.onLeaderMessage(ballot(1, 1));
   t.notOk(election.grantsProbe(3));
   t.ok(election.grantsProbe(1));
   for (let i = 0; i < 10; i++) election.tick();
@@ -53,7 +53,7 @@ test('while a leader is alive, probes from other replicas are rejected, but thos
 
 test('losing the connection to the leader triggers an earlier campaign', async (t) => {
   const election = electionWith(0);
-  election.heardLeader(ballot(1, 1));
+  election.onLeaderMessage(ballot(1, 1));
   election.disconnected(3);
   t.equal(election.leader, 1);
   election.disconnected(1);
@@ -64,7 +64,7 @@ test('losing the connection to the leader triggers an earlier campaign', async (
 test('the short retry delay after a failed attempt does not disrupt a leader that appears in the meantime', async (t) => {
   const election = electionWith(0);
   election.backOff();
-  election.heardLeader(ballot(1, 1));
+  election.onLeaderMessage(ballot(1, 1));
   t.equal(ticksToCampaign(election), 10);
 });
 
@@ -80,17 +80,17 @@ test('a losing candidate retries soon, with increasing backoff', async (t) => {
 
 test('promising a candidate restarts the election timeout, as hearing from a leader does', async (t) => {
   const election = electionWith(0);
-  election.heardLeader(ballot(1, 1));
+  election.onLeaderMessage(ballot(1, 1));
   for (let i = 0; i < 9; i++) t.notOk(election.tick());
-  election.heardCandidate(ballot(2, 3));
+  election.onCandidateMessage(ballot(2, 3));
   t.equal(election.leader, 0, 'the leader before it can get nothing more chosen here');
   t.equal(ticksToCampaign(election), 10);
 });
 
 test('a leader that requests a missing promise is still recognized as the leader', async (t) => {
   const election = electionWith(0);
-  election.heardLeader(ballot(2, 3));
-  election.heardCandidate(ballot(2, 3));
+  election.onLeaderMessage(ballot(2, 3));
+  election.onCandidateMessage(ballot(2, 3));
   t.equal(election.leader, 3);
   t.notOk(election.grantsProbe(1));
 });
@@ -99,7 +99,7 @@ test('a candidate that keeps requesting promise pages is not disrupted, up to a 
   const election = electionWith(0);
   let ticks = 0;
   do {
-    if (ticks % 5 === 0) election.heardCandidate(ballot(2, 3));
+    if (ticks % 5 === 0) election.onCandidateMessage(ballot(2, 3));
     ticks += 1;
   } while (!election.tick() && ticks < 10_000);
   t.ok(ticks > 100 && ticks < 10_000, `${ticks} ticks`);

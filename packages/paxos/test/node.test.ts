@@ -230,7 +230,7 @@ test('a configuration that was chosen during a failed write is written again', a
   replica.write();
   replica.heartbeat(2);
   t.equal(replica.node.history.latest?.slot, 2);
-  replica.node.poison();
+  replica.node.onLogFailure();
   const log = replica.disk.recovered();
   t.equal(log.configurations.length, 1, 'that write was lost');
   replica.node.step({ type: 'persisted', marker: log.marker });
@@ -249,7 +249,7 @@ test('after the log failed, a node sends nothing and writes nothing', async (t) 
   replica.accept(2, batch('a'));
   replica.begin();
   replica.accept(3, batch('b'));
-  replica.node.poison();
+  replica.node.onLogFailure();
   replica.accept(4, batch('c'));
   replica.hear(3, { type: 'prepare', ballot: ballot(5, 3), fromSlot: 2 });
   for (let i = 0; i < 100; i++) replica.node.step({ type: 'tick' });
@@ -261,7 +261,7 @@ test('after the log failed, a node sends nothing and writes nothing', async (t) 
 
 test('an acceptor that is restored before its failed log is recovered does not vote', async (t) => {
   const replica = new Alone();
-  replica.node.poison();
+  replica.node.onLogFailure();
   const log = replica.disk.recovered();
   replica.node.restoreRole('acceptor', log);
   replica.accept(2, batch('a'));
@@ -313,7 +313,7 @@ test('S5: a replica that receives only reports also notifies a rolled-back direc
 test('S5: a last write that failed locally, but reached the disk and was seen by peers, is not a rollback', async (t) => {
   const replica = new Alone();
   const { incarnation } = identity(2);
-  replica.node.poison();
+  replica.node.onLogFailure();
   replica.hear(1, { type: 'rolled-back', heard: 7, incarnation });
   t.notOk(replica.node.rolledBack, 'the log is still to be read');
   replica.node.step({ type: 'persisted', marker: 7 });

@@ -79,14 +79,14 @@ export class Game {
 
   private constructor(replicas: number, bug: ReplicaOverrides) {
     this.#disks = new DiskViews(replicas);
-    const parts: ReplicaOverrides = {
+    const overrides: ReplicaOverrides = {
       ...bug,
-      log: (log, owner) => {
-        this.#disks.observe(log, owner.identity.incarnation);
+      log: (log, host) => {
+        this.#disks.observe(log, host.identity.incarnation);
         wrap(log, 'write', (write) => (batch, done) => {
-          if (!this.#stalled.get(owner.id)?.push(() => write(batch, done))) write(batch, done);
+          if (!this.#stalled.get(host.id)?.push(() => write(batch, done))) write(batch, done);
         });
-        bug.log?.(log, owner);
+        bug.log?.(log, host);
       },
       state: (state) =>
         wrap(state, 'apply', (apply) => (slot, value) => {
@@ -100,7 +100,7 @@ export class Game {
       syncMs: 0.01,
       readMs: 0.01,
     };
-    this.world = new World({ ...plan, ...fastTiming, replicas }, { parts, record: true });
+    this.world = new World({ ...plan, ...fastTiming, replicas }, { overrides, record: true });
     wrap(this.world, 'awaitAsyncWork', () => () => (this.#isSettling = true));
   }
 
@@ -116,8 +116,8 @@ export class Game {
     wrap(
       network,
       'send',
-      (send) => (from, to, bytes, isAhead) =>
-        game.#intercept(from as Host, to as Host, bytes) || send(from, to, bytes, isAhead),
+      (send) => (from, to, bytes, isUrgent) =>
+        game.#intercept(from as Host, to as Host, bytes) || send(from, to, bytes, isUrgent),
     );
     game.#stepsSeen = game.#recorded.length;
     game.#narration = ['Replica 1 is the leader. Start by sending a put.'];

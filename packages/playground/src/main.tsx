@@ -9,7 +9,7 @@ import type { GameSnapshot } from './game.js';
 import { type PlaygroundRun, CLUSTER_SIZES } from './link.js';
 import { MessagesView, ReplicasView, RingView } from './ring-view.js';
 import {
-  at,
+  playbackPosition,
   startRun,
   move,
   openLink,
@@ -72,12 +72,12 @@ function Page() {
 
 function GameView({ run, game, correct }: DisplayedRun) {
   const moveMs = useSignal(SPEEDS.normal);
-  const view = game.views[at.value] as GameSnapshot;
-  const isAtEnd = at.value === run.moves.length;
+  const view = game.views[playbackPosition.value] as GameSnapshot;
+  const isAtEnd = playbackPosition.value === run.moves.length;
   useEffect(() => {
     if (!playing.value) return undefined;
     const timer = setTimeout(() => {
-      if (!isAtEnd) at.value += 1;
+      if (!isAtEnd) playbackPosition.value += 1;
       else if (view.verdict === null) move('next');
       else playing.value = false;
     }, moveMs.value);
@@ -85,15 +85,17 @@ function GameView({ run, game, correct }: DisplayedRun) {
   }, [playing.value, view]);
   const seek = (to: number): void => {
     playing.value = false;
-    if (isAtEnd && to > at.value) move('next');
-    else at.value = Math.max(0, to);
+    if (isAtEnd && to > playbackPosition.value) move('next');
+    else playbackPosition.value = Math.max(0, to);
   };
-  const correctView = view.verdict === null ? undefined : correct?.views[at.value];
+  const correctView = view.verdict === null ? undefined : correct?.views[playbackPosition.value];
   const correctClients = correctView?.clients.map(describeClient);
   return (
     <>
       <Rules run={run} />
-      <PlayerButtons player={{ position: at, last: run.moves.length, playing, isOpenEnded: true, seek }} />
+      <PlayerButtons
+        player={{ position: playbackPosition, last: run.moves.length, playing, isOpenEnded: true, seek }}
+      />
       <div class="actions">
         <button type="button" onClick={() => move('wait')}>
           Advance time
@@ -122,7 +124,7 @@ function GameView({ run, game, correct }: DisplayedRun) {
         <div class="learn">
           <div class="moment" aria-live="polite">
             {game.views
-              .slice(0, at.value + 1)
+              .slice(0, playbackPosition.value + 1)
               .slice(-NARRATED_MOVES)
               .map((each) => (
                 <p key={game.views.indexOf(each)} class={each === view ? 'sentence' : 'why'}>
@@ -135,7 +137,7 @@ function GameView({ run, game, correct }: DisplayedRun) {
               </p>
             )}
           </div>
-          <DisksView now={view} before={game.views[at.value - 1]} />
+          <DisksView now={view} before={game.views[playbackPosition.value - 1]} />
           {correctView && <DisksView now={correctView} before={view} title="The same moves with the rule" />}
           <ul class="clients">
             {view.clients.map(describeClient).map((client, index) => (

@@ -18,7 +18,7 @@ export interface DisplayedRun {
 
 export const displayedRun = signal<DisplayedRun | null>(null);
 /** The playback position: the number of moves shown. */
-export const at = signal(0);
+export const playbackPosition = signal(0);
 export const playing = signal(false);
 /** A kvd-sim trace. If set, it is shown instead of the game. */
 export const trace = signal<Trace | null>(null);
@@ -37,7 +37,7 @@ async function show(run: PlaygroundRun, game: Game, position = run.moves.length)
   const correct = game.views.at(-1)?.verdict ? await replayRun({ ...run, broken: '' }) : null;
   batch(() => {
     displayedRun.value = { run, game, correct };
-    at.value = position;
+    playbackPosition.value = position;
     trace.value = null;
     errorMessage.value = '';
   });
@@ -58,7 +58,7 @@ export function move(name: string): void {
   enqueueChange('This move failed', async () => {
     if (displayedRun.value === null) return;
     const { run, game } = displayedRun.value;
-    const moves = run.moves.slice(0, at.value);
+    const moves = run.moves.slice(0, playbackPosition.value);
     const next = moves.length === run.moves.length ? game : await replayRun({ ...run, moves });
     const { inFlight } = await next.play(name);
     if (
@@ -101,14 +101,16 @@ export function openLink(): void {
 }
 
 effect(() => {
-  const view = displayedRun.value?.game.views[at.value];
+  const view = displayedRun.value?.game.views[playbackPosition.value];
   if (displayedRun.value === null || view === undefined || trace.value !== null) return;
   const { run } = displayedRun.value;
   history.replaceState(
     null,
     '',
-    `#${linkOf({ ...run, moves: run.moves.slice(0, at.value) }, VERSION, view).toString()}`,
+    `#${linkOf({ ...run, moves: run.moves.slice(0, playbackPosition.value) }, VERSION, view).toString()}`,
   );
   const { chosen, verdict } = view;
-  Object.assign(window, { playground: { chosen, broken: run.broken || null, verdict, steps: at.value } });
+  Object.assign(window, {
+    playground: { chosen, broken: run.broken || null, verdict, steps: playbackPosition.value },
+  });
 });

@@ -109,7 +109,7 @@ t.test('a human-readable message is truncated at a character boundary', async (t
     ['x'.repeat(300), 256, 'x'.repeat(256)],
   ] as const) {
     writer.begin();
-    writer.cutStr(text, max);
+    writer.truncatedStr(text, max);
     t.equal(decode(writer.finish()), kept);
   }
 });

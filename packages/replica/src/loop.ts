@@ -177,7 +177,7 @@ export class MainLoop {
   /** The log cannot be written. Nothing that this replica would assert is on its disk, so it sends nothing. (S1) */
   onLogFailure(error: Error): void {
     this.deps.tracer.event('error', 'log-failed', { error: error.message });
-    this.deps.node.poison();
+    this.deps.node.onLogFailure();
     // Reports at once that this replica cannot vote.
     this.deps.membership.onStateChanged();
     this.onFailure({ kind: 'log', error });

@@ -330,7 +330,7 @@ export interface Transport {
    * From now on, the handshake identifies this cluster, and requires that a peer belongs to it and supports its cluster
    * version.
    */
-  setCluster(clusterId: ClusterId, level: number): void;
+  setCluster(clusterId: ClusterId, clusterVersion: number): void;
   /**
    * True if a replica of another cluster was found at the peer's address, and the peer has not been found since. If
    * absent, always false.
@@ -348,10 +348,10 @@ export interface TransportHandler {
    */
   onPeerFrame(from: Identity, bytes: Uint8Array): number;
   /**
-   * `clusterId` is the cluster that the peer knows, or '' if it knows none yet. `level` is the highest cluster version
+   * `clusterId` is the cluster that the peer knows, or '' if it knows none yet. `supportedVersion` is the highest cluster version
    * that it supports.
    */
-  onPeerConnected(from: Identity, address: string, clusterId: ClusterId, level: number): void;
+  onPeerConnected(from: Identity, address: string, clusterId: ClusterId, supportedVersion: number): void;
   onPeerDisconnected(from: Identity): void;
   /** Does this replica lead, with a responsive quorum? */
   isLeading(): boolean;

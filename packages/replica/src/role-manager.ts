@@ -67,7 +67,7 @@ export class RoleManager {
       }
       stateManager.killLearner();
       const restore = (): void => {
-        node.poison();
+        node.onLogFailure();
         this.deps.killedRoles.clear();
         node.step({ type: 'persisted', marker: recovered.marker });
         for (const role of ['acceptor', 'learner'] as const) node.restoreRole(role, recovered);

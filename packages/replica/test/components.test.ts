@@ -130,7 +130,9 @@ test('the cluster time is proposed only while there are leases and no writes, an
   state.hasLeases = false;
   run(5_000);
   t.equal(told.length, 3, 'the time is not needed');
-  Object.defineProperty(authState, 'nextEndMs', { get: () => (state.clusterMs < 100_000 ? 100_000 : null) });
+  Object.defineProperty(authState, 'nextExpiryMs', {
+    get: () => (state.clusterMs < 100_000 ? 100_000 : null),
+  });
   run(95_000);
   t.same(told.slice(3), [63_000, 100_000], 'a token ends in time, also when a new leader has just come');
   t.end();

@@ -210,17 +210,25 @@ test('a long frame counts as arriving until its sender dies or the connection en
   for (const station of [one, two, three]) network.onNodeUp(station);
   pass(50);
   for (const sender of [two, three]) t.ok(network.send(sender, one, new Uint8Array(5000)));
-  t.strictSame(network.arriving(one), [2, 3]);
+  t.strictSame(network.peersWithPartialFrames(one), [2, 3]);
   network.onNodeDown(two);
-  t.strictSame(network.arriving(one), [3], 'the machine is gone for good, and nothing more comes from it');
+  t.strictSame(
+    network.peersWithPartialFrames(one),
+    [3],
+    'the machine is gone for good, and nothing more comes from it',
+  );
   network.onNodeDown(one);
   network.onNodeUp(one);
-  t.strictSame(network.arriving(one), [], 'a new process does not see what was sent to the one before');
+  t.strictSame(
+    network.peersWithPartialFrames(one),
+    [],
+    'a new process does not see what was sent to the one before',
+  );
   pass(50);
   t.ok(network.send(three, one, new Uint8Array(5000)));
-  t.strictSame(network.arriving(one), [3]);
+  t.strictSame(network.peersWithPartialFrames(one), [3]);
   pass(3000);
-  t.strictSame(network.arriving(one), [], 'it is here');
+  t.strictSame(network.peersWithPartialFrames(one), [], 'it is here');
   t.end();
 });
 

@@ -62,7 +62,7 @@ export {
   kvKey,
   LAST_VALUE_KEY,
   leaderFields,
-  NOT_MEASURED,
+  NO_HISTORY_METRICS,
   PREFIX_BYTES,
   currentRecordsRange,
   sealFlush,

@@ -356,9 +356,8 @@ export class KvState extends StateQueries implements StateMachine {
    * revisions on disk, not those that have been applied but not yet flushed.
    */
   continueCompaction(): void {
-    const { all, programs } = this.compacted;
-    const isDone =
-      all === this.diskHead.compactRevision && programs === systemCompactedThrough(this.diskHead);
+    const { all, system } = this.compacted;
+    const isDone = all === this.diskHead.compactRevision && system === systemCompactedThrough(this.diskHead);
     if (this.compacting || isDone) return;
     this.compacting = true;
     const { epoch } = this;
@@ -380,7 +379,7 @@ export class KvState extends StateQueries implements StateMachine {
     if (epoch !== this.epoch) return;
     if (page.isLast)
       this.compacted = systemKeysOnly
-        ? { ...this.compacted, programs: systemCompactedThrough(head) }
+        ? { ...this.compacted, system: systemCompactedThrough(head) }
         : { ...this.compacted, all: head.compactRevision };
     const after = { ...head, ...page.head };
     if (page.ops.length > 0) return yield* wait((done) => this.writeHead(after, page.ops, done));
@@ -400,7 +399,7 @@ export class KvState extends StateQueries implements StateMachine {
   }
 }
 
-const NOT_COMPACTED = { all: -1, programs: -1 };
+const NOT_COMPACTED = { all: -1, system: -1 };
 
 function isCorruption(error: Error | null): boolean {
   return error instanceof StoreError && error.kind === 'damaged';

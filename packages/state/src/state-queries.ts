@@ -195,8 +195,8 @@ export abstract class StateQueries {
     return found.isOffline ? 'offline' : 'online';
   }
 
-  dueQueueWork(moment: ClockReading, isWanted: ScheduleFilter = () => true): DueQueueWork {
-    return this.model.queues.timers.nextRound(moment, this.model.keySpace, isWanted);
+  dueQueueWork(now: ClockReading, isWanted: ScheduleFilter = () => true): DueQueueWork {
+    return this.model.queues.timers.nextRound(now, this.model.keySpace, isWanted);
   }
 
   expiredJournalEntries(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<ExpiredJournalEntries> {
@@ -213,8 +213,12 @@ export abstract class StateQueries {
   }
 
   /** Authorizes a read. Returns the reason for denying it, or null if it is allowed. */
-  refusalOf(needs: () => readonly RequiredPermission[], token: TokenId, wallMs: number): Refusal | null {
-    return this.model.permissionChecker.authorize(needs, token, wallMs);
+  refusalOf(
+    requiredPermissions: () => readonly RequiredPermission[],
+    token: TokenId,
+    wallMs: number,
+  ): Refusal | null {
+    return this.model.permissionChecker.authorize(requiredPermissions, token, wallMs);
   }
 
   authReport(token: TokenId, wallMs: number, list: boolean): AuthReport {

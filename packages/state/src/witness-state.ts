@@ -132,7 +132,7 @@ export class WitnessState implements StateMachine {
   readonly journals: StateMachine['journals'] = reject;
 
   private readonly rejectLater = <T>(_request: unknown, done: Done<T>): void => {
-    this.log.defer(() => done(refusal(), undefined as T));
+    this.log.defer(() => done(noStateError(), undefined as T));
   };
 
   readonly getAt: StateMachine['getAt'] = this.rejectLater;
@@ -212,7 +212,7 @@ class SkipInstaller implements SnapshotInstaller {
   constructor(
     private readonly log: WitnessLog,
     private readonly epoch: number,
-    private readonly skipTo: (slot: Slot, life: number) => Error | null,
+    private readonly skipTo: (slot: Slot, epoch: number) => Error | null,
   ) {}
 
   write(records: Uint8Array, done: Done<void>): void {
@@ -240,10 +240,10 @@ function resultsOf(bytes: Uint8Array): readonly CommandResult[] {
   }
 }
 
-function refusal(): KvdError {
+function noStateError(): KvdError {
   return new KvdError('KVD_UNAVAILABLE', NO_STATE);
 }
 
 function reject(): never {
-  throw refusal();
+  throw noStateError();
 }

@@ -196,18 +196,18 @@ export class InboundPeerConnection {
     const ours = this.host.hello();
     const peer = { replicaId: theirs.replicaId, incarnation: theirs.incarnation };
     // Checked in this order because the later refusals reveal which cluster this is, and who its members are.
-    const isForOther = this.dialedId !== 0 && this.dialedId !== ours.replicaId;
+    const isForOtherReplica = this.dialedId !== 0 && this.dialedId !== ours.replicaId;
     const refusal =
       checkCertificate(this.host.tls, this.socket, theirs) ??
       checkPeerHello(ours, theirs, null) ??
-      (isForOther ? null : this.host.admit(peer));
-    if (refusal !== null && !(isForOther && refusal.code === CLOSE.wrongIdentity)) {
+      (isForOtherReplica ? null : this.host.admit(peer));
+    if (refusal !== null && !(isForOtherReplica && refusal.code === CLOSE.wrongIdentity)) {
       this.refuse(refusal.code, refusal.reason);
       if (refusal.code === CLOSE.wrongCluster && this.dialedId === ours.replicaId)
         this.host.onForeignCluster(theirs);
       return;
     }
-    if (isForOther) {
+    if (isForOtherReplica) {
       // The peer reached a different replica than it intended, possibly itself. It sees that in our hello, and closes.
       // This connection must not replace one that it may already have.
       this.ws.send(encodePeerHello(ours));

@@ -215,10 +215,10 @@ export class PeerLink {
     }
     let socket: Duplex | null = null;
     let liveness: CheckedConnection | null = null;
-    let level = 0;
+    let supportedVersion = 0;
     ws.on('upgrade', (response) => {
       socket = response.socket;
-      level = integerHeader(response.headers, CLUSTER_VERSION_HEADER);
+      supportedVersion = integerHeader(response.headers, CLUSTER_VERSION_HEADER);
     });
     ws.on('open', () => {
       if (!this.isCurrent(ws) || socket === null) return;
@@ -230,7 +230,7 @@ export class PeerLink {
     });
     ws.on('message', (data) => {
       liveness?.onActivity();
-      this.onMessage(ws, socket, asBytes(data), level);
+      this.onMessage(ws, socket, asBytes(data), supportedVersion);
     });
     ws.on('pong', (data) => {
       // Only pings of our flow control have data.
@@ -240,13 +240,13 @@ export class PeerLink {
     ws.on('error', (error) => {
       if (!this.isCurrent(ws)) return;
       // describeTlsError() is undefined for failures unrelated to TLS, for instance when nothing listens on the port.
-      const noTls = describeTlsError(error);
-      this.log('warn', 'peer-unreachable', noTls ?? withHint(errorMessage(error)));
-      if (noTls !== undefined) this.fallBack(ws, tls);
+      const tlsError = describeTlsError(error);
+      this.log('warn', 'peer-unreachable', tlsError ?? withHint(errorMessage(error)));
+      if (tlsError !== undefined) this.fallBackToPlaintext(ws, tls);
     });
     ws.on('close', (code, reason) => {
       liveness?.remove();
-      if (code === CLOSE.unauthenticated) this.fallBack(ws, tls);
+      if (code === CLOSE.unauthenticated) this.fallBackToPlaintext(ws, tls);
       this.onClose(ws, code, reason.toString());
     });
     return { phase: 'dialling', ws, deadline };
@@ -256,7 +256,7 @@ export class PeerLink {
    * After a TLS failure, makes the next attempt use plaintext, if that is allowed. `tls` is null if this attempt
    * already used plaintext.
    */
-  private fallBack(ws: WebSocket, tls: PeerTls | null): void {
+  private fallBackToPlaintext(ws: WebSocket, tls: PeerTls | null): void {
     if (this.isCurrent(ws) && tls?.acceptsPlain) this.triesPlaintext = true;
   }
 
@@ -290,11 +290,11 @@ export class PeerLink {
     const refusal =
       checkPeerHello(this.host.hello(), peer, this.peerId) ?? checkCertificate(tls, socket, peer);
     if (refusal !== null) {
-      if (refusal.code === CLOSE.unauthenticated) this.fallBack(ws, tls);
-      const isOther = refusal.code === CLOSE.wrongIdentity;
-      if (isOther) this.host.onUnexpectedReplica(peer, this.address);
+      if (refusal.code === CLOSE.unauthenticated) this.fallBackToPlaintext(ws, tls);
+      const isOtherReplica = refusal.code === CLOSE.wrongIdentity;
+      if (isOtherReplica) this.host.onUnexpectedReplica(peer, this.address);
       // The peer is expected at the first address. The others are tried without logging.
-      this.refuse(ws, refusal.code, refusal.reason, isOther && this.addressIndex > 0);
+      this.refuse(ws, refusal.code, refusal.reason, isOtherReplica && this.addressIndex > 0);
       return;
     }
     this.clearTimer(state);

@@ -207,10 +207,10 @@ export class PeerMesh implements Transport {
     if (!this.links.has(id)) this.links.set(id, new PeerLink(this.host, id, addresses, this.countsOf(id)));
   }
 
-  setCluster(clusterId: ClusterId, level: number): void {
-    if (clusterId === this.clusterId && level === this.clusterVersion) return;
+  setCluster(clusterId: ClusterId, clusterVersion: number): void {
+    if (clusterId === this.clusterId && clusterVersion === this.clusterVersion) return;
     this.clusterId = clusterId;
-    this.clusterVersion = level;
+    this.clusterVersion = clusterVersion;
     for (const link of this.links.values()) link.recheck();
     for (const inbound of this.inbounds) inbound.recheck();
   }
@@ -297,8 +297,8 @@ export class PeerMesh implements Transport {
       onForeignCluster: (theirs) => this.options.onForeignCluster?.(theirs),
       onEstablished: (inbound, peer, theirs) => this.onEstablished(inbound, peer, theirs),
       onFrame: (peer, bytes) => this.onFrame(peer, bytes),
-      onPriorityFrame: ({ replicaId, incarnation, supportedVersion: level }, bytes) => {
-        if (level < PRIORITY_HEARTBEAT_VERSION)
+      onPriorityFrame: ({ replicaId, incarnation, supportedVersion }, bytes) => {
+        if (supportedVersion < PRIORITY_HEARTBEAT_VERSION)
           throw new KvdError('KVD_BAD_FRAME', 'the peer sent a message on a connection that only we send on');
         const inbound = this.inboundsOf(replicaId).get(incarnation);
         if (inbound?.isAlive() && !inbound.isMuted) this.onFrame({ replicaId, incarnation }, bytes);

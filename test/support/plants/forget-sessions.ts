@@ -3,4 +3,4 @@ import { IdempotencyTable, SessionTable } from '@kvd/state';
 import { wrap } from '../../../packages/sim/src/bugs/patch.js';
 
 wrap(SessionTable.prototype, 'store', () => () => undefined);
-wrap(IdempotencyTable.prototype, 'keep', () => () => undefined);
+wrap(IdempotencyTable.prototype, 'store', () => () => undefined);

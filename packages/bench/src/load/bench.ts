@@ -31,13 +31,13 @@ export class Bench {
 
   /** Loading and measuring end early when `stop` fires. */
   constructor(
-    private readonly setting: BenchSettings,
+    private readonly settings: BenchSettings,
     private readonly clients: readonly KvdClient[],
     private readonly stop: AbortSignal,
   ) {
     // Each run has its own prefix, so that it disturbs no other run and no keys under bench/.
-    this.keys = new BenchKeys(`bench/${randomBytes(4).toString('hex')}/`, setting.keys);
-    this.values = new ValueGenerator(seededRandom(setting.seed + 1), setting.valueBytes);
+    this.keys = new BenchKeys(`bench/${randomBytes(4).toString('hex')}/`, settings.keys);
+    this.values = new ValueGenerator(seededRandom(settings.seed + 1), settings.valueBytes);
   }
 
   /** Stores every key. @throws KvdError of the first put that failed */
@@ -63,18 +63,18 @@ export class Bench {
 
   /** `timeoutMs` is the time for watchers to start, and to catch up at the end. */
   async measure(timeoutMs: number): Promise<BenchOutcome> {
-    const { setting, clients, keys, values, meter, progress, stop } = this;
-    const { workload, rate, count } = setting;
+    const { settings, clients, keys, values, meter, progress, stop } = this;
+    const { workload, rate, count } = settings;
     const now = (): number => performance.now();
-    const random = seededRandom(setting.seed);
+    const random = seededRandom(settings.seed);
     const watchers = new Watchers(meter);
-    await watchers.open(clients, keys.prefix, setting.watchers, stop, timeoutMs);
+    await watchers.open(clients, keys.prefix, settings.watchers, stop, timeoutMs);
     const operations = makeOperations(workload, keys, values, random, watchers);
     const next = operationChooser(workload.mix, random);
 
     const beginMs = now() + (rate === null ? 0 : TIMER_STARTUP_MS);
-    const measureMs = beginMs + setting.warmUpMs;
-    const endMs = measureMs + setting.durationMs;
+    const measureMs = beginMs + settings.warmUpMs;
+    const endMs = measureMs + settings.durationMs;
     const bounds = { beginMs, measureMs, endMs, count };
     const pacer = rate === null ? new ClosedLoop(bounds, now) : new OpenLoop(bounds, rate, now);
     const metronome =
@@ -89,7 +89,7 @@ export class Bench {
       failures: () => meter.failures,
     });
 
-    let unfinished = setting.inFlight;
+    let unfinished = settings.inFlight;
     const workers = this.runWorkers(unfinished, async (client) => {
       for (;;) {
         const scheduled = pacer.nextStartMs();
@@ -131,7 +131,7 @@ export class Bench {
 
   /** Deletes the keys of the run, also those that it inserted. @throws KvdError */
   async removeKeys(): Promise<void> {
-    const { keys, progress, setting } = this;
+    const { keys, progress, settings } = this;
     const client = this.clients[0] as KvdClient;
     let from = 0;
     progress.begin({ name: 'removing', total: keys.end, done: () => from });
@@ -141,7 +141,7 @@ export class Bench {
           from: keys.name(from),
           to: keys.name(Math.min(keys.end, from + DELETE_BATCH_KEYS)),
         });
-      if (setting.workload.mix.append === undefined) return;
+      if (settings.workload.mix.append === undefined) return;
       // The journal is emptied but not deleted, because all runs share it.
       const journal = client.journal(JOURNAL);
       const { first, last } = await journal.bounds();

@@ -43,11 +43,11 @@ const BUSY_CPU = 0.9;
 
 /** Formats the result as one JSON object. The top-level figures cover all operations, or for `watch`, its events. */
 export function benchFields(
-  setting: BenchSettings,
+  settings: BenchSettings,
   info: BenchRunInfo,
   meter: Meter,
 ): Record<string, unknown> {
-  const { workload, rate, durationMs, count, watchers, ...otherSettings } = setting;
+  const { workload, rate, durationMs, count, watchers, ...otherSettings } = settings;
   return {
     workload: workload.name,
     ...meter.stats(primaryKinds(meter)),
@@ -74,12 +74,12 @@ export function benchFields(
 }
 
 /** Formats the result as human-readable text. */
-export function benchText(setting: BenchSettings, info: BenchRunInfo, meter: Meter): string {
+export function benchText(settings: BenchSettings, info: BenchRunInfo, meter: Meter): string {
   const lines = [
-    headline(setting, info),
-    `measured for ${formatSeconds(meter.measuredMs)} after ${formatSeconds(setting.warmUpMs)} of warm-up${
+    headline(settings, info),
+    `measured for ${formatSeconds(meter.measuredMs)} after ${formatSeconds(settings.warmUpMs)} of warm-up${
       info.interrupted ? ', interrupted' : ''
-    }; latencies in ms${setting.rate === null ? '' : ', from when an operation was due'}`,
+    }; latencies in ms${settings.rate === null ? '' : ', from when an operation was due'}`,
     statsTable(meter),
   ];
   const { errors, absent } = meter.stats();
@@ -90,7 +90,7 @@ export function benchText(setting: BenchSettings, info: BenchRunInfo, meter: Met
   if (info.unfinished > 0) lines.push(`${plural(info.unfinished, 'operation')} did not finish`);
   if (info.watchersBehind > 0)
     lines.push(
-      `${formatNumber(info.watchersBehind)} of ${setting.watchers} watchers did not receive all events`,
+      `${formatNumber(info.watchersBehind)} of ${settings.watchers} watchers did not receive all events`,
     );
   if (info.clientCpu > BUSY_CPU)
     lines.push(
@@ -99,8 +99,8 @@ export function benchText(setting: BenchSettings, info: BenchRunInfo, meter: Met
   return lines.join('\n');
 }
 
-function headline(setting: BenchSettings, { target, consistency }: BenchRunInfo): string {
-  const { workload, rate, inFlight, connections, keys, valueBytes, watchers, seed } = setting;
+function headline(settings: BenchSettings, { target, consistency }: BenchRunInfo): string {
+  const { workload, rate, inFlight, connections, keys, valueBytes, watchers, seed } = settings;
   const { replicas, reachable, leader, versions } = target;
   const loop = rate === null ? 'closed loop' : `open loop, ${formatNumber(rate)} per second`;
   const parts = [

@@ -94,8 +94,8 @@ function checkSum(
   read: FinalRead,
   findings: Findings,
 ): void {
-  const [initial, held] = [integerOf(initialValueOf(history)), integerOf(read.value)];
-  if (initial === undefined || held === undefined || changes.length === 0) return;
+  const [initial, finalValue] = [integerOf(initialValueOf(history)), integerOf(read.value)];
+  if (initial === undefined || finalValue === undefined || changes.length === 0) return;
   if (changes.some(({ adds }) => adds === undefined)) return;
   let [lowest, highest] = [initial, initial];
   for (const [step, accesses] of groupBy(changes, (access) => access.step)) {
@@ -104,9 +104,9 @@ function checkSum(
     lowest += sums.reduce((a, b) => (b < a ? b : a));
     highest += sums.reduce((a, b) => (b > a ? b : a));
   }
-  if (lowest <= held && held <= highest) return;
+  if (lowest <= finalValue && finalValue <= highest) return;
   const range = lowest === highest ? lowest : `from ${lowest} to ${highest}`;
-  const explanation = `replica ${read.replica} holds ${held} under ${formatValue(read.key)} in the end, but the increments add up to ${range}`;
+  const explanation = `replica ${read.replica} holds ${finalValue} under ${formatValue(read.key)} in the end, but the increments add up to ${range}`;
   findings.add('sum-wrong', read.key, [], explanation);
 }
 
@@ -116,8 +116,8 @@ function checkSum(
  * Reports each key at most once, and skips keys that already have a finding.
  */
 function checkVersions(history: History, findings: Findings): void {
-  const readings = observedReadsOf(history).filter(({ version }) => version !== undefined);
-  if (readings.length === 0) return;
+  const reads = observedReadsOf(history).filter(({ version }) => version !== undefined);
+  if (reads.length === 0) return;
   const prefixDeletions = history.operations.flatMap((operation) => {
     return actionsOf(operation)
       .filter(mayChange)
@@ -126,12 +126,14 @@ function checkVersions(history: History, findings: Findings): void {
   const byKey = writesByKey(history);
   const facts = new Map<string, { ends: number[]; firstDeletion: number }>();
   const factsOf = (key: string) => {
-    const ofKey = byKey.get(key) ?? [];
+    const keyWrites = byKey.get(key) ?? [];
     // A transaction counts once.
-    const writers = distinct(ofKey.filter(({ value }) => value !== null).map(({ operation }) => operation));
+    const writers = distinct(
+      keyWrites.filter(({ value }) => value !== null).map(({ operation }) => operation),
+    );
     const ends = writers.flatMap(({ outcome, end }) => (outcome === 'ok' ? (end ?? []) : []));
     const deletions = [
-      ...ofKey.filter(({ value }) => value === null),
+      ...keyWrites.filter(({ value }) => value === null),
       ...prefixDeletions.filter(({ prefix }) => hasPrefix(key, prefix)),
     ];
     return {
@@ -139,7 +141,7 @@ function checkVersions(history: History, findings: Findings): void {
       firstDeletion: minOf(deletions, ({ operation }) => operation.start),
     };
   };
-  for (const { key, version = 0, index, start, end, name } of readings) {
+  for (const { key, version = 0, index, start, end, name } of reads) {
     const { ends, firstDeletion } = getOrCreate(facts, key, () => factsOf(key));
     const acknowledged = countWhile(ends, (writeEnd) => writeEnd < start);
     const mayBeDeleted = firstDeletion < Infinity && firstDeletion <= end;

@@ -45,7 +45,7 @@ export function writesByKey(history: History): Map<string, ObservedWrite[]> {
 export function soleWriters(
   history: History,
   byKey: ReadonlyMap<string, ObservedWrite[]>,
-): (reading: ObservedRead) => ObservedWrite | undefined {
+): (read: ObservedRead) => ObservedWrite | undefined {
   const isComputed = ({ value, operation }: ObservedWrite) => {
     const calls = operation.op === 'txn' ? [...operation.success, ...operation.failure] : [operation];
     return value === undefined || calls.some(({ op }) => op === 'add');
@@ -78,7 +78,7 @@ export interface ObservedRead {
 
 /** Returns the clients' reads in history order, followed by the final reads. */
 export function observedReadsOf(history: History): ObservedRead[] {
-  const readings: ObservedRead[] = [];
+  const reads: ObservedRead[] = [];
   const addRead = (
     key: string,
     { value, modRevision, version }: ResponseFields,
@@ -87,7 +87,7 @@ export function observedReadsOf(history: History): ObservedRead[] {
   ) => {
     const { start = Infinity, end } = history.operations[index] ?? {};
     if (typeof value === 'string')
-      readings.push({ key, value, modRevision, version, index, start, end: end ?? Infinity, name });
+      reads.push({ key, value, modRevision, version, index, start, end: end ?? Infinity, name });
   };
   history.operations.forEach((operation, index) => {
     const name = () => nameOperation(history, index);
@@ -98,5 +98,5 @@ export function observedReadsOf(history: History): ObservedRead[] {
   });
   for (const read of history.finals ?? [])
     addRead(read.key, read, -1, () => `what replica ${read.replica} holds in the end`);
-  return readings;
+  return reads;
 }

@@ -23,7 +23,7 @@ import { at, countWhile, distinct, groupBy, maxOf, getOrCreate, sortedBy } from 
 
 export function checkRepeated(history: History): Findings {
   const findings = new Findings();
-  const readings = observedReadsOf(history);
+  const reads = observedReadsOf(history);
   const writes = writesByKey(history);
   const report = (key: string | null, operations: number[], explanation: string) => {
     findings.add('applied-twice', key, sortedBy(distinct(operations), Number), explanation);
@@ -35,15 +35,14 @@ export function checkRepeated(history: History): Findings {
   /** A value that was written once must have the same revision in every read. */
   function checkRevisionsOfValues(): void {
     const writerOf = soleWriters(history, writes);
-    const firstReadings = new Map<ObservedWrite, ObservedRead>();
+    const firstReads = new Map<ObservedWrite, ObservedRead>();
     const reported = new Set<ObservedWrite>();
-    for (const reading of readings) {
-      const { modRevision, index, name } = reading;
+    for (const read of reads) {
+      const { modRevision, index, name } = read;
       if (modRevision === undefined) continue;
-      const writer = writerOf(reading);
+      const writer = writerOf(read);
       if (writer === undefined || reported.has(writer)) continue;
-      const first =
-        writer.revision === undefined ? getOrCreate(firstReadings, writer, () => reading) : undefined;
+      const first = writer.revision === undefined ? getOrCreate(firstReads, writer, () => read) : undefined;
       const revision = writer.revision ?? first?.modRevision ?? modRevision;
       // A smaller revision is a different anomaly, not a duplicate. revisions.ts detects it.
       if (modRevision <= revision) continue;
@@ -68,7 +67,7 @@ export function checkRepeated(history: History): Findings {
       );
     };
     const reported = new Set<string>();
-    for (const { key, version, index, end, name } of readings) {
+    for (const { key, version, index, end, name } of reads) {
       if (version === undefined) continue;
       const started = countWhile(
         getOrCreate(starts, key, () => startsOf(key)),
@@ -117,7 +116,7 @@ export function checkRepeated(history: History): Findings {
     const mutationCount = mutations.filter((each) => each.outcome === 'unknown' || hasChanged(each)).length;
     const highest = Math.max(
       maxOf(mutations, ({ revision = 0 }) => revision),
-      maxOf(readings, ({ modRevision = 0 }) => modRevision),
+      maxOf(reads, ({ modRevision = 0 }) => modRevision),
     );
     if (highest - base <= mutationCount) return;
     report(
@@ -129,8 +128,7 @@ export function checkRepeated(history: History): Findings {
 
   checkRevisionsOfValues();
   if (initialValueOf(history) === null) checkVersions();
-  if (!history.initial)
-    for (const [key, ofKey] of groupBy(readings, ({ key }) => key)) checkAppends(key, ofKey);
+  if (!history.initial) for (const [key, ofKey] of groupBy(reads, ({ key }) => key)) checkAppends(key, ofKey);
   if (history.baseRevision !== undefined) checkCount(history.baseRevision);
   return findings;
 }

@@ -41,18 +41,18 @@ export function checkRevisions(history: History): Findings {
   const findings = new Findings();
   const { operations } = history;
   const name = (index: number) => nameOperation(history, index);
-  const readings = observedReadsOf(history).filter(
+  const reads = observedReadsOf(history).filter(
     (reading): reading is ObservedRead & { modRevision: number } => {
       return reading.index >= 0 && reading.modRevision !== undefined;
     },
   );
-  const ofMutations: ObservedRevision[] = [];
+  const mutationRevisions: ObservedRevision[] = [];
   operations.forEach((operation: Operation & ResponseFields, index) => {
     const { outcome, start, end, revision } = operation;
     if (outcome !== 'ok' || end === null || revision === undefined) return;
-    ofMutations.push({ index, start, end, revision, key: null, isCreator: hasChanged(operation) });
+    mutationRevisions.push({ index, start, end, revision, key: null, isCreator: hasChanged(operation) });
   });
-  if (ofMutations.length + readings.length === 0) return findings;
+  if (mutationRevisions.length + reads.length === 0) return findings;
   const writes = writesByKey(history);
   /** Maps each revision to the first operation that was assigned it. */
   const operationByRevision = new Map<number, number>();
@@ -62,10 +62,10 @@ export function checkRevisions(history: History): Findings {
    * the whole store.
    */
   function checkOrder(): void {
-    const ofReads = readings.map(({ index, start, end, modRevision, key }) => {
+    const readRevisions = reads.map(({ index, start, end, modRevision, key }) => {
       return { index, start, end, revision: modRevision, key, isCreator: false };
     });
-    const observations = sortedBy([...ofMutations, ...ofReads], ({ index }) => index);
+    const observations = sortedBy([...mutationRevisions, ...readRevisions], ({ index }) => index);
     const byEnd = sortedBy(observations, ({ end }) => end);
     const highest = new Map<string | null, ObservedRevision>();
     let ended = 0;
@@ -92,7 +92,7 @@ export function checkRevisions(history: History): Findings {
 
   /** No two mutations may have the same revision. */
   function checkShared(): void {
-    for (const { index, revision, isCreator } of ofMutations) {
+    for (const { index, revision, isCreator } of mutationRevisions) {
       const first = isCreator ? getOrCreate(operationByRevision, revision, () => index) : index;
       if (first === index) continue;
       findings.add(
@@ -107,8 +107,8 @@ export function checkRevisions(history: History): Findings {
   /** A read at a revision must return what was written at that revision. */
   function checkReads(): void {
     const writerOf = soleWriters(history, writes);
-    const firstReadings = new Map<string, ObservedRead>();
-    for (const reading of readings) {
+    const firstReads = new Map<string, ObservedRead>();
+    for (const reading of reads) {
       const { key, value, modRevision, index } = reading;
       const report = (other: number, what: string) => {
         findings.add('revision-mismatch', key, [other, index], `${name(index)}: ${what}`);
@@ -125,7 +125,7 @@ export function checkRevisions(history: History): Findings {
           `${formatValue(value)} at revision ${modRevision}, but ${name(writer.index)} returned revision ${writer.revision}`,
         );
       }
-      const first = getOrCreate(firstReadings, `${modRevision} ${key}`, () => reading);
+      const first = getOrCreate(firstReads, `${modRevision} ${key}`, () => reading);
       if (first.value === value) continue;
       report(
         first.index,
@@ -139,17 +139,17 @@ export function checkRevisions(history: History): Findings {
     const revisionOf = ({ revision = 0 }: ObservedWrite) => revision;
     const byRevision = new Map<string, ObservedWrite[]>();
     operations.forEach((txn, index) => {
-      const taken = assignedRevision(txn);
-      if (txn.op !== 'txn' || !txn.succeeded || taken === undefined) return;
+      const txnRevision = assignedRevision(txn);
+      if (txn.op !== 'txn' || !txn.succeeded || txnRevision === undefined) return;
       for (const compare of txn.compares) {
         if (compare.target !== 'mod-revision' || compare.comparison !== '=' || compare.number === 0) continue;
         const ofKey = getOrCreate(byRevision, compare.key, () =>
           sortedBy(writes.get(compare.key) ?? [], revisionOf),
         );
         const between = ofKey[countWhile(ofKey, (write) => revisionOf(write) <= compare.number)];
-        if (between === undefined || revisionOf(between) >= taken) continue;
+        if (between === undefined || revisionOf(between) >= txnRevision) continue;
         const explanation =
-          `${name(index)} took revision ${taken} and found ${formatValue(compare.key)} at ${compare.number}, ` +
+          `${name(index)} took revision ${txnRevision} and found ${formatValue(compare.key)} at ${compare.number}, ` +
           `but ${name(between.index)} wrote it at ${between.revision}`;
         findings.add('revision-mismatch', compare.key, [between.index, index], explanation);
       }

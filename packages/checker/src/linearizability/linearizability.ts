@@ -88,7 +88,7 @@ const NOT_MINIMAL = 'no order explains all responses; minimizing the counterexam
  */
 interface ViolatedGroup {
   readonly keys: readonly string[];
-  readonly show: (share: number) => Violation;
+  readonly show: (budgetFraction: number) => Violation;
 }
 
 /**
@@ -147,7 +147,10 @@ export function checkLinearizability(history: History, options: CheckOptions = {
       const length = shortest * (variant & -variant || 1);
       const { answer, notReached } = attempt(prepare, variant, Math.min(length, last - stepsUsed), lastMs);
       if (answer === 'no')
-        violated.push({ keys: group.keys, show: (share) => minimizeViolation(group, notReached, share) });
+        violated.push({
+          keys: group.keys,
+          show: (budgetFraction) => minimizeViolation(group, notReached, budgetFraction),
+        });
       if (answer !== 'stopped') return true;
       if (isFirst || stepsUsed >= last || now() > lastMs) return false;
     }
@@ -156,9 +159,12 @@ export function checkLinearizability(history: History, options: CheckOptions = {
   function minimizeViolation(
     { keys: all, steps }: KeyGroup,
     notReached: number | undefined,
-    share: number,
+    budgetFraction: number,
   ): Violation {
-    const [last, lastMs] = [stepsUsed + MINIMIZE_STEPS * share, now() + MINIMIZE_MS * share];
+    const [last, lastMs] = [
+      stepsUsed + MINIMIZE_STEPS * budgetFraction,
+      now() + MINIMIZE_MS * budgetFraction,
+    ];
     const isExhausted = () => stepsUsed >= last || now() > lastMs;
     const counterexample = minimize(steps, all.length, notReached, {
       isExhausted,

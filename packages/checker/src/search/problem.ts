@@ -42,7 +42,7 @@ export class SearchProblem {
   readonly known: readonly SearchStep[];
   readonly open: readonly SearchStep[];
   /** The number of mask bits that the known steps share. */
-  readonly slots: number;
+  readonly maskBits: number;
   /** One bit for each open step that is taken. */
   readonly openTaken: Int32Array;
   /** The steps taken so far, in order: the linearization being built. */
@@ -96,7 +96,7 @@ export class SearchProblem {
     }
     const byEnd = sortedBy(this.known, ({ end }) => end);
     byEnd.forEach((entry, rank) => (entry.rank = rank));
-    this.slots = assignBits(this.known, byEnd);
+    this.maskBits = assignBits(this.known, byEnd);
     if (tightened === undefined) this.impossibleAt = -Infinity;
     else if (isRegister) this.lookahead = new Lookahead(this.known, byEnd, this.open);
     else this.impossibleAt = firstUnwritten(entries, initial);
@@ -193,20 +193,20 @@ function unmet(accesses: readonly KeyAccess[], state: ModelState): KeyAccess[] {
     ({ key, requires }) => requires !== undefined && requires !== state.values[key],
   );
   if (missing.length > 0) return missing;
-  const looking = accesses.filter(({ inspectsValue }) => inspectsValue);
-  const [first] = looking;
-  return first !== undefined && state.valueAfter(first.way, first.key) === undefined ? looking : [];
+  const inspecting = accesses.filter(({ inspectsValue }) => inspectsValue);
+  const [first] = inspecting;
+  return first !== undefined && state.valueAfter(first.way, first.key) === undefined ? inspecting : [];
 }
 
 /** Assigns distinct bits to concurrent steps. Returns the number of bits used. */
 function assignBits(byStart: readonly SearchStep[], byEnd: readonly SearchStep[]): number {
   const free: number[] = [];
-  let [slots, ended] = [0, 0];
+  let [maskBits, ended] = [0, 0];
   for (const entry of byStart) {
     while (at(byEnd, ended).end < entry.start) free.push(at(byEnd, ended++).bit);
-    entry.bit = free.pop() ?? slots++;
+    entry.bit = free.pop() ?? maskBits++;
   }
-  return slots;
+  return maskBits;
 }
 
 /** Returns the earliest end of a step that read a value that was never written. */

@@ -22,7 +22,7 @@ import {
 } from './steps.js';
 
 /** The maximum number of values that are searched for an appended string. Searching more would be slow. */
-const DEMANDED_MAX = 1_000;
+const SEARCHED_VALUES_MAX = 1_000;
 
 /**
  * Returns the steps that started by `end`. Those that had not ended by then become open, or are dropped if they change
@@ -36,10 +36,10 @@ export function prefixThrough(steps: readonly Step[], end: number): Step[] {
 
 /** True if the step is a conditional write: it writes only if its precondition holds. */
 export function hasPrecondition({ ways: [way = [], other] }: Step): boolean {
-  const demands = way.some(({ requires, excludes, tally, adds, sets }) => {
+  const isConditional = way.some(({ requires, excludes, tally, adds, sets }) => {
     return requires !== undefined || excludes !== undefined || (tally ?? (adds && sets)) !== undefined;
   });
-  return demands && other === undefined && way.some(writes);
+  return isConditional && other === undefined && way.some(writes);
 }
 
 /**
@@ -117,7 +117,7 @@ class KeyObservers {
       accesses.filter(({ inspectsValue, appends }) => inspectsValue || appends !== undefined),
     );
     this.observesAnyAppend =
-      accesses.some(({ inspectsValue }) => inspectsValue) || this.readersByValue.size > DEMANDED_MAX;
+      accesses.some(({ inspectsValue }) => inspectsValue) || this.readersByValue.size > SEARCHED_VALUES_MAX;
     this.sources = groupBy(
       sortedBy(accesses.filter(changes), ({ end }) => end),
       ({ sets }) => sets,
@@ -138,12 +138,12 @@ class KeyObservers {
     }
     // Steps that start after this time cannot read the written value, because another write has completed since.
     const hiddenAfter = this.setters.firstEndAfter(end);
-    const demanding = this.readersByValue.get(sets);
-    if (this.observers.countBetween(start, hiddenAfter) > 0 || demanding?.countBetween(start, hiddenAfter))
+    const readers = this.readersByValue.get(sets);
+    if (this.observers.countBetween(start, hiddenAfter) > 0 || readers?.countBetween(start, hiddenAfter))
       return true;
-    if (!demanding?.countAfter(hiddenAfter)) return false;
+    if (!readers?.countAfter(hiddenAfter)) return false;
     // Keep the write unless another write of the value remains that ends no earlier and starts in time.
-    const firstEnd = demanding.firstEndAfter(hiddenAfter);
+    const firstEnd = readers.firstEndAfter(hiddenAfter);
     const other = this.sources.get(sets)?.findLast((each) => {
       return each.end < end || (each.step !== step && remaining.has(each.step) && each.start <= firstEnd);
     });

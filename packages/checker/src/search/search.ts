@@ -82,7 +82,7 @@ class Search {
    * in-flight writes. Its cost bits are the masks of the in-flight reads and of the open steps used.
    */
   private readonly words: Int32Array;
-  private readonly slotWords: number;
+  private readonly maskWords: number;
 
   constructor(
     private readonly problem: SearchProblem,
@@ -91,9 +91,9 @@ class Search {
     private readonly isNarrow: boolean,
   ) {
     this.state = new ModelState(problem.keys, problem.initial);
-    this.slotWords = Math.ceil(problem.slots / 32);
-    this.words = new Int32Array(2 + 2 * this.slotWords + problem.openTaken.length);
-    this.seen = new VisitedSet(2 + this.slotWords);
+    this.maskWords = Math.ceil(problem.maskBits / 32);
+    this.words = new Int32Array(2 + 2 * this.maskWords + problem.openTaken.length);
+    this.seen = new VisitedSet(2 + this.maskWords);
   }
 
   run(): SearchVerdict {
@@ -169,11 +169,11 @@ class Search {
   }
 
   private isNew({ started, inFlight }: SearchFrame): boolean {
-    const { words, slotWords } = this;
-    words.fill(0).set(this.problem.openTaken, 2 + 2 * slotWords);
+    const { words, maskWords } = this;
+    words.fill(0).set(this.problem.openTaken, 2 + 2 * maskWords);
     words[0] = started;
     words[1] = this.state.number;
-    for (const { isRead, bit } of inFlight) flip(words, 32 * (isRead ? 2 + slotWords : 2) + bit);
+    for (const { isRead, bit } of inFlight) flip(words, 32 * (isRead ? 2 + maskWords : 2) + bit);
     return this.seen.add(words);
   }
 

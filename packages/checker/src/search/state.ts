@@ -87,16 +87,16 @@ export class ModelState {
     const value = this.values[key] as Value;
     if ((requires !== undefined && value !== requires) || value === excludes) return false;
     if (tally !== undefined) return this.mayHold(tally);
-    let left = appends === undefined ? sets : (value ?? '') + appends;
+    let newValue = appends === undefined ? sets : (value ?? '') + appends;
     if (adds !== undefined) {
       const present = integerOf(value);
       if (present === undefined) return false;
-      left = String(present + BigInt(adds));
-      if (sets !== undefined && sets !== left) return false;
+      newValue = String(present + BigInt(adds));
+      if (sets !== undefined && sets !== newValue) return false;
     }
-    if (left !== undefined && left !== value) {
+    if (newValue !== undefined && newValue !== value) {
       this.undo.push({ key, value });
-      this.set(key, left);
+      this.set(key, newValue);
     }
     return true;
   }
@@ -142,6 +142,6 @@ function holds(compare: Compare, value: Value): boolean | undefined {
     );
   }
   if (value === null) return fits(-compare.number);
-  const isSure = compare.number < 1 || (compare.number === 1 && comparison === '<');
-  return isSure && compare.target !== 'lease' ? fits(1) : undefined;
+  const isDetermined = compare.number < 1 || (compare.number === 1 && comparison === '<');
+  return isDetermined && compare.target !== 'lease' ? fits(1) : undefined;
 }

@@ -105,7 +105,7 @@ export function accessesOf(step: Step): KeyAccess[] {
         let access = byKey?.get(key);
         if (access === undefined) accesses.push((access = emptyAccess(step, way, key)));
         byKey?.set(key, access);
-        fold(access, move);
+        mergeMove(access, move);
       }
     }
   }
@@ -119,7 +119,7 @@ function emptyAccess(step: Step, way: Way, key: number): KeyAccess {
 }
 
 /** Merges the next move of a way into the net access to its key. */
-function fold(access: KeyAccess, move: Move): void {
+function mergeMove(access: KeyAccess, move: Move): void {
   const { requires, excludes, tally, sets, appends, adds } = move;
   const isUnwritten = !writes(access);
   if (isUnwritten && access.requires === undefined) access.requires = requires;

@@ -217,7 +217,7 @@ export class Connector implements SenderHost<Link> {
         onWelcome: (welcome) => this.onWelcome(link, welcome),
         onResponse: (requestId, response) => this.host.onResponse(link, requestId, response),
         onWatchMessage: (watchId, message) => this.host.onWatchMessage(link, watchId, message),
-        onTransferProgress: () => link.onMoving(this.now()),
+        onTransferProgress: () => link.onTransferProgress(this.now()),
         onClosed: (error) => this.drop(link, error, true),
       }),
     );

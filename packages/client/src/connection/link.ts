@@ -27,7 +27,7 @@ export interface WatchTarget {
 /** A replica that is silent for this long while requests are outstanding is pinged. */
 const SILENT_MS = 500;
 /** A replica that does not answer a ping within this time is considered dead. */
-const PING_MS = 1_000;
+const PING_TIMEOUT_MS = 1_000;
 /**
  * Replaces SILENT_MS when only watches are open. An idle watch receives a progress message every five seconds, so this
  * allows for three missed messages.
@@ -103,7 +103,7 @@ export class Link implements SenderLink {
    * Records that a large message is being received. That takes time on a slow network link, and the response to a ping
    * is queued behind it.
    */
-  onMoving(nowMs: number): void {
+  onTransferProgress(nowMs: number): void {
     this.recordActivity(nowMs);
     this.lastProgressMs = nowMs;
   }
@@ -126,13 +126,13 @@ export class Link implements SenderLink {
       this.pingSentMs = null;
       return true;
     }
-    if (this.socket?.isTransferring()) this.onMoving(nowMs);
-    if (this.pingSentMs !== null) return nowMs - this.pingSentMs < PING_MS;
+    if (this.socket?.isTransferring()) this.onTransferProgress(nowMs);
+    if (this.pingSentMs !== null) return nowMs - this.pingSentMs < PING_TIMEOUT_MS;
     if (nowMs - this.lastReceivedMs < silenceMs) return true;
     this.pingSentMs = nowMs;
     const ping = {
       type: 'get',
-      timeoutMs: PING_MS,
+      timeoutMs: PING_TIMEOUT_MS,
       consistency: 'stale',
       key: PING_KEY,
       revision: 0,

@@ -29,11 +29,12 @@ export async function checkSameCluster({ current, options: connectorOptions }: C
   const others = nonMembers.filter((_, i) => ![undefined, '', clusterId].includes(welcomes[i]?.clusterId));
   if (others.length === 0) return;
   const message = `${others.join(', ')}: belongs to a different cluster than ${address}; specify the endpoints of only one cluster`;
-  const isClaimed = welcomes.some(
+  const isListedByOtherCluster = welcomes.some(
     (welcome) =>
       welcome?.clusterId !== clusterId && welcome?.members.some((member) => member.address === address),
   );
-  if (isClaimed || others.length * 2 > endpoints.length) throw new KvdError('KVD_WRONG_CLUSTER', message);
+  if (isListedByOtherCluster || others.length * 2 > endpoints.length)
+    throw new KvdError('KVD_WRONG_CLUSTER', message);
   process.emitWarning(message);
 }
 

@@ -70,7 +70,7 @@ const ATTEMPT_MS_MIN = 200;
  * How many more sequence numbers a session issues after an operation with an unknown outcome. The replicas retain all
  * results from that operation on. After that a new session is opened, and the old one expires on its own.
  */
-const AFTER_UNKNOWN_MAX = 1024;
+const SEQUENCES_AFTER_UNKNOWN_MAX = 1024;
 
 export class Sender<L extends SenderLink> {
   /** Null while none is open. */
@@ -290,8 +290,9 @@ export class Sender<L extends SenderLink> {
     this.nowMs = nowMs;
     this.links.add(link);
     for (const operation of this.admitted.values()) {
-      const elsewhere = operation.outstanding > 0 && !resendOutstanding;
-      if (elsewhere || operation.retryAtMs > 0 || link.outstanding.has(operation.requestId)) continue;
+      const isOutstandingElsewhere = operation.outstanding > 0 && !resendOutstanding;
+      if (isOutstandingElsewhere || operation.retryAtMs > 0 || link.outstanding.has(operation.requestId))
+        continue;
       this.send(operation, link);
     }
     this.pump();
@@ -321,7 +322,7 @@ export class Sender<L extends SenderLink> {
     // Replace a session that may have expired, to avoid an error, but only while it has no mutation in flight.
     const isStale = session.isStale(nowMs) && !session.has('under-way');
     const { retainedResults } = session;
-    if (isStale || (retainedResults >= AFTER_UNKNOWN_MAX && session.isPinned)) this.session = null;
+    if (isStale || (retainedResults >= SEQUENCES_AFTER_UNKNOWN_MAX && session.isPinned)) this.session = null;
     return this.session !== null && retainedResults < SESSION_IN_FLIGHT_MAX;
   }
 

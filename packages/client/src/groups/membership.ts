@@ -64,11 +64,11 @@ export class Membership {
 
   /** @internal Resolves when the member has joined. */
   static async join(
-    parts: ClientContext,
-    place: MembershipSpec,
+    context: ClientContext,
+    spec: MembershipSpec,
     options: MutationOptions,
   ): Promise<Membership> {
-    const member = new Membership(parts, place);
+    const member = new Membership(context, spec);
     try {
       const revision = await member.joinOnce(options);
       void member.maintain(revision);
@@ -98,8 +98,8 @@ export class Membership {
       if (this.left.signal.aborted)
         throw new KvdError('KVD_CLOSED', 'left the group before the join completed');
       const put = op.put(key, value, { lease: lease.id });
-      const parts = { compares: [], success: [put, ...extraOperations], failure: [] };
-      const { revision } = await this.context.writes.transact(parts, options);
+      const txn = { compares: [], success: [put, ...extraOperations], failure: [] };
+      const { revision } = await this.context.writes.transact(txn, options);
       this.leases = [lease];
       await this.spec.onJoined?.(revision, options);
       return revision;

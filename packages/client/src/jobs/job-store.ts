@@ -49,7 +49,7 @@ export class JobStore {
   private lastWrite: Promise<unknown> = Promise.resolve();
   private readonly notes: StoredJobState;
   /** The number of steps that have keys of their own. */
-  private stepKeys: number;
+  private stepKeyCount: number;
   private earlierSteps: Promise<StepResults> | undefined;
   /** The steps in `notes/ID`. Undefined: not read yet. */
   private inlineSteps: StepResults | undefined;
@@ -65,13 +65,13 @@ export class JobStore {
     private readonly commit: (operations: readonly TxnOperation[]) => Promise<unknown>,
   ) {
     this.notes = parseNotes(notes);
-    this.stepKeys = this.notes.storedSteps;
+    this.stepKeyCount = this.notes.storedSteps;
     this.storedProgress = this.notes.progress;
   }
 
   /** Whether the job has reached the maximum number of steps. */
   get isFull(): boolean {
-    return this.stepKeys >= JOB_STEPS_MAX;
+    return this.stepKeyCount >= JOB_STEPS_MAX;
   }
 
   /** The steps that earlier attempts have stored. */
@@ -99,15 +99,15 @@ export class JobStore {
     return this.enqueue(async () => {
       const { keys, clusterVersion } = this.context;
       // A job that has step keys proves that the cluster supports them.
-      if (clusterVersion < STRICT_QUEUES_VERSION && this.stepKeys === 0)
+      if (clusterVersion < STRICT_QUEUES_VERSION && this.stepKeyCount === 0)
         return this.writeNotes(this.storedProgress, steps);
-      if (this.stepKeys + steps.size > JOB_STEPS_MAX) throw tooManySteps();
+      if (this.stepKeyCount + steps.size > JOB_STEPS_MAX) throw tooManySteps();
       const puts = [...steps].map(([name, result], i) => {
         const value = `{"name":${JSON.stringify(name)},"result":${result}}`;
-        return op.put(keys.step(this.id, this.stepKeys + i + 1), checkSize('it takes', value));
+        return op.put(keys.step(this.id, this.stepKeyCount + i + 1), checkSize('it takes', value));
       });
       await this.commit(puts);
-      this.stepKeys += puts.length;
+      this.stepKeyCount += puts.length;
     });
   }
 

@@ -283,11 +283,11 @@ export class Job<Data = unknown> {
     operations: readonly TxnOperation[] = [],
   ): Promise<readonly OperationDone[]> {
     this.isTransitioning = true;
-    const left = this.commit(nextState, operations).finally(() => {
+    const committed = this.commit(nextState, operations).finally(() => {
       this.isTransitioning = false;
     });
-    this.pendingTransition = left;
-    return left;
+    this.pendingTransition = committed;
+    return committed;
   }
 
   private async commit(

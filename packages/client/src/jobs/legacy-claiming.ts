@@ -11,7 +11,7 @@
 import {
   jobDataOf,
   type JobRecord,
-  journalDigits,
+  sortableDigits,
   type JobTransition,
   type QueueKeys,
   type StoredJob,
@@ -34,7 +34,7 @@ export async function claimJobs(
   session: WorkerSession,
   limit: number,
 ): Promise<readonly AssignedJob[]> {
-  const due = { from: keys.keyOf('later'), to: keys.keyOf('later', journalDigits(Date.now())) };
+  const due = { from: keys.keyOf('later'), to: keys.keyOf('later', sortableDigits(Date.now())) };
   const claimed: AssignedJob[] = [];
   for (const range of [due, { prefix: keys.keyOf('ready') }])
     for await (const queueEntry of kv.scan({ ...LINEARIZABLE, ...range, limit: 4 * limit })) {
@@ -54,13 +54,13 @@ async function claimJob(
 ): Promise<AssignedJob | null> {
   const id = queueEntry.text();
   const running = JSON.stringify({ worker: session.name, place: Number(queueEntry.key.slice(-16)) });
-  const change = kv
+  const txn = kv
     .txn()
     .if(compare.exists(session.key), compare.modRevision(queueEntry.key, '=', queueEntry.modRevision))
     .then(op.delete(queueEntry.key), op.put(keys.keyOf('running', id), running));
   const { succeeded, revision: claim } = await commitResolvingOutcome(
     kv,
-    () => change.commit(),
+    () => txn.commit(),
     () => session.signal,
   );
   return succeeded ? loadJob(kv, keys, id, claim) : null;

@@ -8,7 +8,7 @@ import {
   WORKER_CONCURRENCY_MAX,
   type JobsPage,
   type JobState,
-  journalDigits,
+  sortableDigits,
   KvdError,
   LEASE_TTL_MS_MAX,
   LEASE_TTL_MS_MIN,
@@ -124,9 +124,9 @@ export class Queue<Data = unknown> {
   async add(
     data: Data,
     options: EnqueueOptions & MutationOptions = {},
-    ...more: readonly never[]
+    ...extraArguments: readonly never[]
   ): Promise<{ readonly id: string; readonly added: boolean }> {
-    this.rejectNamedJob(data, options, more.length);
+    this.rejectNamedJob(data, options, extraArguments.length);
     const mutationOptions = { ...checkObject('options', options) };
     const job: EnqueueOptions = Object.fromEntries(ADD_OPTIONS.map((name) => [name, mutationOptions[name]]));
     for (const name of ADD_OPTIONS) delete mutationOptions[name];
@@ -140,10 +140,10 @@ export class Queue<Data = unknown> {
   }
 
   /** Rejects BullMQ-style calls, add(name, data, options), whose second argument would be lost here. */
-  private rejectNamedJob(data: unknown, options: object, more: number): void {
+  private rejectNamedJob(data: unknown, options: object, extraArguments: number): void {
     const known = [...ADD_OPTIONS, ...MUTATION_OPTIONS];
     const unknown = Object.keys(options ?? {}).find((name) => !known.includes(name));
-    if (typeof data === 'string' && (more > 0 || unknown !== undefined))
+    if (typeof data === 'string' && (extraArguments > 0 || unknown !== undefined))
       throw badRequest(
         `add('${data}', { … }): a job has no name here, so the data comes first. Write ` +
           `kv.queue('${data}').add({ … }), or queue.add({ name: '${data}', … })`,
@@ -316,7 +316,7 @@ export class Queue<Data = unknown> {
     const revision = await kv.revision(options);
     const count = (range: { prefix?: string; from?: string; to?: string }): Promise<number> =>
       kv.count({ ...options, ...range, revision });
-    const now = keys.keyOf('later', journalDigits(Date.now()));
+    const now = keys.keyOf('later', sortableDigits(Date.now()));
     const [ready, due, delayed, running, failed] = await Promise.all([
       count({ prefix: keys.keyOf('ready') }),
       count({ from: keys.keyOf('later'), to: now }),

@@ -41,7 +41,7 @@ export async function waitForResult(
     );
     const job = jobs[0] && viewOf(jobs[0]);
     if (job?.state === 'failed')
-      throw failed(
+      throw jobFailedError(
         id,
         typeof job.error === 'string' ? job.error : (jsonMembers(job.json()).get('error') ?? ''),
       );
@@ -65,12 +65,12 @@ async function outcomeFromHistory(kv: QueueClient, keys: QueueKeys, id: string):
       return last;
     }),
   );
-  if (jobDeletion?.reason.startsWith(CANCELLED)) throw failed(id, jobDeletion.reason);
+  if (jobDeletion?.reason.startsWith(CANCELLED)) throw jobFailedError(id, jobDeletion.reason);
   if (jobDeletion !== undefined && jobDeletion.revision === runningDeletion?.revision) return undefined;
   const message = `queue '${keys.queue}' has no job '${id}': it never existed, or its outcome is no longer retained`;
   throw new KvdError('KVD_NOT_FOUND', message, 'not-done');
 }
 
-function failed(id: string, reason: string): KvdError {
+function jobFailedError(id: string, reason: string): KvdError {
   return new KvdError('KVD_JOB_FAILED', `job '${id}' has failed: ${reason}`, 'not-done');
 }

@@ -45,12 +45,12 @@ export async function retryTransient<T>(task: () => Promise<T>, signal: AbortSig
  */
 export async function commitResolvingOutcome(
   kv: QueueClient,
-  change: () => Promise<TxnResult>,
+  commitOnce: () => Promise<TxnResult>,
   signal: () => AbortSignal,
 ): Promise<TxnResult> {
   for (;;) {
     try {
-      return await change();
+      return await commitOnce();
     } catch (error) {
       if (!(error instanceof KvdError) || error.outcome !== 'unknown') throw error;
       const { operationId } = error;

@@ -6,7 +6,7 @@
  * Why: an unreported attempt is not counted when the worker is lost. A handler that crashes the process immediately
  *   would otherwise be retried forever.
  */
-import { journalDigits, KvdError, type QueueKeys, type TxnOperation } from '@kvd/protocol';
+import { sortableDigits, KvdError, type QueueKeys, type TxnOperation } from '@kvd/protocol';
 import { compare, op } from '../txn.js';
 import type { QueueClient } from './operations.js';
 import { retryTransient } from './retry.js';
@@ -60,7 +60,7 @@ export class StartReporter {
     const { kv, keys, signal } = this;
     const workerKey = keys.keyOf('worker', this.worker);
     // A report that is retried must not overwrite a later one.
-    const isHigher = compare.value(keys.keyOf('started', this.worker), '<', journalDigits(report.claim));
+    const isHigher = compare.value(keys.keyOf('started', this.worker), '<', sortableDigits(report.claim));
     const txn = kv
       .txn()
       .if(compare.exists(workerKey), ...(this.hasKey ? [isHigher] : []))
@@ -75,6 +75,6 @@ export class StartReporter {
 
   /** The value has a fixed length, so a token that has used up its quota can still write it. */
   private put(claim: number): TxnOperation {
-    return op.put(this.keys.keyOf('started', this.worker), journalDigits(claim));
+    return op.put(this.keys.keyOf('started', this.worker), sortableDigits(claim));
   }
 }

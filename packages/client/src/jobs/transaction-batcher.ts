@@ -55,12 +55,15 @@ export class TransactionBatcher {
   private async commit(items: readonly Item[]): Promise<void> {
     const { kv, signal } = this;
     try {
-      const change = kv.txn().then(...items.map(({ operation }) => operation));
-      const { results } = await commitResolvingOutcome(kv, () => change.commit(), signal);
+      const txn = kv.txn().then(...items.map(({ operation }) => operation));
+      const { results } = await commitResolvingOutcome(kv, () => txn.commit(), signal);
       for (const [i, { resolve }] of items.entries()) resolve(results[i] as OperationDone);
     } catch (error) {
       // If one operation caused the rejection, retry each separately so that the others succeed.
-      const isRefused = error instanceof KvdError && error.outcome === 'not-done' && REFUSALS.has(error.code);
+      const isRefused =
+        error instanceof KvdError &&
+        error.outcome === 'not-done' &&
+        PER_OPERATION_ERROR_CODES.has(error.code);
       if ((isRefused || isQuotaError(error)) && items.length > 1)
         for (const item of items) void this.commit([item]);
       else for (const { reject } of items) reject(error);
@@ -68,7 +71,11 @@ export class TransactionBatcher {
   }
 }
 
-const REFUSALS: ReadonlySet<string> = new Set(['KVD_BAD_REQUEST', 'KVD_TOO_LARGE', 'KVD_LEVEL_TOO_LOW']);
+const PER_OPERATION_ERROR_CODES: ReadonlySet<string> = new Set([
+  'KVD_BAD_REQUEST',
+  'KVD_TOO_LARGE',
+  'KVD_LEVEL_TOO_LOW',
+]);
 
 function bytesIn(operation: TxnOperation): number {
   if (operation.type === 'enqueue') return operation.data.length;

@@ -3,7 +3,7 @@
  */
 import {
   checkJournalName,
-  journalDigits,
+  sortableDigits,
   type JournalPage,
   journalPrefix,
   type JournalRetention,
@@ -92,7 +92,7 @@ export class Journal {
     checkFields('trim has no option', range, ['before']);
     checkNonNegativeInteger('before', before);
     const prefix = journalPrefix(this.name);
-    const keys = { from: prefix + journalDigits(0), to: prefix + journalDigits(before) };
+    const keys = { from: prefix + sortableDigits(0), to: prefix + sortableDigits(before) };
     return this.context.writes.deleteRange(keys, { ...options, inParts: true });
   }
 

@@ -9,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import {
   JOURNAL_END,
   ERRORS,
-  journalDigits,
+  sortableDigits,
   journalIndex,
   type JournalPage,
   journalPrefix,
@@ -100,7 +100,7 @@ async function waitForChange(
   revision: number,
   signal: AbortSignal | undefined,
 ): Promise<number | null> {
-  const range = { from: prefix + journalDigits(next), to: prefix + JOURNAL_END };
+  const range = { from: prefix + sortableDigits(next), to: prefix + JOURNAL_END };
   try {
     const changes = watch({ ...range, fromRevision: revision + 1, ...(signal !== undefined && { signal }) });
     for await (const { key } of changes) return journalIndex(prefix, Buffer.from(key).toString());

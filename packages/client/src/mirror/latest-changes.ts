@@ -24,16 +24,16 @@ export class LatestChanges {
   private next = this.waiting.entries();
 
   /**
-   * Records that a key changed from `before` to `entry`, at least one of which is defined. `name` is unique for each
+   * Records that a key changed from `before` to `entry`, at least one of which is defined. `keyString` is unique for each
    * key.
    */
-  record(name: string, before: Entry | undefined, entry: Entry | undefined): void {
+  record(keyString: string, before: Entry | undefined, entry: Entry | undefined): void {
     const { key = '', keyBytes = new Uint8Array(0) } = entry ?? before ?? {};
-    const existedBefore = this.waiting.get(name)?.existedBefore ?? before !== undefined;
+    const existedBefore = this.waiting.get(keyString)?.existedBefore ?? before !== undefined;
     // A changed key keeps its position in the order, so a key that changes constantly is still read.
     if (entry !== undefined || existedBefore)
-      this.waiting.set(name, { change: { key, keyBytes, entry }, existedBefore });
-    else this.waiting.delete(name);
+      this.waiting.set(keyString, { change: { key, keyBytes, entry }, existedBefore });
+    else this.waiting.delete(keyString);
   }
 
   take(): MirrorChange | undefined {
@@ -44,8 +44,8 @@ export class LatestChanges {
       first = this.next.next();
     }
     if (first.done === true) return undefined;
-    const [name, { change }] = first.value;
-    this.waiting.delete(name);
+    const [keyString, { change }] = first.value;
+    this.waiting.delete(keyString);
     return change;
   }
 }

@@ -4,10 +4,10 @@ import { Entry } from '../entry.js';
 import type { WatchEvent } from '../watch/watch-event.js';
 
 /**
- * Called for each key that changes. `name` is the key's bytes as a latin1 string. At least one of `before` and `entry`
+ * Called for each key that changes. `keyString` is the key's bytes as a latin1 string. At least one of `before` and `entry`
  * is defined.
  */
-export type OnChange = (name: string, before: Entry | undefined, entry: Entry | undefined) => void;
+export type OnChange = (keyString: string, before: Entry | undefined, entry: Entry | undefined) => void;
 
 export class MirrorCache {
   revision = 0;
@@ -23,7 +23,7 @@ export class MirrorCache {
   }
 
   get(key: Bytes): Entry | undefined {
-    return this.entries.get(nameOf(toBytes(key)));
+    return this.entries.get(keyStringOf(toBytes(key)));
   }
 
   /** True if these are exactly the keys in the copy, each with the same modRevision. */
@@ -35,7 +35,7 @@ export class MirrorCache {
   all(): Entry[] {
     // New keys are at the end, so the array is nearly sorted and this takes little more than linear time.
     this.sortedKeys ??= [...this.entries.keys()].sort((a, b) => (a < b ? -1 : 1));
-    return this.sortedKeys.map((name) => this.entries.get(name) as Entry);
+    return this.sortedKeys.map((keyString) => this.entries.get(keyString) as Entry);
   }
 
   /**
@@ -45,13 +45,14 @@ export class MirrorCache {
   replace(found: readonly Entry[], revision: number): void {
     if (revision <= this.revision) return;
     const before = this.entries;
-    this.entries = new Map(found.map((entry) => [nameOf(entry.keyBytes), entry]));
+    this.entries = new Map(found.map((entry) => [keyStringOf(entry.keyBytes), entry]));
     this.sortedKeys = [...this.entries.keys()];
     this.revision = revision;
-    for (const [name, entry] of before) if (!this.entries.has(name)) this.onChange(name, entry, undefined);
-    for (const [name, entry] of this.entries) {
-      const old = before.get(name);
-      if (old?.modRevision !== entry.modRevision) this.onChange(name, old, entry);
+    for (const [keyString, entry] of before)
+      if (!this.entries.has(keyString)) this.onChange(keyString, entry, undefined);
+    for (const [keyString, entry] of this.entries) {
+      const old = before.get(keyString);
+      if (old?.modRevision !== entry.modRevision) this.onChange(keyString, old, entry);
     }
   }
 
@@ -63,23 +64,23 @@ export class MirrorCache {
   }
 
   private applyEvent(event: WatchEvent): void {
-    const name = nameOf(event.key);
-    const before = this.entries.get(name);
+    const keyString = keyStringOf(event.key);
+    const before = this.entries.get(keyString);
     if (event.value === undefined) {
       if (before === undefined) return;
-      this.entries.delete(name);
+      this.entries.delete(keyString);
       this.sortedKeys = null;
-      this.onChange(name, before, undefined);
+      this.onChange(keyString, before, undefined);
       return;
     }
     const { key, value, createRevision, modRevision, version, lease } = event;
     const entry = new Entry({ key, value, createRevision, modRevision, version, lease });
     if (before === undefined) this.sortedKeys = null;
-    this.entries.set(name, entry);
-    this.onChange(name, before, entry);
+    this.entries.set(keyString, entry);
+    this.onChange(keyString, before, entry);
   }
 }
 
-function nameOf(key: Uint8Array): string {
+function keyStringOf(key: Uint8Array): string {
   return Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1');
 }

@@ -45,7 +45,7 @@ const RETRY_DELAY_MS = 250;
 /** A range of up to this many keys can be read as one page. */
 const FEW_KEYS = 500;
 /** How long sync() waits for the watch before it reads the history. */
-const WATCH_MS = 100;
+const WATCH_WAIT_MS = 100;
 /** How many times the initial scan may fail because its revision was compacted. */
 const COMPACTIONS_MAX = 3;
 
@@ -87,15 +87,15 @@ export class Mirror {
 
   /** @internal Resolves when the initial load is complete. */
   static async open(
-    parts: ClientContext,
+    context: ClientContext,
     options: MirrorOptions,
-    feed: MirrorCallbacks = {},
+    callbacks: MirrorCallbacks = {},
   ): Promise<Mirror> {
     checkOptions(checkObject('mirror', options), RANGE_OPTIONS);
     const { prefix, from, to } = options;
     const range = { prefix, from, to } as RangeOptions;
     toKeys('mirror', range);
-    const mirror = new Mirror(parts, range, feed);
+    const mirror = new Mirror(context, range, callbacks);
     await mirror.load(commonOptionsOf(options), COMPACTIONS_MAX);
     void mirror.follow();
     return mirror;
@@ -209,7 +209,7 @@ export class Mirror {
    */
   private async waitForRevision({ revision, keys }: CurrentState): Promise<boolean> {
     const { cache } = this;
-    const endMs = performance.now() + WATCH_MS;
+    const endMs = performance.now() + WATCH_WAIT_MS;
     while (cache.revision < revision) {
       if (keys !== null && cache.matches(keys)) cache.advance([], revision);
       else if (keys === null || performance.now() >= endMs || this.endError !== null) return false;

@@ -11,7 +11,7 @@ import type { Entry } from '../entry.js';
 import type { Lease, Leases } from '../lease.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
 import { compare, op } from '../txn.js';
-import { isFinal, abandonLease, Ownership } from './ownership.js';
+import { isClientUnusable, abandonLease, Ownership } from './ownership.js';
 import type { ClientContext } from '../client-context.js';
 import { AcquireDeadline } from './acquire-deadline.js';
 import { hasOwner, keyOf, sharedMarkerOf, blockerOf, queueOf } from './wait-queue.js';
@@ -121,7 +121,7 @@ async function enqueueAndWait(
     if (isLost) {
       // The contender's key may still exist in the cluster and block the next contender.
       void abandonLease(lease, ttlMs);
-      throw isFinal(reason)
+      throw isClientUnusable(reason)
         ? reason
         : withCause(new KvdError('KVD_LOCK_LOST', `${description}: ${errorMessage(reason)}`), reason);
     }
@@ -142,11 +142,11 @@ function isRetryable(error: unknown): boolean {
 async function grantUnlessCanceled(leases: Leases, ttlMs: number, cancelSignal: AbortSignal): Promise<Lease> {
   const grant = leases.grant({ ttlMs, keepAlive: true });
   let removeAbortListener = (): void => undefined;
-  const onGivenUp = new Promise<never>((_, reject) => {
+  const canceled = new Promise<never>((_, reject) => {
     removeAbortListener = onAbort(cancelSignal, () => reject(cancelSignal.reason as Error));
   });
   try {
-    return await Promise.race([grant, onGivenUp]);
+    return await Promise.race([grant, canceled]);
   } catch (error) {
     if (cancelSignal.aborted) void grant.then((lease) => abandonLease(lease)).catch(() => undefined);
     throw error;
@@ -206,10 +206,13 @@ class Contender {
   private async enterQueue(value: Bytes, options: MutationOptions): Promise<void> {
     const { key } = this;
     const lease = { lease: this.lease.id };
-    const mark = sharedMarkerOf(key, this.target.capacity);
+    const sharedMarker = sharedMarkerOf(key, this.target.capacity);
     const enter = {
       compares: [compare.absent(key)],
-      success: [op.put(key, value, lease), ...(mark === undefined ? [] : [op.put(mark, '', lease)])],
+      success: [
+        op.put(key, value, lease),
+        ...(sharedMarker === undefined ? [] : [op.put(sharedMarker, '', lease)]),
+      ],
       failure: [],
     };
     await this.context.writes.transact(enter, { ...options, signal: this.cancelSignal });

@@ -59,12 +59,12 @@ export class Locks {
   async acquire(name: string, options: LockOptions = {}): Promise<Lock> {
     if (typeof name !== 'string' || name === '') throw badRequest('a lock needs a name');
     const { value = '', shared, ...rest } = checkObject('options', options);
-    const resource = {
+    const target = {
       prefix: `kvd/lock/${name}/`,
       description: `lock '${name}'`,
       capacity: checkFlag('shared', shared) ? SHARED : 1,
     };
-    const ownership = await contend(this.context, resource, value, rest);
+    const ownership = await contend(this.context, target, value, rest);
     return new Lock(name, this.context.writes, ownership);
   }
 }

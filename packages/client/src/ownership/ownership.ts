@@ -121,7 +121,7 @@ export class Ownership {
     if (this.isEnded) return;
     this.end();
     // The owner's key may still exist and block the next contender.
-    if (!isFinal(cause)) void abandonLease(this.lease);
+    if (!isClientUnusable(cause)) void abandonLease(this.lease);
     const code = isWrongCluster(cause) ? cause.code : 'KVD_LOCK_LOST';
     this.lost.abort(withCause(new KvdError(code, `${this.description} is lost: ${reason}`), cause));
   }
@@ -161,7 +161,7 @@ export class Ownership {
 }
 
 /** True if the client is no longer usable after this error. */
-export function isFinal(cause: unknown): cause is KvdError {
+export function isClientUnusable(cause: unknown): cause is KvdError {
   return isWrongCluster(cause) || (cause instanceof KvdError && cause.code === 'KVD_CLOSED');
 }
 

@@ -55,13 +55,13 @@ export class Semaphore {
   async acquire(options: PermitOptions = {}): Promise<Permit> {
     const { value = '', ...rest } = checkObject('options', options);
     const { context, name, n: capacity, waiters: semaphoreWaiters } = this;
-    const resource = {
+    const target = {
       prefix: `kvd/semaphore/${name}/`,
       description: `semaphore '${name}'`,
       capacity,
       semaphoreWaiters,
       isReleasedOnClose: true,
     };
-    return new Permit(name, context.writes, await contend(context, resource, value, rest));
+    return new Permit(name, context.writes, await contend(context, target, value, rest));
   }
 }

@@ -9,37 +9,37 @@ import { KvdError } from '@kvd/protocol';
  * @throws KvdError KVD_REJECTED: some part is not JSON
  */
 export function freezeState(state: object, before: object = {}): void {
-  const fault = faultIn(state, before);
-  if (fault !== null) throw new KvdError('KVD_REJECTED', `state${fault}`);
+  const problem = freezeValue(state, before);
+  if (problem !== null) throw new KvdError('KVD_REJECTED', `state${problem}`);
 }
 
 /**
  * Validates and freezes a value. Returns the path and type of a part that is not JSON, or null if the value is valid.
  */
-function faultIn(value: unknown, before: unknown): string | null {
+function freezeValue(value: unknown, before: unknown): string | null {
   if (typeof value === 'string' || typeof value === 'boolean' || value === null) return null;
   if (typeof value !== 'object') return Number.isFinite(value) ? null : ` is not JSON: ${typeof value}`;
   if (Object.isFrozen(value)) return null;
-  const fault = Array.isArray(value)
-    ? faultInArray(value, Array.isArray(before) ? before : [])
-    : faultInObject(value as Record<string, unknown>, before);
-  if (fault === null) Object.freeze(value);
-  return fault;
+  const problem = Array.isArray(value)
+    ? freezeArray(value, Array.isArray(before) ? before : [])
+    : freezeObject(value as Record<string, unknown>, before);
+  if (problem === null) Object.freeze(value);
+  return problem;
 }
 
 // Arrays have a loop of their own, which is several times as fast.
-function faultInArray(array: unknown[], before: readonly unknown[]): string | null {
+function freezeArray(array: unknown[], before: readonly unknown[]): string | null {
   for (let i = 0; i < array.length; i += 1) {
     const each = array[i];
     if (each === before[i] && typeof each === 'object') continue;
-    const fault = faultIn(each, before[i]);
-    if (fault !== null) return `.${i}${fault}`;
+    const problem = freezeValue(each, before[i]);
+    if (problem !== null) return `.${i}${problem}`;
     if (each === 0) array[i] = 0;
   }
   return null;
 }
 
-function faultInObject(object: Record<string, unknown>, before: unknown): string | null {
+function freezeObject(object: Record<string, unknown>, before: unknown): string | null {
   const prototype = Object.getPrototypeOf(object) as unknown;
   if (prototype !== null && Object.getPrototypeOf(prototype) !== null)
     return ` is not JSON: ${object.constructor?.name ?? 'object'}`;
@@ -48,8 +48,8 @@ function faultInObject(object: Record<string, unknown>, before: unknown): string
     const each = object[name];
     if (each === undefined) delete object[name];
     else if (each !== old[name] || typeof each !== 'object') {
-      const fault = faultIn(each, old[name]);
-      if (fault !== null) return `.${name}${fault}`;
+      const problem = freezeValue(each, old[name]);
+      if (problem !== null) return `.${name}${problem}`;
       if (each === 0) object[name] = 0;
     }
   }

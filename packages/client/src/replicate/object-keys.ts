@@ -3,7 +3,7 @@
  * the object in one process. Pure.
  */
 import { randomBytes } from 'node:crypto';
-import { journalDigits, journalPrefix, KvdError, op, type TxnOperation, writeJson } from '@kvd/protocol';
+import { sortableDigits, journalPrefix, KvdError, op, type TxnOperation, writeJson } from '@kvd/protocol';
 import type { CommandJson } from './machine.js';
 
 /** An entry of the log. */
@@ -94,6 +94,6 @@ export class ObjectKeys {
 
   /** The id of a snapshot. A snapshot with more entries has a higher id. */
   newSnapshot(through: number): string {
-    return `${journalDigits(through)}-${randomBytes(8).toString('hex')}`;
+    return `${sortableDigits(through)}-${randomBytes(8).toString('hex')}`;
   }
 }

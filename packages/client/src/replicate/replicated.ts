@@ -60,7 +60,7 @@ export class Replicated<State extends object, Command, Result> {
   /** The head was not compared with this copy's state yet. */
   private isHeadNew = false;
   /** Entries that have not been applied yet, by index. */
-  private waiting = new Map<number, Entry>();
+  private unappliedEntries = new Map<number, Entry>();
   /** The highest index that was deleted. */
   private deletedThrough = 0;
   /** Whether entries may be missing before the waiting ones. */
@@ -87,15 +87,15 @@ export class Replicated<State extends object, Command, Result> {
 
   /** @internal Resolves when this copy has applied all earlier commands. */
   static async open<State extends object, Command, Result>(
-    parts: ClientContext,
+    context: ClientContext,
     name: string,
     options: ReplicateOptions<State, Command, Result>,
   ): Promise<Replicated<State, Command, Result>> {
     if (typeof name !== 'string' || name === '') throw badRequest('a replicated object needs a name');
     checkReplicateOptions(options);
     const { timeoutMs, signal } = options;
-    const copy = new Replicated(parts, name, options);
-    const limits = { timeoutMs: timeoutMs ?? parts.timeoutMs, ...(signal !== undefined && { signal }) };
+    const copy = new Replicated(context, name, options);
+    const limits = { timeoutMs: timeoutMs ?? context.timeoutMs, ...(signal !== undefined && { signal }) };
     try {
       const timeoutError = (reason: string): KvdError =>
         new KvdError('KVD_TIMEOUT', `${copy.description} ${reason}`);
@@ -304,10 +304,10 @@ export class Replicated<State extends object, Command, Result> {
       this.isHeadNew = true;
       return;
     }
-    const number = journalIndex(this.keys.log, key);
-    if (number === null) return;
-    if (entry === undefined) this.deletedThrough = Math.max(this.deletedThrough, number);
-    else if (before === undefined) this.waiting.set(number, entry);
+    const logIndex = journalIndex(this.keys.log, key);
+    if (logIndex === null) return;
+    if (entry === undefined) this.deletedThrough = Math.max(this.deletedThrough, logIndex);
+    else if (before === undefined) this.unappliedEntries.set(logIndex, entry);
   }
 
   private onLogUpdate(): void {
@@ -319,9 +319,10 @@ export class Replicated<State extends object, Command, Result> {
       if (head.through > this.appliedThrough) return void this.load(head);
       this.hasGap = false;
     }
-    const entries = [...this.waiting].sort(([a], [b]) => a - b);
-    this.waiting.clear();
-    for (const [number, entry] of entries) if (number > this.appliedThrough) this.applyEntry(number, entry);
+    const entries = [...this.unappliedEntries].sort(([a], [b]) => a - b);
+    this.unappliedEntries.clear();
+    for (const [logIndex, entry] of entries)
+      if (logIndex > this.appliedThrough) this.applyEntry(logIndex, entry);
     if (this.endError !== null) return;
     // Entries are trimmed only once a snapshot includes them, so something else deleted these.
     if (this.deletedThrough > head.through)
@@ -345,10 +346,10 @@ export class Replicated<State extends object, Command, Result> {
   }
 
   /** Applies an entry of the log. */
-  private applyEntry(number: number, entry: Entry): void {
+  private applyEntry(logIndex: number, entry: Entry): void {
     const { machine, snapshotter } = this;
     if (machine === null || snapshotter === null || this.endError !== null) return;
-    this.appliedThrough = number;
+    this.appliedThrough = logIndex;
     let logEntry: LogEntry;
     try {
       logEntry = parseEntry(entry.text());
@@ -359,7 +360,7 @@ export class Replicated<State extends object, Command, Result> {
     if (logEntry.type === 'command') {
       const applyResult = machine.do(logEntry);
       this.pendingCalls.get(logEntry.call)?.resolve(applyResult);
-    } else if (logEntry.type === 'mark') snapshotter.mark(number, logEntry.writer, machine);
+    } else if (logEntry.type === 'mark') snapshotter.mark(logIndex, logEntry.writer, machine);
     else if (logEntry.version > machine.checkpoint.version) {
       machine.setVersion(logEntry.version);
       this.checkVersion(machine);
@@ -393,7 +394,7 @@ export class Replicated<State extends object, Command, Result> {
     this.appliedThrough = head.through;
     this.snapshotter?.onSnapshotLoaded();
     this.checkVersion(this.machine);
-    for (const caller of this.pendingCalls.keys()) this.resolveFromCache(caller);
+    for (const pendingCall of this.pendingCalls.keys()) this.resolveFromCache(pendingCall);
   }
 
   private checkVersion({ checkpoint }: ObjectStateMachine): void {
@@ -415,21 +416,21 @@ export class Replicated<State extends object, Command, Result> {
     logEntry: LogEntry & { readonly call: string },
     options: MutationOptions,
   ): Promise<void> {
-    const parts = { compares: [], success: [this.keys.append(logEntry)], failure: [] };
-    const [result] = (await this.context.writes.transact(parts, options)).results;
-    const caller = this.pendingCalls.get(logEntry.call);
-    if (caller === undefined || result?.type !== 'appended') return;
-    caller.logIndex = result.index;
-    if (caller.logIndex <= this.appliedThrough) this.resolveFromCache(logEntry.call);
+    const txn = { compares: [], success: [this.keys.append(logEntry)], failure: [] };
+    const [result] = (await this.context.writes.transact(txn, options)).results;
+    const pendingCall = this.pendingCalls.get(logEntry.call);
+    if (pendingCall === undefined || result?.type !== 'appended') return;
+    pendingCall.logIndex = result.index;
+    if (pendingCall.logIndex <= this.appliedThrough) this.resolveFromCache(logEntry.call);
   }
 
   /** Resolves a call from the result cache: its command may be in the snapshot that this copy loaded. */
   private resolveFromCache(call: string): void {
-    const caller = this.pendingCalls.get(call);
-    const applyResult = this.machine?.cachedResult(call, caller?.id);
-    if (applyResult !== undefined) caller?.resolve(applyResult);
-    else if (caller?.logIndex !== null && (caller?.logIndex ?? 0) <= this.appliedThrough)
-      caller?.resolve(null);
+    const pendingCall = this.pendingCalls.get(call);
+    const applyResult = this.machine?.cachedResult(call, pendingCall?.id);
+    if (applyResult !== undefined) pendingCall?.resolve(applyResult);
+    else if (pendingCall?.logIndex !== null && (pendingCall?.logIndex ?? 0) <= this.appliedThrough)
+      pendingCall?.resolve(null);
   }
 
   // Shutdown
@@ -451,7 +452,7 @@ export class Replicated<State extends object, Command, Result> {
     this.markStarted();
     this.log?.close();
     this.copies?.close();
-    for (const caller of this.pendingCalls.values()) caller.resolve(null);
+    for (const pendingCall of this.pendingCalls.values()) pendingCall.resolve(null);
     await this.membership?.leave().catch(() => undefined);
   }
 }

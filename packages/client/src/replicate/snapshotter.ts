@@ -13,7 +13,7 @@
  *   Entries and older snapshots are deleted after that.
  * The test that catches a violation: snapshotter.test.ts.
  */
-import { journalDigits, type TxnParts } from '@kvd/protocol';
+import { sortableDigits, type TxnParts } from '@kvd/protocol';
 import type { Entry } from '../entry.js';
 import type { Membership } from '../groups/membership.js';
 import type { Mirror } from '../mirror/mirror.js';
@@ -24,10 +24,10 @@ import type { SnapshotHead, ObjectKeys } from './object-keys.js';
 import { deleteSnapshots, writeSnapshot } from './snapshots.js';
 
 /** A snapshot is due after this many entries, or after as many bytes as the last one has, but at least BYTES_MIN. */
-const ENTRIES = 1_000;
+const SNAPSHOT_INTERVAL_ENTRIES = 1_000;
 const BYTES_MIN = 1024 * 1024;
 /** The number of snapshot marks that are remembered. A mark whose writer died never gets a snapshot. */
-const MARKS = 4;
+const MARKS_MAX = 4;
 const TIMEOUT_MS = 60_000;
 
 interface LogUsage {
@@ -102,20 +102,20 @@ export class ObjectSnapshotter {
     const entries = this.total.entries - this.saved.entries;
     const bytes = this.total.bytes - this.saved.bytes;
     if (this.isSaving) return;
-    if (entries < ENTRIES && bytes < Math.max(BYTES_MIN, head.bytes)) return;
+    if (entries < SNAPSHOT_INTERVAL_ENTRIES && bytes < Math.max(BYTES_MIN, head.bytes)) return;
     if (!this.isFirst) return;
     this.isSaving = true;
     const success = [this.keys.append({ type: 'mark', writer: this.membership.id })];
     if (!(await this.transact({ compares: [], success }))) this.isSaving = false;
   }
 
-  /** Handles log entry `number`, which is a snapshot mark. */
-  mark(number: number, writer: string, machine: ObjectStateMachine): void {
+  /** Handles log entry `logIndex`, which is a snapshot mark. */
+  mark(logIndex: number, writer: string, machine: ObjectStateMachine): void {
     const { checkpoint } = machine;
-    this.marks.set(number, { checkpoint, counted: this.total });
+    this.marks.set(logIndex, { checkpoint, counted: this.total });
     const [oldest] = this.marks.keys();
-    if (this.marks.size > MARKS && oldest !== undefined) this.marks.delete(oldest);
-    if (writer === this.membership.id) void this.save(number, checkpoint, machine.toText());
+    if (this.marks.size > MARKS_MAX && oldest !== undefined) this.marks.delete(oldest);
+    if (writer === this.membership.id) void this.save(logIndex, checkpoint, machine.toText());
   }
 
   /**
@@ -130,7 +130,7 @@ export class ObjectSnapshotter {
   /** Records a new current snapshot. Returns false if this copy had a different state at that log position. */
   verifyHead(head: SnapshotHead): boolean {
     const mark = this.marks.get(head.through);
-    for (const number of this.marks.keys()) if (number <= head.through) this.marks.delete(number);
+    for (const logIndex of this.marks.keys()) if (logIndex <= head.through) this.marks.delete(logIndex);
     if (mark === undefined) return true;
     this.saved = mark.counted;
     return hashOf(mark.checkpoint) === head.hash;
@@ -162,7 +162,7 @@ export class ObjectSnapshotter {
   private async trim(id: string, through: number): Promise<void> {
     const { context, keys } = this;
     await deleteSnapshots(context, keys, { before: id });
-    const old = { from: keys.log + journalDigits(0), to: keys.log + journalDigits(through + 1) };
+    const old = { from: keys.log + sortableDigits(0), to: keys.log + sortableDigits(through + 1) };
     await context.writes.deleteRange(old, { inParts: true, timeoutMs: TIMEOUT_MS });
   }
 

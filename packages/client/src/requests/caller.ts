@@ -76,7 +76,7 @@ export class Caller {
     interpret: (response: Response) => T,
     options: MutationOptions | undefined,
   ): Promise<T> {
-    const bytes = encoded({ ...command, origin: NO_ORIGIN });
+    const bytes = encodeOrReject({ ...command, origin: NO_ORIGIN });
     const task = { type: 'numbered', command: bytes, note: noteOf(options) } as const;
     const result = this.submit(task, interpret, options, [], command.type);
     return clusterVersionOfCommand(bytes) === 0 ? result : result.catch(rethrowAsVersionTooLow);
@@ -88,7 +88,7 @@ export class Caller {
     options: OperationOptions | undefined,
   ): Promise<T> {
     return this.submit(
-      { type: 'repeatable', command: encoded(command) },
+      { type: 'repeatable', command: encodeOrReject(command) },
       interpret,
       options,
       [],
@@ -184,7 +184,7 @@ async function withCallerStack(error: Error): Promise<never> {
 /**
  * @throws KvdError KVD_TOO_LARGE, KVD_BAD_REQUEST: the command is not valid, as it may be in plain JavaScript
  */
-function encoded(command: Command): Uint8Array {
+function encodeOrReject(command: Command): Uint8Array {
   try {
     return encodeCommand(command);
   } catch (error) {

@@ -65,16 +65,17 @@ const SHOWN_MAX = 1_000;
 
 export async function readCoordination(signal: AbortSignal): Promise<CoordinationState> {
   const options = { signal };
-  const [locks, elections, semaphores, shared, leases, { members, waiting }, auth] = await Promise.all([
-    readContendedResources('kvd/lock/', signal),
-    readContendedResources('kvd/election/', signal),
-    readContendedResources('kvd/semaphore/', signal),
-    readSystemResources(signal),
-    readAllLines<LeaseInfo>('/v1/leases', options),
-    readMembers(signal),
-    callJson<CoordinationState['auth']>('/v1/auth?tokens=true', options),
-  ]);
-  return { ...shared, locks, elections, semaphores, leases, members, waiting, auth };
+  const [locks, elections, semaphores, systemResources, leases, { members, waiting }, auth] =
+    await Promise.all([
+      readContendedResources('kvd/lock/', signal),
+      readContendedResources('kvd/election/', signal),
+      readContendedResources('kvd/semaphore/', signal),
+      readSystemResources(signal),
+      readAllLines<LeaseInfo>('/v1/leases', options),
+      readMembers(signal),
+      callJson<CoordinationState['auth']>('/v1/auth?tokens=true', options),
+    ]);
+  return { ...systemResources, locks, elections, semaphores, leases, members, waiting, auth };
 }
 
 /** Only a leader can report the state of the members. Without one, the list is empty. */

@@ -32,7 +32,7 @@ export interface FolderRowsProps {
   readonly revision: number;
 }
 
-export function FolderRows({ list, filter, folder, selectedKey, revision: then }: FolderRowsProps) {
+export function FolderRows({ list, filter, folder, selectedKey, revision: viewedRevision }: FolderRowsProps) {
   const container = useRef<HTMLDivElement>(null);
   const top = useSignal(0);
   const height = useSignal(600);
@@ -69,7 +69,7 @@ export function FolderRows({ list, filter, folder, selectedKey, revision: then }
   };
   return (
     <>
-      <KeyFilter folder={folder} revision={then} filter={filter} />
+      <KeyFilter folder={folder} revision={viewedRevision} filter={filter} />
       <ErrorMessage text={list.problem.value} />
       <div
         class="rows"
@@ -82,8 +82,8 @@ export function FolderRows({ list, filter, folder, selectedKey, revision: then }
       >
         {isEmpty && (
           <EmptyState>
-            No keys in this folder{then === 0 ? '' : ' at that revision'}.{' '}
-            {then === 0 && (
+            No keys in this folder{viewedRevision === 0 ? '' : ' at that revision'}.{' '}
+            {viewedRevision === 0 && (
               <a href={hrefOf('data', { at: folder, show: 'history' })}>View the history and restore keys</a>
             )}
           </EmptyState>
@@ -99,7 +99,7 @@ export function FolderRows({ list, filter, folder, selectedKey, revision: then }
                 href={hrefOf('data', {
                   at: isFolder ? name : folder,
                   key: isFolder ? undefined : name,
-                  was: revisionQueryOf(then),
+                  was: revisionQueryOf(viewedRevision),
                 })}
                 aria-current={name === selectedKey ? 'true' : undefined}
               >

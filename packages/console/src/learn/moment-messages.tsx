@@ -46,7 +46,7 @@ export function Messages({ messages, replicas }: Moment) {
 }
 
 /** What a client has received, by the value that the simulator recorded. */
-const ANSWERS: Readonly<Record<string, string>> = {
+const RESPONSE_TEXTS: Readonly<Record<string, string>> = {
   '': 'is waiting for a response.',
   done: 'received an acknowledgment.',
   unknown: 'received an error: the outcome is unknown.',
@@ -60,7 +60,7 @@ export function Clients({ clients }: Moment) {
         {clients.map(({ value, replica, answer }) => (
           <li key={value}>
             <Dot value={value} />
-            The client that asked replica {replica} to store {value} {ANSWERS[answer] ?? answer}
+            The client that asked replica {replica} to store {value} {RESPONSE_TEXTS[answer] ?? answer}
           </li>
         ))}
       </ul>

@@ -11,7 +11,7 @@ import { type DiskWaitOptions, runReaderProcess } from './reader-process.js';
 import { type CheckOutcome, type PartCheckReport, Verification } from './verification.js';
 
 /** The compiled file, even when this module runs from source. */
-const MAIN = fileURLToPath(new URL('../../dist/verify/verify-main.js', import.meta.url));
+const VERIFY_MAIN_PATH = fileURLToPath(new URL('../../dist/verify/verify-main.js', import.meta.url));
 /** Heap limit of the child, regardless of the daemon's NODE_OPTIONS. */
 const HEAP_MIB_MAX = 4_096;
 /**
@@ -124,7 +124,7 @@ async function runChild(
   const { heapMib = HEAP_MIB_MAX } = options;
   const { timedOut, reason: how } = await runReaderProcess({
     ...options,
-    args: [`--max-old-space-size=${heapMib}`, MAIN, directory, task, ...parts],
+    args: [`--max-old-space-size=${heapMib}`, VERIFY_MAIN_PATH, directory, task, ...parts],
     onLine: (line) => reports.push(line as PartCheckReport),
   });
   for (const { part, kind, reason = '' } of reports) {

@@ -52,7 +52,7 @@ const PAUSE_FACTOR = 4;
  * (reading a mapped table past its end is an invalid argument). All other errors concern the disk or its limits. An
  * exhausted quota must not cause a replica to quarantine its log and lose its vote.
  */
-const DAMAGE = /no such file|invalid argument|is a directory|not a directory/i;
+const DAMAGE_MESSAGES = /no such file|invalid argument|is a directory|not a directory/i;
 
 const [directory, task, ...parts] = process.argv.slice(2) as [string, VerifyTask, ...StorePart[]];
 
@@ -151,7 +151,7 @@ async function main(): Promise<void> {
       // Exit without a verdict, so that the caller investigates further.
       if (kind === 'io' && (RESOURCE_EXHAUSTION.test(message) || isUnreadable(failure))) throw error;
       const isDamage =
-        kind === 'damaged' || (kind === 'io' && (DAMAGE.test(message) || isDecodeError(error)));
+        kind === 'damaged' || (kind === 'io' && (DAMAGE_MESSAGES.test(message) || isDecodeError(error)));
       report({ part, kind: isDamage ? 'damaged' : kind, reason: message });
       // If the log is damaged, the state is quarantined too, so it need not be checked.
       if (part === 'log') break;

@@ -188,13 +188,13 @@ async function checkLearnerDoesNotVote(context: DrillContext, learner: number): 
  */
 async function waitForReadmitPrompt(context: DrillContext, id: number): Promise<void> {
   let note = '';
-  const waits = membersCondition(context, ({ members }) => {
+  const isAwaitingReadmit = membersCondition(context, ({ members }) => {
     note = members.find((member) => member.id === id)?.note ?? note;
     return note.includes('member readmit');
   });
   await context.cluster.expect(
     CHANGE_TIMEOUT_MS,
-    waits,
+    isAwaitingReadmit,
     () => `replica ${id} is not waiting to be readmitted: ${note}`,
   );
 }

@@ -3,10 +3,10 @@
  * one-way, flapping, high-latency or bandwidth-limited.
  */
 import { formatSeconds } from '@kvd/bench';
-import { HELD } from '../cluster/network.js';
+import { BLOCKED } from '../cluster/network.js';
 import { type DrillDefinition, repeatedly } from '../drill.js';
 
-const NARROW_BYTES_PER_S = 2_000_000;
+const THROTTLED_BYTES_PER_S = 2_000_000;
 /**
  * Length of a large value. Its content is plain text: JSON escapes a control character as six bytes, so binary data
  * would keep all processes busy.
@@ -65,15 +65,15 @@ export const NETWORK_DRILLS: readonly DrillDefinition[] = [
         const kind = round++ % 3;
         if (kind === 0) {
           context.recordInjection(`all messages from replica ${leader}, the leader, are blocked`);
-          network.set([leader], ids, HELD);
+          network.set([leader], ids, BLOCKED);
         } else if (kind === 1) {
           context.recordInjection(`all messages to replica ${leader}, the leader, are blocked`);
-          network.set(ids, [leader], HELD);
+          network.set(ids, [leader], BLOCKED);
         } else {
           context.recordInjection(
             `messages from replica ${leader}, the leader, to replica ${follower} are blocked`,
           );
-          network.set([leader], [follower], HELD);
+          network.set([leader], [follower], BLOCKED);
         }
         await context.sleep(1_000, 2_000);
         context.heal();
@@ -130,7 +130,7 @@ export const NETWORK_DRILLS: readonly DrillDefinition[] = [
     injectFaults: (context) =>
       context.repeatWithClient('large', LARGE_MS, async (kv) => {
         context.recordInjection('all links are limited to 2 MB/s; 4 MB are written at once');
-        context.network.set(context.ids, context.ids, { type: 'narrow', bytesPerS: NARROW_BYTES_PER_S });
+        context.network.set(context.ids, context.ids, { type: 'narrow', bytesPerS: THROTTLED_BYTES_PER_S });
         const fromMs = context.now;
         const puts = Array.from({ length: LARGE_COUNT }, (_, i) =>
           kv.put(`large/${i}`, Buffer.alloc(LARGE_BYTES, `value ${i}, `)),

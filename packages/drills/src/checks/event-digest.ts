@@ -37,18 +37,18 @@ export class EventDigest {
 }
 
 /**
- * Describes the first difference between `seen` and `history` up to revision `through`, or returns null if there is
+ * Describes the first difference between `seen` and `history` up to revision `throughRevision`, or returns null if there is
  * none. `describe` formats an event of the history as human-readable text.
  */
 export function firstDifference(
   seen: EventDigest,
   history: EventDigest,
-  through: number,
+  throughRevision: number,
   describe: (index: number) => string,
 ): string | null {
   for (let index = 0; ; index++) {
-    const expected = upTo(history.revisions[index], through);
-    const actual = upTo(seen.revisions[index], through);
+    const expected = upTo(history.revisions[index], throughRevision);
+    const actual = upTo(seen.revisions[index], throughRevision);
     if (expected === undefined && actual === undefined) return null;
     const after = `after revision ${seen.revisions[index - 1] ?? 0}`;
     if (actual === undefined)
@@ -62,8 +62,8 @@ export function firstDifference(
   }
 }
 
-function upTo(revision: number | undefined, through: number): number | undefined {
-  return revision !== undefined && revision <= through ? revision : undefined;
+function upTo(revision: number | undefined, throughRevision: number): number | undefined {
+  return revision !== undefined && revision <= throughRevision ? revision : undefined;
 }
 
 /** Converts an event of a watch or of the history. */

@@ -12,9 +12,9 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 
 const HOST = '127.0.0.1';
 /** Bytes buffered in one direction before the proxy stops reading from that side. */
-const HELD_BYTES_MAX = 4 * 1024 * 1024;
+const BUFFER_BYTES_MAX = 4 * 1024 * 1024;
 /** The buffer limit for a bandwidth-limited link, which would otherwise accept data as fast as an unlimited one. */
-const NARROW_BYTES_MAX = 64 * 1024;
+const THROTTLED_BUFFER_BYTES_MAX = 64 * 1024;
 
 /** What happens to the bytes on a link. */
 export type LinkCondition =
@@ -192,7 +192,8 @@ class Pump {
   }
 
   private get isFull(): boolean {
-    const bytesMax = this.connection.condition.type === 'narrow' ? NARROW_BYTES_MAX : HELD_BYTES_MAX;
+    const bytesMax =
+      this.connection.condition.type === 'narrow' ? THROTTLED_BUFFER_BYTES_MAX : BUFFER_BYTES_MAX;
     return this.queuedBytes + this.to.writableLength > bytesMax;
   }
 

@@ -4,7 +4,7 @@
  */
 import { type LinkCondition, type LinkEffect, LinkProxy, OPEN } from './link-proxy.js';
 
-export const HELD: LinkCondition = { type: 'held' };
+export const BLOCKED: LinkCondition = { type: 'held' };
 
 export class DrillNetwork {
   private readonly links: { readonly from: number; readonly to: number; readonly proxy: LinkProxy }[] = [];
@@ -26,7 +26,7 @@ export class DrillNetwork {
   }
 
   /** The value of --dial for an initial member: it reaches the others through their proxies. */
-  dialOf(id: number): string {
+  dialFlagOf(id: number): string {
     return this.links
       .filter(({ from }) => from === id)
       .map(({ to, proxy }) => `${to}=${proxy.address}`)
@@ -39,7 +39,7 @@ export class DrillNetwork {
   }
 
   /** Partitions two groups from each other, or sets another condition on all links between them. */
-  partition(one: readonly number[], other: readonly number[], condition = HELD): void {
+  partition(one: readonly number[], other: readonly number[], condition = BLOCKED): void {
     this.set(one, other, condition);
     this.set(other, one, condition);
   }

@@ -6,7 +6,7 @@ import { stderr } from 'node:process';
 import { stripVTControlCharacters } from 'node:util';
 import { formatSeconds } from '@kvd/bench';
 import type { LoadGenerator } from '../load/load.js';
-import type { DrillSetting, Injection } from './result.js';
+import type { DrillSettings, Injection } from './result.js';
 
 const PLAIN_EVERY_MS = 2_000;
 
@@ -14,7 +14,7 @@ export class LiveProgress {
   private lastSample = { ms: 0, successes: 0 };
   private drawn = false;
 
-  constructor(private readonly setting: DrillSetting) {}
+  constructor(private readonly setting: DrillSettings) {}
 
   /** Reports the current phase of the drill, apart from the load. */
   phase(what: string): void {

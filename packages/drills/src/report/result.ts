@@ -19,7 +19,7 @@ export interface DrillCheck {
 }
 
 /** The parameters of one run of a drill. `about` is its one-sentence description. */
-export interface DrillSetting {
+export interface DrillSettings {
   readonly name: string;
   readonly about: string;
   readonly replicas: number;
@@ -28,12 +28,12 @@ export interface DrillSetting {
   readonly durationMs: number;
 }
 
-export interface SkippedDrill extends DrillSetting {
+export interface SkippedDrill extends DrillSettings {
   readonly verdict: 'skipped';
   readonly reason: string;
 }
 
-export interface FinishedDrill extends DrillSetting {
+export interface FinishedDrill extends DrillSettings {
   readonly verdict: 'passed' | 'failed';
   /** How long the load lasted, until all clients were served again. */
   readonly tookMs: number;

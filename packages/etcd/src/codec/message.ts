@@ -78,17 +78,17 @@ export const int32 = (number: number): Field<number> => field(number, 'enum', 0)
 /** A packed repeated field of integers or enums, encoded as one length-delimited field. */
 export const packed = (number: number, names: readonly string[]): Field<readonly number[]> =>
   field(number, 'packed', NONE, { names });
-/** An embedded message. Its type `of` may be given as a function, for mutually recursive message types. */
+/** An embedded message. Its type `type` may be given as a function, for mutually recursive message types. */
 export const message = <Read, Written>(
   number: number,
-  of: Message<Read, Written> | (() => Message<Read, Written>),
+  type: Message<Read, Written> | (() => Message<Read, Written>),
 ): Field<Read | null, Written | null> =>
-  field(number, 'message', null, { messageType: of instanceof Message ? () => of : of });
+  field(number, 'message', null, { messageType: type instanceof Message ? () => type : type });
 export const messages = <Read, Written>(
   number: number,
-  of: Message<Read, Written>,
+  type: Message<Read, Written>,
 ): Field<readonly Read[], readonly Written[]> =>
-  field(number, 'message', NONE, { messageType: () => of, repeated: true });
+  field(number, 'message', NONE, { messageType: () => type, repeated: true });
 export const strings = (number: number): Field<readonly string[]> =>
   field(number, 'string', NONE, { repeated: true });
 export const repeatedBytes = (number: number): Field<readonly Buffer[], readonly Uint8Array[]> =>

@@ -241,7 +241,7 @@ export class Http2Connection implements StreamTransport {
     if (this.#hasProtocolError) return;
     try {
       this.#frames.push(bytes);
-      if (this.#newStreams.length > 0) this.#notifyPauses();
+      if (this.#newStreams.length > 0) this.#notifyIncompleteRequests();
     } catch (error) {
       this.#hasProtocolError = true;
       this.#frames.clear();
@@ -294,9 +294,9 @@ export class Http2Connection implements StreamTransport {
     else this.#newStreams.push(stream);
   }
 
-  #notifyPauses(): void {
+  #notifyIncompleteRequests(): void {
     for (const stream of this.#newStreams)
-      if (!stream.isRemoteEnded && !stream.isClosed) stream.handler?.onPause?.();
+      if (!stream.isRemoteEnded && !stream.isClosed) stream.handler?.onIncomplete?.();
     this.#newStreams = [];
   }
 

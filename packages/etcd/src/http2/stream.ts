@@ -20,7 +20,7 @@ export interface StreamHandler {
    * Called when the client has opened the stream but the rest of the request did not arrive with it. Most requests
    * arrive in one piece.
    */
-  onPause?(): void;
+  onIncomplete?(): void;
   /** Called when the stream is over, whichever end closed it. */
   onClosed?(): void;
 }

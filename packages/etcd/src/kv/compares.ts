@@ -15,15 +15,15 @@ const TARGET = { version: 0, create: 1, mod: 2, value: 3, lease: 4 } as const;
 const KVD_TARGETS = ['version', 'create-revision', 'mod-revision', 'version', 'lease'] as const;
 
 /** The conditions of a transaction in kvd's form: those on single keys, and those on ranges. */
-export interface Guards {
+export interface TxnConditions {
   readonly compares: readonly KvdCompare[];
   readonly ranges: readonly RangeCompare[];
 }
 
-export function guardsOf(compares: readonly Compare[]): Guards {
+export function conditionsOf(compares: readonly Compare[]): TxnConditions {
   return {
-    compares: compares.filter(isSingleKey).flatMap(keyGuards),
-    ranges: compares.filter((compare) => !isSingleKey(compare)).flatMap(rangeGuards),
+    compares: compares.filter(isSingleKey).flatMap(keyConditions),
+    ranges: compares.filter((compare) => !isSingleKey(compare)).flatMap(rangeConditions),
   };
 }
 
@@ -81,7 +81,7 @@ function operandOf(compare: Compare): Int64 {
   }
 }
 
-function keyGuards(compare: Compare): KvdCompare[] {
+function keyConditions(compare: Compare): KvdCompare[] {
   const { key, value } = compare;
   const comparison = RESULT[compare.result] ?? '=';
   if (compare.target === TARGET.value)
@@ -89,30 +89,30 @@ function keyGuards(compare: Compare): KvdCompare[] {
       { key, target: 'exists', exists: true },
       { key, target: 'value', comparison, value },
     ];
-  const number = numberGuard(compare, comparison);
+  const number = numberCondition(compare, comparison);
   if (number === 'always') return [];
   if (number === 'never') return [{ key, target: 'version', comparison: '<', number: 0 }];
   return [{ key, target: KVD_TARGETS[compare.target] ?? 'version', ...number }];
 }
 
 /** etcd treats an empty range as one absent key, whereas in kvd every condition holds for it. */
-function rangeGuards(compare: Compare): RangeCompare[] {
+function rangeConditions(compare: Compare): RangeCompare[] {
   const range = rangeOf(compare);
   const comparison = RESULT[compare.result] ?? '=';
-  const nonEmptyGuard: RangeCompare[] = evaluateCompare(compare, [])
+  const nonEmptyCondition: RangeCompare[] = evaluateCompare(compare, [])
     ? []
     : [{ ...range, target: 'count', comparison: '>', number: 0 }];
   if (compare.target === TARGET.value)
-    return [...nonEmptyGuard, { ...range, target: 'value', comparison, value: compare.value }];
-  const number = numberGuard(compare, comparison);
-  if (number === 'always') return nonEmptyGuard;
+    return [...nonEmptyCondition, { ...range, target: 'value', comparison, value: compare.value }];
+  const number = numberCondition(compare, comparison);
+  if (number === 'always') return nonEmptyCondition;
   if (number === 'never')
-    return [...nonEmptyGuard, { ...range, target: 'count', comparison: '=', number: 0 }];
-  return [...nonEmptyGuard, { ...range, target: KVD_TARGETS[compare.target] ?? 'version', ...number }];
+    return [...nonEmptyCondition, { ...range, target: 'count', comparison: '=', number: 0 }];
+  return [...nonEmptyCondition, { ...range, target: KVD_TARGETS[compare.target] ?? 'version', ...number }];
 }
 
 /** The condition with kvd's number instead of etcd's: 0 for an absent key, and one lower for revisions. */
-function numberGuard(
+function numberCondition(
   compare: Compare,
   comparison: Comparison,
 ): { readonly comparison: Comparison; readonly number: number } | 'always' | 'never' {

@@ -16,7 +16,7 @@ import { type Consistency, rangeOfKey } from '@kvd/protocol';
 import type { RequestOp, TxnRequest, TxnResponseDraft } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { status } from '../services/status.js';
-import { guardsOf } from './compares.js';
+import { conditionsOf } from './compares.js';
 import { ConditionEvaluator, RequestedRevisionCompacted } from './condition-evaluator.js';
 import { type KeyRange, rangeOf } from './ranges.js';
 import { checkReadable, currentRevision, retryIfCompacted } from './reads.js';
@@ -79,7 +79,12 @@ async function write(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
 async function writeDirectly(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
   const success = writesOf(request.success);
   const failure = writesOf(request.failure);
-  const result = await transact(caller, guardsOf(request.compare), success.operations, failure.operations);
+  const result = await transact(
+    caller,
+    conditionsOf(request.compare),
+    success.operations,
+    failure.operations,
+  );
   const steps = (result.succeeded ? request.success : request.failure).map((operation) => ({ operation }));
   const writes = result.succeeded ? success : failure;
   return {

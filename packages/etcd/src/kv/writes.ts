@@ -14,7 +14,7 @@ import {
 } from '@kvd/protocol';
 import type { Caller } from '../ports.js';
 import { status } from '../services/status.js';
-import type { Guards } from './compares.js';
+import type { TxnConditions } from './compares.js';
 import { successOf, type SuccessOf } from './reads.js';
 
 type WithOrigin = Extract<Command, { readonly origin: Origin }>;
@@ -48,7 +48,7 @@ type Preconditions = Partial<Pick<GuardedCommand, 'historyFrom' | 'authRevision'
  * Whether the cluster version (`level`) supports guarded commands, whose preconditions are checked when they are
  * applied. Until it does, preconditions are checked only before a command is sent.
  */
-export function supportsGuards({ ports }: Caller): boolean {
+export function supportsGuardedCommands({ ports }: Caller): boolean {
   return ports.replica.status().level >= GUARDS_VERSION;
 }
 
@@ -67,7 +67,7 @@ export async function mutateAtRevision(
   command: GuardableMutation,
   preconditions: Preconditions = {},
 ): Promise<{ readonly revision: Revision; readonly lease: LeaseId }> {
-  if (supportsGuards(caller))
+  if (supportsGuardedCommands(caller))
     return mutate(caller, guarded({ ...command, origin: NO_ORIGIN }, preconditions), 'applied');
   const result = await mutate(caller, command, command.type === 'lease-grant' ? 'lease' : 'done');
   return {
@@ -82,13 +82,13 @@ export async function mutateAtRevision(
  */
 export function transact(
   caller: Caller,
-  { compares, ranges = [] }: Pick<Guards, 'compares'> & Partial<Guards>,
+  { compares, ranges = [] }: Pick<TxnConditions, 'compares'> & Partial<TxnConditions>,
   success: readonly TxnOperation[],
   failure: readonly TxnOperation[] = [],
   preconditions?: Preconditions,
 ): Promise<SuccessOf<'txn'>> {
   const txn = { type: 'txn', compares, success, failure, ...(ranges.length > 0 && { ranges }) } as const;
-  const isGuarded = preconditions !== undefined && supportsGuards(caller);
+  const isGuarded = preconditions !== undefined && supportsGuardedCommands(caller);
   return mutate(caller, isGuarded ? guarded({ ...txn, origin: NO_ORIGIN }, preconditions) : txn, 'txn');
 }
 

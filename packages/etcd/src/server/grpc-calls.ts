@@ -79,7 +79,7 @@ export class PendingAuthCall implements StreamHandler {
     stream.handler = handler;
     const bytes = this.#buffer.take();
     this.#budget.end(this.#upload);
-    if (!stream.isRemoteEnded) handler.onPause?.();
+    if (!stream.isRemoteEnded) handler.onIncomplete?.();
     if (bytes.length > 0) stream.setBufferedInput(handler.onData(bytes, stream.isRemoteEnded));
   }
 }
@@ -139,7 +139,7 @@ export class SingleRequestCall implements StreamHandler {
     this.#frames = new GrpcFrameReader(messageBytesMax(method));
   }
 
-  onPause(): void {
+  onIncomplete(): void {
     this.#upload ??= this.#budget.begin(this.#fail);
   }
 
@@ -153,7 +153,7 @@ export class SingleRequestCall implements StreamHandler {
     }
     const bufferedBytes = this.#frames.bufferedBytes + (this.#message?.length ?? 0);
     if (!isLast && !this.#stream.isClosed) {
-      this.onPause();
+      this.onIncomplete();
       if (this.#upload !== null) this.#budget.setBuffered(this.#upload, bufferedBytes);
     }
     return bufferedBytes;

@@ -21,7 +21,14 @@ import { checkReadable, currentRevision, readKey, readRange, readRevisionBounds 
 import { checkPut } from '../kv/txn-validation.js';
 import { preservesValueOrLease } from '../kv/txn-writes.js';
 import { txn } from '../kv/txn.js';
-import { mutate, guarded, supportsGuards, readAfterChange, sendIdempotent, transact } from '../kv/writes.js';
+import {
+  mutate,
+  guarded,
+  supportsGuardedCommands,
+  readAfterChange,
+  sendIdempotent,
+  transact,
+} from '../kv/writes.js';
 import type { Caller } from '../ports.js';
 import { kvdRevision, leaseNumberOf } from './id-mapping.js';
 import { serverStream, unary } from './method.js';
@@ -63,7 +70,7 @@ export const KV = [
  */
 async function compact(caller: Caller, revision: Revision): Promise<Revision> {
   const command = { type: 'compact', revision } as const;
-  if (revision > 0 && supportsGuards(caller))
+  if (revision > 0 && supportsGuardedCommands(caller))
     return (await mutate(caller, guarded(command, { historyFrom: revision }), 'applied')).revision;
   const bounds = await readRevisionBounds(caller, SMALLEST_KEY);
   if (revision > bounds.revision) throw status('futureRevision');

@@ -83,7 +83,7 @@ export class ArchiveFollower {
     directory: ArchiveDirectory,
     options: FollowerOptions,
     clusterId: string,
-    stretch: RecoveryWindow | null,
+    lastWindow: RecoveryWindow | null,
     progress: ArchiveProgress | null,
   ) {
     this.#recovery = recovery;
@@ -91,8 +91,8 @@ export class ArchiveFollower {
     this.#options = options;
     this.#sources = new SourceSelector(options);
     this.#clusterId = clusterId;
-    this.#log = new LogWriter(recovery, directory, stretch, progress);
-    this.#base = stretch?.bases.at(-1) ?? null;
+    this.#log = new LogWriter(recovery, directory, lastWindow, progress);
+    this.#base = lastWindow?.bases.at(-1) ?? null;
   }
 
   /** Reads the current state of the archive. The caller must hold the lock. */
@@ -188,9 +188,9 @@ export class ArchiveFollower {
   async #follow(source: Source): Promise<void> {
     const { timeoutMs, tls, signal } = this.#options;
     const silent = new AbortController();
-    const onSilence = (): void =>
+    const onIdleTimeout = (): void =>
       silent.abort(new Error(`no contact with the other replicas for ${IDLE_TIMEOUT_MS} ms`));
-    const timer = setTimeout(onSilence, IDLE_TIMEOUT_MS);
+    const timer = setTimeout(onIdleTimeout, IDLE_TIMEOUT_MS);
     const { nextSlot } = this.#log;
     const target = `/v1/log?reader=${await this.#directory.name()}${nextSlot === null ? '' : `&from=${nextSlot}`}`;
     const options = { timeoutMs, tls, signal: AbortSignal.any([signal, silent.signal]) };

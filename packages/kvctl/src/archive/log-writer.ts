@@ -9,10 +9,10 @@ import type {
 import type { RecoveryModule } from '../backup/with-recovery.js';
 
 /** How often a segment is written. This bounds how much of the latest changes can be missing from the archive. */
-const PART_MS = 3_000;
+const SEGMENT_INTERVAL_MS = 3_000;
 /** A segment normally ends at a slot whose state hash is known. After this long it is written without one. */
-const PART_MS_MAX = 5_000;
-const PART_BYTES = 16 * 1024 * 1024;
+const SEGMENT_INTERVAL_MS_MAX = 5_000;
+const SEGMENT_BYTES = 16 * 1024 * 1024;
 
 export class LogWriter {
   /** The next expected slot. Null if any slot is acceptable because a new recovery window begins. */
@@ -25,8 +25,8 @@ export class LogWriter {
   progress: ArchiveProgress | null;
   /** Size of the log since the last base snapshot, in bytes. */
   bytes: number;
-  #part: SegmentBuilder | null = null;
-  #partSinceMs = 0;
+  #segment: SegmentBuilder | null = null;
+  #segmentSinceMs = 0;
   /** True if the state hash after the last entry is known. */
   #hasStateHash = false;
   /**
@@ -39,14 +39,14 @@ export class LogWriter {
     private readonly recovery: RecoveryModule,
     private readonly directory: ArchiveDirectory,
     /** The last recovery window of the archive, or null for a new archive. */
-    stretch: RecoveryWindow | null,
+    lastWindow: RecoveryWindow | null,
     progress: ArchiveProgress | null,
   ) {
-    this.nextSlot = stretch === null ? null : stretch.lastSlot + 1;
-    this.savedThrough = stretch?.lastSlot ?? 0;
-    const base = stretch?.bases.at(-1)?.slot ?? 0;
-    this.firstSlot = stretch?.segments[0]?.first ?? base + 1;
-    const since = stretch?.segments.filter(({ last }) => last > base) ?? [];
+    this.nextSlot = lastWindow === null ? null : lastWindow.lastSlot + 1;
+    this.savedThrough = lastWindow?.lastSlot ?? 0;
+    const base = lastWindow?.bases.at(-1)?.slot ?? 0;
+    this.firstSlot = lastWindow?.segments[0]?.first ?? base + 1;
+    const since = lastWindow?.segments.filter(({ last }) => last > base) ?? [];
     this.bytes = since.reduce((sum, { bytes }) => sum + bytes, 0);
     this.progress = progress;
   }
@@ -60,7 +60,7 @@ export class LogWriter {
     switch (item.type) {
       case 'origin':
         await this.flush();
-        this.#part = new this.recovery.SegmentBuilder(decoded.bytes);
+        this.#segment = new this.recovery.SegmentBuilder(decoded.bytes);
         if (this.nextSlot === null) {
           this.nextSlot = item.firstSlot;
           this.firstSlot = item.firstSlot;
@@ -71,22 +71,25 @@ export class LogWriter {
         return;
       case 'entry':
         if (item.slot !== this.nextSlot) throw new Error(`expected slot ${this.nextSlot}, got ${item.slot}`);
-        if (this.#part?.isEmpty === true) this.#partSinceMs = performance.now();
-        this.#part?.add(decoded);
+        if (this.#segment?.isEmpty === true) this.#segmentSinceMs = performance.now();
+        this.#segment?.add(decoded);
         this.#hasStateHash = false;
         this.nextSlot += 1;
-        if ((this.#part?.bytes ?? 0) >= PART_BYTES) await this.flush();
+        if ((this.#segment?.bytes ?? 0) >= SEGMENT_BYTES) await this.flush();
         return;
       case 'state':
         this.#revision = item.revision;
-        this.#part?.add(decoded);
+        this.#segment?.add(decoded);
         this.#hasStateHash = true;
-        if (performance.now() - this.#partSinceMs >= PART_MS) await this.flush();
+        if (performance.now() - this.#segmentSinceMs >= SEGMENT_INTERVAL_MS) await this.flush();
         return;
       case 'complete':
         this.#completeMs = Date.now() - item.agoMs;
-        if (this.#part?.isEmpty === true) await this.#recordProgress();
-        else if (performance.now() - this.#partSinceMs >= (this.#hasStateHash ? PART_MS : PART_MS_MAX))
+        if (this.#segment?.isEmpty === true) await this.#recordProgress();
+        else if (
+          performance.now() - this.#segmentSinceMs >=
+          (this.#hasStateHash ? SEGMENT_INTERVAL_MS : SEGMENT_INTERVAL_MS_MAX)
+        )
           await this.flush();
         return;
       case 'end':
@@ -96,12 +99,12 @@ export class LogWriter {
 
   /** Flushes the buffered entries. */
   async flush(): Promise<void> {
-    const part = this.#part;
-    if (part === null || part.isEmpty) return;
-    await part.write(this.directory, this.#completeMs);
-    this.#part = part.next();
-    this.savedThrough = part.last;
-    this.bytes += part.bytes;
+    const segment = this.#segment;
+    if (segment === null || segment.isEmpty) return;
+    await segment.write(this.directory, this.#completeMs);
+    this.#segment = segment.next();
+    this.savedThrough = segment.last;
+    this.bytes += segment.bytes;
     await this.#recordProgress();
   }
 

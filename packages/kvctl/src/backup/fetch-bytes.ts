@@ -54,7 +54,7 @@ export async function* fetchBytes(
     const [response] = (await once(request, 'response')) as [IncomingMessage];
     hasResponse = true;
     request.setTimeout(STALL_MS);
-    if (response.statusCode !== 200) throw await refusalOf(response, address);
+    if (response.statusCode !== 200) throw await errorOfResponse(response, address);
     if (response.headers['content-type'] !== BYTES_TYPE) throw new Error(notKvdMessage({ status: 200 }));
     hasBytes = true;
     for await (const bytes of response) yield bytes as Buffer;
@@ -68,7 +68,7 @@ export async function* fetchBytes(
   }
 }
 
-async function refusalOf(response: IncomingMessage, address: string): Promise<Error> {
+async function errorOfResponse(response: IncomingMessage, address: string): Promise<Error> {
   const error = readErrorJson(fieldsIn(await bodyOf(response).catch(() => '')));
   if (error !== null) return new KvdError(error.code, `${address}: ${error.message}`, 'not-done');
   // The server is not kvd, or is too old to serve snapshots.

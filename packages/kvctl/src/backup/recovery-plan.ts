@@ -27,13 +27,13 @@ export function planText(plan: RecoveryPlan): string {
     chosenText(plan),
     ...slotsTable(plan),
     ...recoveredText(plan),
-    ...(plan.nothingLost ? ['No acknowledged write can be lost.'] : missingText(plan)),
+    ...(plan.nothingLost ? ['No acknowledged write can be lost.'] : possibleLossText(plan)),
   ];
   return parts.join('\n');
 }
 
 /** Describes what may be lost. Empty if nothing can be lost. */
-export function missingText(plan: RecoveryPlan): string[] {
+export function possibleLossText(plan: RecoveryPlan): string[] {
   const { unseen, outOfReach, voters, slots, recovered, salvaged } = plan;
   const lines = skippedText(plan.skipped);
   if (recovered === null) lines.push('NO STATE CAN BE RECOVERED from these directories.');

@@ -1,8 +1,8 @@
 /** Lazy loading of @kvd/recovery for the backup, archive and recovery commands. */
-import type * as RecoveryModule from '@kvd/recovery';
+import type * as Recovery from '@kvd/recovery';
 import { CliError, EXIT } from '../errors.js';
 
-export type RecoveryModule = typeof RecoveryModule;
+export type RecoveryModule = typeof Recovery;
 
 /**
  * Loads @kvd/recovery lazily, because it pulls in LevelDB. Its errors are converted to refusals (exit code 4).

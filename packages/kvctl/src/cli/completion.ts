@@ -110,7 +110,8 @@ function namesStartingWith(typed: string): string[] {
   );
   const isLower = typed !== '' && typed === typed.toLowerCase();
   const names = [...OPERATION_NAMES, ...BUILTIN_NAMES].map((name) => (isLower ? name.toLowerCase() : name));
-  const isKnown = (name: string): boolean => names.some((own) => own.toUpperCase() === name.toUpperCase());
+  const isKnown = (name: string): boolean =>
+    names.some((known) => known.toUpperCase() === name.toUpperCase());
   return [...names, ...new Set(commands.filter((name) => !isKnown(name)))].filter((name) =>
     name.toUpperCase().startsWith(typed.toUpperCase()),
   );

@@ -44,7 +44,7 @@ function parseMember(part: string): BootstrapMember {
 const REVISION_STEP_MAX = 2 ** 52;
 
 /** The options shared by `snapshot restore`, `archive restore` and `recover apply`. */
-export const NEW_CLUSTER = {
+export const NEW_CLUSTER_OPTIONS = {
   data: text('create replica-1, replica-2, … in this new or empty directory (required)'),
   peers: parsedOr(
     'the members, ID=HOST:PORT,…; a witness ends in /witness (required)',

@@ -116,11 +116,11 @@ export class LocalCluster {
 
   /** The replicas that may run. One that was removed from the cluster would exit immediately. */
   get ids(): number[] {
-    const all = [...this.founders, ...this.layout.joined.map(({ id }) => id)];
+    const all = [...this.initialMembers, ...this.layout.joined.map(({ id }) => id)];
     return all.filter((id) => !this.isRemoved(id));
   }
 
-  private get founders(): number[] {
+  private get initialMembers(): number[] {
     return Array.from({ length: this.layout.replicas }, (_, index) => index + 1);
   }
 
@@ -152,15 +152,15 @@ export class LocalCluster {
 
   processOf(id: number): ReplicaProcess {
     const running = readProcessFile(this.pathOf(id, '.pid'));
-    const isCutOff = running?.state === 'running' && readProcessFile(this.pathOf(id, '.cut')) !== null;
-    const state = isCutOff ? 'cut-off' : (running?.state ?? 'stopped');
+    const isPartitioned = running?.state === 'running' && readProcessFile(this.pathOf(id, '.cut')) !== null;
+    const state = isPartitioned ? 'cut-off' : (running?.state ?? 'stopped');
     return { id, address: this.addressOf(id), pid: running?.pid ?? null, state };
   }
 
   /** Records whether a replica is partitioned from the others. The record is valid only while its process runs. */
-  recordPartition(id: number, isCutOff: boolean): void {
+  recordPartition(id: number, isPartitioned: boolean): void {
     const { pid } = this.processOf(id);
-    if (isCutOff && pid !== null) writeProcessFile(this.pathOf(id, '.cut'), pid);
+    if (isPartitioned && pid !== null) writeProcessFile(this.pathOf(id, '.cut'), pid);
     else removeProcessFile(this.pathOf(id, '.cut'));
   }
 
@@ -323,7 +323,7 @@ export class LocalCluster {
   private spawn(id: number): void {
     makeDirectory(this.dir);
     const extraFlags =
-      this.joinedOf(id) === undefined ? this.layout.flags : withoutFounding(this.layout.flags);
+      this.joinedOf(id) === undefined ? this.layout.flags : withoutBootstrapOptions(this.layout.flags);
     const identityFlags = ['--id', String(id), ...this.peerFlags(id), '--data', this.pathOf(id)];
     const { etcd } = this.layout;
     const etcdFlags = etcd === 0 ? [] : ['--etcd', `${HOST}:${etcd + id - 1}`];
@@ -348,7 +348,7 @@ export class LocalCluster {
   private peerFlags(id: number): string[] {
     const joined = this.joinedOf(id);
     if (joined === undefined) {
-      return ['--peers', this.founders.map((peer) => `${peer}=${this.addressOf(peer)}`).join(',')];
+      return ['--peers', this.initialMembers.map((peer) => `${peer}=${this.addressOf(peer)}`).join(',')];
     }
     const others = this.ids.filter((other) => other !== id).map((other) => this.addressOf(other));
     const join = ['--join', others.join(','), '--listen', this.addressOf(id)];
@@ -409,13 +409,13 @@ export class LocalCluster {
 }
 
 /** kvd options that apply only when a cluster is bootstrapped. A joining replica rejects or ignores them. */
-const FOUNDING_OPTIONS = ['--accept-quorum', '--alpha'];
+const BOOTSTRAP_OPTIONS = ['--accept-quorum', '--alpha'];
 
-function withoutFounding(flags: readonly string[]): string[] {
+function withoutBootstrapOptions(flags: readonly string[]): string[] {
   return flags.filter(
     (flag, index) =>
-      !FOUNDING_OPTIONS.includes(flag.split('=', 1)[0] ?? '') &&
-      !FOUNDING_OPTIONS.includes(flags[index - 1] ?? ''),
+      !BOOTSTRAP_OPTIONS.includes(flag.split('=', 1)[0] ?? '') &&
+      !BOOTSTRAP_OPTIONS.includes(flags[index - 1] ?? ''),
   );
 }
 

@@ -5,7 +5,7 @@ import { withRecoveryModule } from '../backup/with-recovery.js';
 import { printRestored } from '../backup/print-restored.js';
 import { CONNECTION_OPTIONS } from '../cli/define/globals.js';
 import { timeOption, number, read, scratch, parseDurationMs, text } from '../cli/option-kinds.js';
-import { NEW_CLUSTER } from '../cli/peers.js';
+import { NEW_CLUSTER_OPTIONS } from '../cli/peers.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
@@ -99,7 +99,7 @@ export const ARCHIVE_COMMANDS: CommandRows = {
         'restore to this time, such as 2026-01-31T12:00:00Z; local time without the Z [the latest]',
       ),
       revision: number('restore to this revision'),
-      ...NEW_CLUSTER,
+      ...NEW_CLUSTER_OPTIONS,
       scratch,
     },
     run: (context, { at: atMs, revision, ...args }) =>
@@ -162,7 +162,10 @@ async function printArchiveReport(
   };
   const gaps = windows
     // The log after the last gap is unusable until there is a base snapshot.
-    .filter((stretch) => stretch !== last || segments.some(({ first }) => first > stretch.lastSlot + 1))
+    .filter(
+      (recoveryWindow) =>
+        recoveryWindow !== last || segments.some(({ first }) => first > recoveryWindow.lastSlot + 1),
+    )
     .map((before, i) => {
       const base = windows[i + 1]?.bases[0];
       return {

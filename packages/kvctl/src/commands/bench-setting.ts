@@ -31,7 +31,7 @@ export interface BenchArgs {
 }
 
 /** @throws CliError usage if options conflict */
-export function toBenchSetting(args: BenchArgs): BenchSettings {
+export function toBenchSettings(args: BenchArgs): BenchSettings {
   const { connections, keys, rate } = args;
   const workload = workloadOf(args.workload, args.reads);
   const inFlight =

@@ -9,17 +9,17 @@ import type { Context } from '../context.js';
 import { describeError, EXIT, type ExitCode, unavailable } from '../errors.js';
 import { fetchReplicaReports, textOf } from '../replicas.js';
 import { StopHandler } from '../stop.js';
-import { type BenchArgs, toBenchSetting } from './bench-setting.js';
+import { type BenchArgs, toBenchSettings } from './bench-setting.js';
 
 /** Exits with 1 when no operation succeeded. When it is interrupted, it reports what it has measured. */
 export async function bench(context: Context, args: BenchArgs): Promise<ExitCode> {
-  const setting = toBenchSetting(args);
+  const settings = toBenchSettings(args);
   const stop = new StopHandler(context.stop);
-  const clients = await connectAll(context, setting.connections).catch((error: unknown) => {
+  const clients = await connectAll(context, settings.connections).catch((error: unknown) => {
     stop.dispose();
     throw error;
   });
-  const run = new Bench(setting, clients, stop.signal);
+  const run = new Bench(settings, clients, stop.signal);
   const {
     keys: { prefix },
     meter,
@@ -31,14 +31,14 @@ export async function bench(context: Context, args: BenchArgs): Promise<ExitCode
     else {
       const target = await targetOf(context);
       const measured = await run.measure(context.timeoutMs);
-      const facts = {
+      const runInfo = {
         ...measured,
         target,
         consistency: context.consistency,
         prefix,
         interrupted: stop.receivedSignal !== null,
       };
-      await context.out.result(benchFields(setting, facts, meter), benchText(setting, facts, meter));
+      await context.out.result(benchFields(settings, runInfo, meter), benchText(settings, runInfo, meter));
     }
     if (stop.receivedSignal !== null) exitCode = stop.exitCode;
   } catch (error) {
@@ -46,7 +46,7 @@ export async function bench(context: Context, args: BenchArgs): Promise<ExitCode
   } finally {
     // From here on Ctrl-C ends kvctl at once.
     stop.dispose();
-    if (!setting.keep)
+    if (!settings.keep)
       await run.removeKeys().catch((error: unknown) => {
         const { code, message } = describeError(error);
         context.out.log(

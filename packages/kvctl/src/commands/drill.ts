@@ -7,7 +7,7 @@ import {
   type Drill,
   type DrillResult,
   DRILLS,
-  type DrillSetting,
+  type DrillSettings,
   LiveProgress,
   reportPage,
   resultLine,
@@ -109,7 +109,7 @@ async function checkReport(file: string | undefined): Promise<void> {
   }
 }
 
-function settingOf(drill: Drill, args: DrillArgs, seed: number): DrillSetting {
+function settingOf(drill: Drill, args: DrillArgs, seed: number): DrillSettings {
   const { name, about, replicas } = drill;
   return {
     name,
@@ -123,7 +123,7 @@ function settingOf(drill: Drill, args: DrillArgs, seed: number): DrillSetting {
 
 async function runOne(
   drill: Drill,
-  setting: DrillSetting,
+  setting: DrillSettings,
   dir: string,
   templates: Templates,
 ): Promise<DrillResult> {

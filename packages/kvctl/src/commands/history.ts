@@ -14,7 +14,14 @@ import { EXIT, type ExitCode, usage } from '../errors.js';
 import { type SlotCommand, type SlotReport, timelineText } from '../explain/slot-timeline.js';
 import { objectsIn } from '../http.js';
 import { percentEncode } from '../io/bytes.js';
-import { entryFields, eventFields, eventText, noteFields, noteText, outcomeFields } from '../io/entries.js';
+import {
+  entryFields,
+  eventFields,
+  eventText,
+  revisionMetadataFields,
+  revisionMetadataText,
+  outcomeFields,
+} from '../io/entries.js';
 import { anyStatus, requestCluster } from '../replicas.js';
 import { RESTORE_COMMANDS } from './restore.js';
 
@@ -66,8 +73,8 @@ export const HISTORY_COMMANDS: CommandRows = {
           isEmpty = false;
           const lines = events.map((event) => `\n  ${eventText(event, context.encoding)}`).join('');
           await context.out.result(
-            { revision, ...noteFields(change), events: events.map(eventFields) },
-            `${revision}\t${noteText(change)}${lines}`,
+            { revision, ...revisionMetadataFields(change), events: events.map(eventFields) },
+            `${revision}\t${revisionMetadataText(change)}${lines}`,
           );
         }
         if (isEmpty) await printHistoryHorizon(context);
@@ -103,17 +110,17 @@ export const HISTORY_COMMANDS: CommandRows = {
       if (query === undefined || secondQuery !== undefined)
         throw usage('explain takes one of KEY, --slot N, --revision N and --operation ID');
       checkOperation(operation);
-      const line = await requestCluster(
+      const slotReport = await requestCluster(
         context,
         (body) => JSON.parse(body) as SlotReport,
         'GET',
         `/v1/slots?${query.join('=')}`,
       );
       // Of the commands in the slot, pick the requested operation, or the last one that changed the key.
-      const requestedChange = line.commands.findLast((change) =>
+      const requestedChange = slotReport.commands.findLast((change) =>
         key ? changesKey(change, key) : operation !== undefined && change.operation === operation,
       );
-      await context.out.result(line, timelineText(line, requestedChange ?? null));
+      await context.out.result(slotReport, timelineText(slotReport, requestedChange ?? null));
     },
   }),
 
@@ -286,8 +293,8 @@ function printBlame(
   value?: Uint8Array,
 ): Promise<void> {
   return context.out.result(
-    { ...fields, ...noteFields(change) },
-    `${change.revision}\t${noteText(change)}\n  ${value ? context.display(value) : '(deleted)'}`,
+    { ...fields, ...revisionMetadataFields(change) },
+    `${change.revision}\t${revisionMetadataText(change)}\n  ${value ? context.display(value) : '(deleted)'}`,
   );
 }
 

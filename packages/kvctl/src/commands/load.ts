@@ -142,7 +142,7 @@ async function load(
       context.withClient((client) => loading.run(client, (bytes) => show((read += bytes), length))),
     );
   } finally {
-    for (const remark of loading.notices()) out.log(`kvctl: ${remark}`);
+    for (const notice of loading.notices()) out.log(`kvctl: ${notice}`);
   }
   const { loaded, leftOut } = loading;
   const [ms, time] = elapsed();

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { parseSkip, skippedJson } from '../backup/skipped-commands.js';
 import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery.js';
 import { flag, variadic, optionalText, repeatable } from '../cli/option-kinds.js';
-import { NEW_CLUSTER } from '../cli/peers.js';
+import { NEW_CLUSTER_OPTIONS } from '../cli/peers.js';
 import { type Args, command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
 import { EXIT, refused } from '../errors.js';
@@ -50,7 +50,7 @@ export const RECOVER_COMMANDS: CommandRows = {
     globalOptions: ['hex', 'base64'],
     options: {
       directories: survivorOptions.directories,
-      ...NEW_CLUSTER,
+      ...NEW_CLUSTER_OPTIONS,
       'accept-loss': flag('proceed even if acknowledged writes may be lost'),
       skip: survivorOptions.skip,
       'delete-key': repeatable(
@@ -62,10 +62,10 @@ export const RECOVER_COMMANDS: CommandRows = {
       withRecovery(context, args, async (recovery, { DEFAULT_REVISION_STEP }) => {
         const { nothingLost, skipped } = recovery.plan;
         const deleteKeys = args.deleteKey.map((key) => parseBytes(key, context.encoding));
-        const missing = (await planTexts()).missingText(recovery.plan);
+        const lossLines = (await planTexts()).possibleLossText(recovery.plan);
         // For a failing command that is not skipped, bootstrap() throws a more useful error.
         if (!nothingLost && !args.acceptLoss && skipped.every(({ isRequested }) => isRequested))
-          throw refused(`${missing.join(' ')} Review the plan; use --accept-loss to proceed anyway.`);
+          throw refused(`${lossLines.join(' ')} Review the plan; use --accept-loss to proceed anyway.`);
         const { data: directory, peers: members, revisionStep = DEFAULT_REVISION_STEP } = args;
         const {
           clusterId,
@@ -80,7 +80,7 @@ export const RECOVER_COMMANDS: CommandRows = {
         const lines = [
           `new cluster ${clusterId}: ${rest.keys} keys, revision ${rest.revision}, contents ${rest.contentHash}`,
           ...directories.map(({ replica, path }) => `  replica ${replica}: ${path}`),
-          ...missing,
+          ...lossLines,
           ...deleteKeys.map((key) => `DELETED: the key ${printable(key)}`),
           'An archive of the old cluster does not follow this one: give kvctl archive run a new directory.',
         ];

@@ -151,8 +151,8 @@ async function openSource(
     throw usage(`${needs}: the keys are restored to that point`);
   }
   if (archive === undefined) return null;
-  return withRecoveryModule(async ({ restoreFromArchive: bringBack }) => {
-    const found = await bringBack(archive, { revision, atMs }, { scratch });
+  return withRecoveryModule(async ({ restoreFromArchive: restoreArchive }) => {
+    const found = await restoreArchive(archive, { revision, atMs }, { scratch });
     const { state, clusterId, changedMs } = found;
     return {
       clusterId,

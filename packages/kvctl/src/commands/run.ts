@@ -10,7 +10,7 @@ import type { Context } from '../context.js';
 import { CliError, describeError, EXIT, type ExitCode, exitCodeOf } from '../errors.js';
 import { type Encoding, plural } from '../io/bytes.js';
 import { nameOf, readText } from '../io/input.js';
-import { ScriptExecutor, headOf, operationText, elapsedMs } from '../script/operations.js';
+import { ScriptExecutor, leadingFieldsOf, operationText, elapsedMs } from '../script/operations.js';
 import { exitCodeOfSignal } from '../stop.js';
 import { parseScript, ScriptError, type ScriptLine } from '../script/parse-script.js';
 
@@ -101,7 +101,7 @@ async function runScript(
       // Another worker failed and aborted this one. It reports its own failure.
       if (signal.aborted) return;
       const { code } = describeError(error);
-      await printResult({ ...headOf(operation), error: code }, code);
+      await printResult({ ...leadingFieldsOf(operation), error: code }, code);
       out.error(error, `line ${line}: `);
       fail(exitCodeOf(error));
     }

@@ -10,7 +10,7 @@ import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery
 import { printRestored } from '../backup/print-restored.js';
 import { READ_OPTIONS } from '../cli/define/globals.js';
 import { flag, text } from '../cli/option-kinds.js';
-import { NEW_CLUSTER } from '../cli/peers.js';
+import { NEW_CLUSTER_OPTIONS } from '../cli/peers.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
 import { CliError, EXIT, unavailable } from '../errors.js';
@@ -80,7 +80,7 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
   'snapshot restore <file>': command({
     summary: 'create a new cluster from a backup',
     globalOptions: [],
-    options: { file: backup, ...NEW_CLUSTER },
+    options: { file: backup, ...NEW_CLUSTER_OPTIONS },
     run: (context, { file, data, peers: members, revisionStep }) =>
       withRecoveryModule(async (recovery) => {
         requireReplicaPlatform();

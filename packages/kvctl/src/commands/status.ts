@@ -215,18 +215,18 @@ export function statusText(reports: readonly ReplicaReport[], notes: LeaderNotes
   const singleTable = statusTable(reports, notes);
   if (widthOf(singleTable) <= width) return singleTable;
   const rows = reports.map((report) => cellsOf(report, reports, notes));
-  const identityCells = rows.map((cells) => cells.slice(0, NUMBERS_AT));
-  const numbers = rows.map(([id = '', ...cells]) => [id, ...cells.slice(NUMBERS_AT - 1)]);
-  const [first = '', ...others] = HEAD;
+  const identityCells = rows.map((cells) => cells.slice(0, FIRST_NUMERIC_COLUMN));
+  const numbers = rows.map(([id = '', ...cells]) => [id, ...cells.slice(FIRST_NUMERIC_COLUMN - 1)]);
+  const [first = '', ...others] = COLUMN_NAMES;
   return [
-    fittedTable(HEAD.slice(0, NUMBERS_AT), identityCells, width),
+    fittedTable(COLUMN_NAMES.slice(0, FIRST_NUMERIC_COLUMN), identityCells, width),
     ...(reports.some((report) => report.reachable)
-      ? [tableOf([first, ...others.slice(NUMBERS_AT - 1)], numbers).toString()]
+      ? [tableOf([first, ...others.slice(FIRST_NUMERIC_COLUMN - 1)], numbers).toString()]
       : []),
   ].join('\n');
 }
 
-const HEAD = [
+const COLUMN_NAMES = [
   'id',
   'address',
   'role',
@@ -239,7 +239,7 @@ const HEAD = [
   'state hash',
 ];
 /** The columns from here on can go into a second table. */
-const NUMBERS_AT = HEAD.indexOf('chosen');
+const FIRST_NUMERIC_COLUMN = COLUMN_NAMES.indexOf('chosen');
 
 /**
  * Formats the replicas as one table. The most important columns come first, because a narrow terminal may cut
@@ -247,7 +247,7 @@ const NUMBERS_AT = HEAD.indexOf('chosen');
  */
 export function statusTable(reports: readonly ReplicaReport[], notes = NO_NOTES): string {
   return tableOf(
-    HEAD,
+    COLUMN_NAMES,
     reports.map((report) => cellsOf(report, reports, notes)),
   ).toString();
 }

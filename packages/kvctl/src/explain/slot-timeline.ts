@@ -41,21 +41,21 @@ interface TimelineEvent {
 }
 
 /** @param requested the change that the user asked about, if it was one of several in the slot */
-export function timelineText(line: SlotReport, requested: SlotCommand | null): string {
-  const { slot, revision, time, replicas } = line;
+export function timelineText(report: SlotReport, requested: SlotCommand | null): string {
+  const { slot, revision, time, replicas } = report;
   const number = revision === null ? '' : `, revision ${revision}`;
-  const summary = `${requested === null ? contentOf(line) : changeText(requested)}${number}`;
+  const summary = `${requested === null ? contentOf(report) : changeText(requested)}${number}`;
   if (slot === null) {
     return [
       `${summary}, at ${time ?? 'an unknown time'}.`,
       'Its timeline is no longer available: each replica keeps only its latest slots, until it is restarted.',
     ].join('\n');
   }
-  const events = timelineEventsOf(line);
+  const events = timelineEventsOf(report);
   const [first] = events;
   const lines = events.map(({ atMs, text }, index) => `${clockText(atMs, index, first)}  ${text}`);
   if (first === undefined) {
-    const leader = line.ballot?.split('.')[1];
+    const leader = report.ballot?.split('.')[1];
     const leaderText =
       leader === undefined || time === undefined
         ? ''

@@ -29,7 +29,7 @@ export function eventFields(event: WatchEvent): JsonFields {
 }
 
 /** The time, author and reason of a revision. Unknown fields are omitted. */
-export function noteFields(result: HistoryRevision): JsonFields {
+export function revisionMetadataFields(result: HistoryRevision): JsonFields {
   const { wallMs, operationId, idempotencyKey, principal, reason } = result;
   return {
     time: timeOf(wallMs),
@@ -45,7 +45,7 @@ export function eventText(event: WatchEvent, typedAs: Encoding = 'text'): string
   return event.value === undefined ? `delete ${key}` : `put    ${key}\t${printableAs(typedAs, event.value)}`;
 }
 
-export function noteText(result: HistoryRevision): string {
+export function revisionMetadataText(result: HistoryRevision): string {
   const { wallMs, principal, reason } = result;
   // These strings are untrusted. Control characters must not reach the terminal.
   const authorText = principal === '' ? '' : `  ${printable(Buffer.from(principal))}`;
@@ -106,7 +106,11 @@ function stepResultText(result: TxnStepResult): string {
  * Describes a revision found by time, including when it was created, since the requested time may have been in a
  * different time zone.
  */
-export function pointInTimeText(revision: number, madeMs: number | null | undefined, atMs?: number): string {
-  const createdText = typeof madeMs === 'number' ? `, created ${timeOf(madeMs)}` : '';
+export function pointInTimeText(
+  revision: number,
+  createdMs: number | null | undefined,
+  atMs?: number,
+): string {
+  const createdText = typeof createdMs === 'number' ? `, created ${timeOf(createdMs)}` : '';
   return `revision ${revision}${createdText}${atMs === undefined ? '' : `, the latest as of ${timeOf(atMs)}`}`;
 }

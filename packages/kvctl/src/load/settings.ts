@@ -33,11 +33,11 @@ const EXPANDED_LENGTH_MIN = 64 * 1024 * 1024;
 const EXPANSION_FACTOR_MAX = 16;
 
 /** Records which document of a multi-document file first used a name, to detect conflicts between documents. */
-interface Claim {
+interface NameOwner {
   readonly document: number;
   readonly line: number;
   /** Only for a mapping, which other documents may add names to. */
-  readonly children: Map<string | number, Claim> | undefined;
+  readonly children: Map<string | number, NameOwner> | undefined;
 }
 
 export class SettingsFlattener {
@@ -53,7 +53,7 @@ export class SettingsFlattener {
    * slash, else empty. It distinguishes a > b/c from a/b > c.
    */
   private readonly sources = new Map<string, { readonly line: number; readonly shape: string }>();
-  private readonly claims = new Map<string | number, Claim>();
+  private readonly nameOwners = new Map<string | number, NameOwner>();
 
   constructor(
     private readonly encoding: Encoding,
@@ -82,7 +82,7 @@ export class SettingsFlattener {
         `its keys and values expand to more than ${Math.floor(this.lengthMax / 2 ** 20)} MiB`,
         line,
       );
-    if (document !== undefined) this.claim(setting, document);
+    if (document !== undefined) this.checkDocumentConflict(setting, document);
     if (value === null) {
       if (key !== '') this.note(line, `skipped ${shortened(key)}: it is null or empty`);
       return;
@@ -121,22 +121,22 @@ export class SettingsFlattener {
    * Rejects a setting that another document of the file has already set. Documents may share mappings. If they shared a
    * value or a list, the result would be a blend of them.
    */
-  private claim({ path, line }: Setting, document: number): void {
-    let claims = this.claims;
+  private checkDocumentConflict({ path, line }: Setting, document: number): void {
+    let owners = this.nameOwners;
     for (const [index, name] of path.entries()) {
       const isMapping = typeof name === 'string' && typeof path[index + 1] === 'string';
       // A list at the top of a document is claimed as a whole.
-      const claimed = typeof name === 'number' ? 0 : name;
-      const claim = claims.get(claimed) ?? { document, line, children: isMapping ? new Map() : undefined };
-      claims.set(claimed, claim);
-      if (isMapping && claim.children !== undefined) {
-        claims = claim.children;
+      const ownedName = typeof name === 'number' ? 0 : name;
+      const owner = owners.get(ownedName) ?? { document, line, children: isMapping ? new Map() : undefined };
+      owners.set(ownedName, owner);
+      if (isMapping && owner.children !== undefined) {
+        owners = owner.children;
         continue;
       }
-      if (claim.document === document) return;
-      const what = claimed === 0 ? 'are lists' : `set ${shortened(path.slice(0, index + 1).join('/'))}`;
+      if (owner.document === document) return;
+      const what = ownedName === 0 ? 'are lists' : `set ${shortened(path.slice(0, index + 1).join('/'))}`;
       throw new TextError(
-        `the file has several documents, and both this one and the one at line ${claim.line} ${what}; load each document by itself, with its own --under`,
+        `the file has several documents, and both this one and the one at line ${owner.line} ${what}; load each document by itself, with its own --under`,
         line,
       );
     }

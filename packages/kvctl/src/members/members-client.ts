@@ -73,7 +73,7 @@ export class MembersClient {
         this.addAddresses(report);
         return report;
       } catch (error) {
-        if (weightOf(error) >= weightOf(failure)) failure = error;
+        if (priorityOf(error) >= priorityOf(failure)) failure = error;
         if (error instanceof KvdError && !mayRetry(query, error)) break;
       }
       this.addressIndex = (this.addressIndex + 1) % this.addresses.length;
@@ -132,7 +132,7 @@ function lostConnection(error: unknown, address: string, isChange: boolean): Kvd
  * The failure with the highest weight is reported. An attempt that may have changed something matters more
  * than a later one that did nothing.
  */
-function weightOf(error: unknown): number {
+function priorityOf(error: unknown): number {
   if (!(error instanceof KvdError)) return 0;
   if (error.outcome === 'unknown') return 3;
   return error instanceof NoResponseError ? 1 : 2;

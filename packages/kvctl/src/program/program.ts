@@ -74,10 +74,10 @@ export async function runProgram({ argv, env, input, permit, stop, out }: Progra
     else if (name === 'SIGHUP' && process.platform !== 'win32') child.kill(name);
     else processTree.signal(name);
   };
-  const onLost = (): void => void processTree.terminate(LOST_PERMIT_GRACE_MS);
+  const onPermitLost = (): void => void processTree.terminate(LOST_PERMIT_GRACE_MS);
   const unsubscribe = stop.subscribe(onSignal);
-  permit?.signal.addEventListener('abort', onLost);
-  if (permit?.signal.aborted) onLost();
+  permit?.signal.addEventListener('abort', onPermitLost);
+  if (permit?.signal.aborted) onPermitLost();
   const exitCode = await new Promise<number>((resolve) => {
     child.on('exit', (code, signal) => resolve(code ?? exitCodeOfSignal(signal ?? 'SIGKILL')));
   });
@@ -87,7 +87,7 @@ export async function runProgram({ argv, env, input, permit, stop, out }: Progra
   else if (permit !== undefined) await terminateBackgroundProcesses(processTree, file, out);
   await processTree.termination;
   unsubscribe();
-  permit?.signal.removeEventListener('abort', onLost);
+  permit?.signal.removeEventListener('abort', onPermitLost);
   dismissWatchdog?.();
   return exitCode;
 }

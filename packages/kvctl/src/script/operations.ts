@@ -263,7 +263,7 @@ export function parseOperation(
 }
 
 /** The leading fields of an operation's JSON output, whether it succeeded or failed. */
-export function headOf({ op, key, prefix }: ScriptOperation): JsonFields {
+export function leadingFieldsOf({ op, key, prefix }: ScriptOperation): JsonFields {
   return {
     op,
     ...(key !== undefined && typedField('key', key)),
@@ -313,7 +313,7 @@ export class ScriptExecutor {
   async execute(requested: ScriptOperation, signal?: AbortSignal): Promise<ScriptResult> {
     this.readOptions = defined({ signal });
     const result = await (OPERATIONS.get(requested.op) as OperationDefinition).run(requested, this);
-    return { ...result, json: { ...headOf(requested), ...result.json } };
+    return { ...result, json: { ...leadingFieldsOf(requested), ...result.json } };
   }
 
   /** The next WATCH begins after the revision of the last event, so other events of that revision are skipped. */

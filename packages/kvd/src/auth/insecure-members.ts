@@ -18,7 +18,7 @@ export async function insecureMembers(
 ): Promise<readonly string[]> {
   const checks = members.map(async ({ id, address }) => {
     if (isLocalAddress(address)) return [];
-    const reason = await whyInsecure(address);
+    const reason = await insecurityReasonOf(address);
     return reason === '' ? [] : [`replica ${id} (${address}) ${reason}`];
   });
   return (await Promise.all(checks)).flat();
@@ -29,7 +29,7 @@ export function insecureMembersMessage(descriptions: readonly string[]): string 
   return `tokens give no protection while anyone can impersonate a replica: ${descriptions.join('; ')}`;
 }
 
-async function whyInsecure(address: string): Promise<string> {
+async function insecurityReasonOf(address: string): Promise<string> {
   try {
     const { text } = await httpGet(address, '/livez', RESPONSE_TIMEOUT_MS);
     return text.includes(TLS_REQUIRED_MESSAGE) ? '' : 'accepts connections without TLS';

@@ -38,7 +38,7 @@ export interface Lifecycle {
   /** Called when the leader, the members or the readiness have changed. */
   onChange(): void;
   /** Shuts down after a fatal failure. */
-  giveUp(reason: string, exitCode: ExitCode): void;
+  shutDownAfterFailure(reason: string, exitCode: ExitCode): void;
   /** Shuts down because this replica founded a new cluster by mistake, and is really a member of the given one. */
   yieldToCluster(cluster: DiscoveredCluster): void;
   /** Records whether a restart after the shutdown would help. */

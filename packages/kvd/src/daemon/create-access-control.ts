@@ -36,7 +36,7 @@ export function createAccessControl(
     ? new ReadAuditLog(trace, (token) => state.authState.nameOf(token))
     : null;
   const members = (): readonly string[] => replica.status().members.map(({ address }) => address);
-  const rules = createOriginRules(
+  const originRules = createOriginRules(
     options,
     directory.address,
     members,
@@ -45,7 +45,7 @@ export function createAccessControl(
   const requesters = new RequesterCache(requestMeter, auditLog);
   const connections = createConnectionLimiter(context);
   const authorizer = createAuthorizer(context, replica, requesters);
-  return { auditLog, originRules: rules, requesters, connections, authorizer };
+  return { auditLog, originRules, requesters, connections, authorizer };
 }
 
 function createConnectionLimiter({ options, log }: DaemonContext): ConnectionLimiter {
@@ -69,7 +69,7 @@ function createAuthorizer(
     startedEmpty: directory.opened.state.appliedThrough === 0,
     hasLeader: () => replica.status().leader !== 0,
     isStuck: () => replica.status().applyFailure !== undefined,
-    refusalOf: (needs, token) => replica.refusalOf(needs, token),
+    refusalOf: (requiredPermissions, token) => replica.refusalOf(requiredPermissions, token),
     queryLeader: (token, timeoutMs) => requesters.forToken(token).request({ ...WHO_AM_I, timeoutMs }),
   });
 }

@@ -13,8 +13,8 @@ export function createPeerMesh(
 ): PeerMesh {
   const handler: TransportHandler = {
     onPeerFrame: (from, bytes) => later().replica.onPeerFrame(from, bytes),
-    onPeerConnected: (from, address, clusterId, level) =>
-      later().replica.onPeerConnected(from, address, clusterId, level),
+    onPeerConnected: (from, address, clusterId, clusterVersion) =>
+      later().replica.onPeerConnected(from, address, clusterId, clusterVersion),
     onPeerDisconnected: (from) => later().replica.onPeerDisconnected(from),
     isLeading: () => later().replica.isLeading(),
     onDuplicateGone: (from) => later().replica.onDuplicateGone(from),

@@ -18,7 +18,7 @@ export function createMarkers(
     status: () => later().replica.status(),
     isStopping: () => lifecycle.isStopping(),
     trace,
-    shutDown: (reason, exitCode) => lifecycle.giveUp(reason, exitCode),
+    shutDown: (reason, exitCode) => lifecycle.shutDownAfterFailure(reason, exitCode),
   });
 }
 
@@ -40,7 +40,7 @@ export function createStorageGuard(
     freeBytesOnReserve: () => diskSpace.freeBytesOnReserve,
     clock: systemClock,
     log,
-    shutDown: (reason) => lifecycle.giveUp(reason, EXIT.storage),
+    shutDown: (reason) => lifecycle.shutDownAfterFailure(reason, EXIT.storage),
   });
 }
 

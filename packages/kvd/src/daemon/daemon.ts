@@ -65,8 +65,8 @@ export async function startDaemon(options: KvdOptions, ports: DaemonPorts): Prom
     options.listen ?? (directory.address === NO_ADDRESS ? null : parseAddress(directory.address));
   if (listenAddress === null && !ports.isEmbedded) {
     await directory.opened.close();
-    const why = `${options.dataDirectory} belongs to an embedded replica, which has no address yet`;
-    throw badUsage(`${why}: specify --listen`);
+    const reason = `${options.dataDirectory} belongs to an embedded replica, which has no address yet`;
+    throw badUsage(`${reason}: specify --listen`);
   }
   const daemon = new RunningDaemon(options, ports, directory, trace, certificates);
   await daemon.run(listenAddress);
@@ -134,7 +134,7 @@ class RunningDaemon implements Daemon {
       info: () => this.#info(),
       isStopping: () => this.#stopping !== null,
       onChange: () => this.#onChange(),
-      giveUp: (reason, exitCode) => this.#giveUp(reason, exitCode),
+      shutDownAfterFailure: (reason, exitCode) => this.#shutDownAfterFailure(reason, exitCode),
       yieldToCluster: (cluster) => {
         // The callback runs after the replica has stopped, when nothing writes to the directory anymore.
         this.#stopping ??= this.#stop(EXIT.removed, () => {
@@ -260,9 +260,9 @@ class RunningDaemon implements Daemon {
     const welcome = welcomeOf(this.status(), seedPeersOf(directory));
     if (welcome.leaderId !== 0 && welcome.leaderId !== this.#lastLeader) {
       this.#lastLeader = welcome.leaderId;
-      const { leader, why } = meters.recorder.leadership;
+      const { leader, why: reason } = meters.recorder.leadership;
       // The campaign reason contains these words after a leadership transfer (peer-inbox.ts in @kvd/replica).
-      metrics.onLeaderChange(leader === options.id && !why.includes('handed over'));
+      metrics.onLeaderChange(leader === options.id && !reason.includes('handed over'));
       // Deferred, because this is called from within the replica.
       setImmediate(() => access.authorizer.refreshAuthEnabled());
     }
@@ -277,7 +277,7 @@ class RunningDaemon implements Daemon {
     return this.#stopping;
   }
 
-  #giveUp(reason: string, exitCode: ExitCode): void {
+  #shutDownAfterFailure(reason: string, exitCode: ExitCode): void {
     this.failure = reason;
     this.#context.log('error', 'giving-up', { reason, exitCode });
     // Deferred, because this is called from within the replica.

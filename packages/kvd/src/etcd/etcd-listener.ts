@@ -108,8 +108,8 @@ export class EtcdListener {
       },
       hasTls: certificates !== null,
       authIneffectiveReason: async () => {
-        const open = await insecureMembers(replica.status().members);
-        return open.length === 0 ? null : insecureMembersMessage(open);
+        const insecure = await insecureMembers(replica.status().members);
+        return insecure.length === 0 ? null : insecureMembersMessage(insecure);
       },
       certificateIdentityOf: (socket) => ({
         token: certificateTokenOf(socket),
@@ -154,7 +154,7 @@ export class EtcdListener {
       listener.bytes.add(socket);
     });
     try {
-      await bindPort({ listen: (where) => listenOn(server.server, where) }, listen, trace);
+      await bindPort({ listen: (hostPort) => listenOn(server.server, hostPort) }, listen, trace);
     } catch (error) {
       await listener.close(0);
       throw error;
@@ -221,13 +221,13 @@ function createTlsPort(certificates: Certificates, trace: Trace): TlsPort {
   });
 }
 
-function listenOn(server: Server, where: HostPort): Promise<HostPort> {
+function listenOn(server: Server, hostPort: HostPort): Promise<HostPort> {
   return new Promise((resolve, reject) => {
     server.once('error', reject);
-    server.listen({ ...where, backlog: 1_024 }, () => {
+    server.listen({ ...hostPort, backlog: 1_024 }, () => {
       server.off('error', reject);
       server.on('error', () => undefined);
-      resolve(where);
+      resolve(hostPort);
     });
   });
 }

@@ -67,7 +67,7 @@ export class HourStatsCollector {
       {
         leader: status.leader,
         why: leadership().why,
-        silent: disconnectedMembersOf(status),
+        disconnected: disconnectedMembersOf(status),
         hasFullDisk: isDiskFull(),
         hasSlowDisk: this.#slowSamples >= SLOW_SAMPLES,
       },

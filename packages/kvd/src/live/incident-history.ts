@@ -25,7 +25,7 @@ export interface ProblemSnapshot {
   /** Why the leader campaigned, if this replica knows. */
   readonly why: string;
   /** The members that this replica is not connected to. */
-  readonly silent: readonly number[];
+  readonly disconnected: readonly number[];
   readonly hasFullDisk: boolean;
   readonly hasSlowDisk: boolean;
 }
@@ -61,7 +61,7 @@ export class IncidentHistory {
     this.#leader = leader;
     const ongoing = [
       ...(current.leader === 0 ? [['no-leader', 0] as const] : []),
-      ...current.silent.map((id) => ['silent', id] as const),
+      ...current.disconnected.map((id) => ['silent', id] as const),
       ...(current.hasFullDisk ? [['full-disk', this.#self] as const] : []),
       ...(current.hasSlowDisk ? [['slow-disk', this.#self] as const] : []),
     ];
@@ -74,18 +74,18 @@ export class IncidentHistory {
         latest.until = null;
       else this.#add({ what, replica, at: nowMs, until: null });
     }
-    for (const problem of this.#incidents) {
-      if (problem.until !== null) continue;
-      if (ongoing.some(([what, replica]) => what === problem.what && replica === problem.replica)) continue;
-      problem.until = nowMs;
-      if (problem.what === 'no-leader') {
-        problem.leader = leader;
-        problem.why = why;
+    for (const incident of this.#incidents) {
+      if (incident.until !== null) continue;
+      if (ongoing.some(([what, replica]) => what === incident.what && replica === incident.replica)) continue;
+      incident.until = nowMs;
+      if (incident.what === 'no-leader') {
+        incident.leader = leader;
+        incident.why = why;
       }
     }
   }
 
-  #add(problem: Incident): void {
-    this.#incidents = [...this.#incidents.slice(1 - INCIDENTS_MAX), problem];
+  #add(incident: Incident): void {
+    this.#incidents = [...this.#incidents.slice(1 - INCIDENTS_MAX), incident];
   }
 }

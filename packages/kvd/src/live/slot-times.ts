@@ -21,9 +21,9 @@ const COLUMNS: Readonly<Record<SlotStage, number>> = {
   applied: 5,
 };
 /** The column of the state's revision after the slot, plus one. 0 means unknown. */
-const REVISION = 6;
+const REVISION_COLUMN = 6;
 /** The column of the sampling decision: 0 not decided, 1 sampled, 2 not sampled. */
-const SAMPLED = 7;
+const SAMPLED_COLUMN = 7;
 /** The names of the stages, in the order in which they come. */
 export const STAGES = ['arrived', 'proposed', 'accepted', 'durable', 'chosen', 'applied'] as const;
 
@@ -41,7 +41,7 @@ export class SlotTimes {
     // Accepted again, at a higher ballot: what is on disk is the old value.
     if (stage === 'accepted') this.#rows[row + COLUMNS.durable] = 0;
     this.#rows[row + COLUMNS[stage]] = atMs;
-    if (revision !== undefined) this.#rows[row + REVISION] = revision + 1;
+    if (revision !== undefined) this.#rows[row + REVISION_COLUMN] = revision + 1;
   }
 
   /** Returns null if the slot is not in the ring buffer. */
@@ -52,7 +52,7 @@ export class SlotTimes {
   }
 
   /** Records the votes that this replica had counted when the slot was chosen. */
-  decided(slot: number, votes: readonly number[]): void {
+  recordVotes(slot: number, votes: readonly number[]): void {
     this.#votes.set(this.#rowFor(slot), votes);
   }
 
@@ -65,7 +65,7 @@ export class SlotTimes {
   /** The state's revision after the slot, or null if unknown. */
   revisionOf(slot: number): number | null {
     const row = this.#find(slot);
-    const stored = row === null ? 0 : (this.#rows[row + REVISION] ?? 0);
+    const stored = row === null ? 0 : (this.#rows[row + REVISION_COLUMN] ?? 0);
     return stored === 0 ? null : stored - 1;
   }
 
@@ -87,7 +87,8 @@ export class SlotTimes {
     let found: number | null = null;
     for (let row = 0; row < this.#rows.length; row += WIDTH) {
       const slot = this.#rows[row] ?? 0;
-      if ((this.#rows[row + REVISION] ?? 0) > revision && (found === null || slot < found)) found = slot;
+      if ((this.#rows[row + REVISION_COLUMN] ?? 0) > revision && (found === null || slot < found))
+        found = slot;
     }
     // A slot's revisions begin after the last revision of the previous slot.
     const before = found === null ? null : this.revisionOf(found - 1);
@@ -96,7 +97,7 @@ export class SlotTimes {
 
   /** Returns the sampling decision for a slot. `decide` is called only the first time. */
   isSampled(slot: number, decide: () => boolean): boolean {
-    const index = this.#rowFor(slot) + SAMPLED;
+    const index = this.#rowFor(slot) + SAMPLED_COLUMN;
     if (this.#rows[index] === 0) this.#rows[index] = decide() ? 1 : 2;
     return this.#rows[index] === 1;
   }

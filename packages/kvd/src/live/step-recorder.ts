@@ -78,7 +78,7 @@ export class StepRecorder implements Recorder {
   }
 
   recordVotes(slot: number, votes: readonly number[]): void {
-    this.times.decided(slot, votes);
+    this.times.recordVotes(slot, votes);
   }
 
   nowMs(): number {

@@ -218,18 +218,18 @@ class TimedSink implements ReplySink {
     const index = requestId & (this.#ids.length - 1);
     if (this.#ids[index] === requestId + 1) {
       this.#ids[index] = 0;
-      const began = this.#startTimes[index] ?? 0;
-      const type = began % TYPE_COUNT;
-      const seconds = (this.#clock.microseconds() - (began - type) / TYPE_COUNT) / 1e6;
+      const startTime = this.#startTimes[index] ?? 0;
+      const type = startTime % TYPE_COUNT;
+      const seconds = (this.#clock.microseconds() - (startTime - type) / TYPE_COUNT) / 1e6;
       this.#histogram.record(type, resultOf(response), seconds);
     }
     this.#sink.reply(requestId, response);
   }
 
-  #set(requestId: number, began: number): void {
+  #set(requestId: number, startTime: number): void {
     const index = requestId & (this.#ids.length - 1);
     this.#ids[index] = requestId + 1;
-    this.#startTimes[index] = began;
+    this.#startTimes[index] = startTime;
   }
 
   /**
@@ -239,10 +239,10 @@ class TimedSink implements ReplySink {
   #grow(requestId: number): void {
     while (this.#ids.length < CAPACITY_MAX && this.#ids[requestId & (this.#ids.length - 1)] !== 0) {
       const ids = this.#ids;
-      const began = this.#startTimes;
+      const startTime = this.#startTimes;
       this.#ids = new Float64Array(ids.length * 2);
       this.#startTimes = new Float64Array(ids.length * 2);
-      for (const [index, id] of ids.entries()) if (id !== 0) this.#set(id - 1, began[index] ?? 0);
+      for (const [index, id] of ids.entries()) if (id !== 0) this.#set(id - 1, startTime[index] ?? 0);
     }
   }
 }

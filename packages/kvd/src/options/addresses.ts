@@ -58,7 +58,7 @@ export function formatAddress({ host, port }: HostPort): string {
  * Returns why no client can connect to an address, as the end of a sentence, or null if clients can. The parser accepts
  * such addresses, because data directories of earlier versions may contain them.
  */
-export function whyUnreachable(address: string): string | null {
+export function unreachableReasonOf(address: string): string | null {
   const { host } = parseAddress(address);
   const [, zone] = host.split('%');
   if (zone !== undefined) return `%${zone} is a zone id, which is valid on one machine only`;
@@ -69,8 +69,8 @@ export function whyUnreachable(address: string): string | null {
 }
 
 /** True for a wildcard address (all interfaces), which can be listened on but not connected to. */
-export function isWildcard(where: HostPort): boolean {
-  const url = `http://${formatAddress(where)}/`;
+export function isWildcard(hostPort: HostPort): boolean {
+  const url = `http://${formatAddress(hostPort)}/`;
   return URL.canParse(url) && ['0.0.0.0', '[::]'].includes(new URL(url).hostname);
 }
 

@@ -21,7 +21,7 @@ import {
   parseDial,
   parsePeers,
   REPLICA_ID_MAX,
-  whyUnreachable,
+  unreachableReasonOf,
 } from './addresses.js';
 import { expandHome } from './home-path.js';
 import { parseHostName, parseOrigin } from './host-names.js';
@@ -36,7 +36,7 @@ function reachable<T>(
   return (text) => {
     const parsed = parse(text);
     for (const address of addressesOf(parsed)) {
-      const reason = whyUnreachable(address);
+      const reason = unreachableReasonOf(address);
       if (reason !== null) throw new Error(`cannot connect to "${address}": ${reason}`);
     }
     return parsed;

@@ -7,7 +7,7 @@ import { JsonError, parseJson, readPlainText, fsErrorReason } from '@kvd/protoco
 import * as v from 'valibot';
 import { badUsage, type StartError } from '../process/exit-codes.js';
 import type { TlsSettings } from '../tls/tls-settings.js';
-import { formatAddress, type HostPort, isWildcard, parseAddress, whyUnreachable } from './addresses.js';
+import { formatAddress, type HostPort, isWildcard, parseAddress, unreachableReasonOf } from './addresses.js';
 import { readFlags } from './flags.js';
 import { withFreePort } from './free-port.js';
 import { expandHome } from './home-path.js';
@@ -237,7 +237,7 @@ function addressOf({ advertise, listen, peers, join }: OptionValues, id: number)
 export function connectableAddressOf(listen: HostPort | null): string | null {
   if (listen === null || isWildcard(listen)) return null;
   const address = formatAddress(listen);
-  return whyUnreachable(address) === null ? address : null;
+  return unreachableReasonOf(address) === null ? address : null;
 }
 
 /** If the listener binds all interfaces, etcd clients are directed to the host of the replica's own address. */

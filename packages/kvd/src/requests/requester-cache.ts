@@ -19,11 +19,11 @@ export class RequesterCache {
   readonly #byToken = new Map<TokenId, Requester>();
   readonly anonymous: Requester;
 
-  /** `log` is the audit log of clients' reads, or null if it is disabled. */
-  constructor(replica: Pick<ReplicaApi, 'request' | 'dropRequests'>, log: ReadAuditLog | null = null) {
+  /** `auditLog` is the audit log of clients' reads, or null if it is disabled. */
+  constructor(replica: Pick<ReplicaApi, 'request' | 'dropRequests'>, auditLog: ReadAuditLog | null = null) {
     this.#replica = replica;
-    this.#auditLog = log;
-    this.anonymous = new Requester(replica, NO_TOKEN, log);
+    this.#auditLog = auditLog;
+    this.anonymous = new Requester(replica, NO_TOKEN, auditLog);
   }
 
   forToken(token: TokenId): Requester {

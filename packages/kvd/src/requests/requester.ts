@@ -38,10 +38,10 @@ export class Requester implements ReplySink {
   constructor(
     replica: Pick<ReplicaApi, 'request' | 'dropRequests'>,
     token: TokenId = NO_TOKEN,
-    log: ReadAuditLog | null = null,
+    auditLog: ReadAuditLog | null = null,
   ) {
     this.#replica = replica;
-    this.#auditLog = log;
+    this.#auditLog = auditLog;
     this.token = token;
   }
 

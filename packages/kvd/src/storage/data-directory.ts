@@ -144,10 +144,10 @@ function advertisedAddressOf(
   known: string | undefined,
 ): string {
   const isFounder = foundingAddress !== undefined && foundingAddress !== NO_ADDRESS;
-  const named = [isFounder ? null : connectableAddressOf(listen), known, foundingAddress].find(
+  const candidate = [isFounder ? null : connectableAddressOf(listen), known, foundingAddress].find(
     (each) => each && each !== NO_ADDRESS,
   );
-  const found = address ?? named ?? (listen === null ? foundingAddress : undefined);
+  const found = address ?? candidate ?? (listen === null ? foundingAddress : undefined);
   if (found !== undefined) return found;
   const cause =
     foundingAddress === undefined ? 'no known configuration contains it' : 'it has not had a port before';

@@ -32,18 +32,18 @@ export class AgreedClock {
 
   /** Returns integer milliseconds since 1970. Called on every tick. */
   nowMs(): number {
-    const steadyMs = this.#clocks.monotonicMs();
+    const monotonicMs = this.#clocks.monotonicMs();
     const skewMs = this.#skewMs();
-    const targetOffsetMs = this.#clocks.wallMs() - (skewMs ?? 0) - steadyMs;
+    const targetOffsetMs = this.#clocks.wallMs() - (skewMs ?? 0) - monotonicMs;
     const isWithinTolerance = Math.abs(targetOffsetMs - this.#offsetMs) < SKEW_TOLERANCE_MS;
-    this.#divergedSinceMs ??= steadyMs;
+    this.#divergedSinceMs ??= monotonicMs;
     // The first peer measurement after startup is adopted at once, because there was no better information before.
     const jumpDelayMs = skewMs === null ? JUMP_DELAY_ALONE_MS : this.#hasPeerSample ? JUMP_DELAY_MS : 0;
-    if (isWithinTolerance || steadyMs - this.#divergedSinceMs >= jumpDelayMs) {
+    if (isWithinTolerance || monotonicMs - this.#divergedSinceMs >= jumpDelayMs) {
       this.#offsetMs = targetOffsetMs;
       this.#divergedSinceMs = null;
     }
     this.#hasPeerSample ||= skewMs !== null;
-    return Math.round(steadyMs + this.#offsetMs);
+    return Math.round(monotonicMs + this.#offsetMs);
   }
 }

@@ -29,13 +29,13 @@ export class Ticker {
   }
 
   start(): void {
-    const isQuiet = this.#replica.isIdle;
-    const intervalMs = (isQuiet ? 2 : 1) * this.#tickMs;
+    const wasIdle = this.#replica.isIdle;
+    const intervalMs = (wasIdle ? 2 : 1) * this.#tickMs;
     // Ticks missed while the process was stalled are not made up.
     this.#timer = setTimeout(() => {
       for (const meter of this.#meters) meter.sample(intervalMs);
       // A request may have arrived since the last tick, and must not see two ticks at once.
-      const ticks = isQuiet && this.#replica.isIdle ? 2 : 1;
+      const ticks = wasIdle && this.#replica.isIdle ? 2 : 1;
       this.start();
       for (let i = 0; i < ticks; i += 1) this.#replica.tick(Date.now(), this.#agreedMs());
     }, intervalMs);

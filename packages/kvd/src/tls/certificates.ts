@@ -98,7 +98,7 @@ export class Certificates implements PeerTls {
   }
 
   /** Tracks a connection, so that it is closed when its peer's certificate becomes invalid. */
-  follow(socket: TLSSocket): void {
+  trackConnection(socket: TLSSocket): void {
     this.#certified.add(socket);
   }
 
@@ -160,7 +160,7 @@ export class Certificates implements PeerTls {
     const certificate = socket.getPeerX509Certificate();
     if (certificate === undefined) return 'it presented no certificate';
     if (!socket.authorized) return describeCertificateError(String(socket.authorizationError));
-    this.follow(socket);
+    this.trackConnection(socket);
     return (
       this.revocationReasonOf(certificate) ??
       replicaCertificateProblemOf(certificate, parseAddress(address).host)

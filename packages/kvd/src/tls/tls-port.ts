@@ -78,7 +78,7 @@ export class TlsPort {
       else this.#detectProtocol(socket, serve);
     });
     this.#tls.on('secureConnection', (socket) => {
-      this.#options.certificates.follow(socket);
+      this.#options.certificates.trackConnection(socket);
       serve(socket);
     });
   }

@@ -10,12 +10,12 @@ export type Quota = Decoded<typeof quotaCodec>;
 export const NO_QUOTA: Quota = { maxKeys: 0, maxBytes: 0, rateBytes: 0 };
 
 /** Null fields are left unchanged. */
-export const quotaUpdate = record('quota', {
+export const quotaUpdateCodec = record('quota', {
   maxKeys: optional(maxKeys),
   maxBytes: optional(maxBytes),
   rateBytes: optional(rateBytes),
 });
-export type QuotaUpdate = Decoded<typeof quotaUpdate>;
+export type QuotaUpdate = Decoded<typeof quotaUpdateCodec>;
 
 export function updatedQuota(before: Quota, update: QuotaUpdate | undefined): Quota {
   return {

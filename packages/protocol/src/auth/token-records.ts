@@ -26,7 +26,7 @@ import {
   record,
   str,
   uint,
-  word,
+  stringEnum,
 } from '../msgpack/codec.js';
 import { identifier } from '../msgpack/identifier-codec.js';
 
@@ -95,14 +95,14 @@ export type RangeAccess = Access | 'write-only';
 
 /** Permission for all keys that begin with a prefix. */
 const grant = record('grant', {
-  access: word<Access>('access', ['', 'read', 'write']),
+  access: stringEnum<Access>('access', ['', 'read', 'write']),
   prefix: bin('prefix', KEY_BYTES_MAX),
 });
 export type Grant = Decoded<typeof grant>;
 
 /** Permission for all keys k with from <= k < to. An empty `to` means no upper bound. */
 export const rangeGrant = record('range grant', {
-  access: word<RangeAccess>('access', ['', 'read', 'write', 'write-only']),
+  access: stringEnum<RangeAccess>('access', ['', 'read', 'write', 'write-only']),
   from: bin('from', KEY_BYTES_MAX),
   to: bin('to', RANGE_END_BYTES_MAX),
 });

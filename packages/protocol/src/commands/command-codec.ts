@@ -69,7 +69,7 @@ import {
   ROLES_VERSION,
   TOKENS_VERSION,
 } from '../cluster-version.js';
-import { quotaUpdate } from '../auth/quotas.js';
+import { quotaUpdateCodec } from '../auth/quotas.js';
 import { NO_TOKEN, type TokenId } from '../auth/tokens.js';
 import {
   checkTokenName,
@@ -175,9 +175,9 @@ const leaseGrantWithId: Codec<CommandOf<'lease-grant'>> = codec(
 const extendedPermissions: Codec<ExtendedPermissions> = {
   ...extendedPermissionsCodec,
   write: (out, value: ExtendedPermissions | undefined) => {
-    const rights = value ?? NO_EXTENDED_PERMISSIONS;
-    for (const role of rights.roles) checkTokenName(role);
-    extendedPermissionsCodec.write(out, rights);
+    const permissions = value ?? NO_EXTENDED_PERMISSIONS;
+    for (const role of permissions.roles) checkTokenName(role);
+    extendedPermissionsCodec.write(out, permissions);
   },
 };
 const optionalPassword = optional(password);
@@ -313,12 +313,12 @@ const TYPES: readonly (CommandType | undefined)[] = [
     JOBS_VERSION,
   ),
   type('compact-programs', 'safe', { revision: uint('revision') }, SYSTEM_HISTORY_VERSION),
-  type('token-create', 'session', { ...createWithRoles, quota: quotaUpdate }, QUOTAS_VERSION),
-  type('token-update', 'session', { ...updateWithRoles, quota: quotaUpdate }, QUOTAS_VERSION),
+  type('token-create', 'session', { ...createWithRoles, quota: quotaUpdateCodec }, QUOTAS_VERSION),
+  type('token-update', 'session', { ...updateWithRoles, quota: quotaUpdateCodec }, QUOTAS_VERSION),
   type(
     'token-limit',
     'session',
-    { origin, name: tokenName, limits: limitsUpdate, quota: quotaUpdate },
+    { origin, name: tokenName, limits: limitsUpdate, quota: quotaUpdateCodec },
     QUOTAS_VERSION,
   ),
   type(

@@ -15,7 +15,7 @@ import {
   message,
   uint,
   Union,
-  word,
+  stringEnum,
 } from '../msgpack/codec.js';
 import {
   hasChanged,
@@ -41,7 +41,13 @@ export const errorCode: Codec<ErrorCode> = codec(
 
 export const messageText = message('message', MESSAGE_TEXT_BYTES_MAX);
 
-const status = word<OperationOutcome['status']>('outcome', ['', 'applied', 'never', 'answered', 'forgotten']);
+const status = stringEnum<OperationOutcome['status']>('outcome', [
+  '',
+  'applied',
+  'never',
+  'answered',
+  'forgotten',
+]);
 
 /** The status and, if the operation was applied, its result, else nil. */
 const outcome: Codec<OperationOutcome> = codec(

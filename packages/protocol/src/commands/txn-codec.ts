@@ -16,7 +16,7 @@ import {
   TXN_RANGE_COMPARES_MAX,
   TXN_RANGES_MAX,
 } from '../limits.js';
-import { type Codec, codec, fields, list, word } from '../msgpack/codec.js';
+import { type Codec, codec, fields, list, stringEnum } from '../msgpack/codec.js';
 import type { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import type { MsgpackWriter } from '../msgpack/msgpack-writer.js';
 import { checkDisjoint, rangesWritten } from '../operations/disjoint.js';
@@ -31,7 +31,7 @@ const PART_BYTES = 48;
 /** A transaction as data. If all `compares` and `ranges` hold, `success` is applied; otherwise `failure`. */
 export type TxnParts = Pick<TxnCommand, 'compares' | 'ranges' | 'success' | 'failure'>;
 
-const target = word<Compare['target']>('target of a compare', [
+const target = stringEnum<Compare['target']>('target of a compare', [
   '',
   'exists',
   'value',
@@ -40,7 +40,7 @@ const target = word<Compare['target']>('target of a compare', [
   'mod-revision',
   'lease',
 ]);
-const rangeTarget = word<RangeCompare['target']>('target of a compare of a range', [
+const rangeTarget = stringEnum<RangeCompare['target']>('target of a compare of a range', [
   '',
   '',
   'value',
@@ -50,7 +50,7 @@ const rangeTarget = word<RangeCompare['target']>('target of a compare of a range
   'lease',
   'count',
 ]);
-const comparison = word<Comparison>('comparison', ['', '=', '!=', '<', '>']);
+const comparison = stringEnum<Comparison>('comparison', ['', '=', '!=', '<', '>']);
 
 /**
  * [key, target, comparison, operand]. The operand is a bool for 'exists', bin for 'value', and else a number.

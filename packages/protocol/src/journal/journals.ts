@@ -60,7 +60,7 @@ export function journalPrefix(name: string): string {
  * Zero-pads a number so that keys sort numerically. This is the suffix of a journal entry's key; queues use it too, for
  * positions, times and claims.
  */
-export function journalDigits(index: number): string {
+export function sortableDigits(index: number): string {
   return String(index).padStart(NUMBER_DIGITS, '0');
 }
 
@@ -87,9 +87,9 @@ export function numberInKey(
   key: string,
   clusterVersion: number,
 ): { readonly prefix: string; readonly number: number } | null {
-  const [, order = '', journal, object, entry] = ENTRY.exec(key) ?? [];
+  const [, entryPrefix = '', journal, object, entry] = ENTRY.exec(key) ?? [];
   if (entry !== undefined)
-    return isName('journal', journal ?? object ?? '') ? { prefix: order, number: Number(entry) } : null;
+    return isName('journal', journal ?? object ?? '') ? { prefix: entryPrefix, number: Number(entry) } : null;
   const [, prefix = '', queue = '', priority, sequence] = QUEUE_POSITION.exec(key) ?? [];
   const isKnown = sequence !== undefined && (priority === undefined || clusterVersion >= JOBS_VERSION);
   return isKnown && isName('queue', queue) ? { prefix, number: Number(sequence) } : null;

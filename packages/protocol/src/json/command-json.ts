@@ -57,8 +57,8 @@ function summaryOf(command: Command): JsonFields {
       return { ...commandSummary(command.command), ...keyField('idempotencyKey', command.idempotencyKey) };
     case 'noted': {
       const { principal, reason } = command;
-      const who = principal === '' ? {} : { principal };
-      return { ...commandSummary(command.command), ...who, ...(reason === '' ? {} : { reason }) };
+      const author = principal === '' ? {} : { principal };
+      return { ...commandSummary(command.command), ...author, ...(reason === '' ? {} : { reason }) };
     }
     case 'guarded':
       return { ...summaryOf(command.command), ...operation };
@@ -76,9 +76,9 @@ function summaryOf(command: Command): JsonFields {
 function txnKeys({ success, failure }: TxnCommand): JsonFields {
   const keys = new Map<string, JsonFields>();
   for (const operation of [...success, ...failure]) {
-    for (const need of requiredPermissionsOfOperation(operation)) {
-      if (!('access' in need) || need.access === 'read' || need.type === 'range') continue;
-      const field = keyField('key', need.type === 'key' ? need.key : need.prefix);
+    for (const permission of requiredPermissionsOfOperation(operation)) {
+      if (!('access' in permission) || permission.access === 'read' || permission.type === 'range') continue;
+      const field = keyField('key', permission.type === 'key' ? permission.key : permission.prefix);
       keys.set(JSON.stringify(field), field);
     }
     if (keys.size > KEYS_SHOWN) break;
@@ -90,10 +90,10 @@ function txnKeys({ success, failure }: TxnCommand): JsonFields {
 
 function keyField(name: string, key: Uint8Array): JsonFields {
   const shown = Buffer.from(key.buffer, key.byteOffset, Math.min(key.length, KEY_BYTES_SHOWN));
-  const cut = key.length > KEY_BYTES_SHOWN ? { [`${name}Bytes`]: key.length } : {};
+  const fullLength = key.length > KEY_BYTES_SHOWN ? { [`${name}Bytes`]: key.length } : {};
   // The last character may be cut in two.
   const isText = isUtf8(Buffer.from(key.buffer, key.byteOffset, key.length));
   return isText
-    ? { [name]: shown.toString('utf8'), ...cut }
-    : { [`${name}Base64`]: shown.toString('base64'), ...cut };
+    ? { [name]: shown.toString('utf8'), ...fullLength }
+    : { [`${name}Base64`]: shown.toString('base64'), ...fullLength };
 }

@@ -62,9 +62,9 @@ const writer = new MsgpackWriter();
  * grows.
  * @throws KvdError KVD_INTERNAL: the value cannot be encoded
  */
-export function encodeAs<T>(of: Codec<T>, value: T, bytesHint = 0): Uint8Array {
+export function encodeAs<T>(valueCodec: Codec<T>, value: T, bytesHint = 0): Uint8Array {
   writer.begin(bytesHint);
-  of.write(writer, value);
+  valueCodec.write(writer, value);
   return writer.finish();
 }
 
@@ -72,9 +72,9 @@ export function encodeAs<T>(of: Codec<T>, value: T, bytesHint = 0): Uint8Array {
  * Decodes `bytes`, which hold this value and nothing else. `what` names the value in error messages.
  * @throws KvdError KVD_BAD_FRAME
  */
-export function decodeAs<T>(of: Codec<T>, bytes: Uint8Array, what: string): T {
+export function decodeAs<T>(valueCodec: Codec<T>, bytes: Uint8Array, what: string): T {
   const reader = new MsgpackReader(bytes);
-  const value = of.read(reader);
+  const value = valueCodec.read(reader);
   reader.end(what);
   return value;
 }
@@ -111,13 +111,13 @@ export function str(what: string, bytesMax: number): Codec<string> {
 /** Human-readable text. Longer text is truncated. */
 export function message(what: string, bytesMax: number): Codec<string> {
   return codec(
-    (out, value) => out.cutStr(value, bytesMax),
+    (out, value) => out.truncatedStr(value, bytesMax),
     (reader) => reader.readStr(what, bytesMax),
   );
 }
 
 /** A string enum, encoded as its index in `words`. '' marks an unused index. */
-export function word<W extends string>(what: string, words: readonly (W | '')[]): Codec<W> {
+export function stringEnum<W extends string>(what: string, words: readonly (W | '')[]): Codec<W> {
   return codec(
     (out, value) => out.uint(words.indexOf(value)),
     (reader) => (words[reader.readUint(what)] || reader.refuse(`no such ${what}`)) as W,
@@ -220,8 +220,8 @@ export class Union<U extends Tagged> implements Codec<U> {
     headers = 0,
   ) {
     for (const [type, [number, table]] of Object.entries(variants) as [U['type'], [number, object]][]) {
-      const own = typed<U>(type, table);
-      const variant = { number, length: 1 + headers + own.width, fields: own };
+      const fieldsCodec = typed<U>(type, table);
+      const variant = { number, length: 1 + headers + fieldsCodec.width, fields: fieldsCodec };
       this.byType.set(type, variant);
       this.byNumber[number] = variant;
     }

@@ -86,16 +86,16 @@ export class MsgpackWriter {
     if (text.length * 3 > bytesMax && Buffer.byteLength(text) > bytesMax) {
       throw new KvdError('KVD_INTERNAL', `text of more than ${bytesMax} bytes must be encoded`);
     }
-    this.cutStr(text, bytesMax);
+    this.truncatedStr(text, bytesMax);
   }
 
   /** Like str(), but truncates longer text at a character boundary. For human-readable messages. */
-  cutStr(text: string, bytesMax: number): void {
+  truncatedStr(text: string, bytesMax: number): void {
     // One UTF-16 unit takes at most three bytes of UTF-8.
-    const roomBytes = Math.min(bytesMax, text.length * 3);
-    this.reserve(HEADER_BYTES_MAX + roomBytes);
-    const headerBytes = roomBytes < 32 ? 1 : roomBytes < 0x100 ? 2 : roomBytes < 0x10000 ? 3 : 5;
-    const length = this.slab.write(text, this.at + headerBytes, roomBytes, 'utf8');
+    const reservedBytes = Math.min(bytesMax, text.length * 3);
+    this.reserve(HEADER_BYTES_MAX + reservedBytes);
+    const headerBytes = reservedBytes < 32 ? 1 : reservedBytes < 0x100 ? 2 : reservedBytes < 0x10000 ? 3 : 5;
+    const length = this.slab.write(text, this.at + headerBytes, reservedBytes, 'utf8');
     if (headerBytes === 1) this.slab[this.at] = 0xa0 | length;
     else if (headerBytes === 2) {
       this.slab[this.at] = 0xd9;

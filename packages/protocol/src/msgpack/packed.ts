@@ -67,13 +67,13 @@ function toPlain(value: unknown, pattern: unknown, textBytesMax: number): unknow
   if (Array.isArray(pattern))
     return (value as unknown[]).slice(0, ITEMS_MAX).map((item) => toPlain(item, pattern[0], textBytesMax));
   if (pattern instanceof Object)
-    return Object.entries(pattern).map(([name, of]) =>
-      toPlain(Reflect.get(value as object, name), of, textBytesMax),
+    return Object.entries(pattern).map(([name, fieldPattern]) =>
+      toPlain(Reflect.get(value as object, name), fieldPattern, textBytesMax),
     );
   if (typeof value !== 'string') return value;
   if (pattern !== '') return Buffer.from(value, 'hex');
-  const cut = Buffer.alloc(textBytesMax);
-  return cut.toString('utf8', 0, new TextEncoder().encodeInto(value, cut).written);
+  const truncated = Buffer.alloc(textBytesMax);
+  return truncated.toString('utf8', 0, new TextEncoder().encodeInto(value, truncated).written);
 }
 
 /**
@@ -89,7 +89,9 @@ function fromPlain(plain: unknown, raw: unknown, pattern: unknown): unknown {
     if (Array.isArray(pattern)) return plain.map((item, i) => fromPlain(item, raw[i], pattern[0]));
     const fields = Object.entries(pattern);
     if (plain.length === fields.length)
-      return Object.fromEntries(fields.map(([name, of], i) => [name, fromPlain(plain[i], raw[i], of)]));
+      return Object.fromEntries(
+        fields.map(([name, fieldPattern], i) => [name, fromPlain(plain[i], raw[i], fieldPattern)]),
+      );
   } else if (typeof plain === 'number' && typeof pattern === 'number') {
     if (Number.isInteger(plain) && plain >= 0 && plain <= pattern) return plain;
   } else if (typeof plain === 'boolean' && typeof pattern === 'boolean') return plain;

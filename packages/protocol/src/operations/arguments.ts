@@ -129,7 +129,7 @@ export function toRange(options: RangeOptions): KeyRange {
   checkBound('prefix', prefix, KEY_BYTES_MAX);
   checkBound('from', from, KEY_BYTES_MAX);
   checkBound('to', to, RANGE_END_BYTES_MAX);
-  return { from: Buffer.compare(from, prefix) > 0 ? from : prefix, to: lowerBound(end, to) };
+  return { from: Buffer.compare(from, prefix) > 0 ? from : prefix, to: minUpperBound(end, to) };
 }
 
 const NO_RANGE = "deleteRange needs prefix, from or to; { prefix: '' } means every key";
@@ -169,7 +169,7 @@ function checkBound(name: string, { length }: Uint8Array, max: number): void {
   if (length > max) throw new KvdError('KVD_TOO_LARGE', `${name}: ${length} bytes, at most ${max} allowed`);
 }
 
-function lowerBound(a: Uint8Array, b: Uint8Array): Uint8Array {
+function minUpperBound(a: Uint8Array, b: Uint8Array): Uint8Array {
   if (a.length === 0) return b;
   if (b.length === 0) return a;
   return Buffer.compare(a, b) < 0 ? a : b;

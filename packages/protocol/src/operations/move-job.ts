@@ -9,7 +9,7 @@ import { rejectField } from '../json/json-object.js';
 import { writeJson } from '../json/json-text.js';
 import { checkName, nameCodec } from '../journal/journals.js';
 import { JOB_DATA_BYTES_MAX, JOB_DELAY_MS_MAX } from '../limits.js';
-import { bool, uint, word } from '../msgpack/codec.js';
+import { bool, uint, stringEnum } from '../msgpack/codec.js';
 import { queuePrefix } from '../queue/queues.js';
 import { newKeyPermission } from '../auth/required-permission.js';
 import { checkOptionNames } from '../text/option-names.js';
@@ -86,7 +86,7 @@ export const moveJob = {
       fields: {
         queue: nameCodec('queue'),
         id: jobId,
-        to: word<JobTarget>('target of a job', TARGETS),
+        to: stringEnum<JobTarget>('target of a job', TARGETS),
         claim: uint('claim'),
         delayMs: bounded('delayMs', 0, JOB_DELAY_MS_MAX),
         keepMs: bounded('keepMs', 0, JOB_DELAY_MS_MAX),

@@ -20,10 +20,10 @@ export interface Put {
   /**
    * If set, the key must exist (KVD_NOT_FOUND), and keeps its value or lease as specified. Only etcd clients use this.
    */
-  readonly keeps?: Keeps;
+  readonly keeps?: KeptFields;
 }
 
-interface Keeps {
+interface KeptFields {
   readonly value: boolean;
   readonly lease: boolean;
 }
@@ -68,11 +68,11 @@ const plain: Codec<Put> = codec(
   3,
 );
 
-const keeping = typed<Put & { readonly keeps: Keeps }>('put', {
+const keepingFields = typed<Put & { readonly keeps: KeptFields }>('put', {
   key: keyCodec,
   value: valueCodec,
   lease: uint('lease'),
-  keeps: record<Keeps>('keeps', { value: bool('value'), lease: bool('lease') }),
+  keeps: record<KeptFields>('keeps', { value: bool('value'), lease: bool('lease') }),
 });
 
 export const put = {
@@ -80,7 +80,7 @@ export const put = {
     {
       number: 11,
       clusterVersion: ETCD_COMPAT_VERSION,
-      fields: keeping as Codec<Put>,
+      fields: keepingFields as Codec<Put>,
       matches: ({ keeps }) => keeps !== undefined,
     },
     { number: 6, clusterVersion: 1, fields: keepingLease, matches: ({ keepLease }) => keepLease === true },

@@ -1,5 +1,5 @@
 /** The key layout and records of a job queue (JOBS.md, "Keys"). Jobs are stored as ordinary keys. */
-import { checkName, journalDigits } from '../journal/journals.js';
+import { checkName, sortableDigits } from '../journal/journals.js';
 import { JOB_DELAY_MS_MAX } from '../limits.js';
 
 /** A job as it is stored. */
@@ -68,7 +68,7 @@ export function queuePrefix(name: string): string {
 
 /** The sort key of a job in its queue: a higher priority comes first, then the lower sequence number. */
 export function jobOrder(number: number, priority = 0): string {
-  const digits = journalDigits(number);
+  const digits = sortableDigits(number);
   if (priority === 0) return digits;
   const rank = String(priority > 0 ? JOB_PRIORITY_MAX - priority : -priority).padStart(6, '0');
   return `${priority > 0 ? '+' : ':'}${rank}-${digits}`;
@@ -79,7 +79,7 @@ export function jobOrder(number: number, priority = 0): string {
  * immediately.
  */
 export function jobPositionKey(order: string, dueMs: number): string {
-  return dueMs === 0 ? `ready/${order}` : `later/${journalDigits(dueMs)}-${order}`;
+  return dueMs === 0 ? `ready/${order}` : `later/${sortableDigits(dueMs)}-${order}`;
 }
 
 /**

@@ -18,13 +18,13 @@ import {
 import { JOB_DELAY_MS_MAX } from '../limits.js';
 
 /** A cron expression, read as Vixie cron reads it. `timeZone` is an IANA name such as Europe/Berlin. Default: UTC. */
-export interface CronLine {
+export interface CronSchedule {
   readonly cron: string;
   readonly timeZone?: string | undefined;
 }
 
 /** When a schedule adds a job: by a cron expression, or at a fixed interval. */
-export type Timetable = CronLine | { readonly everyMs: number };
+export type Timetable = CronSchedule | { readonly everyMs: number };
 
 /**
  * The next run of a cron schedule. `never`: the expression is invalid or matches no later time, so the schedule ends.
@@ -36,7 +36,7 @@ export type NextRun =
   | { readonly kind: 'unknown-time-zone' };
 
 /** Computes the first run after `afterMs`, in ms since 1970. Never throws. */
-export type NextTime = (line: CronLine, afterMs: number) => NextRun;
+export type NextTime = (schedule: CronSchedule, afterMs: number) => NextRun;
 
 const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
 
@@ -66,7 +66,7 @@ function instantOfDate(text: string, zone: TimeZone): number {
  * @throws KvdError KVD_BAD_REQUEST: it would add no job after `nowMs`
  */
 export function checkTimetable(timetable: Timetable, nowMs: number): Timetable {
-  const { cron, timeZone, everyMs, ...others }: Partial<CronLine & { readonly everyMs: number }> =
+  const { cron, timeZone, everyMs, ...others }: Partial<CronSchedule & { readonly everyMs: number }> =
     timetable ?? {};
   const usage = "a schedule has either { cron, timeZone }, as in { cron: '0 7 * * *' }, or { everyMs }";
   if (typeof timetable !== 'object') throw bad(usage);
@@ -81,13 +81,13 @@ export function checkTimetable(timetable: Timetable, nowMs: number): Timetable {
   throw bad(`everyMs: ${everyMs} is not an integer from 1 to ${JOB_DELAY_MS_MAX}`);
 }
 
-function checkCronSchedule(line: CronLine, nowMs: number): void {
-  const { cron } = line;
-  const timeZone = line.timeZone ?? '';
+function checkCronSchedule(schedule: CronSchedule, nowMs: number): void {
+  const { cron } = schedule;
+  const timeZone = schedule.timeZone ?? '';
   if (typeof timeZone !== 'string') throw bad(`timeZone must be a string: ${timeZoneAdvice('')}`);
   const zone = findTimeZone(timeZone);
   if (zone === null) throw bad(`unknown time zone ${quoted(timeZone)}: ${timeZoneAdvice(timeZone)}`);
-  if (nextTime(line, nowMs).kind !== 'at')
+  if (nextTime(schedule, nowMs).kind !== 'at')
     throw bad(`invalid cron expression ${quoted(cron)}: ${noRunReason(cron, zone, nowMs)}`);
 }
 
@@ -118,7 +118,7 @@ function noRunReason(cron: string, zone: TimeZone, nowMs: number): string {
  * @throws KvdError KVD_BAD_REQUEST
  */
 export function checkUnambiguousZone(timetable: Timetable, stored: string | undefined): void {
-  const { timeZone } = timetable as Partial<CronLine>;
+  const { timeZone } = timetable as Partial<CronSchedule>;
   if (!timeZone || !isAmbiguousTimeZone(timeZone) || storedField(stored, 'timeZone') === timeZone) return;
   throw bad(`ambiguous time zone abbreviation ${quoted(timeZone)}: ${timeZoneAdvice(timeZone)}`);
 }

@@ -42,7 +42,7 @@ import {
   uint,
   Union,
   type Variants,
-  word,
+  stringEnum,
 } from '../msgpack/codec.js';
 import { JOB_STATES } from '../operations/move-job.js';
 import { requiredPermissionsOfCommand } from '../auth/command-permissions.js';
@@ -88,7 +88,7 @@ export interface MembersRequest extends MembersQuery {
 const OVERHEAD_BYTES = 64;
 
 const timeoutMs = uint('timeout in ms', TIMEOUT_MS_MAX);
-const consistency = word<Consistency>('consistency', ['linearizable', 'stale']);
+const consistency = stringEnum<Consistency>('consistency', ['linearizable', 'stale']);
 const from = bin('from', KEY_BYTES_MAX);
 /** Ranges are the keys k with from <= k < to. An empty `to` means no upper bound. */
 const to = bin('to', RANGE_END_BYTES_MAX);
@@ -246,7 +246,7 @@ const REQUESTS = {
       ...readFields,
       queue: nameCodec('queue'),
       /** Jobs of one state, in order; the job `name`; or those of the worker `name`. */
-      of: word('kind of jobs', [...JOB_STATES, 'one', 'worker']),
+      of: stringEnum('kind of jobs', [...JOB_STATES, 'one', 'worker']),
       /** When listing a state: the cursor to continue from, or empty to start at the beginning. */
       name: str('name', 2 * JOB_ID_BYTES_MAX),
       /**

@@ -40,7 +40,7 @@ import {
   str,
   uint,
   Union,
-  word,
+  stringEnum,
 } from '../msgpack/codec.js';
 import { packedVariant, UINT } from '../msgpack/packed.js';
 import { quotaCodec, storageUsageCodec } from '../auth/quotas.js';
@@ -157,7 +157,7 @@ export type JournalState = Decoded<typeof journalState>;
 /** A job as the state machine stores it. Byte fields are JSON, or empty. */
 const storedJob = record('job', {
   id: str('id of a job', JOB_ID_BYTES_MAX),
-  state: word<JobState>('state of a job', JOB_STATES),
+  state: stringEnum<JobState>('state of a job', JOB_STATES),
   /**
    * The value of the key `job`. Empty if the key is gone, or if it was omitted because the page is full or the worker
    * already has it.
@@ -204,7 +204,11 @@ const RESPONSES = {
   /** A replica rejected the request, or could not complete it. */
   error: [
     4,
-    { code: errorCode, message: messageText, outcome: word<Outcome>('outcome', ['not-done', 'unknown']) },
+    {
+      code: errorCode,
+      message: messageText,
+      outcome: stringEnum<Outcome>('outcome', ['not-done', 'unknown']),
+    },
   ],
   leases: [5, { leases: list('leases', LEASE_PAGE_MAX, lease), more, revision }],
   history: [

@@ -57,7 +57,7 @@ async function readOnce(directory: ArchiveDirectory): Promise<ArchiveReport> {
   const damagedFiles: DamagedFile[] = [];
   const readUsable = async <N extends { name: string }, T>(
     files: readonly N[],
-    read: (folder: ArchiveDirectory, file: N) => Promise<T>,
+    read: (archiveDirectory: ArchiveDirectory, file: N) => Promise<T>,
   ): Promise<T[]> => {
     const found: T[] = [];
     for (const file of files) {

@@ -36,7 +36,7 @@ interface RequestedTarget {
 }
 
 /** A state that was restored from an archive. */
-interface RestoredState extends Omit<ArchiveReplayResult, 'changed'> {
+interface RestoredState extends Omit<ArchiveReplayResult, 'revisionStamp'> {
   readonly clusterId: ClusterId;
   /** The end of the archive. The old cluster has used all slots and revisions up to this point. */
   readonly newest: { readonly slot: Slot; readonly revision: Revision };
@@ -59,16 +59,16 @@ export async function restoreFromArchive(
     const report = await readArchive(directory);
     return { report, at: await slotsAt(directory, report.windows, atMs) };
   });
-  const choices = new Map<Revision, number | null>();
+  const timesByRevision = new Map<Revision, number | null>();
   let restored: RestoredState | undefined;
   for (const slot of at.slots) {
     await restored?.close();
     restored = await restoreToTarget(directory, report, { slot }, options, at.timeOf);
-    choices.set(restored.state.revision, restored.changedMs);
+    timesByRevision.set(restored.state.revision, restored.changedMs);
   }
-  if (restored !== undefined && choices.size === 1 && !at.mayBeOlder) return restored;
+  if (restored !== undefined && timesByRevision.size === 1 && !at.mayBeOlder) return restored;
   await restored?.close();
-  const candidates = [...choices].map(([revision, madeMs]) => ({ revision, madeMs }));
+  const candidates = [...timesByRevision].map(([revision, madeMs]) => ({ revision, madeMs }));
   throw new ArchiveError('ambiguous', ambiguousTimeMessage(atMs, candidates));
 }
 
@@ -83,7 +83,7 @@ async function restoreToTarget(
   const scratchPath = mkdtempSync(join(scratch, 'kvd-archive-'));
   const removeScratch = (): void => rmSync(scratchPath, { recursive: true, force: true });
   try {
-    const { changed, ...replayed } = await replayFrom(
+    const { revisionStamp, ...replayed } = await replayFrom(
       directory,
       restorePlan,
       target,
@@ -98,7 +98,7 @@ async function restoreToTarget(
       slot: maxOf(windows, 'lastSlot'),
       revision: maxOf(windows, 'revision'),
     };
-    const changedMs = changed === undefined ? null : timeOf(changed);
+    const changedMs = revisionStamp === undefined ? null : timeOf(revisionStamp);
     return { ...replayed, clusterId, newest, changedMs, close };
   } catch (error) {
     removeScratch();

@@ -44,7 +44,7 @@ export interface ArchiveReplayResult {
   /** The last slot after which the state was verified to match the replicas' state; 0 if none was compared. */
   readonly comparedThrough: Slot;
   /** Timestamps of the batch that created the state's revision. Undefined if that is older than the base backup. */
-  readonly changed: ClockStamp | undefined;
+  readonly revisionStamp: ClockStamp | undefined;
 }
 
 /**
@@ -63,7 +63,7 @@ export async function replayArchive(
     await installBase(state, directory.read(plan.base.name), plan.base.slot, onProgress);
     const replay = new Replay(state, plan, target);
     await replay.run(itemsAfter(directory, plan));
-    return { state, comparedThrough: replay.comparedThrough, changed: replay.changed };
+    return { state, comparedThrough: replay.comparedThrough, revisionStamp: replay.revisionStamp };
   } catch (error) {
     await asPromise<void>((done) => state.close(done));
     throw error;
@@ -117,7 +117,7 @@ async function* itemsAfter(
 
 class Replay {
   comparedThrough: Slot = 0;
-  private changedBy: Entry | undefined;
+  private lastChangingEntry: Entry | undefined;
   /** The kvd version of the replica whose state hashes are compared. */
   private version = '';
   /** The entry that created the target revision. It may have to be applied only in part. */
@@ -134,8 +134,8 @@ class Replay {
     this.flush = new BackgroundFlush(state);
   }
 
-  get changed(): ClockStamp | undefined {
-    return this.changedBy && stampOf(this.changedBy.value);
+  get revisionStamp(): ClockStamp | undefined {
+    return this.lastChangingEntry && stampOf(this.lastChangingEntry.value);
   }
 
   async run(items: AsyncIterable<LogItem>): Promise<void> {
@@ -163,7 +163,7 @@ class Replay {
     if (hasFailed || (state.appliedThrough > state.durableThrough && this.hasReachedTarget))
       await asPromise<void>((done) => state.reload(done));
     if (this.targetEntry !== null) await applyOffline(state, this.targetEntry, revision);
-    await this.flush.end();
+    await this.flush.finish();
   }
 
   /**
@@ -190,9 +190,9 @@ class Replay {
     const { revision = Number.POSITIVE_INFINITY } = this.target;
     const { revision: before } = state;
     const mayReach = !hasReachedTarget && mayAdvanceBy(entry, revision - before);
-    if (mayReach) await this.flush.end();
+    if (mayReach) await this.flush.finish();
     await applyOffline(state, entry);
-    if (!hasReachedTarget && state.revision > before) this.changedBy = entry;
+    if (!hasReachedTarget && state.revision > before) this.lastChangingEntry = entry;
     if (mayReach && state.revision >= revision) {
       this.targetEntry = entry;
       this.hasReachedTarget = true;
@@ -207,7 +207,7 @@ class Replay {
 
   private async onTargetReached(): Promise<void> {
     this.hasReachedTarget = true;
-    await this.flush.end();
+    await this.flush.finish();
   }
 
   private verifyCheckpoint({ slot, revision, stateHash }: StateCheckpoint): void {

@@ -22,13 +22,13 @@ export class SegmentBuilder {
   first: Slot = 0;
   last: Slot = 0;
   bytes = 0;
-  #pieces: Buffer[] = [];
+  #chunks: Buffer[] = [];
   #latestMs = 0;
   #revision = 0;
 
   /** @param origin the encoded origin of the items that follow */
   constructor(private readonly origin: Buffer) {
-    this.#pieces.push(origin);
+    this.#chunks.push(origin);
   }
 
   /** Returns a builder for the next segment. */
@@ -49,7 +49,7 @@ export class SegmentBuilder {
       this.#latestMs = Math.max(this.#latestMs, stampOf(item.value)?.wallMs ?? 0);
     }
     if (item.type === 'state') this.#revision = item.revision;
-    this.#pieces.push(bytes);
+    this.#chunks.push(bytes);
     this.bytes += bytes.length;
   }
 
@@ -59,7 +59,7 @@ export class SegmentBuilder {
    */
   async write(directory: ArchiveDirectory, completeMs: number): Promise<SegmentName> {
     const name = segmentName(this.first, this.last);
-    const content = Buffer.concat([LOG_MAGIC, ...this.#pieces]);
+    const content = Buffer.concat([LOG_MAGIC, ...this.#chunks]);
     const end: LogEnd = {
       lastSlot: this.last,
       latestMs: this.#latestMs,

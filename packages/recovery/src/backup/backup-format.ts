@@ -93,7 +93,7 @@ export function encodeBackupHeader(header: BackupHeader, forArchive = false): Ui
   writer.uint(format);
   if (format === 2) {
     writer.uint(clusterVersion);
-    writer.cutStr(header.version, VERSION_BYTES_MAX);
+    writer.truncatedStr(header.version, VERSION_BYTES_MAX);
   }
   origin.write(writer, header);
   if (format === 2) leaderFields.write(writer, header.leader);

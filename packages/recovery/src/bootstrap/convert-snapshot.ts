@@ -19,7 +19,7 @@ import {
   decodeChunk,
   encodeItem,
   isCurrentRecord,
-  NOT_MEASURED,
+  NO_HISTORY_METRICS,
   type SnapshotItem,
   type StateHead,
 } from '@kvd/state';
@@ -62,7 +62,7 @@ export function withoutHistory(head: StateHead): StateHead {
     compactRevision: revision,
     retainedHistory,
     leader: NO_LEADER,
-    marks: NOT_MEASURED.marks,
+    marks: NO_HISTORY_METRICS.marks,
   };
 }
 
@@ -78,5 +78,5 @@ function convertHead(
   const revision = source.revision + revisionStep;
   if (!Number.isSafeInteger(revisionStep) || revisionStep < 1 || !Number.isSafeInteger(revision))
     throw refuse(`the revision cannot be raised from ${source.revision} by ${revisionStep}`);
-  return withoutHistory({ ...source, ...NOT_MEASURED, appliedThrough: slot, revision, configurations });
+  return withoutHistory({ ...source, ...NO_HISTORY_METRICS, appliedThrough: slot, revision, configurations });
 }

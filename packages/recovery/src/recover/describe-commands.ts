@@ -25,13 +25,17 @@ export interface DescribedValue {
   readonly commands: readonly DescribedCommand[];
 }
 
-const NOTHING = new Uint8Array(0);
+const NO_IDEMPOTENCY_KEY = new Uint8Array(0);
 
 export function describeValue(value: Value): DescribedValue {
   if (value.type !== 'batch') return { type: value.type, wallMs: null, commands: [] };
   try {
     const { wallMs, commands } = decodeSlot(value.bytes);
-    return { type: 'batch', wallMs, commands: commands.map((command) => describe(command, NOTHING)) };
+    return {
+      type: 'batch',
+      wallMs,
+      commands: commands.map((command) => describe(command, NO_IDEMPOTENCY_KEY)),
+    };
   } catch {
     // Decoding may be the reason that applying fails. The plan then lists the command among those to skip.
     return { type: 'batch', wallMs: null, commands: [] };

@@ -42,7 +42,7 @@ import {
 
 /** Prefix for the disk key of a user key whose record exists but is damaged. */
 const UNREADABLE = Buffer.from('X');
-const NOTHING = Buffer.alloc(0);
+const EMPTY = Buffer.alloc(0);
 const PAGE_PAIRS = 1024;
 const PAGE_BYTES = 1024 * 1024;
 
@@ -135,7 +135,7 @@ function extractRecord([key, record]: Pair, source: DamagedState): ExtractedReco
     unseal(checksummedKey(key), record);
     return { key, value: record };
   } catch {
-    return isUserKey(key) ? { key: Buffer.concat([UNREADABLE, key]), value: NOTHING } : null;
+    return isUserKey(key) ? { key: Buffer.concat([UNREADABLE, key]), value: EMPTY } : null;
   }
 }
 

@@ -12,10 +12,10 @@ import { RecoverError, type RecoverErrorKind } from './recover-error.js';
 import type { SalvagedLog } from './salvage-log.js';
 
 /** The compiled file, even when this module runs from source. */
-const MAIN = fileURLToPath(new URL('../../dist/recover/inspect-main.js', import.meta.url));
+const INSPECT_MAIN_PATH = fileURLToPath(new URL('../../dist/recover/inspect-main.js', import.meta.url));
 /** Heartbeat interval: a working child prints a line at least this often. */
 export const INSPECT_HEARTBEAT_MS = 5_000;
-const SILENT_MS_MAX = 60_000;
+const INACTIVITY_TIMEOUT_MS = 60_000;
 const RETRY_DELAY_MS = 2_000;
 
 /** A line that the child prints. Bytes are base64. */
@@ -89,7 +89,11 @@ async function runChild(
 ): Promise<readonly InspectMessage[]> {
   for (;;) {
     const messages: InspectMessage[] = [];
-    const readerOptions = { ...waitOptions, args: [MAIN, ...childArgs], inactivityTimeoutMs: SILENT_MS_MAX };
+    const readerOptions = {
+      ...waitOptions,
+      args: [INSPECT_MAIN_PATH, ...childArgs],
+      inactivityTimeoutMs: INACTIVITY_TIMEOUT_MS,
+    };
     const { type, reason } = await runReaderProcess({
       ...readerOptions,
       onLine: (line) => messages.push(line),

@@ -18,7 +18,7 @@ import type { CommandSkipper } from './skipped-commands.js';
 /** Number of changed keys after which the state is flushed. */
 const FLUSH_KEYS = 1000;
 /** Number of slots that are searched backwards for a batch with a timestamp. */
-const TIME_SLOTS = 64;
+const TIMESTAMP_SEARCH_SLOTS = 64;
 
 export interface SalvagedFrom extends SalvagedState {
   /** The data directory that the damaged state came from. */
@@ -161,7 +161,7 @@ async function lastWallMs(
 ): Promise<number | null> {
   const survivor = logFor(survivors, through);
   if (survivor === undefined) return null;
-  let from = Math.max(survivor.truncatedThrough + 1, through - TIME_SLOTS + 1);
+  let from = Math.max(survivor.truncatedThrough + 1, through - TIMESTAMP_SEARCH_SLOTS + 1);
   let wallMs: number | null = null;
   while (from <= through) {
     const page = await logs.read(survivor, from, through);

@@ -104,14 +104,14 @@ export async function salvageState(
   directory: string,
 ): Promise<SalvagedState | null> {
   const before = headOf(extracted);
-  const salvage = new StateSalvager(
+  const salvager = new StateSalvager(
     extracted,
     before,
-    before?.generation ?? (await fullestGeneration(extracted)),
+    before?.generation ?? (await largestGeneration(extracted)),
   );
-  const head = await writeState(directory, (state) => salvage.fill(state));
+  const head = await writeState(directory, (state) => salvager.fill(state));
   if (head.keys === 0) return null;
-  const { lost } = salvage;
+  const { lost } = salvager;
   const lostKeys = [...lost].sort().slice(0, LISTED_LOST_KEYS_MAX).map(keyBytes);
   // The head of an earlier flush does not give the final number of keys.
   const isLast = before !== null && before.appliedThrough === head.appliedThrough;
@@ -204,7 +204,7 @@ class StateSalvager {
     const count = this.auth.accounts.startRecount();
     for await (const pair of this.recordsOfKind(KIND_KEY)) {
       const key = keyText(userKey(pair[0]));
-      const [name, record] = logical(pair);
+      const [logicalKey, record] = logical(pair);
       const revision = modRevisionOf(record);
       this.revision = Math.max(this.revision, revision);
       if (revision < (changes.get(key)?.revision ?? 0)) continue;
@@ -218,7 +218,7 @@ class StateSalvager {
       if (number <= NUMBER_MAX) this.highestNumber = Math.max(this.highestNumber, number);
       lost.delete(key);
       count(key, record);
-      await state.add(name, record);
+      await state.add(logicalKey, record);
     }
     this.auth.accounts.writeChanged();
   }
@@ -249,18 +249,18 @@ interface Change {
 async function lastChanges(revisions: AsyncIterable<Pair>): Promise<Map<string, Change>> {
   const changes = new Map<string, Change>();
   for await (const pair of revisions) {
-    const [name, record] = logical(pair);
-    for (const { revision, events } of decodeRevisions(name, unseal(name, record).body))
+    const [logicalKey, record] = logical(pair);
+    for (const { revision, events } of decodeRevisions(logicalKey, unseal(logicalKey, record).body))
       for (const { key, kind } of events) changes.set(key, { revision, isDelete: kind === 'delete' });
   }
   return changes;
 }
 
 function regrantLease(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
-  const [name, record] = logical(pair);
+  const [logicalKey, record] = logical(pair);
   const read = new LeaseTable();
-  read.loadLease(name, record);
-  const lease = read.get(readLease(name, 1));
+  read.loadLease(logicalKey, record);
+  const lease = read.get(readLease(logicalKey, 1));
   if (lease === undefined) return;
   const { id, leaseId, ttlMs, owner } = lease;
   leases.grant(leaseId === undefined ? { id } : { id, leaseId }, { ttlMs, expiresMs: now + ttlMs, owner });
@@ -270,7 +270,7 @@ function regrantLease(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
  * The generation (the key prefix of one copy of the state) with the most keys. Without the head it is unknown which
  * generation is current, but those of a snapshot install hold fewer keys.
  */
-async function fullestGeneration(extracted: OrderedStore): Promise<number> {
+async function largestGeneration(extracted: OrderedStore): Promise<number> {
   const keys = new Map<number, number>();
   for (const range of generationRanges(0, GENERATION_MAX))
     for await (const [key] of scanRange(extracted, range))

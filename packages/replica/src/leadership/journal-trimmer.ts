@@ -10,7 +10,7 @@ import {
   type ClusterMs,
   encodeCommand,
   errorIn,
-  journalDigits,
+  sortableDigits,
   NO_ORIGIN,
   type Response,
 } from '@kvd/protocol';
@@ -94,7 +94,7 @@ export class JournalTrimmer {
 }
 
 function deletionOf({ prefix, first, to }: EntryRange): Uint8Array {
-  const keyOf = (index: number): Buffer => Buffer.from(prefix + journalDigits(index));
+  const keyOf = (index: number): Buffer => Buffer.from(prefix + sortableDigits(index));
   const range = { from: keyOf(first), to: keyOf(to) };
   const command = encodeCommand({ type: 'delete-range', origin: NO_ORIGIN, ...range });
   return encodeCommand({ type: 'noted', principal: '', reason: REASON, command });

@@ -14,7 +14,7 @@ import {
   compactionTargets,
 } from './retention.js';
 
-const LEASES_EVERY_MS = 100;
+const EXPIRE_LEASES_EVERY_MS = 100;
 const COMPACT_EVERY_MS = 1_000;
 /**
  * A new leader continues from the time of the last batch. Without writes, each leader change would extend leases by all
@@ -43,7 +43,7 @@ export class LeaderMaintenance {
   tick(nowMs: ClusterMs): void {
     this.sinceLeasesMs += this.tickMs;
     this.sinceCompactMs += this.tickMs;
-    if (this.sinceLeasesMs >= LEASES_EVERY_MS) {
+    if (this.sinceLeasesMs >= EXPIRE_LEASES_EVERY_MS) {
       this.sinceLeasesMs = 0;
       this.expireLeases(nowMs);
       this.advanceTime(nowMs);

@@ -53,9 +53,9 @@ export class ClockShifts {
       let isDone = true;
       for (const [from, delays] of this.#shortest)
         for (const [to, ms] of delays) {
-          const leastMs = (shifts.get(from) ?? 0) - ms;
-          if (leastMs <= (shifts.get(to) ?? 0) + TOLERANCE_MS) continue;
-          shifts.set(to, leastMs);
+          const minShiftMs = (shifts.get(from) ?? 0) - ms;
+          if (minShiftMs <= (shifts.get(to) ?? 0) + TOLERANCE_MS) continue;
+          shifts.set(to, minShiftMs);
           isDone = false;
         }
       if (!isDone) continue;

@@ -148,10 +148,10 @@ export class StepOrder<S extends ReportedStep> {
     }
   }
 
-  #show(waiting: QueuedStep<S>): OrderedStep<S> {
-    const { step, timing, causes, names } = waiting;
+  #show(queued: QueuedStep<S>): OrderedStep<S> {
+    const { step, timing, causes, names } = queued;
     const { replica } = timing;
-    const isCauseMissing = !this.#isFree(waiting);
+    const isCauseMissing = !this.#isFree(queued);
     this.#queues.get(replica)?.shift();
     const before = causes.map((name) => this.#reported.get(name)?.emittedMs ?? Number.NEGATIVE_INFINITY);
     const after = names.flatMap((name) => this.#early.get(name) ?? []);

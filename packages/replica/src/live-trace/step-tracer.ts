@@ -177,8 +177,8 @@ export class StepTracer {
   // Elections. These are recorded even without an observer, so that a later one can see why this leader leads.
 
   /** Sets the reason for the next campaign. */
-  setCampaignReason(cause: string): void {
-    this.specificReason = cause;
+  setCampaignReason(reason: string): void {
+    this.specificReason = reason;
   }
 
   /** @param leader 0: none is known */
@@ -222,6 +222,6 @@ function attemptName(from: ReplicaId, forwardId: number): RequestName {
 function summarizeResponse(
   response: Response,
 ): Pick<Extract<Step, { type: 'answered' }>, 'revision' | 'error'> {
-  const answer = response.type === 'result' ? response.result : response;
-  return { revision: 'revision' in answer ? answer.revision : null, error: errorIn(response)?.code ?? null };
+  const result = response.type === 'result' ? response.result : response;
+  return { revision: 'revision' in result ? result.revision : null, error: errorIn(response)?.code ?? null };
 }

@@ -29,11 +29,11 @@ export class VoteTracker {
 
   onMessage(from: ReplicaId, message: Message): void {
     if (message.type === 'accepted' && sameBallot(message.ballot, this.ballot))
-      for (const slot of message.slots) add(this.slots.get(slot), from);
+      for (const slot of message.slots) addOnce(this.slots.get(slot), from);
     if (message.type !== 'promise') return;
     if (!sameBallot(message.ballot, this.promised)) this.promisers = [];
     this.promised = message.ballot;
-    add(this.promisers, from);
+    addOnce(this.promisers, from);
   }
 
   /**
@@ -48,6 +48,6 @@ export class VoteTracker {
 }
 
 /** A message may be delivered twice. */
-function add(to: ReplicaId[] | undefined, id: ReplicaId): void {
+function addOnce(to: ReplicaId[] | undefined, id: ReplicaId): void {
   if (to !== undefined && !to.includes(id)) to.push(id);
 }

@@ -223,7 +223,7 @@ function assessStep(
   const whyCannotVote = (identity: Identity): string => progress.whyCannotVote(identity);
   const toleranceBefore = toleranceOf(before, whyCannotVote);
   const toleranceAfter = toleranceOf(after, whyCannotVote);
-  const impossible = whyInvalid(after);
+  const invalidReason = whyInvalid(after);
   const quorumLoss =
     toleranceAfter.crashesNow < 0
       ? `it would leave no quorum: ${toleranceAfter.reachable} of ${toleranceAfter.voters} voters can vote now, ${toleranceAfter.voters - toleranceAfter.crashes} are needed`
@@ -247,8 +247,8 @@ function assessStep(
     configuration: after,
     during,
     after: toleranceAfter,
-    refused: impossible || quorumLoss,
-    forceable: impossible === '' && quorumLoss !== '',
+    refused: invalidReason || quorumLoss,
+    forceable: invalidReason === '' && quorumLoss !== '',
     warnings,
   };
 }

@@ -41,11 +41,11 @@ import type { Tracer } from '../tracer.js';
 import type { MembershipDependencies } from './dependencies.js';
 
 /** The target of a leadership transfer may take this fraction of the request's timeout to catch up. */
-const CATCH_UP_FRACTION = 0.6;
+const TRANSFER_CATCH_UP_FRACTION = 0.6;
 /** A removed replica stops within this many reports. */
 const LEAVING_REPORTS = 20;
 /** An automatic change that has to wait is logged once per this many reports. */
-const TRACE_EVERY = 50;
+const LOG_WAIT_EVERY_REPORTS = 50;
 /** One report in this many is broadcast to all replicas, if anything was written since the last broadcast. */
 const BROADCAST_EVERY = 10;
 
@@ -251,13 +251,13 @@ export class MembershipManager {
     this.progress.onLeadershipEnded();
     this.witnessGuard.endPause();
     this.notes.clear();
-    const request = [
+    const requests = [
       ...(this.proposed?.request ? [this.proposed.request] : []),
       ...this.requestedChanges.map(({ pending }) => pending),
     ];
     this.proposed = null;
     this.requestedChanges = [];
-    for (const pending of request) this.deps.retryRequest(pending, 'no longer the leader');
+    for (const pending of requests) this.deps.retryRequest(pending, 'no longer the leader');
   }
 
   private updateDone(): void {
@@ -319,7 +319,7 @@ export class MembershipManager {
       // Reject before the timeout: a follower that forwarded the request could only report an unknown outcome.
       const isTimedOut =
         query.change?.type === 'move-leader' &&
-        this.ticks - first.atTick > this.deps.toTicks(pending.request.timeoutMs * CATCH_UP_FRACTION);
+        this.ticks - first.atTick > this.deps.toTicks(pending.request.timeoutMs * TRANSFER_CATCH_UP_FRACTION);
       if (isTimedOut) pending.fail('KVD_MEMBERS_REFUSED', pending.waitReason);
       else this.requestedChanges.unshift(first);
     } else if (refusal !== '') pending.fail('KVD_MEMBERS_REFUSED', refusal);
@@ -439,7 +439,7 @@ export class MembershipManager {
   /** Records why an automatic change for this member has to wait, and logs it occasionally. */
   private postpone(id: ReplicaId, reason: string): false {
     this.notes.set(id, reason);
-    if ((this.ticks / this.progress.reportTicks) % TRACE_EVERY === 0)
+    if ((this.ticks / this.progress.reportTicks) % LOG_WAIT_EVERY_REPORTS === 0)
       this.tracer.event('warn', 'member-waits', { member: id, reason });
     return false;
   }

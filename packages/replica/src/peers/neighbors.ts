@@ -119,8 +119,8 @@ export class Neighbors {
     const add = (id: ReplicaId, ...addresses: string[]): void =>
       void addressesById.set(id, [...(addressesById.get(id) ?? []), ...addresses]);
     const { referral } = this;
-    const later = referral !== null && isLater(referral, configuration) ? referral.members : [];
-    for (const member of [...later, ...(configuration?.members ?? [])])
+    const referredMembers = referral !== null && isLater(referral, configuration) ? referral.members : [];
+    for (const member of [...referredMembers, ...(configuration?.members ?? [])])
       add(member.replicaId, this.addressOf(member), member.address);
     if (!configuration) for (const { id, address } of founding ?? []) add(id, address);
     // A replica that is not a member, or was offline for a long time, may be able to learn the members only from its

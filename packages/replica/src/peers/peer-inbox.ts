@@ -86,8 +86,8 @@ export class PeerInbox {
   }
 
   /** The response is held until we have applied the slots that it reflects, so we must learn that they are chosen. */
-  private onForwardResponse(from: Identity, marker: MarkerNumber, answer: MessageOf<'forward-answer'>): void {
-    const { forwardId, response, ballot, appliedThrough } = answer;
+  private onForwardResponse(from: Identity, marker: MarkerNumber, reply: MessageOf<'forward-answer'>): void {
+    const { forwardId, response, ballot, appliedThrough } = reply;
     const message: Message =
       ballot.counter > 0
         ? { type: 'notice', ballot, chosenThrough: appliedThrough }

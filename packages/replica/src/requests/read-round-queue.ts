@@ -19,26 +19,26 @@ interface ConfirmedGroup extends ReadGroup {
 }
 
 export class ReadRoundQueue {
-  private gathering: PendingRequest[] = [];
+  private unsubmitted: PendingRequest[] = [];
   private readonly byReadToken = new Map<number, ReadGroup>();
   private confirmed: ConfirmedGroup[] = [];
   private nextReadToken = 1;
 
   add(pending: PendingRequest): void {
-    this.gathering.push(pending);
+    this.unsubmitted.push(pending);
   }
 
-  get isGathering(): boolean {
-    return this.gathering.length > 0;
+  get hasUnsubmitted(): boolean {
+    return this.unsubmitted.length > 0;
   }
 
   /** Assigns one read token to the waiting requests and returns it, or returns null if none are waiting. */
   takeReadToken(claimedThrough: Slot): number | null {
-    if (this.gathering.length === 0) return null;
+    if (this.unsubmitted.length === 0) return null;
     const token = this.nextReadToken++;
-    recordReadPhase(this.gathering, 'asked');
-    this.byReadToken.set(token, { requests: this.gathering, claimedThrough });
-    this.gathering = [];
+    recordReadPhase(this.unsubmitted, 'asked');
+    this.byReadToken.set(token, { requests: this.unsubmitted, claimedThrough });
+    this.unsubmitted = [];
     return token;
   }
 

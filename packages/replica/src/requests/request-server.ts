@@ -77,7 +77,7 @@ export class RequestServer {
   /** Commands that read many keys of the state are prefetched one at a time. */
   private readonly prefetches = new ConcurrencyLimiter(1);
   /** Requests that wait for a leader. */
-  private held: PendingRequest[] = [];
+  private awaitingLeader: PendingRequest[] = [];
   private isPumpScheduled = false;
   private readonly node: PaxosNode;
   private readonly state: StateMachine;
@@ -158,7 +158,7 @@ export class RequestServer {
     const refusal = serving.refusal;
     if (refusal !== null) return pending.fail(refusal.code, refusal.message);
     const version = versions.checkRequest(request, pending.token);
-    if (version.type === 'undecided') this.held.push(pending);
+    if (version.type === 'undecided') this.awaitingLeader.push(pending);
     else if (version.type === 'too-low') pending.fail('KVD_LEVEL_TOO_LOW', version.message);
     else if ('consistency' in request && request.consistency === 'stale') this.readStale(pending);
     else if (this.node.isLeading) this.handleAsLeader(pending);
@@ -170,7 +170,7 @@ export class RequestServer {
   private forward(pending: PendingRequest): void {
     if (this.forwarder.queueIfThrottled(pending)) return;
     if (!this.forwarder.send(pending, this.node.leader, pending.requestToForward(this), this.nowTick))
-      this.held.push(pending);
+      this.awaitingLeader.push(pending);
   }
 
   /** Handles a mutation or a linearizable read as the leader. */
@@ -311,7 +311,7 @@ export class RequestServer {
 
   /** Would submit() give the core anything? */
   get hasWork(): boolean {
-    return this.readRoundQueue.isGathering || this.wantsToPropose;
+    return this.readRoundQueue.hasUnsubmitted || this.wantsToPropose;
   }
 
   private get wantsToPropose(): boolean {
@@ -384,10 +384,10 @@ export class RequestServer {
    * for the next tick, which updates the time: the process may have been suspended.
    */
   onLeader(): void {
-    const held = this.takeHeld();
+    const held = this.takeAwaitingLeader();
     const mustWait = ({ isRetry, hasIdempotencyKey }: PendingRequest): boolean =>
       isRetry || hasIdempotencyKey;
-    this.held = held.filter(mustWait);
+    this.awaitingLeader = held.filter(mustWait);
     for (const pending of held) if (!mustWait(pending)) this.route(pending);
   }
 
@@ -407,7 +407,7 @@ export class RequestServer {
     pending.mayHaveEffect ||= isLost;
     if (code === 'KVD_UNAVAILABLE' || code === 'KVD_TIMEOUT') {
       // The leader is certain that this attempt had no effect, so it may be retried until the request times out.
-      this.held.push(pending);
+      this.awaitingLeader.push(pending);
     } else if (response.type === 'error' && isLost && pending.retrySafe) {
       this.retry(pending, response.message);
     } else {
@@ -428,7 +428,7 @@ export class RequestServer {
       pending.fail('KVD_UNAVAILABLE', reason);
     else {
       pending.beginRetry();
-      this.held.push(pending);
+      this.awaitingLeader.push(pending);
     }
   }
 
@@ -436,10 +436,10 @@ export class RequestServer {
     for (const pending of requests) this.retry(pending, reason);
   }
 
-  private takeHeld(): readonly PendingRequest[] {
-    const { held } = this;
-    if (held.length > 0) this.held = [];
-    return held;
+  private takeAwaitingLeader(): readonly PendingRequest[] {
+    const { awaitingLeader } = this;
+    if (awaitingLeader.length > 0) this.awaitingLeader = [];
+    return awaitingLeader;
   }
 
   // Time
@@ -450,7 +450,7 @@ export class RequestServer {
     this.agreedMs = agreedMs;
     this.rateLimiter.tick();
     this.scheduler.tick();
-    for (const pending of this.takeHeld()) this.route(pending);
+    for (const pending of this.takeAwaitingLeader()) this.route(pending);
     if (this.nowTick % SWEEP_TICKS === 0) this.sweep();
     this.deferredResponses.sweep();
   }
@@ -469,7 +469,7 @@ export class RequestServer {
     }
     this.requests = live;
     this.jobLongPoll.sweep();
-    this.held = this.held.filter((pending) => !pending.answered);
+    this.awaitingLeader = this.awaitingLeader.filter((pending) => !pending.answered);
     this.presence.sweep();
   }
 
@@ -484,7 +484,7 @@ export class RequestServer {
   failAll(code: ErrorCode, message: string): void {
     for (const pending of this.requests) pending.fail(code, message);
     this.requests = [];
-    this.held = [];
+    this.awaitingLeader = [];
     this.forwarder.clear();
   }
 }

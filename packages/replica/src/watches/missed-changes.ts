@@ -23,7 +23,7 @@ export class MissedChanges {
         ranges.find(keyOf(event), (group) => this.add(group, { revision, index, event }));
   }
 
-  of(group: WatchGroup): readonly PositionedEvent[] {
+  forGroup(group: WatchGroup): readonly PositionedEvent[] {
     return this.byGroup.get(group) ?? NONE;
   }
 

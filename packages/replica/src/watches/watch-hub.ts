@@ -373,7 +373,7 @@ export class WatchHub {
       const wanted = isBefore(first, position)
         ? changes.filter((change) => !isBefore(change, position))
         : changes;
-      this.deliverChunks(watcher, wanted, chunks.of(wanted, watcher));
+      this.deliverChunks(watcher, wanted, chunks.chunksFor(wanted, watcher));
     }
   }
 
@@ -420,9 +420,9 @@ export class WatchHub {
     const { group, position } = watcher;
     const changes =
       this.missed?.from === position.revision
-        ? this.missed.of(group)
+        ? this.missed.forGroup(group)
         : changesSince(position, this.recent.since(position.revision), group);
-    const chunks = new SharedEventChunks({ revision: this.live + 1, index: 0 }).of(changes, watcher);
+    const chunks = new SharedEventChunks({ revision: this.live + 1, index: 0 }).chunksFor(changes, watcher);
     if (!this.deliverChunks(watcher, changes, chunks)) return;
     watcher.advanceTo(this.live + 1);
     this.goLive(watcher);
@@ -459,7 +459,7 @@ export class WatchHub {
     const chunks = new SharedEventChunks(end);
     const changes = changesOfPage(page.revisions);
     for (const watcher of watchers) {
-      for (const chunk of chunks.of(changes, watcher)) watcher.sendChunk(chunk);
+      for (const chunk of chunks.chunksFor(changes, watcher)) watcher.sendChunk(chunk);
       watcher.position = end;
       this.advance(watcher);
     }

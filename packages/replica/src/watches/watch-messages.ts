@@ -108,7 +108,10 @@ export class SharedEventChunks {
   constructor(private readonly end: HistoryPosition) {}
 
   /** All lists of changes end with the same change, so their length identifies them. */
-  of(changes: readonly PositionedEvent[], { previous, wantsPrevious }: DeliveryState): readonly EventChunk[] {
+  chunksFor(
+    changes: readonly PositionedEvent[],
+    { previous, wantsPrevious }: DeliveryState,
+  ): readonly EventChunk[] {
     if (changes.length === 0) return [];
     const key = `${changes.length} ${previous} ${wantsPrevious}`;
     let chunks = this.cache.get(key);

@@ -42,7 +42,7 @@ interface StartGroup {
 
 export class WatchStarts {
   private readonly groups = new Set<StartGroup>();
-  private gathering: StartGroup | null = null;
+  private openGroup: StartGroup | null = null;
 
   constructor(
     private readonly revision: () => Revision,
@@ -55,8 +55,8 @@ export class WatchStarts {
   ) {}
 
   add(watcher: Watcher): void {
-    if (this.gathering !== null) {
-      this.gathering.watchers.push(watcher);
+    if (this.openGroup !== null) {
+      this.openGroup.watchers.push(watcher);
       return;
     }
     const openedAt = this.revision();
@@ -67,14 +67,14 @@ export class WatchStarts {
       firstLaterRevision: Number.POSITIVE_INFINITY,
       currentRevision: null,
     };
-    this.gathering = group;
+    this.openGroup = group;
     this.groups.add(group);
     this.requestCurrentRevision((now) => this.onResponse(group, now));
   }
 
   /** The request may have been sent. The next watch makes a new one. */
   seal(): void {
-    this.gathering = null;
+    this.openGroup = null;
   }
 
   /** Called when a change arrives. */
@@ -96,7 +96,7 @@ export class WatchStarts {
   }
 
   private onResponse(group: StartGroup, now: CurrentRevisionResult): void {
-    if (this.gathering === group) this.gathering = null;
+    if (this.openGroup === group) this.openGroup = null;
     if (now.type === 'unknown') return this.end(group, now);
     if (now.type === 'not-asked') return this.end(group, group.openedAt);
     if (!now.isRepeated) return this.end(group, now.revision);

@@ -31,7 +31,7 @@ import {
   str,
   uint,
   Union,
-  word,
+  stringEnum,
 } from '@kvd/protocol';
 import { BATCH_ENCODED_BYTES_MAX } from './batch.js';
 
@@ -42,7 +42,7 @@ const ENTRY_OVERHEAD_BYTES = 128;
 
 const replicaId = uint('replica id', REPLICA_ID_MAX);
 const incarnation = identifier('incarnation');
-const role = word<MemberRole>('role', ['voter', 'learner', 'witness']);
+const role = stringEnum<MemberRole>('role', ['voter', 'learner', 'witness']);
 
 let lastBallot: Ballot = { counter: 0, replicaId: 0, incarnation: '0'.repeat(32) };
 

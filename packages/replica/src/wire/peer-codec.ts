@@ -133,7 +133,7 @@ const chosenThrough = uint('chosen through');
 const forwardId = uint('forward id');
 /** Encoded with the shortest header, as other encoders do. */
 const topic: Codec<string> = codec(
-  (out, text) => out.cutStr(text, Buffer.byteLength(text)),
+  (out, text) => out.truncatedStr(text, Buffer.byteLength(text)),
   (reader) => reader.readStr('topic', 64),
 );
 const snapshotId = uint('snapshot id');

@@ -24,16 +24,16 @@ import { wrap } from './patch.js';
 const scenario = 'data-model';
 const EPOCH_MS = 1_700_000_000_000;
 
-function forget({ sessions }: ExactlyOnce, id: number, sequence: number): void {
+function discardResult({ sessions }: ExactlyOnce, id: number, sequence: number): void {
   const session = sessions.sessions.get(id);
   if (session !== undefined) sessions.discardResult(session, sequence);
 }
 
 /** Compacts the on-disk history up to the revision that `through` returns. */
 function compactingThrough(through: (state: KvState) => number): ReplicaOverrides {
-  return inClass(KvState, 'continueCompaction', (compactMore, state) => () => {
+  return inClass(KvState, 'continueCompaction', (continueCompaction, state) => () => {
     state.diskHead = { ...state.diskHead, compactRevision: through(state) };
-    compactMore();
+    continueCompaction();
   });
 }
 
@@ -171,9 +171,9 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'txn-not-kept',
     title: 'the result of a transaction is not stored, so a retry applies it again',
     scenario,
-    ...inClass(ExactlyOnce, 'mutateOnce', (mutateOnce, once) => (command, ...rest) => {
+    ...inClass(ExactlyOnce, 'mutateOnce', (mutateOnce, exactlyOnce) => (command, ...rest) => {
       const result = mutateOnce(command, ...rest);
-      if (command.type === 'txn') forget(once, command.origin.session, command.origin.sequence);
+      if (command.type === 'txn') discardResult(exactlyOnce, command.origin.session, command.origin.sequence);
       return result;
     }),
   },
@@ -182,9 +182,10 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'an operation that is reported as never applied is not fenced',
     scenario,
     seed: 35,
-    ...inClass(ExactlyOnce, 'outcome', (outcome, once) => (session, sequence, ...rest) => {
+    ...inClass(ExactlyOnce, 'outcome', (outcome, exactlyOnce) => (session, sequence, ...rest) => {
       const result = outcome(session, sequence, ...rest);
-      if (result.type === 'outcome' && result.outcome.status === 'never') forget(once, session, sequence);
+      if (result.type === 'outcome' && result.outcome.status === 'never')
+        discardResult(exactlyOnce, session, sequence);
       return result;
     }),
   },

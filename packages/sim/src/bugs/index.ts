@@ -52,7 +52,7 @@ async function runUntilViolation(bug: Bug, seedsMax: number): Promise<SeedSearch
   const others = Array.from({ length: seedsMax - first.length }, (_, i) => i + 1);
   for (const [index, seed] of [...first, ...others].entries()) {
     const { violation } = await simulate(planOf(seed, bug.replicas ?? null, bug.scenario ?? null), {
-      parts: bug,
+      overrides: bug,
     });
     if (violation !== null) return { seed, seeds: index + 1, violation };
   }

@@ -72,8 +72,8 @@ export const MEMBER_BUGS: readonly Bug[] = [
       wrap(
         neighbors,
         'peersToDial',
-        (wanted) => (configuration) =>
-          wanted(configuration).map(({ id, address }) => {
+        (peersToDial) => (configuration) =>
+          peersToDial(configuration).map(({ id, address }) => {
             const member = configuration?.members.find(({ replicaId }) => replicaId === id);
             return { id, address: member?.address ?? address };
           }),

@@ -26,9 +26,9 @@ export const QUOTA_BUGS: readonly Bug[] = [
     ...inClass(
       QuotaAccounts,
       'checkQuota',
-      (refusalOf) =>
+      (checkQuota) =>
         (principal, changes, ...rest) =>
-          refusalOf(principal, changes.slice(0, 1), ...rest),
+          checkQuota(principal, changes.slice(0, 1), ...rest),
     ),
   },
   {

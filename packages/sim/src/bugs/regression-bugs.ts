@@ -118,7 +118,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     scenario: 'leaders-take-turns',
     seed: 7,
     replica: ({ clock }) =>
-      wrap(clock, 'startLeadership', (lead) => (ballot, stateMs) => lead(ballot, clock.read(stateMs))),
+      wrap(
+        clock,
+        'startLeadership',
+        (startLeadership) => (ballot, stateMs) => startLeadership(ballot, clock.read(stateMs)),
+      ),
   },
   {
     name: 'forward-taken-twice',

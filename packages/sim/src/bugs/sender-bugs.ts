@@ -13,9 +13,9 @@ export const SENDER_BUGS: readonly Bug[] = [
     title: 'a client assumes that an attempt on a broken connection had no effect',
     replicas: 3,
     seed: 30,
-    ...inClass(Sender, 'onLinkLost', (onLineLost) => (line, nowMs) => {
-      const lost = [...line.outstanding.values()];
-      onLineLost(line, nowMs);
+    ...inClass(Sender, 'onLinkLost', (onLinkLost) => (link, nowMs) => {
+      const lost = [...link.outstanding.values()];
+      onLinkLost(link, nowMs);
       for (const operation of lost) operation.uncertain = false;
     }),
   },
@@ -23,8 +23,8 @@ export const SENDER_BUGS: readonly Bug[] = [
     name: 'forgets-too-early',
     title: 'a client lets the cluster discard results that it is still waiting for',
     replicas: 3,
-    ...inClass(Session, 'reportOrigin', (tell) => () => {
-      const origin = tell();
+    ...inClass(Session, 'reportOrigin', (reportOrigin) => () => {
+      const origin = reportOrigin();
       return { ...origin, lowestUnanswered: origin.sequence };
     }),
   },

@@ -16,7 +16,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
   {
     name: 'answer-before-sync',
     title: 'the log acknowledges a write before it is on disk',
-    log: (log, owner) => {
+    log: (log, context) => {
       const waiting: (() => void)[] = [];
       let marker = log.recovered.marker;
       let busy = false;
@@ -30,7 +30,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
         const promisedMarker = marker;
         waiting.push(() => write(batch, () => next()));
         if (!busy) next();
-        owner.after(0.05, () => done(null, promisedMarker));
+        context.after(0.05, () => done(null, promisedMarker));
       });
     },
   },
@@ -115,9 +115,9 @@ export const STORAGE_BUGS: readonly Bug[] = [
   {
     name: 'local-time',
     title: "what is applied depends on the replica's own clock",
-    state: (state, owner) =>
+    state: (state, context) =>
       wrap(state, 'apply', (apply) => (slot, value) => {
-        state.model.clusterMs = Math.floor(owner.now());
+        state.model.clusterMs = Math.floor(context.now());
         return apply(slot, value);
       }),
   },
@@ -143,7 +143,8 @@ export const STORAGE_BUGS: readonly Bug[] = [
     ...inClass(
       Verification,
       'verdictOf',
-      (judge) => (parts, check) => judge(parts, check) ?? { logDamage: check.reason, stateDamage: null },
+      (verdictOf) => (parts, check) =>
+        verdictOf(parts, check) ?? { logDamage: check.reason, stateDamage: null },
     ),
   },
 ];

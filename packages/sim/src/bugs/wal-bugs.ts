@@ -15,13 +15,13 @@ function orderedLogOf(log: LogStore): OrderedLogStore {
 }
 
 /** Makes a log write as it would at this cluster version, regardless of its identity file. */
-export function writeAsAtLevel(log: LogStore, level: number): void {
+export function writeAsAtClusterVersion(log: LogStore, clusterVersion: number): void {
   // Not wrap(): this is applied along with other bugs, and must not count as a call of their replacements.
   const { dependencies } = orderedLogOf(log);
   const { recordClusterVersion } = dependencies;
-  overrideProperty(dependencies, 'recordClusterVersion', () => (noted) => {
-    recordClusterVersion?.(noted);
-    return level;
+  overrideProperty(dependencies, 'recordClusterVersion', () => (version) => {
+    recordClusterVersion?.(version);
+    return clusterVersion;
   });
 }
 
@@ -30,8 +30,8 @@ export const WAL_BUGS: readonly Bug[] = [
     name: 'room-reused-early',
     title: 'the WAL is overwritten before the database has its writes',
     scenario: 'power-cut',
-    ...inClass(WriteAheadLog, 'write', (write, ahead) => {
-      if (ahead.position === ahead.file?.bytes) ahead.position = 0;
+    ...inClass(WriteAheadLog, 'write', (write, wal) => {
+      if (wal.position === wal.file?.bytes) wal.position = 0;
       return write;
     }),
   },
@@ -40,11 +40,11 @@ export const WAL_BUGS: readonly Bug[] = [
     title: 'log reads ignore the WAL',
     scenario: 'torn-tail',
     log: (log) =>
-      wrap(log, 'read', (read) => (...reading) => {
+      wrap(log, 'read', (read) => (...args) => {
         const { wal } = orderedLogOf(log);
         const { pendingOps } = wal;
         wal.pendingOps = new Map();
-        read(...reading);
+        read(...args);
         wal.pendingOps = pendingOps;
       }),
   },
@@ -58,7 +58,7 @@ export const WAL_BUGS: readonly Bug[] = [
     name: 'file-before-level',
     title: 'the WAL is used while a downgrade is still possible',
     scenario: 'rolling-upgrade',
-    log: (log) => writeAsAtLevel(log, WAL_VERSION),
+    log: (log) => writeAsAtClusterVersion(log, WAL_VERSION),
   },
   {
     name: 'earlier-round-replayed',
@@ -67,7 +67,7 @@ export const WAL_BUGS: readonly Bug[] = [
     ...inClass(
       WriteAheadLog,
       'opsToReplay',
-      (_unwritten, { file }) =>
+      (_opsToReplay, { file }) =>
         () =>
           decodeWalWrites(file?.read() ?? Buffer.of(), 0).flatMap(([, ops]) => ops ?? []),
     ),
@@ -79,9 +79,9 @@ export const WAL_BUGS: readonly Bug[] = [
     ...inClass(
       WriteAheadLog,
       'checkpoint',
-      (endRound, ahead) => (number, ops, level, done) =>
-        endRound(number, ops, level, (error) =>
-          error === null ? done(null) : ahead.write(number, ops, level, done),
+      (checkpoint, wal) => (number, ops, clusterVersion, done) =>
+        checkpoint(number, ops, clusterVersion, (error) =>
+          error === null ? done(null) : wal.write(number, ops, clusterVersion, done),
         ),
     ),
   },

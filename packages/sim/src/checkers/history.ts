@@ -80,29 +80,29 @@ export class HistoryChecker {
         complete(() => ({ outcome: outcome === 'failed' ? 'fail' : outcome }));
         return 0;
       }
-      const answer = response?.type === 'result' ? response.result : response;
-      if (answer?.type !== expected)
+      const result = response?.type === 'result' ? response.result : response;
+      if (result?.type !== expected)
         throw safety(
           'answers',
           `operation #${index}, a ${kind}, got the unexpected response ${JSON.stringify(response)}`,
         );
-      const { revision } = answer;
-      const entries = answer.type === 'page' ? answer.entries : answer.type === 'entry' ? [answer.entry] : [];
+      const { revision } = result;
+      const entries = result.type === 'page' ? result.entries : result.type === 'entry' ? [result.entry] : [];
       complete((key) => ({
         outcome,
         ...(op === 'get' &&
           observedEntryOf(entries.find((entry) => entry !== null && text(entry.key) === key))),
         ...(kind === 'put' && { revision }),
-        ...(kind === 'delete' && answer.type === 'deleted' && { revision, deleted: answer.deleted }),
+        ...(kind === 'delete' && result.type === 'deleted' && { revision, deleted: result.deleted }),
       }));
 
       const what = `${keys.join(' ')}${value && ` = ${value}`}`;
       const name = `[#${index} client ${client} ${kind} ${what}, revision ${revision}, ${invokedMs.toFixed(1)}-${this.nowMs().toFixed(1)} ms]`;
       // A deletion that removes nothing creates no revision, and neither does a transaction that changes nothing.
       const createdRevision =
-        answer.type === 'put' ||
-        (answer.type === 'deleted' && answer.deleted > 0) ||
-        (answer.type === 'txn' && answer.results.some(hasChanged));
+        result.type === 'put' ||
+        (result.type === 'deleted' && result.deleted > 0) ||
+        (result.type === 'txn' && result.results.some(hasChanged));
       if (revision < latest.revision + Number(createdRevision))
         throw safety('linearizability', `${name} comes before ${latest.name}, which ended before it began`);
       if (createdRevision && this.operationByRevision.has(revision))

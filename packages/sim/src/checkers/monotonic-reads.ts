@@ -86,11 +86,11 @@ export class MonotonicReadChecker {
     const load = this.loadOf(replica);
     const readsSystemKeys = includesSystemKeys(request);
     const before = this.reportedIn(load, readsSystemKeys);
-    const onBegin = fromRevision === 0 ? this.starts.onWatch(replica.replicaId) : null;
+    const onStart = fromRevision === 0 ? this.starts.onWatch(replica.replicaId) : null;
     return (message) => {
       if (message.type === 'created') {
         if (this.loadOf(replica) === load) checkWatchStart(replica, fromRevision, message.revision, before);
-        onBegin?.(message.revision);
+        onStart?.(message.revision);
       }
       const now = this.loadOf(replica);
       const reported = progressInWatchMessage(
@@ -216,11 +216,13 @@ function checkResponse(
 function checkWatchStart(
   { replicaId }: Identity,
   fromRevision: number,
-  begin: number,
+  startRevision: number,
   { revision, compactRevision }: StateProgress,
 ): void {
   const violation = (what: string): Error =>
-    safety('older', `replica ${replicaId} began a watch after revision ${begin}; ${what}`);
-  if (begin < compactRevision) throw violation(`it had already reported ${compactRevision} as compacted`);
-  if (fromRevision === 0 && begin < revision) throw violation(`it had already reported revision ${revision}`);
+    safety('older', `replica ${replicaId} began a watch after revision ${startRevision}; ${what}`);
+  if (startRevision < compactRevision)
+    throw violation(`it had already reported ${compactRevision} as compacted`);
+  if (fromRevision === 0 && startRevision < revision)
+    throw violation(`it had already reported revision ${revision}`);
 }

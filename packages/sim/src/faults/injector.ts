@@ -14,7 +14,7 @@ import type { Operator } from '../workload/operator.js';
 import type { DiskBudget } from './disk-budget.js';
 
 /** The parts of the simulated world that the fault injector uses. */
-interface FaultyWorld extends SimCluster {
+interface InjectorWorld extends SimCluster {
   readonly budget: DiskBudget;
   readonly operator: Operator;
 }
@@ -25,7 +25,7 @@ export class FaultInjector {
   /** The machines that currently hold another replica's data directory. */
   private readonly swapped = new Set<NetworkNode>();
 
-  constructor(private readonly world: FaultyWorld) {}
+  constructor(private readonly world: InjectorWorld) {}
 
   schedule(): void {
     const { clock, plan, eventLog } = this.world;

@@ -9,32 +9,32 @@ export const DUEL: Lesson = {
   title: 'Dueling proposers',
   about: 'Two replicas campaign at the same time, and keep preempting each other.',
   seed: 1,
-  play: async (story) => {
-    const stage = await story.open();
-    story.narrate(
+  play: async (narrator) => {
+    const cluster = await narrator.open();
+    narrator.narrate(
       (f) => sentenceOf`${f.leads(1)}.`,
       'A ballot numbers one attempt to lead, like a term in Raft. The number after the dot is the candidate, so every ballot is unique. All replicas have promised this ballot: they reject lower ones.',
     );
 
-    stage.kill(1);
-    await stage.until('the others have noticed', () => [2, 3].every((id) => stage.leaderOf(id) === 0));
-    story.narrate(
+    cluster.kill(1);
+    await cluster.until('the others have noticed', () => [2, 3].every((id) => cluster.leaderOf(id) === 0));
+    narrator.narrate(
       (f) => sentenceOf`${f.crashed(1)}, and ${f.nobodyLeads()}.`,
       'Two of three are left. That is a majority, so either of them can become the leader if the other gives it a promise.',
     );
 
-    stage.campaign(2);
-    await stage.until('replica 3 promises', () =>
-      stage.hasRecorded({ type: 'promised', replica: 3, ballot: '2.2' }),
+    cluster.campaign(2);
+    await cluster.until('replica 3 promises', () =>
+      cluster.hasRecorded({ type: 'promised', replica: 3, ballot: '2.2' }),
     );
-    story.narrate(
+    narrator.narrate(
       (f) => sentenceOf`${f.campaigned(2)}, and ${f.promised(3, 2)}.`,
       'Two of three have now promised this ballot: the candidate and one other replica. That is a majority.',
     );
 
-    stage.campaign(3);
-    await stage.untilElected(2);
-    story.narrate(
+    cluster.campaign(3);
+    await cluster.untilElected(2);
+    narrator.narrate(
       (f) => sentenceOf`${f.leads(2)}. But now ${f.campaigned(3)}.`,
       'A candidate also promises its own ballot.',
       {
@@ -49,27 +49,27 @@ export const DUEL: Lesson = {
       },
     );
 
-    await stage.until(
+    await cluster.until(
       'replica 2 promises',
       () =>
-        stage.hasRecorded({ type: 'promised', replica: 2, ballot: '3.3' }) &&
-        stage.hasRecorded({ message: 'nack', from: 3, to: 2 }),
+        cluster.hasRecorded({ type: 'promised', replica: 2, ballot: '3.3' }) &&
+        cluster.hasRecorded({ message: 'nack', from: 3, to: 2 }),
     );
-    story.narrate(
+    narrator.narrate(
       (f) => sentenceOf`${f.refused(3, 2)}, and ${f.promised(2, 3)}.`,
       'A ballot does not win just by being higher: it only preempts the lower one. Becoming the leader requires promises from a majority, and choosing a value requires a majority that still accepts the ballot.',
     );
 
-    await stage.untilElected(3);
-    stage.campaign(2);
-    await stage.until('replica 2 campaigns again', () => stage.disk(2).promised === '4.2');
-    story.narrate(
+    await cluster.untilElected(3);
+    cluster.campaign(2);
+    await cluster.until('replica 2 campaigns again', () => cluster.disk(2).promised === '4.2');
+    narrator.narrate(
       (f) => sentenceOf`${f.leads(3)}. But now ${f.campaigned(2)}.`,
       'The roles are now reversed, so the next entry will also be rejected.',
     );
 
-    await stage.untilElected(2);
-    story.narrate(
+    await cluster.untilElected(2);
+    narrator.narrate(
       (f) => sentenceOf`${f.refused(2, 3)}. ${f.promised(3, 2)}, so ${f.leads(2)}.`,
       'This livelock could continue forever. Safety is never violated, but no value is chosen.',
       {
@@ -82,9 +82,9 @@ export const DUEL: Lesson = {
       },
     );
 
-    const green = stage.put(2, 'green');
-    await stage.untilAnswered(green);
-    story.narrate(
+    const green = cluster.put(2, 'green');
+    await cluster.untilAnswered(green);
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.waited(3)}, and ${f.leads(2)}. ${f.requested(2, 'green')}, and ${f.isChosen('green')}.`,
       'After a failed campaign, a replica backs off for a random time, which breaks the symmetry. Outside this lesson, a replica also probes whether it could win before it campaigns (pre-vote in Raft), so duels are rare.',

@@ -16,31 +16,31 @@ export class FalseClaimError extends Error {}
 
 export class FactChecker {
   constructor(
-    readonly stage: LessonCluster,
+    readonly cluster: LessonCluster,
     /** The steps that happened since the last moment. */
-    readonly since: readonly RecordedStep[],
+    readonly recentSteps: readonly RecordedStep[],
   ) {}
 
   leads(id: number): Fact {
     return fact(
-      this.stage.leads(id),
-      `replica ${id} is the leader with ballot ${this.stage.disk(id).promised}`,
+      this.cluster.leads(id),
+      `replica ${id} is the leader with ballot ${this.cluster.disk(id).promised}`,
     );
   }
 
   /** Like leads(), for readers who have not been introduced to ballots yet. */
   isLeader(id: number): Fact {
-    return fact(this.stage.leads(id), `replica ${id} is the leader`);
+    return fact(this.cluster.leads(id), `replica ${id} is the leader`);
   }
 
   /** For a leader that is partitioned, or whose successor has already been elected. */
   stillLeads(id: number): Fact {
-    return fact(this.stage.leads(id), `replica ${id} still believes that it is the leader`);
+    return fact(this.cluster.leads(id), `replica ${id} still believes that it is the leader`);
   }
 
   nobodyLeads(): Fact {
     return fact(
-      REPLICAS.every((id) => !this.stage.leads(id)),
+      REPLICAS.every((id) => !this.cluster.leads(id)),
       'there is no leader',
     );
   }
@@ -48,7 +48,7 @@ export class FactChecker {
   /** Exactly these replicas have the value on disk. */
   haveOnDisk(ids: readonly number[], value: string): Fact {
     const slot = this.#slotOf(value);
-    const holders = REPLICAS.filter((id) => this.stage.disk(id).at(slot)?.value === value);
+    const holders = REPLICAS.filter((id) => this.cluster.disk(id).at(slot)?.value === value);
     const some = ids.length === 1 ? `only replica ${ids[0]} has` : `replicas ${ids.join(' and ')} have`;
     const who = ids.length === REPLICAS.length ? 'all three replicas have' : some;
     return fact(holders.join() === ids.join(), `${who} ${value} on disk, in slot ${slot}`);
@@ -57,28 +57,28 @@ export class FactChecker {
   /** No disk has the value any more. */
   isOnNoDisk(value: string): Fact {
     const isOnDisk = REPLICAS.some((id) =>
-      this.stage.disk(id).entries.some((entry) => entry.value === value),
+      this.cluster.disk(id).entries.some((entry) => entry.value === value),
     );
     return fact(!isOnDisk, `${value} is no longer on any disk`);
   }
 
   logsAreEqual(): Fact {
-    return fact(this.stage.hasEqualLogs, 'all three logs are identical');
+    return fact(this.cluster.hasEqualLogs, 'all three logs are identical');
   }
 
   isChosen(value: string): Fact {
     const slot = this.#slotOf(value);
-    return fact(this.stage.disks.chosenIn(slot).includes(value), `${value} is chosen`);
+    return fact(this.cluster.disks.chosenIn(slot).includes(value), `${value} is chosen`);
   }
 
   isNotChosen(value: string): Fact {
     const slot = this.#slotOf(value);
-    return fact(!this.stage.disks.chosenIn(slot).includes(value), `${value} is not chosen`);
+    return fact(!this.cluster.disks.chosenIn(slot).includes(value), `${value} is not chosen`);
   }
 
   /** The fundamental safety rule, one chosen value for each slot, is violated. */
   hasTwoValues(slot: number): Fact {
-    const values = this.stage.disks.chosenIn(slot);
+    const values = this.cluster.disks.chosenIn(slot);
     return fact(
       values.length === 2,
       `slot ${slot} has had two chosen values: ${values.map(describeValue).join(' and ')}`,
@@ -104,29 +104,29 @@ export class FactChecker {
   isPartitioned(id: number): Fact {
     const others = REPLICAS.filter((other) => other !== id);
     return fact(
-      others.every((other) => this.stage.blockedLinks.has(`${id}-${other}`)),
+      others.every((other) => this.cluster.blockedLinks.has(`${id}-${other}`)),
       `replica ${id} is partitioned from the others`,
     );
   }
 
   isCut(a: number, b: number): Fact {
     return fact(
-      this.stage.blockedLinks.has(`${a}-${b}`),
+      this.cluster.blockedLinks.has(`${a}-${b}`),
       `the link between replica ${a} and replica ${b} is cut`,
     );
   }
 
   isHealed(): Fact {
-    return fact(this.stage.blockedLinks.size === 0, 'the partition heals');
+    return fact(this.cluster.blockedLinks.size === 0, 'the partition heals');
   }
 
   canReach(a: number, b: number): Fact {
-    return fact(!this.stage.blockedLinks.has(`${a}-${b}`), `replica ${a} can reach replica ${b} again`);
+    return fact(!this.cluster.blockedLinks.has(`${a}-${b}`), `replica ${a} can reach replica ${b} again`);
   }
 
   crashed(id: number): Fact {
     return fact(
-      this.#last({ type: 'stopped', replica: id }) && !this.stage.host(id).isUp,
+      this.#last({ type: 'stopped', replica: id }) && !this.cluster.host(id).isUp,
       `replica ${id} crashes`,
     );
   }
@@ -135,30 +135,30 @@ export class FactChecker {
   neverLearned(id: number, value: string): Fact {
     const slot = this.#slotOf(value);
     return fact(
-      this.stage.knownThrough(id) < slot,
+      this.cluster.knownThrough(id) < slot,
       `replica ${id} never learns that a majority has ${value}`,
     );
   }
 
   restarted(id: number): Fact {
     return fact(
-      this.#last({ type: 'started', replica: id }) && this.stage.host(id).isUp,
+      this.#last({ type: 'started', replica: id }) && this.cluster.host(id).isUp,
       `replica ${id} restarts`,
     );
   }
 
   lostDisk(id: number): Fact {
-    const { entries, promised } = this.stage.disk(id);
+    const { entries, promised } = this.cluster.disk(id);
     return fact(entries.length === 0 && promised === '', `the disk of replica ${id} is empty`);
   }
 
   /** The configuration lists the replica with its current disk (incarnation). */
   isAdmitted(id: number): Fact {
-    return fact(this.stage.isMember(id), `replica ${id} is readmitted with its new disk`);
+    return fact(this.cluster.isMember(id), `replica ${id} is readmitted with its new disk`);
   }
 
   isNotMember(id: number): Fact {
-    return fact(!this.stage.isMember(id), `the vote of replica ${id} does not count`);
+    return fact(!this.cluster.isMember(id), `the vote of replica ${id} does not count`);
   }
 
   campaigned(id: number): Fact {
@@ -174,7 +174,7 @@ export class FactChecker {
   /** In its promise, the replica reports an accepted value that it does not know to be chosen. */
   reported(id: number, to: number, value: string): Fact {
     const slot = this.#slotOf(value);
-    const has = this.stage.disk(id).at(slot)?.value === value && this.stage.knownThrough(id) < slot;
+    const has = this.cluster.disk(id).at(slot)?.value === value && this.cluster.knownThrough(id) < slot;
     const isReported = this.#last({ message: 'promise', from: id, to });
     return fact(has && isReported, `replica ${id} reports that it has accepted ${value}, in slot ${slot}`);
   }
@@ -182,15 +182,15 @@ export class FactChecker {
   /** The replica gave up and did not campaign again. */
   waited(id: number): Fact {
     return fact(
-      !this.#last({ type: 'preparing', replica: id }) && !this.stage.leads(id),
+      !this.#last({ type: 'preparing', replica: id }) && !this.cluster.leads(id),
       `replica ${id} waits`,
     );
   }
 
   /** The replica's disk lacks a promise that the replica made. */
   forgot(id: number, ballot: string): Fact {
-    const { promised } = this.stage.disk(id);
-    const isForgotten = this.stage.hasRecorded({ type: 'promised', replica: id, ballot });
+    const { promised } = this.cluster.disk(id);
+    const isForgotten = this.cluster.hasRecorded({ type: 'promised', replica: id, ballot });
     return fact(
       isForgotten && promised !== ballot,
       `the disk of replica ${id} records ballot ${promised}, not ${ballot}`,
@@ -199,29 +199,29 @@ export class FactChecker {
 
   remembers(id: number, ballot: string): Fact {
     return fact(
-      this.stage.disk(id).promised === ballot,
+      this.cluster.disk(id).promised === ballot,
       `the disk of replica ${id} records ballot ${ballot}`,
     );
   }
 
   proposed(id: number, value: string, slot: number): Fact {
-    const isProposed = this.since.some(
+    const isProposed = this.recentSteps.some(
       (each) =>
         each.type === 'proposed' &&
         each.replica === id &&
         each.slot === slot &&
-        this.stage.disks.proposedAt(slot, each.ballot ?? '') === value,
+        this.cluster.disks.proposedAt(slot, each.ballot ?? '') === value,
     );
     return fact(isProposed, `replica ${id} proposes ${describeValue(value)} in slot ${slot}`);
   }
 
   accepted(id: number, value: string, at: string): Fact {
-    const isAccepted = this.since.some(
+    const isAccepted = this.recentSteps.some(
       ({ type, replica, slot = 0, ballot }) =>
         type === 'durable' &&
         replica === id &&
         ballot === at &&
-        this.stage.disks.proposedAt(slot, at) === value,
+        this.cluster.disks.proposedAt(slot, at) === value,
     );
     return fact(isAccepted, `replica ${id} accepts ${describeValue(value)} at ballot ${at}`);
   }
@@ -233,15 +233,15 @@ export class FactChecker {
 
   /** The last step or message since the previous moment that has these fields. */
   #last(fields: Partial<RecordedStep>): RecordedStep | undefined {
-    return lastWith(this.since, fields);
+    return lastWith(this.recentSteps, fields);
   }
 
   #putOf(value: string) {
-    return this.stage.puts.find((wish) => wish.value === value);
+    return this.cluster.puts.find((put) => put.value === value);
   }
 
   #slotOf(value: string): number {
-    const found = REPLICAS.flatMap((id) => this.stage.disk(id).entries).find(
+    const found = REPLICAS.flatMap((id) => this.cluster.disk(id).entries).find(
       (entry) => entry.value === value,
     );
     if (found === undefined) throw new FalseClaimError(`${value} is on no disk`);

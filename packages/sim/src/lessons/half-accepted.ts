@@ -10,30 +10,30 @@ export const HALF_ACCEPTED: Lesson = {
   title: 'A leader crashes during a write',
   about: 'A leader crashes while a value is being replicated. Its successor must complete the slot.',
   seed: 4,
-  play: async (story) => {
-    const stage = await story.open();
-    stage.partition([1], [3]);
-    stage.put(1, 'green');
-    await stage.until('green is on two disks', () =>
-      [1, 2].every((id) => stage.disk(id).at(2) !== undefined),
+  play: async (narrator) => {
+    const cluster = await narrator.open();
+    cluster.partition([1], [3]);
+    cluster.put(1, 'green');
+    await cluster.until('green is on two disks', () =>
+      [1, 2].every((id) => cluster.disk(id).at(2) !== undefined),
     );
-    stage.kill(1);
-    story.narrate(
+    cluster.kill(1);
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.isCut(1, 3)}. ${f.requested(1, 'green')}, and ${f.haveOnDisk([1, 2], 'green')}. Now ${f.crashed(1)}.`,
       'A leader asks all replicas to accept a value, which means writing it to disk. Once a majority has done so, the value is chosen. The leader responds to the client when it has their acknowledgments.',
     );
 
-    await stage.until('the others have noticed', () => [2, 3].every((id) => stage.leaderOf(id) === 0));
-    story.narrate(
+    await cluster.until('the others have noticed', () => [2, 3].every((id) => cluster.leaderOf(id) === 0));
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.isChosen('green')}, but ${f.neverLearned(1, 'green')}. ${f.hasNoResponse('green')}.`,
       'A majority has it on disk, so it is chosen, even if no replica knows that yet. This page shows all disks, but each replica sees only its own.',
     );
 
-    const orange = stage.put(3, 'orange');
-    await stage.untilPromised(2, 3);
-    story.narrate(
+    const orange = cluster.put(3, 'orange');
+    await cluster.untilPromised(2, 3);
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.requested(3, 'orange')}. ${f.campaigned(3)}. ${f.promised(2, 3)}, and ${f.reported(2, 3, 'green')}.`,
       'A promise has two parts: the replica rejects lower ballots from now on, and it reports the values that it has already accepted.',
@@ -51,22 +51,22 @@ export const HALF_ACCEPTED: Lesson = {
       },
     );
 
-    await stage.untilStored(3, 3);
-    story.narrate(
+    await cluster.untilStored(3, 3);
+    narrator.narrate(
       (f) => sentenceOf`${f.leads(3)}. ${f.proposed(3, 'green', 2)}, and then ${f.proposed(3, 'orange', 3)}.`,
       'In a slot where a value may already be chosen, a new leader must propose the reported value again, at its own ballot. If several values were reported, it adopts the one with the highest ballot. So a chosen value stays chosen under every later leader.',
     );
 
-    await stage.untilAnswered(orange);
-    story.narrate(
+    await cluster.untilAnswered(orange);
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.haveOnDisk([1, 2, 3], 'green')}. ${f.isChosen('orange')}, and ${f.gotResponse('orange', 'done')}.`,
     );
 
-    stage.heal([1], [3]);
-    stage.start(1);
-    await stage.until('all logs are equal', () => stage.hasEqualLogs);
-    story.narrate(
+    cluster.heal([1], [3]);
+    cluster.start(1);
+    await cluster.until('all logs are equal', () => cluster.hasEqualLogs);
+    narrator.narrate(
       (f) => sentenceOf`${f.restarted(1)}, and ${f.logsAreEqual()}.`,
       'It learns what was chosen while it was down. Nothing was lost, and nothing was chosen twice.',
     );

@@ -10,33 +10,35 @@ export const HIGHEST_BALLOT: Lesson = {
   title: 'Two values compete',
   about: 'A new leader receives two different values for one slot. Only one of them may be chosen.',
   seed: 1,
-  play: async (story) => {
-    const stage = await story.open();
-    stage.partition([1], [2, 3]);
-    stage.put(1, 'green');
-    await stage.until('green is on its disk', () => stage.disk(1).at(2) !== undefined);
-    story.narrate(
+  play: async (narrator) => {
+    const cluster = await narrator.open();
+    cluster.partition([1], [2, 3]);
+    cluster.put(1, 'green');
+    await cluster.until('green is on its disk', () => cluster.disk(1).at(2) !== undefined);
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.isPartitioned(1)}. ${f.requested(1, 'green')}, and ${f.haveOnDisk([1], 'green')}.`,
       'One disk of three is not a majority. But an accepted value stays on disk until another value overwrites its slot.',
     );
 
-    await stage.until('the slot is taken', () => [2, 3].every((id) => stage.disk(id).at(2) !== undefined));
-    story.narrate(
+    await cluster.until('the slot is taken', () =>
+      [2, 3].every((id) => cluster.disk(id).at(2) !== undefined),
+    );
+    narrator.narrate(
       (f) => sentenceOf`${f.leads(2)}, and ${f.proposed(2, 'empty', 2)}. ${f.accepted(3, 'empty', '2.2')}.`,
       'No replica in its majority reported a value, so nothing was chosen in that slot, and the new leader could propose anything. A no-op is a value like any other.',
     );
 
-    stage.kill(2);
-    stage.heal([1], [2, 3]);
-    story.narrate(
+    cluster.kill(2);
+    cluster.heal([1], [2, 3]);
+    narrator.narrate(
       (f) => sentenceOf`${f.crashed(2)}, and ${f.isHealed()}.`,
       'Two disks have the newer value, so it is chosen. But the surviving replicas see only one disk with each value.',
     );
 
-    stage.campaign(3);
-    await stage.untilPromised(1, 3);
-    story.narrate(
+    cluster.campaign(3);
+    await cluster.untilPromised(1, 3);
+    narrator.narrate(
       (f) => sentenceOf`${f.campaigned(3)}. ${f.promised(1, 3)}, and ${f.reported(1, 3, 'green')}.`,
       'With its promise, a replica also reports the ballot at which it accepted each value.',
       {
@@ -51,8 +53,8 @@ export const HIGHEST_BALLOT: Lesson = {
       },
     );
 
-    await stage.until('green is gone', () => stage.disk(1).at(2)?.value !== 'green');
-    story.narrate(
+    await cluster.until('green is gone', () => cluster.disk(1).at(2)?.value !== 'green');
+    narrator.narrate(
       (f) => sentenceOf`${f.proposed(3, 'empty', 2)}, and ${f.isOnNoDisk('green')}.`,
       'Each leader adopts any value that may already be chosen. So once a value is chosen, every higher ballot proposes it. A lower ballot may carry a value that was never chosen, but if any value is chosen, the highest ballot that a majority reports carries it.',
     );

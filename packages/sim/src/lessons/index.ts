@@ -31,9 +31,9 @@ export interface NarratedLesson extends Omit<Lesson, 'play'> {
  */
 export async function narrateLesson(
   { play, ...lesson }: Lesson,
-  parts?: ReplicaOverrides,
+  overrides?: ReplicaOverrides,
 ): Promise<NarratedLesson> {
-  const story = new Narrator(lesson.seed, parts);
-  await play(story);
-  return { ...lesson, moments: story.finish() };
+  const narrator = new Narrator(lesson.seed, overrides);
+  await play(narrator);
+  return { ...lesson, moments: narrator.finish() };
 }

@@ -12,25 +12,25 @@ export const LOST_DISK: Lesson = {
   title: 'A replica that lost its disk',
   about: 'A replica restarts with an empty disk. May it vote?',
   seed: 1,
-  play: async (story) => {
-    const stage = await story.open();
-    stage.partition([3], [1, 2]);
-    const green = stage.put(1, 'green');
-    await stage.untilAnswered(green);
-    story.narrate(
+  play: async (narrator) => {
+    const cluster = await narrator.open();
+    cluster.partition([3], [1, 2]);
+    const green = cluster.put(1, 'green');
+    await cluster.untilAnswered(green);
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.isPartitioned(3)}. ${f.haveOnDisk([1, 2], 'green')}, and ${f.gotResponse('green', 'done')}.`,
       'Two of three are a majority, so the value is chosen. The third replica will learn it later.',
     );
 
-    stage.wipe(2);
-    stage.kill(1);
-    stage.heal([3], [1, 2]);
-    await stage.until('replica 3 has no leader', () => stage.leaderOf(3) === 0);
-    stage.start(2);
-    await stage.until('replica 2 is back', () => stage.host(2).isUp);
-    const orange = stage.put(3, 'orange');
-    story.narrate(
+    cluster.wipe(2);
+    cluster.kill(1);
+    cluster.heal([3], [1, 2]);
+    await cluster.until('replica 3 has no leader', () => cluster.leaderOf(3) === 0);
+    cluster.start(2);
+    await cluster.until('replica 2 is back', () => cluster.host(2).isUp);
+    const orange = cluster.put(3, 'orange');
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.crashed(1)}. ${f.restarted(2)}, but ${f.lostDisk(2)}. ${f.requested(3, 'orange')}.`,
       'The partition has healed, and two of three replicas are running. But one of them has forgotten what it accepted and what it promised.',
@@ -46,15 +46,15 @@ export const LOST_DISK: Lesson = {
       },
     );
 
-    await stage.runFor(LONG_MS);
-    story.narrate(
+    await cluster.runFor(LONG_MS);
+    narrator.narrate(
       (f) => sentenceOf`${f.nobodyLeads()}, because ${f.isNotMember(2)}. ${f.haveOnDisk([1], 'green')}.`,
       'Together they would consider the slot free, and overwrite a chosen value. To prevent this, the membership records an incarnation for each replica: an identifier that is assigned when its disk is initialized. A new disk has a different incarnation, so its votes do not count.',
     );
 
-    stage.start(1);
-    await stage.untilPromised(1, 3);
-    story.narrate(
+    cluster.start(1);
+    await cluster.untilPromised(1, 3);
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.restarted(1)}. ${f.campaigned(3)}. ${f.promised(1, 3)}, and ${f.reported(1, 3, 'green')}.`,
       'Now a majority of the replicas have their state intact.',
@@ -68,14 +68,14 @@ export const LOST_DISK: Lesson = {
       },
     );
 
-    await stage.untilAnswered(orange);
-    story.narrate(
+    await cluster.untilAnswered(orange);
+    narrator.narrate(
       (f) => sentenceOf`${f.proposed(3, 'green', 2)}. ${f.gotResponse('orange', 'done')}.`,
       'The value that was chosen first is safe, although only one remaining disk had it.',
     );
 
-    await stage.until('replica 2 is a member', () => stage.isMember(2) && stage.hasEqualLogs);
-    story.narrate(
+    await cluster.until('replica 2 is a member', () => cluster.isMember(2) && cluster.hasEqualLogs);
+    narrator.narrate(
       (f) => sentenceOf`${f.logsAreEqual()}. ${f.isAdmitted(2)}.`,
       'The leader adds the new incarnation to the membership, with an entry in the log. From then on, the votes of that replica count again.',
     );

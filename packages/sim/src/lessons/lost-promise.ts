@@ -24,22 +24,22 @@ export const LOST_PROMISE: Lesson = {
   title: 'A promise that is lost in a crash',
   about: 'Why a replica must persist a promise before sending it.',
   seed: 3,
-  play: async (story) => {
-    const { stage, green } = await startWithPartitionedLeader(story, WRITES_NO_PROMISE);
-    story.narrate(
+  play: async (narrator) => {
+    const { cluster, green } = await startWithPartitionedLeader(narrator, WRITES_NO_PROMISE);
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.isPartitioned(1)}. ${f.requested(1, 'green')}, and ${f.haveOnDisk([1], 'green')}.`,
       'A value is chosen once a majority has it on disk. One of three is not a majority, so the client must wait.',
     );
 
-    await stage.untilPromised(2, 3);
-    story.narrate(
+    await cluster.untilPromised(2, 3);
+    narrator.narrate(
       (f) => sentenceOf`${f.campaigned(3)}, and ${f.promised(2, 3)}. But ${f.forgot(2, '2.3')}.`,
       'A replica must write a promise to disk before sending it. This run has a planted bug: a replica sends its promise without writing it.',
     );
 
-    await crash(stage);
-    story.narrate(
+    await crash(cluster);
+    narrator.narrate(
       (f) => sentenceOf`${f.leads(3)}. ${f.restarted(2)}. ${f.isCut(2, 3)}, but ${f.canReach(1, 2)}.`,
       'After a crash, a replica knows only what is on its disk.',
       {
@@ -52,25 +52,25 @@ export const LOST_PROMISE: Lesson = {
       },
     );
 
-    await stage.untilAnswered(green);
-    story.narrate(
+    await cluster.untilAnswered(green);
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.accepted(2, 'green', '1.1')}. So ${f.isChosen('green')}, and ${f.gotResponse('green', 'done')}.`,
       'But there is already a new leader, which relies on the promise that no lower ballot can get a value chosen.',
     );
 
-    stage.partition([1], [2]);
-    stage.heal([2], [3]);
-    await stage.until('slot 2 has another value', () => stage.disks.chosenIn(2).length === 2);
-    story.narrate(
+    cluster.partition([1], [2]);
+    cluster.heal([2], [3]);
+    await cluster.until('slot 2 has another value', () => cluster.disks.chosenIn(2).length === 2);
+    narrator.narrate(
       (f) => sentenceOf`${f.accepted(2, 'empty', '2.3')}. ${f.hasTwoValues(2)}.`,
       'The write was acknowledged to the client, but a majority now has a different value in that slot. This violates safety, which is why a promise must be durable before it is sent.',
     );
 
-    const again = await startWithPartitionedLeader(story);
-    await again.stage.untilPromised(2, 3);
-    await crash(again.stage);
-    story.narrate(
+    const again = await startWithPartitionedLeader(narrator);
+    await again.cluster.untilPromised(2, 3);
+    await crash(again.cluster);
+    narrator.narrate(
       (f) => sentenceOf`${f.promised(2, 3)}. ${f.restarted(2)}, and ${f.remembers(2, '2.3')}.`,
       'This is the same run from the beginning, without the bug: the promise was written to disk first.',
       {
@@ -83,8 +83,8 @@ export const LOST_PROMISE: Lesson = {
       },
     );
 
-    await again.stage.until('replica 1 gives up', () => !again.stage.leads(1));
-    story.narrate(
+    await again.cluster.until('replica 1 gives up', () => !again.cluster.leads(1));
+    narrator.narrate(
       (f) => sentenceOf`${f.refused(2, 1)}. ${f.isNotChosen('green')}, and ${f.hasNoResponse('green')}.`,
       'No client received a false acknowledgment. The client can retry, and the new leader can then store its value.',
     );
@@ -92,24 +92,24 @@ export const LOST_PROMISE: Lesson = {
 };
 
 async function startWithPartitionedLeader(
-  story: Narrator,
+  narrator: Narrator,
   bug?: ReplicaOverrides,
-): Promise<{ readonly stage: LessonCluster; readonly green: LessonPut }> {
-  const stage = await story.open(bug);
-  stage.partition([1], [2, 3]);
-  const green = stage.put(1, 'green');
-  await stage.untilStored(1, 2);
-  return { stage, green };
+): Promise<{ readonly cluster: LessonCluster; readonly green: LessonPut }> {
+  const cluster = await narrator.open(bug);
+  cluster.partition([1], [2, 3]);
+  const green = cluster.put(1, 'green');
+  await cluster.untilStored(1, 2);
+  return { cluster, green };
 }
 
 /**
  * Crashes replica 2 just after it has sent its promise. After the restart, it can reach replica 1 but not replica 3.
  */
-async function crash(stage: LessonCluster): Promise<void> {
-  await stage.untilElected(3);
-  stage.kill(2);
-  stage.partition([2], [3]);
-  stage.heal([1], [2]);
-  stage.start(2);
-  await stage.until('replica 2 is back', () => stage.host(2).isUp);
+async function crash(cluster: LessonCluster): Promise<void> {
+  await cluster.untilElected(3);
+  cluster.kill(2);
+  cluster.partition([2], [3]);
+  cluster.heal([1], [2]);
+  cluster.start(2);
+  await cluster.until('replica 2 is back', () => cluster.host(2).isUp);
 }

@@ -31,14 +31,23 @@ const IN_FLIGHT_MS = 1.5;
  * The messages that were sent or arrived after `sinceMs`. A broadcast is shown as one message. Retransmissions, and
  * messages to replicas that are down, are omitted.
  */
-export function messageViews(stage: LessonCluster, sinceMs: number): MessageView[] {
+export function messageViews(cluster: LessonCluster, sinceMs: number): MessageView[] {
   const shown = new Map<string, MessageView>();
-  for (const { type, at, from, to = 0, message = '', slot = 0, ballot = '', arrives = null } of stage.steps) {
+  for (const {
+    type,
+    at,
+    from,
+    to = 0,
+    message = '',
+    slot = 0,
+    ballot = '',
+    arrives = null,
+  } of cluster.steps) {
     if (type !== 'message' || !SHOWN_TYPES.has(message) || Math.max(at, arrives ?? 0) <= sinceMs) continue;
-    const isReceiverUp = stage.host(to).isUp;
+    const isReceiverUp = cluster.host(to).isUp;
     if (arrives === null && !isReceiverUp) continue;
     const isInFlight =
-      arrives === null && !stage.blockedLinks.has(`${from}-${to}`) && stage.nowMs - at < IN_FLIGHT_MS;
+      arrives === null && !cluster.blockedLinks.has(`${from}-${to}`) && cluster.nowMs - at < IN_FLIGHT_MS;
     const name = `${from} ${message} ${ballot} ${slot}`;
     const first = { from: Number(from), to: [], lost: [], underWay: [], message, ballot, slot, value: '' };
     const known = shown.get(name) ?? first;
@@ -54,10 +63,10 @@ export function messageViews(stage: LessonCluster, sinceMs: number): MessageView
 }
 
 /** Adds the values to the messages. The values are read from the disks, so some become known only slightly later. */
-export function withValues(messages: readonly MessageView[], stage: LessonCluster): MessageView[] {
+export function withValues(messages: readonly MessageView[], cluster: LessonCluster): MessageView[] {
   return messages.map((each) =>
     each.message === 'accept' || each.message === 'accepted'
-      ? { ...each, value: stage.disks.proposedAt(each.slot, each.ballot) ?? '' }
+      ? { ...each, value: cluster.disks.proposedAt(each.slot, each.ballot) ?? '' }
       : each,
   );
 }

@@ -9,20 +9,20 @@ export const MINORITY: Lesson = {
   title: 'A leader in a minority partition',
   about: 'A leader is partitioned from the others and does not know it.',
   seed: 1,
-  play: async (story) => {
-    const stage = await story.open();
-    const blue = stage.put(1, 'blue');
-    await stage.until('blue is done', () => blue.answer !== null && stage.isSettled);
-    story.narrate(
+  play: async (narrator) => {
+    const cluster = await narrator.open();
+    const blue = cluster.put(1, 'blue');
+    await cluster.until('blue is done', () => blue.answer !== null && cluster.isSettled);
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.isLeader(1)}. ${f.haveOnDisk([1, 2, 3], 'blue')}, and ${f.gotResponse('blue', 'done')}.`,
       'All replicas keep the same log. The leader assigns each value to the next slot. A value is chosen once a majority of the replicas have it on disk, and can never change after that.',
     );
 
-    stage.partition([1], [2, 3]);
-    const green = stage.put(1, 'green');
-    await stage.untilStored(1, 3);
-    story.narrate(
+    cluster.partition([1], [2, 3]);
+    const green = cluster.put(1, 'green');
+    await cluster.untilStored(1, 3);
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.isPartitioned(1)}, but ${f.stillLeads(1)}. ${f.requested(1, 'green')}, and ${f.haveOnDisk([1], 'green')}.`,
       'A leader is not notified of a partition. It just stops receiving responses.',
@@ -38,21 +38,21 @@ export const MINORITY: Lesson = {
       },
     );
 
-    await stage.until('its proposals have gone unanswered', () => stage.nowMs > 900);
-    story.narrate(
+    await cluster.until('its proposals have gone unanswered', () => cluster.nowMs > 900);
+    narrator.narrate(
       (f) => sentenceOf`${f.hasNoResponse('green')}, because ${f.isNotChosen('green')}.`,
       'One of three is not a majority. A leader without a majority can keep proposing values, but none of them is chosen.',
     );
 
-    await stage.until('replica 2 is the leader', () => stage.leader === 2);
-    story.narrate(
+    await cluster.until('replica 2 is the leader', () => cluster.leader === 2);
+    narrator.narrate(
       (f) => sentenceOf`${f.campaigned(2)}, and ${f.promised(3, 2)}. So ${f.leads(2)}.`,
       'Two of three are a majority, so they can continue without the third. A ballot numbers one attempt to lead, like a term in Raft. A replica that promises a ballot rejects all lower ones.',
     );
 
-    const orange = stage.put(2, 'orange');
-    await stage.untilAnswered(orange);
-    story.narrate(
+    const orange = cluster.put(2, 'orange');
+    await cluster.untilAnswered(orange);
+    narrator.narrate(
       (f) =>
         sentenceOf`${f.requested(2, 'orange')}. ${f.isChosen('orange')}, and ${f.gotResponse('orange', 'done')}.`,
       'A new leader first proposes a no-op, to confirm that a majority accepts its ballot. Then it proposes the values of its clients.',
@@ -66,9 +66,9 @@ export const MINORITY: Lesson = {
       },
     );
 
-    stage.heal([1], [2, 3]);
-    await stage.until('it has the log of the others', () => green.answer !== null && stage.hasEqualLogs);
-    story.narrate(
+    cluster.heal([1], [2, 3]);
+    await cluster.until('it has the log of the others', () => green.answer !== null && cluster.hasEqualLogs);
+    narrator.narrate(
       (f) => sentenceOf`${f.isHealed()}. ${f.isOnNoDisk('green')}, and ${f.gotResponse('green', 'unknown')}.`,
       '',
     );

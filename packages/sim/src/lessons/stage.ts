@@ -52,11 +52,11 @@ export class LessonCluster {
     /** The overrides that plant a bug. */
     readonly bug: ReplicaOverrides,
   ) {
-    const log = (store: LogStore, owner: OverrideContext): void => {
-      this.disks.observe(store, owner.identity.incarnation);
-      bug.log?.(store, owner);
+    const log = (store: LogStore, context: OverrideContext): void => {
+      this.disks.observe(store, context.identity.incarnation);
+      bug.log?.(store, context);
     };
-    this.world = new World(lessonPlan(seed), { parts: { ...bug, log }, record: true });
+    this.world = new World(lessonPlan(seed), { overrides: { ...bug, log }, record: true });
   }
 
   /** True if no bug is planted, in which case the invariant checkers must find no violation. */
@@ -66,10 +66,10 @@ export class LessonCluster {
 
   /** Starts a cluster with replica 1 as the leader. */
   static async open(seed: number, bug: ReplicaOverrides = NO_OVERRIDES): Promise<LessonCluster> {
-    const stage = new LessonCluster(seed, bug);
-    for (const host of stage.world.hosts) stage.world.clock.after(host.id, () => host.start());
-    await stage.until('replica 1 leads', () => stage.leader === 1 && stage.isSettled);
-    return stage;
+    const cluster = new LessonCluster(seed, bug);
+    for (const host of cluster.world.hosts) cluster.world.clock.after(host.id, () => host.start());
+    await cluster.until('replica 1 leads', () => cluster.leader === 1 && cluster.isSettled);
+    return cluster;
   }
 
   /**

@@ -17,7 +17,7 @@ export interface Lesson {
   /** Determines which replica's election timeout fires first, and all other timing. */
   readonly seed: number;
   /** @throws FalseClaimError, or Error if a condition that it waits for never becomes true */
-  readonly play: (story: Narrator) => Promise<void>;
+  readonly play: (narrator: Narrator) => Promise<void>;
 }
 
 /** One moment, as the console receives it. Everything except `why` and the question is taken from the run. */
@@ -79,8 +79,8 @@ const SPECIFIC = /\d|\breplica (?:one|two|three)\b|\b(?:blue|green|orange)\b/i;
 export class Narrator {
   readonly moments: LessonMoment[] = [];
   /** The cluster that each moment is about. */
-  readonly #stages: LessonCluster[] = [];
-  #stage: LessonCluster | null = null;
+  readonly #clusters: LessonCluster[] = [];
+  #currentCluster: LessonCluster | null = null;
   /** The number of recorded steps, the time and the number of faults at the previous moment. */
   #from = 0;
   #sinceMs = 0;
@@ -98,40 +98,40 @@ export class Narrator {
    * @param bug the bug that the lesson demonstrates
    */
   async open(bug: ReplicaOverrides = this.overrides): Promise<LessonCluster> {
-    this.#stage = await LessonCluster.open(this.seed, bug);
+    this.#currentCluster = await LessonCluster.open(this.seed, bug);
     this.skip();
-    return this.#stage;
+    return this.#currentCluster;
   }
 
   /** Omits everything that happened since the last moment. */
   skip(): void {
-    this.#from = this.#open.steps.length;
-    this.#sinceMs = this.#open.nowMs;
-    this.#faults = this.#open.faults;
+    this.#from = this.#cluster.steps.length;
+    this.#sinceMs = this.#cluster.nowMs;
+    this.#faults = this.#cluster.faults;
   }
 
   /** @throws FalseClaimError if the sentence claims something that did not happen */
   narrate(sentence: (facts: FactChecker) => string, why = '', question: QuestionSpec | null = null): void {
-    const stage = this.#open;
-    const since = stage.steps.slice(this.#from);
-    const facts = new FactChecker(stage, since);
-    if (stage.hasNoBug && stage.world.violation !== null) throw stage.world.violation;
+    const cluster = this.#cluster;
+    const since = cluster.steps.slice(this.#from);
+    const facts = new FactChecker(cluster, since);
+    if (cluster.hasNoBug && cluster.world.violation !== null) throw cluster.world.violation;
     if (SPECIFIC.test(why))
       throw new FalseClaimError(`a general rule must not mention a specific replica or value: ${why}`);
     this.#resolveQuestion(facts);
     this.#pendingQuestion = question;
-    const { faults } = stage;
-    this.#stages.push(stage);
+    const { faults } = cluster;
+    this.#clusters.push(cluster);
     this.moments.push({
       sentence: sentence(facts),
       why,
       question: null,
       isFault: faults > this.#faults,
       isElection: since.some(({ type }) => type === 'preparing'),
-      replicas: REPLICAS.map((id) => replicaViewOf(stage, id)),
-      chosen: slotsOf(stage).map((slot) => ({ slot, values: stage.disks.chosenIn(slot) })),
-      messages: messageViews(stage, this.#sinceMs),
-      clients: stage.puts.map(({ value, replica, answer }) => ({ value, replica, answer: answer ?? '' })),
+      replicas: REPLICAS.map((id) => replicaViewOf(cluster, id)),
+      chosen: slotsOf(cluster).map((slot) => ({ slot, values: cluster.disks.chosenIn(slot) })),
+      messages: messageViews(cluster, this.#sinceMs),
+      clients: cluster.puts.map(({ value, replica, answer }) => ({ value, replica, answer: answer ?? '' })),
     });
     this.skip();
   }
@@ -140,7 +140,7 @@ export class Narrator {
   finish(): readonly LessonMoment[] {
     return this.moments.map((moment, i) => ({
       ...moment,
-      messages: withValues(moment.messages, this.#stages[i] as LessonCluster),
+      messages: withValues(moment.messages, this.#clusters[i] as LessonCluster),
     }));
   }
 
@@ -161,9 +161,9 @@ export class Narrator {
     this.moments[this.moments.length - 1] = { ...last, question };
   }
 
-  get #open(): LessonCluster {
-    if (this.#stage === null) throw new Error('open() must be called first');
-    return this.#stage;
+  get #cluster(): LessonCluster {
+    if (this.#currentCluster === null) throw new Error('open() must be called first');
+    return this.#currentCluster;
   }
 }
 
@@ -194,25 +194,25 @@ function isTrue(claim: () => Fact): boolean {
   }
 }
 
-function slotsOf(stage: LessonCluster): number[] {
-  const slots = REPLICAS.flatMap((id) => stage.disk(id).entries.map(({ slot }) => slot));
+function slotsOf(cluster: LessonCluster): number[] {
+  const slots = REPLICAS.flatMap((id) => cluster.disk(id).entries.map(({ slot }) => slot));
   return [...new Set(slots)].sort((a, b) => a - b);
 }
 
-function replicaViewOf(stage: LessonCluster, id: number): ReplicaView {
-  const known = stage.knownThrough(id);
-  const disk = stage.disk(id);
+function replicaViewOf(cluster: LessonCluster, id: number): ReplicaView {
+  const known = cluster.knownThrough(id);
+  const disk = cluster.disk(id);
   return {
     id,
-    state: stateOf(stage, id),
+    state: stateOf(cluster, id),
     promised: disk.promised,
-    cutFrom: REPLICAS.filter((other) => stage.blockedLinks.has(`${id}-${other}`)),
+    cutFrom: REPLICAS.filter((other) => cluster.blockedLinks.has(`${id}-${other}`)),
     log: disk.entries.map(({ slot, value, ballot }) => ({ slot, value, ballot, isKnown: slot <= known })),
   };
 }
 
-function stateOf(stage: LessonCluster, id: number): ReplicaView['state'] {
-  const status = stage.host(id).replica?.node.status();
+function stateOf(cluster: LessonCluster, id: number): ReplicaView['state'] {
+  const status = cluster.host(id).replica?.node.status();
   if (status === undefined) return 'down';
   if (status.phase === 'leading') return 'leads';
   if (status.phase === 'preparing') return 'stands';

@@ -7,7 +7,7 @@ import { HOST_MESSAGES_VERSION, CHOSEN_NOTIFICATION_VERSION, TOKENS_VERSION } fr
 import { decodePeerFrame, type PeerMessage } from '@kvd/replica';
 
 /** The message types that were introduced with `CHOSEN_NOTIFICATION_VERSION`. */
-const PROMPT_MESSAGE_TYPES: ReadonlySet<PeerMessage['type']> = new Set([
+const CHOSEN_NOTIFICATION_TYPES: ReadonlySet<PeerMessage['type']> = new Set([
   'eager-answer',
   'notice',
   'forward-answer',
@@ -20,7 +20,7 @@ export function requiredVersionOfFrame(frame: Uint8Array): number {
       version = Math.max(version, clusterVersionOf(configuration));
     if (message.type === 'forward-asked') version = Math.max(version, TOKENS_VERSION);
     if (message.type === 'owner-message') version = Math.max(version, HOST_MESSAGES_VERSION);
-    if (PROMPT_MESSAGE_TYPES.has(message.type)) version = Math.max(version, CHOSEN_NOTIFICATION_VERSION);
+    if (CHOSEN_NOTIFICATION_TYPES.has(message.type)) version = Math.max(version, CHOSEN_NOTIFICATION_VERSION);
   });
   return version;
 }

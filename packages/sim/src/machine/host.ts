@@ -19,7 +19,7 @@ import { checkSentFrame } from '../checkers/sent-frames.js';
 import { safety } from '../checkers/violation.js';
 import { Dialer } from '../network/dialer.js';
 import type { NetworkNode } from '../network/network-node.js';
-import { writeAsAtLevel } from '../bugs/wal-bugs.js';
+import { writeAsAtClusterVersion } from '../bugs/wal-bugs.js';
 import type { OverrideContext } from '../overrides.js';
 import type { CrashTrigger, WritesAtCrash } from '../plan/plan.js';
 import { describeFrame } from '../run/describe.js';
@@ -373,9 +373,9 @@ export class Host implements NetworkNode {
         (id % 2 === 0 ? { contacts: world.contacts } : { fallbackAddresses: this.candidateAddresses })),
     };
     this.dialer.set(options.founding ?? options.contacts ?? []);
-    observeLog(opened.log, opened.identity, this.storageOwner(), world);
+    observeLog(opened.log, opened.identity, this.storageProcess(), world);
     // Search for a rare bug with the WAL disabled, so that its seed does not depend on the timing of WAL checkpoints.
-    if ('seed' in overrides) writeAsAtLevel(opened.log, 0);
+    if ('seed' in overrides) writeAsAtClusterVersion(opened.log, 0);
     overrides.log?.(opened.log, context);
     const ports: ReplicaPorts = {
       log: opened.log,
@@ -384,7 +384,7 @@ export class Host implements NetworkNode {
         send: (to, bytes) => this.send(to, bytes),
         isBacklogged: (to) => this.isBacklogged(to),
         sendPriority: (to, bytes) => this.isBacklogged(to) && this.send(to, bytes, true),
-        peersWithPartialFrames: () => world.network.arriving(this),
+        peersWithPartialFrames: () => world.network.peersWithPartialFrames(this),
         setPeers: (peers) => {
           if (this.dialer.set(peers)) world.network.redial(this);
         },
@@ -420,7 +420,7 @@ export class Host implements NetworkNode {
     guard.scrub();
   }
 
-  private storageOwner(): StorageProcess {
+  private storageProcess(): StorageProcess {
     const { processNumber } = this;
     return {
       id: this.id,
@@ -466,14 +466,14 @@ export class Host implements NetworkNode {
     world.clock.after(afterMs, () => {
       if (processNumber !== this.processNumber || this.phase === 'down') return;
       const { replica } = this;
-      const isQuiet = replica?.isIdle ?? false;
+      const isIdle = replica?.isIdle ?? false;
       if (!this.inbox.isPaused && replica !== null) {
         const wallMs = Math.round(1_700_000_000_000 + world.clock.nowMs + this.wallOffsetMs);
-        for (let ticks = wasDoubleInterval && isQuiet ? 2 : 1; ticks > 0; ticks -= 1)
+        for (let ticks = wasDoubleInterval && isIdle ? 2 : 1; ticks > 0; ticks -= 1)
           this.run(() => replica.tick(wallMs));
       }
       // Mirrors the daemon's ticker (kvd/src/time/ticker.ts).
-      this.scheduleTick(processNumber, ((isQuiet ? 2 : 1) * world.plan.tickMs) / this.clockRate, isQuiet);
+      this.scheduleTick(processNumber, ((isIdle ? 2 : 1) * world.plan.tickMs) / this.clockRate, isIdle);
     });
   }
 
@@ -486,7 +486,7 @@ export class Host implements NetworkNode {
     this.advanceCrashTrigger('send');
     const { world, identity, processNumber } = this;
     if (this.isDying || identity === null || this.phase === 'down') return false;
-    checkSentFrame(world.protocol, { identity, life: processNumber }, bytes, (check) => world.guard(check));
+    checkSentFrame(world.protocol, { identity, processNumber }, bytes, (check) => world.guard(check));
     world.eventLog.trace(this.id, () => `sends to ${to}: ${describeFrame(bytes)}`);
     const peer = this.dialer.nodeOf(to);
     if (peer !== undefined) world.eventLog.recording?.onSend(this.id, to, peer.number, bytes);

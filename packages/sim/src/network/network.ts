@@ -111,7 +111,7 @@ export class Network {
   }
 
   /** The replicas from which a long frame is in flight to this machine. */
-  arriving(node: NetworkNode): ReplicaId[] {
+  peersWithPartialFrames(node: NetworkNode): ReplicaId[] {
     const others = this.linksOf(node).map((link) => endsOf(link, node)[1]);
     return others.filter(({ bytesInFlight }) => bytesInFlight > LONG_BYTES).map((other) => other.node.id);
   }

@@ -29,7 +29,7 @@ const DATA_KINDS = weighted({
   watch: 1,
 });
 /** The number of data model operations for each unit of `amount`. */
-const PER_AMOUNT = 8;
+const OPERATIONS_PER_SCALE = 8;
 const TTL_MS_MIN = 150;
 
 /** `amount` scales the number of operations that use the data model. Default: chosen at random. */
@@ -94,7 +94,7 @@ function drawData(
   if (amount === 0) return [];
   return [
     { ...drawOperation('watch'), atMs: random.between(0, calmMs / 4) },
-    ...times(amount * PER_AMOUNT, () => drawOperation(random.pick(DATA_KINDS))),
+    ...times(amount * OPERATIONS_PER_SCALE, () => drawOperation(random.pick(DATA_KINDS))),
   ];
 }
 

@@ -178,7 +178,7 @@ export class AuthModel {
         return code;
       }
       case 'auth-resume':
-        if (![...this.tokens.values()].some((token) => strengthOf(token) > 0)) return 'KVD_CONDITION_FALSE';
+        if (![...this.tokens.values()].some((token) => adminRankOf(token) > 0)) return 'KVD_CONDITION_FALSE';
         this.enabled = true;
         return null;
       case 'auth-disable':
@@ -252,14 +252,14 @@ export class AuthModel {
   /** True if the change would leave no admin token as strong as this one. */
   private wouldLockOutAdmins(token: ModelToken, after: ModelToken | null): boolean {
     const others = [...this.tokens.values()].filter(({ name }) => name !== token.name);
-    const left = [...others, ...(after === null ? [] : [after])].map(strengthOf);
-    return this.enabled && Math.max(0, ...left) < strengthOf(token);
+    const left = [...others, ...(after === null ? [] : [after])].map(adminRankOf);
+    return this.enabled && Math.max(0, ...left) < adminRankOf(token);
   }
 }
 
 function withUpdate(quota: Quota, update: QuotaUpdate | undefined): Quota {
-  const isGranted = Object.entries(update ?? {}).filter(([, limit]) => limit !== null);
-  return { ...quota, ...Object.fromEntries(isGranted) };
+  const givenLimits = Object.entries(update ?? {}).filter(([, limit]) => limit !== null);
+  return { ...quota, ...Object.fromEntries(givenLimits) };
 }
 
 function isAdmin({ rights, more }: ModelToken): boolean {
@@ -270,7 +270,7 @@ function isAdmin({ rights, more }: ModelToken): boolean {
  * Ranks an admin token by how reliably it keeps the cluster accessible. 0: not an admin, or an admin that expires; 1:
  * has only a certificate; 2: has a secret or a password.
  */
-function strengthOf(token: ModelToken): number {
+function adminRankOf(token: ModelToken): number {
   if (!isAdmin(token) || token.rights.endsMs !== 0) return 0;
   return hasSecret(token) || token.password !== null ? 2 : 1;
 }

@@ -62,7 +62,7 @@ type UnwrappedCommand = Exclude<Command, { type: 'keyed' | 'noted' | 'asked' }>;
 interface ModelSession {
   activeMs: number;
   /** The lowest sequence number whose result is still kept. */
-  lowest: number;
+  lowestSequence: number;
   readonly principal: string;
   readonly results: Map<number, CommandResult>;
 }
@@ -79,7 +79,7 @@ interface ModelCommandContext {
   readonly position: number;
   readonly wallMs: number;
   /** The idempotency key, or empty for none. */
-  readonly key: Uint8Array;
+  readonly idempotencyKey: Uint8Array;
   /** The name of the requesting token. */
   readonly tokenName: string;
   /** The owner id of the requesting token's sessions, leases and keys. */
@@ -169,19 +169,19 @@ export class ReferenceModel {
       const command = decodeCommand(inner);
       const own = rangesIn(command);
       ranges += own;
-      const asker = this.auth.principalOfToken(token, wallMs);
-      const refusal = this.auth.refusalOf(command, asker, clusterVersion);
+      const requester = this.auth.principalOfToken(token, wallMs);
+      const refusal = this.auth.refusalOf(command, requester, clusterVersion);
       if (refusal !== null) return error(refusal);
-      const name = asker?.name ?? '';
+      const name = requester?.name ?? '';
       return this.run(command, {
         position: slot * POSITIONS_PER_SLOT + index,
         wallMs,
-        key: new Uint8Array(0),
+        idempotencyKey: new Uint8Array(0),
         tokenName: name,
-        owner: asker?.owner ?? '',
-        writer: clusterVersion >= QUOTAS_VERSION && token !== INTERNAL_TOKEN ? asker : null,
+        owner: requester?.owner ?? '',
+        writer: clusterVersion >= QUOTAS_VERSION && token !== INTERNAL_TOKEN ? requester : null,
         clusterVersion,
-        isAdmin: asker?.admin ?? false,
+        isAdmin: requester?.admin ?? false,
         principal: name,
         reason: '',
         exceedsRangeLimit: own > 0 && ranges > rangesMax,
@@ -221,7 +221,10 @@ export class ReferenceModel {
       return stored.command === null || stored.command === inner
         ? stored.result
         : error('KVD_IDEMPOTENCY_CONFLICT');
-    const result = this.run(decodeCommand(command.command), { ...context, key: command.idempotencyKey });
+    const result = this.run(decodeCommand(command.command), {
+      ...context,
+      idempotencyKey: command.idempotencyKey,
+    });
     if (result.type !== 'error')
       this.idempotentResults.set(key, { createdMs: this.clusterMs, command: inner, result });
     return result;
@@ -232,7 +235,12 @@ export class ReferenceModel {
       case 'open-session': {
         const principal = context.owner || (command.principal ?? '');
         const results = new Map<number, CommandResult>();
-        this.sessions.set(context.position, { activeMs: this.clusterMs, lowest: 1, principal, results });
+        this.sessions.set(context.position, {
+          activeMs: this.clusterMs,
+          lowestSequence: 1,
+          principal,
+          results,
+        });
         return { type: 'session', session: context.position };
       }
       case 'keep-alive': {
@@ -282,9 +290,10 @@ export class ReferenceModel {
     const session = this.sessions.get(id);
     if (session === undefined) return error('KVD_SESSION_EXPIRED');
     this.touch(session);
-    if (sequence < session.lowest) return error('KVD_SEQUENCE_FORGOTTEN');
-    session.lowest = Math.max(session.lowest, lowestUnanswered);
-    for (const known of session.results.keys()) if (known < session.lowest) session.results.delete(known);
+    if (sequence < session.lowestSequence) return error('KVD_SEQUENCE_FORGOTTEN');
+    session.lowestSequence = Math.max(session.lowestSequence, lowestUnanswered);
+    for (const known of session.results.keys())
+      if (known < session.lowestSequence) session.results.delete(known);
     const known = session.results.get(sequence);
     if (known !== undefined) return known;
     const result = this.mutate(command, context, session.principal);
@@ -432,10 +441,10 @@ export class ReferenceModel {
     };
     const isStrict = this.clusterVersion >= STRICT_QUEUES_VERSION;
     if (isStrict) for (const time of times) commit(this.runSchedule(time, context), []);
-    const together = isStrict
+    const batchedOperations = isStrict
       ? []
       : times.flatMap((time) => scheduleOperations(versions, time, context.wallMs));
-    const done = this.transact(together, context);
+    const done = this.transact(batchedOperations, context);
     if (typeof done === 'string') return error(done);
     this.quotas.charge(done.events, context.writer);
     commit(done, queues);
@@ -520,7 +529,7 @@ export class ReferenceModel {
     if (session === undefined) return outcomeResult({ status: 'forgotten' });
     const known = session.results.get(sequence);
     if (known !== undefined) return outcomeOfResult(known);
-    if (sequence < session.lowest) return outcomeResult({ status: 'answered' });
+    if (sequence < session.lowestSequence) return outcomeResult({ status: 'answered' });
     session.results.set(sequence, error('KVD_FENCED'));
     return outcomeResult({ status: 'never' });
   }
@@ -564,7 +573,7 @@ function noteOf(context: ModelCommandContext, origin: Origin | null, principal: 
     wallMs: context.wallMs,
     session: origin?.session ?? 0,
     sequence: origin?.sequence ?? 0,
-    idempotencyKey: context.key,
+    idempotencyKey: context.idempotencyKey,
     principal: context.principal === '' ? nameOfOwner(principal) : context.principal,
     reason: context.reason,
   };

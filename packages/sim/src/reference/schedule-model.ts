@@ -26,7 +26,8 @@ export function scheduleOperations(
   const last = `${id}@${new Date(Number(record['lastMs'] ?? 0)).toISOString()}`;
   const waiting = versions.keysIn({ from: `${prefix}ready/`, to: `${prefix}ready0` });
   const isBlocked =
-    versions.get(`${prefix}paused`) !== null && waiting.some((place) => versions.get(place)?.value === last);
+    versions.get(`${prefix}paused`) !== null &&
+    waiting.some((waitingKey) => versions.get(waitingKey)?.value === last);
   const isRun = atMs > 0 && !isBlocked && skipped === undefined;
   const next = {
     ...record,

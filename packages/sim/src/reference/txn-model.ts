@@ -230,32 +230,37 @@ function moveJob(
   const id = utf8(name);
   const isStrict = context.clusterVersion >= STRICT_QUEUES_VERSION;
   if (isStrict && added.has(`${prefix}job/${id}`)) return { type: 'job-moved', moved: false };
-  const places = ['ready/', 'later/'].flatMap((kind) =>
+  const waitingKeys = ['ready/', 'later/'].flatMap((kind) =>
     versions
       .keysIn({ from: prefix + kind, to: `${prefix + kind}~` })
       .filter((key) => versions.get(key)?.value === id),
   );
   const [running, failed] = ['running', 'failed'].map((kind) => versions.get(`${prefix}${kind}/${id}`));
-  const later = places.find((key) => key.includes('/later/'));
+  const later = waitingKeys.find((key) => key.includes('/later/'));
   const isHeld = running !== null && running !== undefined && (claim === 0 || claim === running.modRevision);
-  const mayBegin = to === 'waiting' && claim === 0 && !running && (later !== undefined || failed !== null);
-  if (!isHeld && !mayBegin) return { type: 'job-moved', moved: false };
-  const left = (isHeld ? running?.key : (later ?? failed?.key)) ?? '';
+  const mayRequeue = to === 'waiting' && claim === 0 && !running && (later !== undefined || failed !== null);
+  if (!isHeld && !mayRequeue) return { type: 'job-moved', moved: false };
+  const sourceKey = (isHeld ? running?.key : (later ?? failed?.key)) ?? '';
   const record = recordIn((running ?? failed)?.value);
-  const order = left.includes('/later/') ? left.slice(`${prefix}later/`.length + 17) : orderIn(record);
+  const order = sourceKey.includes('/later/')
+    ? sourceKey.slice(`${prefix}later/`.length + 17)
+    : orderIn(record);
   const set = (key: string, text: string | null): void => {
     if (text !== null) changed.set(prefix + key, putEntry(versions, prefix + key, text));
     else if (versions.get(prefix + key) !== null) changed.set(prefix + key, null);
   };
-  const keys = [left, ...(to === 'done' && value.length === 0 && keepMs === 0 ? [`${prefix}job/${id}`] : [])];
+  const keys = [
+    sourceKey,
+    ...(to === 'done' && value.length === 0 && keepMs === 0 ? [`${prefix}job/${id}`] : []),
+  ];
   if (keys.some((key) => changed.has(key))) return 'KVD_BAD_REQUEST';
-  changed.set(left, null);
+  changed.set(sourceKey, null);
   const place = { place: Number(order.slice(-16)), ...(order.length > 16 && { order }) };
   const json = text(value);
   const start = 'startMs' in record ? `,"startMs":${Number(record['startMs'])}` : '';
   if (to === 'waiting') {
-    if (left === failed?.key) set(`tries/${id}`, null);
-    if (left === failed?.key && isStrict) set(`crashes/${id}`, null);
+    if (sourceKey === failed?.key) set(`tries/${id}`, null);
+    if (sourceKey === failed?.key && isStrict) set(`crashes/${id}`, null);
     set(
       delayMs === 0 || !isStrict ? `ready/${order}` : `later/${digits(context.wallMs + delayMs)}-${order}`,
       id,

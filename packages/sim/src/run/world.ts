@@ -63,7 +63,7 @@ const EVENTS_MAX = 3_000_000;
 
 export interface RunOptions {
   /** Overrides components of the replicas, to plant a bug. */
-  readonly parts?: ReplicaOverrides;
+  readonly overrides?: ReplicaOverrides;
   /** Also collect the human-readable trace. */
   readonly trace?: boolean;
   /** Record the run for playback in the console. */
@@ -111,9 +111,9 @@ export class World {
 
   constructor(
     readonly plan: Plan,
-    { parts = {}, trace = false, record = false }: RunOptions,
+    { overrides = {}, trace = false, record = false }: RunOptions,
   ) {
-    this.overrides = parts;
+    this.overrides = overrides;
     const { clock } = this;
     this.random = new Random(plan.seed, 'world');
     this.protocol = new ProtocolChecker(plan.witnesses);

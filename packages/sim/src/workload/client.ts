@@ -43,7 +43,7 @@ import type { Random } from '../run/random.js';
 import { safety } from '../checkers/violation.js';
 import type { WorkloadClient, CallCallback, SequenceReservation } from './caller.js';
 import { drawFollowUp } from './follow-up.js';
-import { REFUSALS } from './historical-reads.js';
+import { EXPECTED_READ_ERRORS } from './historical-reads.js';
 import { perform } from './perform.js';
 
 /** Carries a client's requests to the replicas, and their responses back. */
@@ -67,7 +67,7 @@ interface SimConnection extends SenderLink {
 interface CallOptions {
   readonly token?: TokenId | undefined;
   /** The only replica to which the request may be sent. */
-  readonly only?: ReplicaId;
+  readonly onlyReplica?: ReplicaId;
   /** False if the request must not be retried once an attempt may have been applied. */
   readonly retrySafe?: boolean;
   /** The errors that complete the call as refused. Other errors are retried or are violations. */
@@ -75,7 +75,7 @@ interface CallOptions {
   /** The highest revision that any client had seen when the call began. */
   minRevision?: number;
   /** The last response, and the send time of its attempt. */
-  answered?: { readonly response: Response; readonly sentMs: number };
+  lastResponse?: { readonly response: Response; readonly sentMs: number };
 }
 
 /** The probability that a client switches to another replica after a successful response. */
@@ -226,11 +226,11 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
   ): void {
     const call: CallOptions = { ...options, minRevision: this.guarantees.highestSeenRevision };
     const onError = ({ code, outcome }: KvdError): void => {
-      const { response = null, sentMs = 0 } = call.answered ?? {};
+      const { response = null, sentMs = 0 } = call.lastResponse ?? {};
       if (outcome === 'not-done' && call.accepts?.includes(code)) callback('refused', response, sentMs);
       else callback(outcome === 'unknown' && task.type === 'repeatable' ? 'unknown' : 'failed', null, 0);
     };
-    const onAnswer = (response: Response): void => callback('ok', response, call.answered?.sentMs ?? 0);
+    const onAnswer = (response: Response): void => callback('ok', response, call.lastResponse?.sentMs ?? 0);
     const operation = new Sent(task, forMs, this.clock.nowMs + forMs, onAnswer, onError);
     operation.sequenceNumber = sequenceNumber;
     this.calls.set(operation, call);
@@ -250,7 +250,12 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
       network.watch(this, at, next.fromRevision, random.fork('watch'));
     }
     if (next?.type === 'look')
-      this.begin(next.request, plan.attemptMs, { only: answeredBy, accepts: REFUSALS }, () => undefined);
+      this.begin(
+        next.request,
+        plan.attemptMs,
+        { onlyReplica: answeredBy, accepts: EXPECTED_READ_ERRORS },
+        () => undefined,
+      );
   }
 
   // Connections
@@ -268,9 +273,9 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     return false;
   }
 
-  /** Switches to a random replica, or with probability `loyalty` stays with the current one. */
-  private maybeSwitchReplica(loyalty: number): void {
-    if (this.random.chance(loyalty)) return;
+  /** Switches to a random replica, or with probability `stickiness` stays with the current one. */
+  private maybeSwitchReplica(stickiness: number): void {
+    if (this.random.chance(stickiness)) return;
     this.clock.after(0, () => this.connect(this.random.pick(this.network.replicaIds)));
   }
 
@@ -292,7 +297,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     if (call.retrySafe === false && (operation.uncertain || operation.outstanding > 1))
       throw new KvdError('KVD_OUTCOME_UNKNOWN', 'the request has no sequence number and must not be retried');
     const request = { ...operation.request(clock.nowMs), timeoutMs: plan.attemptMs };
-    const to = call.only ?? connection.to;
+    const to = call.onlyReplica ?? connection.to;
     const sentMs = clock.nowMs;
     const deliver = (response: Response): void => {
       this.sender.onResponse(connection, operation.requestId, response, clock.nowMs);
@@ -311,8 +316,8 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
         ERRORS[code].retry || code === 'KVD_SESSION_EXPIRED' || (call.accepts?.includes(code) ?? false);
       if (error !== null && !isExpected(error.code))
         throw safety('answers', `client ${this.id} got the unexpected error ${error.code}: ${error.message}`);
-      call.answered = { response, sentMs };
-      if (call.only === undefined) this.followUp(request, to);
+      call.lastResponse = { response, sentMs };
+      if (call.onlyReplica === undefined) this.followUp(request, to);
       deliver(response);
     };
     const isAwaited = (): boolean => connection.outstanding.has(operation.requestId);

@@ -15,8 +15,13 @@ import { unconditional, drawParts, type TxnParts } from './transactions.js';
 const IDEMPOTENCY_SAFE_MS = 1_200_000;
 
 /** The errors that are legitimate responses to these operations. */
-const ACCEPTED = ['KVD_NOT_AN_INTEGER', 'KVD_LEASE_NOT_FOUND', 'KVD_FENCED', 'KVD_LEVEL_TOO_LOW'] as const;
-const RETRY_SAFE = { retrySafe: true, accepts: ACCEPTED };
+const EXPECTED_ERRORS = [
+  'KVD_NOT_AN_INTEGER',
+  'KVD_LEASE_NOT_FOUND',
+  'KVD_FENCED',
+  'KVD_LEVEL_TOO_LOW',
+] as const;
+const RETRY_SAFE = { retrySafe: true, accepts: EXPECTED_ERRORS };
 
 export const DATA_OPERATIONS = {
   txn: (task) => send(task, drawParts(task)),
@@ -74,7 +79,7 @@ function send(task: WorkloadTask, parts: TxnParts, then?: CallCallback): void {
       : txn;
   };
   if (isKeyed) caller.mutate(keyed(`txn-${index}`, commandOf(NO_ORIGIN)), RETRY_SAFE, end);
-  else mutateOnce(caller, commandOf, end, ACCEPTED);
+  else mutateOnce(caller, commandOf, end, EXPECTED_ERRORS);
 }
 
 /**

@@ -10,9 +10,14 @@ import { mutateOnce, resultOf, type WorkloadTask } from './requests.js';
 import { unconditional } from './transactions.js';
 
 const PREFIX = `kvd/queue/${FUZZ_QUEUE}/`;
-/** The errors that are legitimate responses to its writes. `READ_REFUSALS` are those for its reads. */
-const REFUSALS = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_BAD_REQUEST'] as const;
-const READ_REFUSALS = ['KVD_LEVEL_TOO_LOW', 'KVD_TIMEOUT', 'KVD_UNAVAILABLE', 'KVD_STATE_DIVERGED'] as const;
+/** The errors that are legitimate responses to its writes. `EXPECTED_READ_ERRORS` are those for its reads. */
+const EXPECTED_WRITE_ERRORS = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_BAD_REQUEST'] as const;
+const EXPECTED_READ_ERRORS = [
+  'KVD_LEVEL_TOO_LOW',
+  'KVD_TIMEOUT',
+  'KVD_UNAVAILABLE',
+  'KVD_STATE_DIVERGED',
+] as const;
 /** Field names of the queue's stored JSON records (JOBS.md). */
 const FIELDS = ['room', 'jobs', 'perMs', 'everyMs', 'cron', 'nextMs', 'worker', 'place', 'count', 'keepMs'];
 
@@ -48,7 +53,7 @@ export function performFuzzer({ caller, random, ttlMs = 0, done }: WorkloadTask)
     if (left === 0) return list();
     const parts = unconditional(drawOperation(random, lease));
     const next = (): void => caller.clock.after(random.between(0, ttlMs / 20), () => step(lease, left - 1));
-    mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...parts }), next, REFUSALS);
+    mutateOnce(caller, (origin) => ({ type: 'txn', origin, ...parts }), next, EXPECTED_WRITE_ERRORS);
   }
 
   /** Lists the jobs in each state. Any response is acceptable, as long as it can be encoded and decoded. */
@@ -60,7 +65,7 @@ export function performFuzzer({ caller, random, ttlMs = 0, done }: WorkloadTask)
       queue: FUZZ_QUEUE,
     } as const;
     for (const of of ['waiting', 'delayed', 'running', 'failed', 'done'] as const)
-      caller.read({ ...read, of, name: '', after: 0, limit: 0 }, () => undefined, READ_REFUSALS);
+      caller.read({ ...read, of, name: '', after: 0, limit: 0 }, () => undefined, EXPECTED_READ_ERRORS);
   }
 }
 

@@ -16,7 +16,7 @@ import { BANK, bytes, bytesOf, ENTIRE_KEYSPACE, keyAt } from './keys.js';
 import { type Performers, scanOf, type WorkloadTask } from './requests.js';
 
 /** The errors that are legitimate responses to a historical read. */
-export const REFUSALS: readonly ErrorCode[] = ['KVD_COMPACTED', 'KVD_FUTURE_REVISION'];
+export const EXPECTED_READ_ERRORS: readonly ErrorCode[] = ['KVD_COMPACTED', 'KVD_FUTURE_REVISION'];
 const PAGES_MAX = 12;
 /** A stale read of the replica's local state, regardless of the other replicas. */
 const LOCAL_READ = { consistency: 'stale', limit: 0 } as const;
@@ -26,7 +26,7 @@ export const HISTORICAL_READS = {
     task.caller.read(
       { type: 'get', ...drawReadOptions(task), key: bytes(keyAt(task.key)) },
       task.done,
-      REFUSALS,
+      EXPECTED_READ_ERRORS,
     ),
   'bank-past': (task) => {
     const { revision } = drawReadOptions(task);
@@ -112,7 +112,7 @@ export function readBank(
       caller.guarantees.checkBalances(balances, response.revision);
       then(balances);
     },
-    REFUSALS,
+    EXPECTED_READ_ERRORS,
   );
 }
 
@@ -137,7 +137,7 @@ function scanPages(
         done,
       );
     },
-    REFUSALS,
+    EXPECTED_READ_ERRORS,
   );
 }
 
@@ -155,7 +155,7 @@ function readHistoryPages(
         response?.type !== 'history' || response.next === null || pages > PAGES_MAX
           ? done()
           : page(response.next, pages + 1),
-      REFUSALS,
+      EXPECTED_READ_ERRORS,
     );
   page({ revision, index: 0 }, 1);
 }

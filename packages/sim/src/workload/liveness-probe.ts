@@ -32,7 +32,7 @@ export function probeClient({ electionTimeoutMs, endMs }: Plan): ClientPlan {
 export function probeOperations(
   plan: Plan,
   id: ReplicaId,
-  share: { readonly position: number; readonly count: number },
+  shard: { readonly position: number; readonly count: number },
   atMs: number,
 ): { readonly index: number; readonly operation: PlannedOperation }[] {
   const operationOf = (kind: OperationKind, key: number): PlannedOperation => ({
@@ -47,7 +47,7 @@ export function probeOperations(
   const operations = [
     operationOf('put', PROBE_KEY + id),
     operationOf('get', PROBE_KEY + id),
-    ...keys.filter((key) => key % share.count === share.position).map((key) => operationOf('put', key)),
+    ...keys.filter((key) => key % shard.count === shard.position).map((key) => operationOf('put', key)),
     ...(plan.witnesses.includes(id) ? [] : [operationOf('audit', 0)]),
   ];
   return operations.map((operation, i) => ({ index: PROBE_INDEX + 100 * id + i, operation }));

@@ -30,7 +30,7 @@ interface OperatorWorld extends SimCluster {
 }
 
 /** The operator's client id. */
-const OPERATOR = 999;
+const OPERATOR_CLIENT_ID = 999;
 /** Within this time, every replica detects that a machine has died, because its connections are found to be dead. */
 const FAILURE_DETECTION_MS = 2000;
 const REFUSALS_MAX = 12;
@@ -46,7 +46,7 @@ interface RequestedChange {
 }
 
 export class Operator {
-  readonly id = OPERATOR;
+  readonly id = OPERATOR_CLIENT_ID;
   readonly slowMs = 0;
   /** The changes that completed, and those that were rejected on every retry. */
   readonly finished: { readonly change: MemberChange; readonly refused: string }[] = [];
@@ -221,7 +221,7 @@ export class Operator {
    * is.
    */
   private checkReport({ slot, done, members }: MembersReport): void {
-    const { chain, members: rules } = this.world.protocol;
+    const { chain, members: membershipChecker } = this.world.protocol;
     const entry = chain.all.find((one) => one.slot === slot);
     const reported = members.map(({ id, role, incarnation }) => `${id} ${role} ${incarnation}`).join(', ');
     const expected = entry?.configuration.members
@@ -232,7 +232,7 @@ export class Operator {
         'answers',
         `as of slot ${slot} the members are ${expected}, but a report says ${reported}`,
       );
-    if (done && !rules.isKnownToQuorum(entry))
+    if (done && !membershipChecker.isKnownToQuorum(entry))
       throw safety(
         'done',
         `a report says that the change of slot ${slot} is done, but no prepare quorum has it on disk`,

@@ -13,9 +13,14 @@ import { unconditional } from './transactions.js';
 
 const QUEUE = 'a';
 const KEYS = new QueueKeys(QUEUE);
-/** The errors that are legitimate responses to its writes. `REFUSED` are those for its polls. */
-const ACCEPTED = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_BAD_REQUEST'] as const;
-const REFUSED = ['KVD_LEVEL_TOO_LOW', 'KVD_TIMEOUT', 'KVD_UNAVAILABLE', 'KVD_STATE_DIVERGED'] as const;
+/** The errors that are legitimate responses to its writes. `EXPECTED_READ_ERRORS` are those for its polls. */
+const EXPECTED_WRITE_ERRORS = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_BAD_REQUEST'] as const;
+const EXPECTED_READ_ERRORS = [
+  'KVD_LEVEL_TOO_LOW',
+  'KVD_TIMEOUT',
+  'KVD_UNAVAILABLE',
+  'KVD_STATE_DIVERGED',
+] as const;
 
 export function runWorker(caller: WorkloadClient, lease: number, pauseMs: number, random: Random): void {
   const name = lease.toString(16);
@@ -53,7 +58,7 @@ export function runWorker(caller: WorkloadClient, lease: number, pauseMs: number
         for (const job of fresh) finishJob(job);
         caller.clock.after(pauseMs, () => poll(Math.max(after, ...jobs.map(({ claim }) => claim))));
       },
-      REFUSED,
+      EXPECTED_READ_ERRORS,
     );
   }
 
@@ -76,7 +81,7 @@ export function runWorker(caller: WorkloadClient, lease: number, pauseMs: number
       caller,
       (origin) => ({ type: 'txn', origin, ...unconditional(...operations) }),
       then,
-      ACCEPTED,
+      EXPECTED_WRITE_ERRORS,
     );
   }
 }

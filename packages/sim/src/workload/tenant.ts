@@ -15,7 +15,7 @@ const QUEUE = 'tenants';
 const QUEUE_PREFIX = `kvd/queue/${QUEUE}/`;
 const PREFIXES = ['own/', 'shared/', QUEUE_PREFIX, 'kvd/journal/tenants/'] as const;
 /** The errors that are legitimate responses to these commands. */
-const REFUSALS = [
+const EXPECTED_ERRORS = [
   'KVD_FORBIDDEN',
   'KVD_UNAUTHENTICATED',
   'KVD_LEVEL_TOO_LOW',
@@ -55,11 +55,15 @@ export function performTenant({ caller, index, random, ttlMs = 0, done }: Worklo
   }
 
   function asAdmin(command: Command, end: CallCallback): void {
-    caller.mutate(keyed(`${name}-${sent++}`, command), { retrySafe: true, accepts: REFUSALS }, end);
+    caller.mutate(keyed(`${name}-${sent++}`, command), { retrySafe: true, accepts: EXPECTED_ERRORS }, end);
   }
 
   function asTenant(command: Command, end: CallCallback): void {
-    caller.mutate(keyed(`${name}-${sent++}`, command), { retrySafe: true, accepts: REFUSALS, token }, end);
+    caller.mutate(
+      keyed(`${name}-${sent++}`, command),
+      { retrySafe: true, accepts: EXPECTED_ERRORS, token },
+      end,
+    );
   }
 }
 

@@ -11,7 +11,7 @@ import { keyed, recorded, type WorkloadTask } from './requests.js';
 
 const PREFIX = 'guest/';
 const CONCURRENT_WRITES = 4;
-const REFUSALS = ['KVD_FORBIDDEN', 'KVD_UNAUTHENTICATED', 'KVD_LEVEL_TOO_LOW'] as const;
+const EXPECTED_ERRORS = ['KVD_FORBIDDEN', 'KVD_UNAUTHENTICATED', 'KVD_LEVEL_TOO_LOW'] as const;
 
 export function performTokenLifecycle(task: WorkloadTask): void {
   const { caller, index, done } = task;
@@ -20,7 +20,11 @@ export function performTokenLifecycle(task: WorkloadTask): void {
   let sent = 0;
   /** Sends a command as the admin, or with the guest's token. */
   const send = (command: Command, end: CallCallback, by: { readonly token?: string } = {}): void =>
-    caller.mutate(keyed(`${name}-${sent++}`, command), { retrySafe: true, accepts: REFUSALS, ...by }, end);
+    caller.mutate(
+      keyed(`${name}-${sent++}`, command),
+      { retrySafe: true, accepts: EXPECTED_ERRORS, ...by },
+      end,
+    );
   const put = (key: string, end: CallCallback): void => {
     const value = `${name}-${sent}`;
     send(
@@ -55,7 +59,7 @@ export function performTokenLifecycle(task: WorkloadTask): void {
     caller.read(
       { type: 'get', timeoutMs: 1_000, consistency: 'linearizable', key: bytes(PREFIX), revision: 0 },
       mustFail('read with a revoked token', done),
-      REFUSALS,
+      EXPECTED_ERRORS,
       token,
     );
   const writeAfter = (): void => put(`${PREFIX}b`, mustFail('wrote with a revoked token', readAfter));

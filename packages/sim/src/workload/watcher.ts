@@ -60,9 +60,9 @@ export function startShortWatch(
   client: number,
   at: ReplicaId,
   fromRevision: Revision,
-  dice: Random,
+  random: Random,
 ): void {
-  const watcher = new SimWatcher(CLIENT_WATCH_ID_BASE + client, ENTIRE_KEYSPACE, world, dice);
+  const watcher = new SimWatcher(CLIENT_WATCH_ID_BASE + client, ENTIRE_KEYSPACE, world, random);
   watcher.start(fromRevision, at);
   world.clock.after(SHORT_WATCH_ELECTION_TIMEOUTS * world.plan.electionTimeoutMs, () => watcher.end());
 }

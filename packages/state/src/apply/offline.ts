@@ -56,7 +56,7 @@ export class BackgroundFlush {
   }
 
   /** Waits for the flush in progress, and then flushes the remaining changes. */
-  async end(): Promise<void> {
+  async finish(): Promise<void> {
     await this.#writing;
     await flushOffline(this.state);
   }

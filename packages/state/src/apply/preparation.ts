@@ -53,7 +53,7 @@ export class SlotPreparer {
   }
 
   private begin(model: StateModel, value: Value, done: Done<void>): boolean {
-    const batch = batchIn(value);
+    const batch = decodeBatchOf(value);
     const prepared: PreparedSlot = { value, batch, ranges: NO_RANGES };
     this.prepared = prepared;
     const clusterVersion = model.clusterVersionAt(model.appliedThrough + 1);
@@ -91,7 +91,7 @@ export class SlotPreparer {
   take(value: Value): Omit<PreparedSlot, 'value'> {
     const { prepared } = this;
     this.prepared = null;
-    return prepared?.value === value ? prepared : { batch: batchIn(value), ranges: NO_RANGES };
+    return prepared?.value === value ? prepared : { batch: decodeBatchOf(value), ranges: NO_RANGES };
   }
 
   /**
@@ -128,6 +128,6 @@ function preparationError(thrown: unknown, model: StateModel, value: Value): Err
   return asApplyError(thrown, { slot: model.appliedThrough + 1, value, index: null }, model.auth);
 }
 
-function batchIn(value: Value): DecodedBatch {
+function decodeBatchOf(value: Value): DecodedBatch {
   return value.type === 'batch' ? decodeSlot(value.bytes) : NO_BATCH;
 }

@@ -28,10 +28,10 @@ export class RevisionCommitter {
     note: RevisionNote,
     triggers: DispatchTriggers = {},
   ): Revision {
-    if (!changes.every(isSingle)) return this.commitLarge(changes, note, triggers);
-    const isOfQueue = changes.some(({ key }) => key.startsWith(QUEUES_PREFIX));
+    if (!changes.every(isSingleKeyChange)) return this.commitLarge(changes, note, triggers);
+    const touchesQueue = changes.some(({ key }) => key.startsWith(QUEUES_PREFIX));
     return this.model.keySpace.commit(
-      isOfQueue ? this.withQueueChanges(changes, note, triggers) : changes,
+      touchesQueue ? this.withQueueChanges(changes, note, triggers) : changes,
       note,
     );
   }
@@ -53,7 +53,9 @@ export class RevisionCommitter {
     changes: readonly (KeyRecordChange | DeleteSet)[],
     replaced?: ReplacedJobs,
   ): CommandResult | null {
-    if (this.jobDispatcher.countDeletedSteps(changes.filter(isSingle), replaced) <= DELETED_STEPS_MAX)
+    if (
+      this.jobDispatcher.countDeletedSteps(changes.filter(isSingleKeyChange), replaced) <= DELETED_STEPS_MAX
+    )
       return null;
     const message = `these jobs have more than ${DELETED_STEPS_MAX} steps together: delete them in parts`;
     return errorResult('KVD_TOO_LARGE', message);
@@ -72,8 +74,8 @@ export class RevisionCommitter {
       (change) => change instanceof DeleteSet && containsQueueKeys(change),
     );
     if (this.model.queues.isStrict && !bulkDeletesJobs) {
-      const settled = this.withQueueChanges(changes.filter(isSingle), note, triggers);
-      return this.model.keySpace.commitLarge(inOriginalOrder(changes, settled), note);
+      const completed = this.withQueueChanges(changes.filter(isSingleKeyChange), note, triggers);
+      return this.model.keySpace.commitLarge(inOriginalOrder(changes, completed), note);
     }
     for (const change of changes)
       if (change instanceof DeleteSet) this.model.queues.updateForBulkDeletion(change);
@@ -98,19 +100,19 @@ export class RevisionCommitter {
   }
 }
 
-function isSingle(change: KeyRecordChange | DeleteSet): change is KeyRecordChange {
+function isSingleKeyChange(change: KeyRecordChange | DeleteSet): change is KeyRecordChange {
   return !(change instanceof DeleteSet);
 }
 
 /**
- * Returns `changes` with the single-key changes replaced by those in `settled`. Changes that appear only in `settled`
+ * Returns `changes` with the single-key changes replaced by those in `completed`. Changes that appear only in `completed`
  * come last.
  */
 function inOriginalOrder(
   changes: readonly (KeyRecordChange | DeleteSet)[],
-  settled: readonly KeyRecordChange[],
+  completed: readonly KeyRecordChange[],
 ): readonly (KeyRecordChange | DeleteSet)[] {
-  const remaining = new Map(settled.map((change) => [change.key, change]));
+  const remaining = new Map(completed.map((change) => [change.key, change]));
   const ordered = changes.flatMap((change): KeyRecordChange | DeleteSet | [] => {
     if (change instanceof DeleteSet) return change;
     const replacement = remaining.get(change.key);

@@ -7,8 +7,12 @@
 import type { RangeGrant, AuthChange, AuthCommand } from '@kvd/protocol';
 import type { TokenEntry } from './token-entry.js';
 
-/** `entry` is the token that the command names, as it is after the change. `by` is the name of the requesting token. */
-export function auditEventOf(command: AuthCommand, entry: TokenEntry | undefined, by: string): AuthChange {
+/** `entry` is the token that the command names, as it is after the change. `requesterName` is the name of the requesting token. */
+export function auditEventOf(
+  command: AuthCommand,
+  entry: TokenEntry | undefined,
+  requesterName: string,
+): AuthChange {
   return {
     what: command.type,
     name: 'name' in command ? command.name : '',
@@ -16,7 +20,7 @@ export function auditEventOf(command: AuthCommand, entry: TokenEntry | undefined
     ...('given' in command && { given: command.given }),
     ...('grant' in command && { rights: rangeText(command.grant) }),
     ...(('rights' in command || 'limits' in command) && { rights: permissionsText(entry as TokenEntry) }),
-    by,
+    by: requesterName,
   };
 }
 

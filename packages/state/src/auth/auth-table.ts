@@ -104,7 +104,7 @@ export class AuthTable extends Table {
   /** The bodies of all records, by name. */
   private readonly bodies = new Map<string, Uint8Array>();
   /** The changes that takeAuditEvents() returns next. */
-  private readonly pendingChanges: AuthChange[] = [];
+  private readonly pendingAuditEvents: AuthChange[] = [];
 
   get enabled(): boolean {
     return this.isEnabled;
@@ -146,8 +146,8 @@ export class AuthTable extends Table {
     const { undated, validFromMs } = splitWireId(id);
     const named = this.byId.get(undated);
     // Certificate dates have a resolution of one second.
-    const isNew = named !== undefined && validFromMs + 1_000 > named.token.certificatesFromMs;
-    return isNew ? named : undefined;
+    const isAfterRevocation = named !== undefined && validFromMs + 1_000 > named.token.certificatesFromMs;
+    return isAfterRevocation ? named : undefined;
   }
 
   private hasExpired({ rights, endsAtMs }: StoredToken, wallMs: number): boolean {
@@ -212,11 +212,11 @@ export class AuthTable extends Table {
     return this.isEnabled ? (this.find(id)?.token.quota.rateBytes ?? 0) : 0;
   }
 
-  run(command: AuthCommand, call: AuthCommandContext): CommandResult {
-    const result = this.change(command, call);
+  run(command: AuthCommand, context: AuthCommandContext): CommandResult {
+    const result = this.change(command, context);
     if (
       result.type !== 'error' &&
-      call.clusterVersion >= ETCD_COMPAT_VERSION &&
+      context.clusterVersion >= ETCD_COMPAT_VERSION &&
       command.type !== 'login-key'
     ) {
       this.changeCount += 1;
@@ -224,7 +224,7 @@ export class AuthTable extends Table {
     }
     if (result.type !== 'error') {
       const entry = 'name' in command ? this.byName.get(command.name) : undefined;
-      this.pendingChanges.push(auditEventOf(command, entry, call.requesterName));
+      this.pendingAuditEvents.push(auditEventOf(command, entry, context.requesterName));
     }
     return result;
   }
@@ -248,7 +248,7 @@ export class AuthTable extends Table {
 
   /** Returns the changes since the last call, for the `rights-changed` event. */
   takeAuditEvents(): readonly AuthChange[] {
-    return this.pendingChanges.splice(0);
+    return this.pendingAuditEvents.splice(0);
   }
 
   /** Loads one record. @throws StoreError damaged */
@@ -290,35 +290,35 @@ export class AuthTable extends Table {
     if (this.byName.size > 0) this.setEnabled(true);
   }
 
-  private change(command: AuthCommand, call: AuthCommandContext): CommandResult {
+  private change(command: AuthCommand, context: AuthCommandContext): CommandResult {
     switch (command.type) {
       case 'token-create':
         return this.create({
-          ...this.newToken(command.name, command.token, command.rights, call),
+          ...this.newToken(command.name, command.token, command.rights, context),
           more: copyExtendedPermissions(command.more),
           password: command.password ?? null,
           quota: updatedQuota(NO_QUOTA, command.quota),
         });
       case 'token-rotate':
-        return this.rotate(command.name, command.token, call.wallMs);
+        return this.rotate(command.name, command.token, context.wallMs);
       case 'token-update':
-        return this.update(command, call.wallMs);
+        return this.update(command, context.wallMs);
       case 'token-limit':
         return this.edit(command.name, (before) =>
-          this.withLimits(before, command.limits, command.quota, call.wallMs),
+          this.withLimits(before, command.limits, command.quota, context.wallMs),
         );
       case 'token-password':
         return this.edit(command.name, () => ({ password: command.password }));
       case 'token-role':
         return this.assignRole(command);
       case 'token-revoke':
-        return this.revoke(command.name, call);
+        return this.revoke(command.name, context);
       case 'auth-enable': {
         // Enabling again would invalidate the first admin's token. Only the operator of a replica's machine may do
         // that, and such a request has no token name.
-        if (this.isEnabled && call.requesterName !== '')
+        if (this.isEnabled && context.requesterName !== '')
           return errorResult('KVD_CONDITION_FALSE', 'rights are on already; kvctl token makes more tokens');
-        const created = this.newToken(command.name, command.token, ADMIN, call);
+        const created = this.newToken(command.name, command.token, ADMIN, context);
         const before = this.byName.get(command.name)?.token ?? created;
         const { identity, certificatesFromMs, more, password: existing } = before;
         return this.enable({ ...created, identity, certificatesFromMs, more, password: existing });
@@ -337,7 +337,7 @@ export class AuthTable extends Table {
         return this.changeRole(command);
       case 'login-key':
         // An admin who registered a key could log in as any user, even after losing admin permissions.
-        if (this.isEnabled && call.requesterName !== '')
+        if (this.isEnabled && context.requesterName !== '')
           return errorResult('KVD_FORBIDDEN', 'only replicas sign logins');
         if (command.key.length !== LOGIN_KEY_BYTES)
           return errorResult('KVD_BAD_REQUEST', `a login key has ${LOGIN_KEY_BYTES} bytes`);
@@ -387,9 +387,9 @@ export class AuthTable extends Table {
     name: string,
     id: TokenId,
     rights: TokenPermissions,
-    call: AuthCommandContext,
+    context: AuthCommandContext,
   ): StoredToken {
-    const { position, wallMs, clusterVersion } = call;
+    const { position, wallMs, clusterVersion } = context;
     const token = { ...LEGACY_TOKEN_DEFAULTS, name, id, rights, createdMs: wallMs };
     if (clusterVersion < TOKEN_IDENTITY_VERSION) return token;
     return {

@@ -12,7 +12,7 @@ import { scanState } from '../kv/scan.js';
 
 /** With more versions than this, scanning all revisions is about as fast. */
 const VERSIONS_MAX = 4096;
-const DISK_PAGE = 512;
+const DISK_PAGE_RECORDS = 512;
 
 export interface RangeChanges {
   /** Newest first. */
@@ -51,7 +51,7 @@ export function* findRangeChanges(
     if (next !== null) return null;
     for (const { modRevision } of entries) found.add(modRevision);
     for (let count = 0; ; ) {
-      const pairs = yield* nextPairs(versions, DISK_PAGE);
+      const pairs = yield* nextPairs(versions, DISK_PAGE_RECORDS);
       const last = pairs.at(-1);
       if (last === undefined) return foundSince(0);
       for (const [logical, body] of pairs.map(unsealPair))

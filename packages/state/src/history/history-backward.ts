@@ -65,7 +65,7 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
       if (this.isAfter(part)) return true;
       isEnd = part.revision <= this.compactRevision;
       remaining -= part.events.length;
-      return !isEnd && this.take(part) && remaining > 0;
+      return !isEnd && this.addPart(part) && remaining > 0;
     });
     if (!isEnd && !reachedStart) return;
     if (this.nextRevision > this.compactRevision && !this.model.mayLackSystemEvents(this.nextRevision))
@@ -81,7 +81,7 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
       yield* readPartsBefore(
         this.model,
         this.position,
-        (part) => this.isAfter(part) || (part.revision >= revision && this.take(part) && part.index > 0),
+        (part) => this.isAfter(part) || (part.revision >= revision && this.addPart(part) && part.index > 0),
       );
       if (this.isFull) return;
     }
@@ -113,7 +113,7 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
   }
 
   /** Adds the events of a part that precede the position, last one first. Returns false if the page is full. */
-  private take(part: RevisionPart): boolean {
+  private addPart(part: RevisionPart): boolean {
     const { revision, index, events } = part;
     this.checkContiguous(part);
     this.isFull = this.isOverLimit(revision);
@@ -121,7 +121,7 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
     const isPartial = revision === this.position.revision;
     const end = isPartial ? Math.min(this.position.index - index, events.length) : events.length;
     for (let i = end - 1; i >= 0; i -= 1) {
-      if (this.takeEvent(part, events[i] as StoredEvent)) continue;
+      if (this.addEvent(part, events[i] as StoredEvent)) continue;
       this.position = { revision, index: index + i + 1 };
       this.isFull = true;
       return false;

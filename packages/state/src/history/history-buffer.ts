@@ -123,7 +123,7 @@ export class HistoryBuffer {
 
   /** Returns the earlier version that the key had as of this revision, if it is in memory. */
   versionAt(key: string, revision: Revision): Version | undefined {
-    return this.find(key, (version) => wasValid(version, revision));
+    return this.find(key, (version) => wasCurrentAt(version, revision));
   }
 
   /** Yields all in-memory versions that were current as of this revision, for the keys that `isWanted` accepts. */
@@ -133,7 +133,7 @@ export class HistoryBuffer {
   ): Generator<readonly [key: string, version: Version]> {
     for (const layer of this.layers())
       for (const [key, version] of layer.versions())
-        if (isWanted(key) && wasValid(version, revision)) yield [key, withCopiedRecord(version)];
+        if (isWanted(key) && wasCurrentAt(version, revision)) yield [key, withCopiedRecord(version)];
   }
 
   /** Returns the in-memory revision records from `revision` onward. The first record may begin earlier. */
@@ -194,7 +194,7 @@ function withCopiedRecord(version: Version): Version {
   return { ...version, record: Buffer.from(version.record) };
 }
 
-function wasValid(version: Version, revision: Revision): boolean {
+function wasCurrentAt(version: Version, revision: Revision): boolean {
   return version.revision <= revision && revision < version.superseded;
 }
 

@@ -12,8 +12,8 @@ import type { HistoryMark } from '@kvd/replica';
 
 export const MARKS_MAX = 64;
 /** Marks that are closer together than both of these limits are not worth keeping. */
-const NEAR_MS = 1_000;
-const NEAR_BYTES = 256 * 1024;
+const MARK_SPACING_MIN_MS = 1_000;
+const MARK_SPACING_MIN_BYTES = 256 * 1024;
 
 export class HistoryMeter {
   /** In ascending order. The last mark is that of the latest change. */
@@ -46,8 +46,8 @@ export class HistoryMeter {
     const isNear =
       before !== undefined &&
       last !== undefined &&
-      last.clusterMs - before.clusterMs < NEAR_MS &&
-      last.bytes - before.bytes < NEAR_BYTES;
+      last.clusterMs - before.clusterMs < MARK_SPACING_MIN_MS &&
+      last.bytes - before.bytes < MARK_SPACING_MIN_BYTES;
     if (isNear) marks.pop();
     marks.push({ revision, clusterMs, revisions, bytes });
     if (marks.length > MARKS_MAX) this.dropDensestMark();

@@ -82,7 +82,7 @@ export class HistoryPageBuilder {
    * Adds an event if its key is in the range. Returns false if the page is full.
    * @throws StoreError damaged: a version is missing, or was compacted in the meantime
    */
-  protected takeEvent(part: RevisionPart, stored: StoredEvent): boolean {
+  protected addEvent(part: RevisionPart, stored: StoredEvent): boolean {
     if (!isInRange(stored.key, this.range)) return true;
     const event = this.resolve(part.revision, stored);
     const last = this.revisions.at(-1);
@@ -111,8 +111,8 @@ export class HistoryPageBuilder {
    * Returns the entry that this revision wrote for the key. `superseded` is the revision that replaced it, if known.
    */
   private entry(key: string, revision: Revision, superseded: Revision | null): Entry {
-    const present = this.model.keySpace.lookup(key);
-    if (present !== null && modRevisionOf(present) === revision) return entryOf(keyBytes(key), present);
+    const current = this.model.keySpace.lookup(key);
+    if (current !== null && modRevisionOf(current) === revision) return entryOf(keyBytes(key), current);
     const inMemory = this.model.keySpace.history.versionOf(key, revision);
     const record = inMemory?.record ?? this.fromDisk(key, revision, superseded);
     return entryOf(keyBytes(key), this.model.keySpace.withValue(keyBytes(key), record));

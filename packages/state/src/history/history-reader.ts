@@ -36,10 +36,10 @@ export function* entryAt(model: StateModel, key: Uint8Array, revision: Revision)
 
 function* recordAt(model: StateModel, key: string, revision: Revision): Coroutine<KvRecord | null> {
   const { store, generation, keySpace, spans } = model;
-  const present = keySpace.lookup(key);
+  const current = keySpace.lookup(key);
   const known =
-    present !== null && modRevisionOf(present) <= revision
-      ? present
+    current !== null && modRevisionOf(current) <= revision
+      ? current
       : keySpace.history.versionAt(key, revision)?.record;
   if (known !== undefined) return keySpace.withValue(keyBytes(key), known);
   const readers = spans
@@ -122,7 +122,7 @@ class ForwardHistoryPage extends HistoryPageBuilder {
     let remaining = eventsMax;
     yield* this.parts().read((part) => {
       remaining -= part.events.length;
-      return this.take(part) && remaining > 0;
+      return this.addPart(part) && remaining > 0;
     });
     // Changes to system keys in the last revisions may have been compacted.
     if (remaining > 0 && !this.isFull && !this.isAtEnd) this.skipTo(this.revision + 1);
@@ -137,7 +137,7 @@ class ForwardHistoryPage extends HistoryPageBuilder {
       if (revision > this.position.revision) this.position = { revision, index: 0 };
       if (this.isAtEnd) return;
       yield* this.parts().read(
-        (part) => part.revision < revision || (part.revision === revision && this.take(part) && part.more),
+        (part) => part.revision < revision || (part.revision === revision && this.addPart(part) && part.more),
       );
       if (this.isFull) return;
       if (this.position.revision === revision) throw missingHistoryError(revision);
@@ -152,7 +152,7 @@ class ForwardHistoryPage extends HistoryPageBuilder {
    * Adds the events of a part. Parts from memory may repeat some that came from disk. Returns false if the page is
    * full.
    */
-  private take(part: RevisionPart): boolean {
+  private addPart(part: RevisionPart): boolean {
     if (part.revision > this.revision || part.revision < this.position.revision) return true;
     const from = part.revision === this.position.revision ? Math.max(0, this.position.index - part.index) : 0;
     if (from >= part.events.length) {
@@ -163,7 +163,7 @@ class ForwardHistoryPage extends HistoryPageBuilder {
     this.skipTo(part.revision);
     this.isFull = this.isOverLimit(part.revision);
     for (let i = from; i < part.events.length && !this.isFull; i += 1) {
-      if (this.takeEvent(part, part.events[i] as StoredEvent)) continue;
+      if (this.addEvent(part, part.events[i] as StoredEvent)) continue;
       this.position = { revision: part.revision, index: part.index + i };
       this.isFull = true;
     }

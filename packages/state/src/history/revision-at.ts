@@ -10,9 +10,9 @@ import type { ClockStamp } from './time-index.js';
 import { searchByTime, timeText, ambiguousTimeMessage } from './time-search.js';
 import { RevisionPartReader } from './revision-parts.js';
 
-/** The first pass samples the revisions: at most `SAMPLES_MAX` samples, at least `SAMPLED_MIN` revisions apart. */
+/** The first pass samples the revisions: at most `SAMPLES_MAX` samples, at least `SAMPLE_STRIDE_MIN` revisions apart. */
 const SAMPLES_MAX = 128;
-const SAMPLED_MIN = 512;
+const SAMPLE_STRIDE_MIN = 512;
 /** How far ahead the client's clock may be. */
 const CLOCK_SKEW_MAX_MS = 60_000;
 
@@ -34,9 +34,9 @@ export async function revisionAt(
   { clusterMs, wallMs }: ClockReading,
 ): Promise<RevisionAt> {
   const { store, compactRevision, revision: newest } = model;
-  const present = { clusterMs, wallMs: nowMs || wallMs };
-  if (atMs > present.wallMs + CLOCK_SKEW_MAX_MS)
-    throw badRequest(`${timeText(atMs)} is in the future: now it is ${timeText(present.wallMs)}`);
+  const now = { clusterMs, wallMs: nowMs || wallMs };
+  if (atMs > now.wallMs + CLOCK_SKEW_MAX_MS)
+    throw badRequest(`${timeText(atMs)} is in the future: now it is ${timeText(now.wallMs)}`);
   /** Reads the timestamps from a revision onward, until `take` returns false. */
   const read = (from: Revision, take: (stamp: RevisionStamp) => boolean): Promise<void> => {
     const steps = new RevisionPartReader(model, from).read(
@@ -45,7 +45,7 @@ export async function revisionAt(
     );
     return asPromise((done) => run(store, steps, done));
   };
-  const stride = Math.max(SAMPLED_MIN, Math.ceil((newest - compactRevision) / SAMPLES_MAX));
+  const stride = Math.max(SAMPLE_STRIDE_MIN, Math.ceil((newest - compactRevision) / SAMPLES_MAX));
   const begin = (part: number): Revision => compactRevision + 1 + part * stride;
   const { found, stamps, timesMs } = await searchByTime<RevisionStamp>(
     {
@@ -70,23 +70,23 @@ export async function revisionAt(
         return { stamps };
       },
     },
-    present,
+    now,
     atMs,
   );
-  const choices = found.flatMap((index) => {
+  const candidates = found.flatMap((index) => {
     const { revision } = stamps[index] ?? {};
     return revision === undefined ? [] : [{ revision, madeMs: timesMs[index] ?? 0 }];
   });
-  const [choice] = choices;
-  if (choice === undefined) {
+  const [candidate] = candidates;
+  if (candidate === undefined) {
     if (compactRevision === 0) return NO_REVISION;
     const [oldest] = stamps;
     const begins =
       oldest && `: it begins with revision ${oldest.revision}, made ${timeText(timesMs[0] ?? 0)}`;
     throw new KvdError('KVD_COMPACTED', `the history does not go back to ${timeText(atMs)}${begins ?? ''}`);
   }
-  if (found.length > 1) throw badRequest(ambiguousTimeMessage(atMs, choices));
-  return { type: 'revision-at', ...choice };
+  if (found.length > 1) throw badRequest(ambiguousTimeMessage(atMs, candidates));
+  return { type: 'revision-at', ...candidate };
 }
 
 const badRequest = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);

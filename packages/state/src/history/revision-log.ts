@@ -21,7 +21,7 @@ import {
 import { type EventList, largeRecords } from './large-revisions.js';
 
 /** The initial size of the scratch buffer. */
-const FIRST_BYTES = 4 * 1024;
+const SCRATCH_INITIAL_BYTES = 4 * 1024;
 
 export class RevisionLog {
   /** Number of revisions. */
@@ -145,7 +145,7 @@ class RevisionRecord implements BufferedRevisionRecord {
 
 /** The buffer for the parts of the open record. Only one record is open at a time. */
 class ScratchBuffer {
-  private bytes = Buffer.allocUnsafeSlow(FIRST_BYTES);
+  private bytes = Buffer.allocUnsafeSlow(SCRATCH_INITIAL_BYTES);
   private length = 0;
 
   get content(): Buffer {

@@ -44,7 +44,7 @@ interface ClockSpan {
    */
   readonly offsetMs: number;
   /** The maximum accumulated drift: how far the steady time may lag behind real time at this span. */
-  readonly slowMs: number;
+  readonly driftMs: number;
 }
 
 /** The indexes of the spans whose clocks were correct. */
@@ -70,12 +70,12 @@ export class TimeIndex {
    */
   constructor(
     private readonly stamps: readonly ClockStamp[],
-    private readonly others: readonly ClockStamp[],
+    private readonly referenceStamps: readonly ClockStamp[],
   ) {
     let before: ClockStamp | undefined;
     let steadyMs = 0;
-    let slowMs = 0;
-    for (const [i, stamp] of [...stamps, ...others.slice(-1)].entries()) {
+    let driftMs = 0;
+    for (const [i, stamp] of [...stamps, ...referenceStamps.slice(-1)].entries()) {
       const clusterElapsedMs = before === undefined ? 0 : clusterTimeBetween(before, stamp);
       const wallElapsedMs = stamp.wallMs - (before ?? stamp).wallMs;
       const last = this.#spans.at(-1);
@@ -91,8 +91,8 @@ export class TimeIndex {
         last.end = i + 1;
       } else {
         steadyMs += clusterElapsedMs;
-        slowMs += before?.clusterMs === 0 ? UNKNOWN_GAP_MAX_MS : OVERLOAD_DRIFT * clusterElapsedMs;
-        const next = { first: i, end: i + 1, offsetMs: stamp.wallMs - steadyMs, slowMs };
+        driftMs += before?.clusterMs === 0 ? UNKNOWN_GAP_MAX_MS : OVERLOAD_DRIFT * clusterElapsedMs;
+        const next = { first: i, end: i + 1, offsetMs: stamp.wallMs - steadyMs, driftMs };
         const isChange = last === undefined || isOther || this.#relation(last, next) !== 'same clock';
         this.#changes.push((this.#changes.at(-1) ?? 0) + Number(isChange));
         this.#spans.push(next);
@@ -193,7 +193,7 @@ export class TimeIndex {
     if (stamp === undefined || next === undefined || stamp.clusterMs === 0) return false;
     const outageMs =
       atMs - (this.timesMs[change] ?? 0) - clusterTimeBetween(stamp, next) * (1 + OVERLOAD_DRIFT);
-    return outageMs > OUTAGE_MIN_MS && (this.#outageBefore(next)?.leastMs ?? 0) < outageMs;
+    return outageMs > OUTAGE_MIN_MS && (this.#outageBefore(next)?.minMs ?? 0) < outageMs;
   }
 
   #relation(earlier: ClockSpan, later: ClockSpan): SpanRelation {
@@ -207,25 +207,23 @@ export class TimeIndex {
   #compare(earlier: ClockSpan, later: ClockSpan): SpanRelation {
     const excessMs = later.offsetMs - earlier.offsetMs;
     if (excessMs < -CLOCK_TOLERANCE_MS) return 'contradiction';
-    if (excessMs <= CLOCK_TOLERANCE_MS + later.slowMs - earlier.slowMs) return 'same clock';
-    const { mostMs } = this.#outageBefore(this.stamps[later.first]) ?? { mostMs: excessMs };
-    return mostMs < excessMs / 2 ? 'contradiction' : 'outage';
+    if (excessMs <= CLOCK_TOLERANCE_MS + later.driftMs - earlier.driftMs) return 'same clock';
+    const { maxMs } = this.#outageBefore(this.stamps[later.first]) ?? { maxMs: excessMs };
+    return maxMs < excessMs / 2 ? 'contradiction' : 'outage';
   }
 
   /**
    * Returns how long the cluster was down before this change, according to the other clock, or null if that clock gives
    * no information.
    */
-  #outageBefore(
-    change: ClockStamp | undefined,
-  ): { readonly leastMs: number; readonly mostMs: number } | null {
-    const next = this.others.findIndex(({ clusterMs }) => clusterMs >= (change?.clusterMs ?? 0));
+  #outageBefore(change: ClockStamp | undefined): { readonly minMs: number; readonly maxMs: number } | null {
+    const next = this.referenceStamps.findIndex(({ clusterMs }) => clusterMs >= (change?.clusterMs ?? 0));
     if (next < 1) return null;
-    const [before = 0, ...after] = this.others
+    const [before = 0, ...after] = this.referenceStamps
       .slice(next - 1)
       .map(({ clusterMs, wallMs }) => wallMs - clusterMs);
     // While an archive is catching up, its times are too early.
-    return { leastMs: (after[0] ?? 0) - before, mostMs: Math.max(...after) - before };
+    return { minMs: (after[0] ?? 0) - before, maxMs: Math.max(...after) - before };
   }
 }
 

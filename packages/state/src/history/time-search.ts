@@ -65,9 +65,9 @@ export async function searchByTime<S extends ClockStamp>(
  */
 export function ambiguousTimeMessage(
   atMs: number,
-  choices: readonly { readonly revision: Revision; readonly madeMs: number | null }[],
+  candidates: readonly { readonly revision: Revision; readonly madeMs: number | null }[],
 ): string {
-  const names = choices.map(
+  const names = candidates.map(
     ({ revision, madeMs }) => `revision ${revision}${madeMs === null ? '' : ` (made ${timeText(madeMs)})`}`,
   );
   return `the time ${timeText(atMs)} is ambiguous: a clock was wrong then, or the cluster was down. Choose ${names.join(' or ')}`;

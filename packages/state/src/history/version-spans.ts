@@ -37,18 +37,18 @@ interface FoundVersion {
 
 export class VersionSpans {
   /**
-   * `revisions` is the length of a span, and must never change for a data directory. `writes` selects where new
+   * `revisionsPerSpan` is the length of a span, and must never change for a data directory. `layout` selects where new
    * versions are written: in spans, or sorted by key alone (`one-order`) as in older data directories; reads check both
    * places.
    */
   constructor(
-    private readonly revisions: number,
-    private readonly writes: 'spans' | 'one-order',
+    private readonly revisionsPerSpan: number,
+    private readonly layout: 'spans' | 'one-order',
   ) {}
 
   /** The logical key (the disk key without its generation prefix) for a new version of `key`. */
   keyOf(key: string, { revision, superseded }: Pick<Version, 'revision' | 'superseded'>): Buffer {
-    return versionKey(this.writes === 'spans' ? this.spanOf(superseded) : null, key, revision);
+    return versionKey(this.layout === 'spans' ? this.spanOf(superseded) : null, key, revision);
   }
 
   /**
@@ -74,20 +74,25 @@ export class VersionSpans {
 
   /**
    * Returns groups of ranges in which to search for the version of `key` that was valid as of `revision`. Either the
-   * first pair of a group is that version, or the group does not contain it. `present` is the state's current revision.
+   * first pair of a group is that version, or the group does not contain it. `currentRevision` is the state's current revision.
    *
    * Why: each range is read downward from `revision`. In all spans but the first, every version was superseded after
    *   `revision`, so the first one found was valid. In the first span, the newest version may have been superseded
    *   earlier, in which case all older ones were too. Versions without spans form a separate group for the same reason.
    */
-  rangesAt(generation: number, key: string, revision: Revision, present: Revision): readonly KeyRange[][] {
+  rangesAt(
+    generation: number,
+    key: string,
+    revision: Revision,
+    currentRevision: Revision,
+  ): readonly KeyRange[][] {
     const rangeOf = (span: Span): KeyRange => ({
       gte: stateKey(generation, versionKey(span, key, 0)),
       lt: stateKey(generation, versionKey(span, key, revision + 1)),
       reverse: true,
     });
     return [
-      this.spansOf(revision + 1, present)
+      this.spansOf(revision + 1, currentRevision)
         .toReversed()
         .map(rangeOf),
       [rangeOf(null)],
@@ -102,9 +107,9 @@ export class VersionSpans {
     generation: number,
     { from, to }: KeyStringRange,
     revision: Revision,
-    present: Revision,
+    currentRevision: Revision,
   ): readonly Pick<KeyRange, 'gte' | 'lt'>[] {
-    return [...this.spansOf(revision + 1, present), null].map((span) => ({
+    return [...this.spansOf(revision + 1, currentRevision), null].map((span) => ({
       gte: stateKey(generation, versionsFrom(span, from)),
       lt: stateKey(generation, to === '' ? spanEnd(span) : versionsFrom(span, to)),
     }));
@@ -119,9 +124,9 @@ export class VersionSpans {
     key: string,
     before: Revision,
     compacted: Revision,
-    present: Revision,
+    currentRevision: Revision,
   ): readonly KeyRange[] {
-    return [...this.spansOf(compacted + 1, present).toReversed(), null].map((span) => ({
+    return [...this.spansOf(compacted + 1, currentRevision).toReversed(), null].map((span) => ({
       gte: stateKey(generation, versionKey(span, key, 0)),
       lt: stateKey(generation, versionKey(span, key, before)),
       reverse: true,
@@ -129,7 +134,7 @@ export class VersionSpans {
   }
 
   private spanOf(superseded: Revision): number {
-    return Math.floor(superseded / this.revisions);
+    return Math.floor(superseded / this.revisionsPerSpan);
   }
 
   /** Returns the spans that hold the versions superseded by revisions `first` to `last`. */

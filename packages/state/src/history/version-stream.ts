@@ -52,13 +52,13 @@ export class PastVersions implements ScanSource {
     private readonly request: ScanRequest,
     private readonly revision: Revision,
   ) {
-    const { store, generation, spans, keySpace, revision: present } = model;
+    const { store, generation, spans, keySpace, revision: currentRevision } = model;
     const range = keyStringRangeOf(request);
     const { reverse } = request;
     const memory = new Map<string, KvRecord>();
     for (const [key, { record }] of keySpace.history.versionsAt(revision, (key) => isInRange(key, range)))
       memory.set(key, record);
-    const ranges = spans.rangesOf(generation, range, revision, present);
+    const ranges = spans.rangesOf(generation, range, revision, currentRevision);
     const readers = ranges.map(({ gte, lt }) => store.range({ gte, lt, reverse }));
     const reader = new MergedReader(readers, sortKeyOf, reverse);
     const decode: PairDecoder = (pair) => {
@@ -69,7 +69,7 @@ export class PastVersions implements ScanSource {
     const overlay = [...memory].sort(([a], [b]) => compareKeys(request, a, b));
     this.versions = new ScanStream(request, { overlay, reader, rangeEnd: null, decode, generation });
     this.changes = new RevisionPartReader(model, revision + 1);
-    this.readsBeforeFallback = Math.max(READS_MIN, present - revision);
+    this.readsBeforeFallback = Math.max(READS_MIN, currentRevision - revision);
   }
 
   get lastKey(): string | null {

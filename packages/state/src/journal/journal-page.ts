@@ -5,7 +5,7 @@
 import {
   type Entry,
   JOURNAL_END,
-  journalDigits,
+  sortableDigits,
   journalIndex,
   type JournalPage,
   journalPrefix,
@@ -37,7 +37,7 @@ export function* journalPage(
   const { numbered, next, revision } = yield* findEntries(
     model,
     prefix,
-    Buffer.from(prefix + journalDigits(from)),
+    Buffer.from(prefix + sortableDigits(from)),
     limit,
   );
   if (from > 0 && from <= last && numbered[0]?.index !== from) {
@@ -70,7 +70,7 @@ export function* journalPage(
  * all later ones.
  */
 function endOf(last: number): string {
-  return journalDigits(Math.max(1e15, last + 1));
+  return sortableDigits(Math.max(1e15, last + 1));
 }
 
 /** Finds entries, starting at a key. */

@@ -16,7 +16,7 @@ import type { StateModel } from '../apply/state-model.js';
 import type { QuotaOwner } from '../auth/quota-owner.js';
 import { recordSequenceNumber } from '../journal/apply-journal.js';
 import { SequenceAllocator } from '../journal/sequence-allocator.js';
-import { type ExactlyOnce, mayChange } from '../session/exactly-once.js';
+import { type ExactlyOnce, mayModifyState } from '../session/exactly-once.js';
 import { largeBytesOf, type Session } from '../session/session-table.js';
 import { CommandTally, liveKeysIn, type PreparedRanges, type SlotTally } from './delete-ranges.js';
 import { DeleteSet } from './delete-set.js';
@@ -41,47 +41,51 @@ export class KvCommands {
 
   put(
     { key, value, origin }: CommandOf<'put'>,
-    call: CommandContext,
+    commandContext: CommandContext,
     session: Session | null,
   ): CommandResult {
     const { model } = this;
-    const note = clientNote(model, origin, call, session);
+    const note = clientNote(model, origin, commandContext, session);
     const text = keyText(key);
     const before = model.keySpace.peek(text);
-    const account = model.auth.accounts.accountNumberFor(call.chargedPrincipal, key);
+    const account = model.auth.accounts.accountNumberFor(commandContext.chargedPrincipal, key);
     const after = model.keySpace.recordOfPut(key, value, before, account);
     const changes = [{ key: text, before, after }];
-    const refusal = this.checkQuota(changes, call);
+    const refusal = this.checkQuota(changes, commandContext);
     if (refusal !== null) return refusal;
-    recordSequenceNumber(model, text, call);
+    recordSequenceNumber(model, text, commandContext);
     return { type: 'put', revision: this.committer.commit(changes, note) };
   }
 
-  delete({ key, origin }: CommandOf<'delete'>, call: CommandContext, session: Session | null): CommandResult {
+  delete(
+    { key, origin }: CommandOf<'delete'>,
+    commandContext: CommandContext,
+    session: Session | null,
+  ): CommandResult {
     const text = keyText(key);
     const before = this.model.keySpace.peek(text);
     const changes = before === null ? [] : [{ key: text, before, after: null }];
-    return this.committer.deleteAll(changes, clientNote(this.model, origin, call, session));
+    return this.committer.deleteAll(changes, clientNote(this.model, origin, commandContext, session));
   }
 
   deleteRange(
     command: CommandOf<'delete-range'>,
-    call: CommandContext,
+    commandContext: CommandContext,
     session: Session | null,
   ): CommandResult {
-    const live = this.liveKeysResolver(call.ranges, call.slotTally)(command);
+    const live = this.liveKeysResolver(commandContext.ranges, commandContext.slotTally)(command);
     if (isFailure(live)) return live;
-    const changes = this.model.keySpace.changesOf(live);
+    const changes = this.model.keySpace.deletionsOf(live);
     const refusal = this.committer.checkDeletedSteps(changes);
     if (refusal !== null) return refusal;
-    return this.committer.deleteAll(changes, clientNote(this.model, command.origin, call, session));
+    return this.committer.deleteAll(changes, clientNote(this.model, command.origin, commandContext, session));
   }
 
-  txn(command: TxnCommand, call: CommandContext, session: Session | null): CommandResult {
+  txn(command: TxnCommand, commandContext: CommandContext, session: Session | null): CommandResult {
     const { model } = this;
-    const isResultStored = mayChange(command) || call.idempotencyKey.length > 0;
+    const isResultStored = mayModifyState(command) || commandContext.idempotencyKey.length > 0;
     const context = this.txnContext(
-      call,
+      commandContext,
       isResultStored ? TXN_STORED_RESULT_BYTES_MAX : TXN_RESULT_BYTES_MAX,
     );
     const evaluation = runTxn(model.keySpace, command, context);
@@ -91,7 +95,7 @@ export class KvCommands {
     const result = { type: 'txn', revision: model.revision, succeeded, results } as const;
     if (
       isResultStored &&
-      !this.exactlyOnce.hasCapacityForLargeResult(call, session) &&
+      !this.exactlyOnce.hasCapacityForLargeResult(commandContext, session) &&
       largeBytesOf(result) > 0
     )
       return errorResult('KVD_OVERLOADED', 'too many large results of transactions are kept');
@@ -99,16 +103,16 @@ export class KvCommands {
     const isExempt =
       model.slotClusterVersion >= STRICT_QUEUES_VERSION &&
       isExemptFromQuota(succeeded ? command.success : command.failure);
-    const quotaRefusal = isExempt ? null : this.checkQuota(changes, call);
+    const quotaRefusal = isExempt ? null : this.checkQuota(changes, commandContext);
     const refusal = quotaRefusal ?? this.committer.checkDeletedSteps(changes, replaced);
     if (refusal !== null) return refusal;
 
     context.numbers.commit(model.clusterMs);
     for (const change of changes) {
       if (!(change instanceof DeleteSet) && change.after !== null)
-        recordSequenceNumber(model, change.key, call);
+        recordSequenceNumber(model, change.key, commandContext);
     }
-    const note = clientNote(model, command.origin, call, session);
+    const note = clientNote(model, command.origin, commandContext, session);
     return { ...result, revision: this.committer.commit(changes, note, { replaced }) };
   }
 
@@ -116,7 +120,7 @@ export class KvCommands {
   dryRun(decoded: DecodedCommand, ranges: PreparedRanges): CommandResult | null {
     const command = plainCommandOf(decoded);
     if (command?.type !== 'delete-range' && command?.type !== 'txn') return null;
-    const call = {
+    const commandContext = {
       ranges,
       slotTally: { deleted: 0 },
       quotaOwner: DRY_RUN_OWNER,
@@ -126,30 +130,30 @@ export class KvCommands {
     };
     const outcome =
       command.type === 'txn'
-        ? runTxn(this.model.keySpace, command, this.txnContext(call))
-        : this.liveKeysResolver(ranges, call.slotTally)(command);
+        ? runTxn(this.model.keySpace, command, this.txnContext(commandContext))
+        : this.liveKeysResolver(ranges, commandContext.slotTally)(command);
     return isFailure(outcome) && outcome.code === 'KVD_TOO_LARGE' ? outcome : null;
   }
 
   /** Returns the context for evaluating one transaction. `bytesMax` limits the size of its results. */
-  txnContext(call: TxnRequestContext, bytesMax = TXN_RESULT_BYTES_MAX): TxnEvaluationContext {
+  txnContext(commandContext: TxnRequestContext, bytesMax = TXN_RESULT_BYTES_MAX): TxnEvaluationContext {
     const { model } = this;
     return {
-      liveKeysIn: this.liveKeysResolver(call.ranges, call.slotTally),
-      numbers: new SequenceAllocator(model.journals, call.quotaOwner),
+      liveKeysIn: this.liveKeysResolver(commandContext.ranges, commandContext.slotTally),
+      numbers: new SequenceAllocator(model.journals, commandContext.quotaOwner),
       queues: model.queues,
-      accountFor: (key) => model.auth.accounts.accountNumberFor(call.chargedPrincipal, key),
+      accountFor: (key) => model.auth.accounts.accountNumberFor(commandContext.chargedPrincipal, key),
       clusterVersion: model.slotClusterVersion,
       bytesMax,
-      position: call.position,
-      wallMs: call.wallMs,
+      position: commandContext.position,
+      wallMs: commandContext.wallMs,
     };
   }
 
   /** Returns a function that resolves the ranges of one command, in order, to their live keys. */
-  liveKeysResolver(ranges: PreparedRanges, inSlot: SlotTally): LiveKeysResolver {
+  liveKeysResolver(ranges: PreparedRanges, slotTally: SlotTally): LiveKeysResolver {
     const { model } = this;
-    const tally = new CommandTally(inSlot);
+    const tally = new CommandTally(slotTally);
     return (range) => {
       const loaded = ranges.disk.get(range);
       if (loaded === undefined) throw new Error('S6: a range is read that was not prepared');

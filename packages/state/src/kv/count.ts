@@ -24,7 +24,7 @@ const PAGE_KEYS = 250_000;
 /** The number of keys counted in one event loop turn. */
 const KEYS_PER_STEP = 8192;
 /** The number of keys looked up in one event loop turn. */
-const LOOKUPS = 1024;
+const LOOKUPS_PER_STEP = 1024;
 /** With more than this many changes since the revision, the keys are scanned instead. */
 const CHANGES_MAX = 50_000;
 
@@ -40,7 +40,8 @@ export function isPlainCount(request: ScanRequest, layers: readonly Layer[]): bo
   if (!countOnly || limit > 0 || reverse || prefilter !== undefined) return false;
   const range = keyStringRangeOf(request);
   return (
-    isEverything(range) || !layers.some((layer) => layer.deleted.some((keys) => mayOverlapRange(keys, range)))
+    isWholeKeyspace(range) ||
+    !layers.some((layer) => layer.deleted.some((keys) => mayOverlapRange(keys, range)))
   );
 }
 
@@ -49,12 +50,12 @@ export function* countPage(
   model: StateModel,
   range: KeyStringRange,
   revision: Revision,
-  countedKeys = PAGE_KEYS,
+  pageKeysMax = PAGE_KEYS,
 ): Coroutine<CountedPage | null> {
   const { store, generation, keySpace } = model;
   const { keyCount } = keySpace;
   // The overlay holds the unflushed changes in the range. The total number of keys is known without reading any.
-  const overlay = isEverything(range)
+  const overlay = isWholeKeyspace(range)
     ? null
     : overlayPage(range, keySpace.writeBack.layers(), false, Number.POSITIVE_INFINITY, () => true);
   const reader =
@@ -66,9 +67,9 @@ export function* countPage(
         : yield* changedSince(new RevisionPartReader(model, revision + 1), revision, range, CHANGES_MAX);
     if (changed === null) return null;
     if (reader === null) yield* yieldToScheduler(store);
-    const present = overlay && reader && (yield* countPresent(reader, generation, overlay, countedKeys));
-    const next = present?.next ?? null;
-    let count = present?.count ?? keyCount;
+    const current = overlay && reader && (yield* countCurrent(reader, generation, overlay, pageKeysMax));
+    const next = current?.next ?? null;
+    let count = current?.count ?? keyCount;
     for (const [key, { before, exists }] of changed)
       if (next === null || key < next) count += Number(before > 0) - Number(exists);
     return { count, next };
@@ -78,24 +79,24 @@ export function* countPage(
 }
 
 /** Counts the reader's keys, and adjusts the count for the in-memory changes to them. */
-function* countPresent(
+function* countCurrent(
   reader: RangeReader,
   generation: number,
   { changed, end }: OverlayPage,
-  countedKeys: number,
+  pageKeysMax: number,
 ): Coroutine<CountedPage> {
   let count = 0;
   let last: Buffer | null;
   do {
-    const counted = yield* wait<KeyCount>((done) => reader.count(Math.min(KEYS_PER_STEP, countedKeys), done));
+    const counted = yield* wait<KeyCount>((done) => reader.count(Math.min(KEYS_PER_STEP, pageKeysMax), done));
     count += counted.count;
     ({ last } = counted);
-  } while (last !== null && count < countedKeys);
+  } while (last !== null && count < pageKeysMax);
   const next = last === null ? end : `${keyText(userKey(last))}\0`;
   const prefix = generationPrefix(generation);
   const inPage = changed.filter(([key]) => next === null || key < next);
-  for (let at = 0; at < inPage.length; at += LOOKUPS) {
-    const page = inPage.slice(at, at + LOOKUPS);
+  for (let at = 0; at < inPage.length; at += LOOKUPS_PER_STEP) {
+    const page = inPage.slice(at, at + LOOKUPS_PER_STEP);
     const records = yield* getMany(
       reader,
       page.map(([key]) => kvKey(prefix, key)),
@@ -106,6 +107,6 @@ function* countPresent(
   return { count, next };
 }
 
-function isEverything({ from, to }: KeyStringRange): boolean {
+function isWholeKeyspace({ from, to }: KeyStringRange): boolean {
   return from === '' && to === '';
 }

@@ -51,18 +51,18 @@ const DELETE_RANGE_BYTES_MAX = 64 * 1024 * 1024;
  */
 const TXN_DELETED_KEYS_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_KEYS_MAX;
 const TXN_DELETED_BYTES_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_BYTES_MAX;
-const FEW_RANGES_PER_SLOT = 16;
-const SLOT_DELETED_KEYS_MAX = FEW_RANGES_PER_SLOT * DELETE_RANGE_KEYS_MAX;
+const LEGACY_RANGES_PER_SLOT_MAX = 16;
+const SLOT_DELETED_KEYS_MAX = LEGACY_RANGES_PER_SLOT_MAX * DELETE_RANGE_KEYS_MAX;
 /** The number of records read in one step, which takes a few milliseconds. */
-const LOAD_PAGE = 1024;
-const LEASED_PAGE = 512;
+const RANGE_PAGE_RECORDS = 1024;
+const LEASED_KEYS_PAGE = 512;
 
 /**
  * The maximum number of ranges that one slot reads. Commands with further ranges are rejected as overloaded.
  * `clusterVersion` is the cluster version at the slot, so that all replicas reject the same commands.
  */
 export function rangesPerSlotMax(clusterVersion: number): number {
-  return clusterVersion >= MANY_RANGES_VERSION ? 1024 : FEW_RANGES_PER_SLOT;
+  return clusterVersion >= MANY_RANGES_VERSION ? 1024 : LEGACY_RANGES_PER_SLOT_MAX;
 }
 
 /** Where a state is stored. */
@@ -209,16 +209,16 @@ export function* loadRange(
   const hidden = sizeOfOverlay(overlayIn(range, layers), range);
   const keysToReadMax = hidden + keysMaxOf(read) + margin;
   const deleteSet = new DeleteSet();
-  let keptBytes = 0;
+  let retainedBytes = 0;
   const reader = store.range(diskRange(generation, range));
   try {
     while (deleteSet.length < keysToReadMax) {
-      const pairs = yield* nextPairs(reader, LOAD_PAGE);
+      const pairs = yield* nextPairs(reader, RANGE_PAGE_RECORDS);
       if (pairs.length === 0) break;
       for (const pair of pairs) {
         const { key, record } = checkedPair(pair);
-        keptBytes += record.length;
-        deleteSet.add(keyText(key), record, keptBytes <= DELETE_RANGE_BYTES_MAX);
+        retainedBytes += record.length;
+        deleteSet.add(keyText(key), record, retainedBytes <= DELETE_RANGE_BYTES_MAX);
       }
     }
   } finally {
@@ -288,8 +288,8 @@ export function* loadLeasedKeys(
     for (const lease of leases) {
       const keys = [...lease.keys].filter(isOnDisk).sort();
       const deleteSet = new DeleteSet();
-      for (let from = 0; from < keys.length; from += LEASED_PAGE) {
-        const page = keys.slice(from, from + LEASED_PAGE);
+      for (let from = 0; from < keys.length; from += LEASED_KEYS_PAGE) {
+        const page = keys.slice(from, from + LEASED_KEYS_PAGE);
         const records = yield* getMany(
           reader,
           page.map((key) => kvKey(prefix, key)),

@@ -166,7 +166,7 @@ export class KeySpace {
     this.revision += 1;
     const events: StoredEvent[] = [];
     for (const change of changes) events.push(this.applyChange(change));
-    this.measure(changes[0]?.key ?? '', bytesOfNote(note));
+    this.recordHistoryBytes(changes[0]?.key ?? '', bytesOfNote(note));
     this.history.active.revisions.add({ revision: this.revision, note, events });
     if (this.watched) this.queueEvents(changes, note);
     return this.revision;
@@ -192,7 +192,7 @@ export class KeySpace {
    * Returns the changes that delete these keys: one per key, or a single bulk deletion if there are very many. `ranges`
    * is the number of ranges deleted at once, which may each be small but large in total.
    */
-  changesOf(deleteSet: DeleteSet, ranges = 1): readonly (KeyRecordChange | DeleteSet)[] {
+  deletionsOf(deleteSet: DeleteSet, ranges = 1): readonly (KeyRecordChange | DeleteSet)[] {
     const bulkDeleteKeysMin =
       ranges > FEW_RANGES ? this.bulkDeleteKeysMin / FEW_RANGES : this.bulkDeleteKeysMin;
     if (deleteSet.length >= bulkDeleteKeysMin && deleteSet.hasAllRecords) return [deleteSet];
@@ -218,14 +218,14 @@ export class KeySpace {
   }
 
   /** Records how much space a change takes in the history. */
-  private measure(key: string, bytes: number): void {
+  private recordHistoryBytes(key: string, bytes: number): void {
     this.meters[isSystemKey(key) ? 'system' : 'user'].add(this.revision, bytes);
   }
 
   private applyBulkDeletion(deleteSet: DeleteSet): void {
     const { keys } = deleteSet;
     const bytes = keys.reduce((sum, { length }) => sum + bytesOfChange(length, 0), deleteSet.bytes);
-    this.measure(keys[0] ?? '', bytes);
+    this.recordHistoryBytes(keys[0] ?? '', bytes);
     this.keyCount -= deleteSet.length;
     this.hash.subtract(deleteSet.hash);
     this.history.active.addDeletion(deleteSet, this.revision);
@@ -249,7 +249,7 @@ export class KeySpace {
     const layers = [...new Set([...this.writeBack.layers(), ...loaded.layers])];
     const deleteSet = new DeleteSet();
     for (const key of keys) deleteSet.add(key, this.recordIn(key, layers, loaded.deleteSet));
-    return this.changesOf(deleteSet);
+    return this.deletionsOf(deleteSet);
   }
 
   /**
@@ -279,7 +279,7 @@ export class KeySpace {
   }
 
   private applyChange({ key, before, after }: KeyRecordChange): StoredEvent {
-    this.measure(key, bytesOfChange(key.length, before === null ? null : sizeOf(before)));
+    this.recordHistoryBytes(key, bytesOfChange(key.length, before === null ? null : sizeOf(before)));
     if (before === null) this.keyCount += 1;
     else {
       this.hash.subtractHalves(hashA(before), hashB(before));
@@ -320,13 +320,13 @@ export class KeySpace {
 
   private eventOf({ key, before, after }: KeyRecordChange): KvEvent {
     const bytes = keyBytes(key);
-    const previous = before === null ? null : entryOf(bytes, this.superseded(key, before));
+    const previous = before === null ? null : entryOf(bytes, this.copyWithValue(key, before));
     if (after === null) return { type: 'delete', key: bytes, modRevision: this.revision, previous };
     return { type: 'put', entry: entryOf(bytes, after), previous };
   }
 
   /** Returns a copy of the record with its value. Uses the cached value if the record is still in the cache. */
-  private superseded(key: string, record: KvRecord): KvRecord {
+  private copyWithValue(key: string, record: KvRecord): KvRecord {
     if (!isStub(record)) return Buffer.from(record);
     const cached = this.writeBack.cache.get(key);
     const isSameVersion = cached && modRevisionOf(cached) === modRevisionOf(record);

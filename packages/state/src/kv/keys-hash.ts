@@ -25,7 +25,7 @@ export interface KeysHash {
   readonly compactRevision: Revision;
 }
 
-const ALL = { from: '', to: '' };
+const ALL_KEYS = { from: '', to: '' };
 
 /** @throws KvdError KVD_COMPACTED or KVD_FUTURE_REVISION if the revision cannot be read; also disk errors */
 export function* hashKeys(
@@ -33,16 +33,20 @@ export function* hashKeys(
   { revision: requested, isWanted }: KeysHashQuery,
 ): Coroutine<KeysHash> {
   const revision = requested ?? model.revision;
-  model.checkRevision(revision, ALL);
+  model.checkRevision(revision, ALL_KEYS);
   const known = revision === model.revision ? model.keySpace.hash : model.keySpace.recentHashes.at(revision);
   const hash = known ?? new Hash64();
   for (let from: string | null = ''; known === undefined && revision > 0 && from !== null; ) {
     if (!isWanted()) throw new KvdError('KVD_TIMEOUT', 'timed out while hashing the keys');
     const request: ScanRequest = { ...PLAIN_SCAN, from: keyBytes(from), keysOnly: true, countOnly: true };
-    const { items, end }: ScanItems = yield* model.asOf(revision, ALL, findRecords(model, request, revision));
+    const { items, end }: ScanItems = yield* model.asOf(
+      revision,
+      ALL_KEYS,
+      findRecords(model, request, revision),
+    );
     for (const [key, record] of items)
       if (end === null || key < end) hash.addHalves(hashA(record), hashB(record));
     from = end;
   }
-  return { hash: hash.toString(), revision, compactRevision: model.compactRevisionOf(ALL) };
+  return { hash: hash.toString(), revision, compactRevision: model.compactRevisionOf(ALL_KEYS) };
 }

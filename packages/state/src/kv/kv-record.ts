@@ -25,7 +25,7 @@
 import { crc32 } from 'node:zlib';
 import type { Entry, LeaseId } from '@kvd/protocol';
 import { damaged, mixA, mixB, formatKey } from '@kvd/storage';
-import { type LeaseName, longLeaseId, readLease, writeLease } from '../lease/lease-name.js';
+import { type LeaseIdentity, longLeaseId, readLease, writeLease } from '../lease/lease-name.js';
 
 const INLINE = 1;
 const OUT_OF_LINE = 2;
@@ -68,7 +68,7 @@ export interface KeyRecordChange {
 
 interface PutOptions {
   readonly revision: number;
-  readonly lease: LeaseName;
+  readonly lease: LeaseIdentity;
   /** See `DEFAULT_OUT_OF_LINE_BYTES`. At least 1. */
   readonly outOfLineBytes: number;
   /** The number of the quota account. Below 2^32. */

@@ -36,16 +36,16 @@ import { isPlainCount, countPage } from './count.js';
 export function scanState(
   model: StateModel,
   request: ScanRequest,
-  countedKeys?: number,
+  countPageKeysMax?: number,
 ): Coroutine<ScanPage> {
-  const page = scanPage(model, request, countedKeys);
+  const page = scanPage(model, request, countPageKeysMax);
   return request.revision === 0 ? page : model.asOf(request.revision, keyStringRangeOf(request), page);
 }
 
-function* scanPage(model: StateModel, request: ScanRequest, countedKeys?: number): Coroutine<ScanPage> {
+function* scanPage(model: StateModel, request: ScanRequest, countPageKeysMax?: number): Coroutine<ScanPage> {
   const revision = request.revision || model.revision;
   const counted = isPlainCount(request, model.keySpace.writeBack.layers())
-    ? yield* countPage(model, keyStringRangeOf(request), revision, countedKeys)
+    ? yield* countPage(model, keyStringRangeOf(request), revision, countPageKeysMax)
     : null;
   if (counted === null) return pageOf(yield* findRecords(model, request, revision), request, revision);
   const { count, next } = counted;
@@ -58,8 +58,8 @@ export function* findRecords(
   request: ScanRequest,
   revision: Revision,
 ): Coroutine<ScanItems> {
-  const present = currentRecordsStream(model, request, revision);
-  const sources: ScanSource[] = [present];
+  const current = currentRecordsStream(model, request, revision);
+  const sources: ScanSource[] = [current];
   try {
     if (revision < model.revision) sources.push(new PastVersions(model, request, revision));
     let end: string | null = null;
@@ -73,7 +73,7 @@ export function* findRecords(
     }
     let items: ScanItem[] = [];
     for (const source of sources) items = items.concat(yield* source.finish(end));
-    return { items, end, excluded: request.prefilter === undefined ? 0 : present.excluded };
+    return { items, end, excluded: request.prefilter === undefined ? 0 : current.excluded };
   } finally {
     for (const source of sources) source.close();
   }

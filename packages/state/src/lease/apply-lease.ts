@@ -4,7 +4,7 @@ import { errorResult } from '../apply/batches.js';
 import { type CommandContext, type CommandOf, systemNote } from '../apply/command-context.js';
 import type { RevisionCommitter } from '../apply/revision-committer.js';
 import type { StateModel } from '../apply/state-model.js';
-import { leaseName } from './lease-name.js';
+import { leaseIdentityOf } from './lease-name.js';
 import { leaseNotFound } from '../kv/txn.js';
 
 export class LeaseCommands {
@@ -18,7 +18,7 @@ export class LeaseCommands {
     const { leases } = this.model;
     if (!leases.mayGrant(context.quotaOwner))
       return errorResult('KVD_OVERLOADED', 'too many leases are held');
-    const name = id === undefined ? { id: leases.firstUnusedId(context.position) } : leaseName(id);
+    const name = id === undefined ? { id: leases.firstUnusedId(context.position) } : leaseIdentityOf(id);
     if (leases.get(name.id) !== undefined) return errorResult('KVD_LEASE_EXISTS', `there is a lease ${id}`);
     leases.grant(name, { ttlMs, expiresMs: this.model.clusterMs + leftMs, owner: context.quotaOwner.owner });
     return { type: 'lease', lease: name.id, ttlMs };

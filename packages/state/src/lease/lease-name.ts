@@ -6,7 +6,7 @@
 import { type LeaseId, leaseNumber } from '@kvd/protocol';
 import { readU53, writeU53 } from '@kvd/storage';
 
-export interface LeaseName {
+export interface LeaseIdentity {
   /** The number that identifies the lease within kvd. */
   readonly id: LeaseId;
   /** The full id. Present only if it is above 2^53 - 1. */
@@ -16,11 +16,11 @@ export interface LeaseName {
 /** A high word at or above this value belongs to an id above 2^53 - 1. */
 const LONG_ID_HIGH_WORD_MIN = 2 ** (53 - 32);
 
-export function leaseName(id: bigint): LeaseName {
+export function leaseIdentityOf(id: bigint): LeaseIdentity {
   return id > Number.MAX_SAFE_INTEGER ? { id: leaseNumber(id), leaseId: id } : { id: Number(id) };
 }
 
-export function writeLease(into: Buffer, { id, leaseId }: LeaseName, offset: number): void {
+export function writeLease(into: Buffer, { id, leaseId }: LeaseIdentity, offset: number): void {
   if (leaseId === undefined) writeU53(into, id, offset);
   else into.writeBigUInt64BE(leaseId, offset);
 }

@@ -35,12 +35,12 @@ import {
   U53_BYTES,
   unseal,
 } from '@kvd/storage';
-import { type LeaseName, longLeaseId, readLease, writeLease } from './lease-name.js';
-import { KIND_LEASE, KIND_LEASED } from '../persistence/state-records.js';
+import { type LeaseIdentity, longLeaseId, readLease, writeLease } from './lease-name.js';
+import { KIND_LEASE, KIND_LEASE_ATTACHMENT } from '../persistence/state-records.js';
 import { sortMap, Table } from '../apply/table.js';
 import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
 
-export interface LeaseState extends LeaseName {
+export interface LeaseState extends LeaseIdentity {
   readonly ttlMs: number;
   readonly expiresMs: ClusterMs;
   /** The token that the lease was granted to (`Principal.owner`). Empty if there was no token. */
@@ -52,7 +52,7 @@ export interface LeaseState extends LeaseName {
 }
 
 const LEASE_PREFIX = String.fromCharCode(KIND_LEASE);
-const LEASED_PREFIX = String.fromCharCode(KIND_LEASED);
+const LEASED_PREFIX = String.fromCharCode(KIND_LEASE_ATTACHMENT);
 const EMPTY = new Uint8Array(0);
 const DUE_KEYS_MAX = 10_000;
 
@@ -114,12 +114,12 @@ export class LeaseTable extends Table {
   }
 
   /** The caller must ensure that the id is unused. */
-  grant(name: LeaseName, terms: Pick<LeaseState, 'ttlMs' | 'expiresMs' | 'owner'>): void {
+  grant(name: LeaseIdentity, fields: Pick<LeaseState, 'ttlMs' | 'expiresMs' | 'owner'>): void {
     this.queueEndedKeyDeletions(name.id);
-    this.leasesByOwner.add(terms.owner, 1);
+    this.leasesByOwner.add(fields.owner, 1);
     this.isInOrder &&= name.id > this.highestId;
     this.highestId = Math.max(this.highestId, name.id);
-    this.put({ ...name, ...terms, ...noKeys() });
+    this.put({ ...name, ...fields, ...noKeys() });
   }
 
   /**
@@ -130,7 +130,7 @@ export class LeaseTable extends Table {
     const ended = this.ended.get(id);
     if (ended === undefined) return;
     this.ended.delete(id);
-    for (const key of ended.keys) this.dirty.set(keyText(leasedKey(ended, key)), null);
+    for (const key of ended.keys) this.dirty.set(keyText(attachmentKey(ended, key)), null);
   }
 
   keepAlive(lease: LeaseState, now: ClusterMs): void {
@@ -156,7 +156,7 @@ export class LeaseTable extends Table {
   /** Returns the logical key of the record. */
   private addKey(lease: LeaseState, key: string): Buffer {
     lease.keys.add(key);
-    const logical = leasedKey(lease, key);
+    const logical = attachmentKey(lease, key);
     const hash = recordHash(logical, EMPTY);
     this.hash.add(hash);
     lease.keysHash.add(hash);
@@ -166,7 +166,7 @@ export class LeaseTable extends Table {
   detach(id: LeaseId, key: string): void {
     const lease = this.leases.get(id);
     if (!lease?.keys.delete(key)) return;
-    const logical = leasedKey(lease, key);
+    const logical = attachmentKey(lease, key);
     this.dirty.set(keyText(logical), null);
     const hash = recordHash(logical, EMPTY);
     this.hash.subtract(hash);
@@ -250,7 +250,7 @@ export class LeaseTable extends Table {
   loadLease(logical: Buffer, sealed: Buffer): void {
     const { body } = unseal(logical, sealed);
     const { ttlMs, expiresMs, owner } = decodeRecord(logical, body, LEASE);
-    const name = nameIn(logical);
+    const name = leaseIdentityIn(logical);
     const { id } = name;
     const before = this.leases.get(id);
     if (before !== undefined && before.ttlMs !== 0) throw damaged(`lease ${id} exists twice`);
@@ -264,7 +264,7 @@ export class LeaseTable extends Table {
   /** Loads a key of a lease. @throws StoreError damaged */
   loadKey(logical: Buffer, sealed: Buffer): void {
     unseal(logical, sealed);
-    const name = nameIn(logical);
+    const name = leaseIdentityIn(logical);
     const lease = this.leases.get(name.id) ?? { ...name, ttlMs: 0, expiresMs: 0, owner: '', ...noKeys() };
     this.leases.set(name.id, lease);
     this.addKey(lease, keyText(logical.subarray(1 + U53_BYTES)));
@@ -302,23 +302,24 @@ const noKeys = (): Pick<LeaseState, 'keys' | 'keysHash'> => ({ keys: new Set(), 
 /** Appends the deletions of these leases' key attachment records. */
 function* withDeletions(ops: Iterable<StoreOp>, ended: Iterable<LeaseState>): Generator<StoreOp> {
   yield* ops;
-  for (const lease of ended) for (const key of lease.keys) yield { key: leasedKey(lease, key), value: null };
+  for (const lease of ended)
+    for (const key of lease.keys) yield { key: attachmentKey(lease, key), value: null };
 }
 
-const leaseKey = (lease: LeaseName): Buffer => nameKey(LEASE_PREFIX, lease);
+const leaseKey = (lease: LeaseIdentity): Buffer => leaseRecordKey(LEASE_PREFIX, lease);
 
-function leasedKey(lease: LeaseName, key: string): Buffer {
-  return Buffer.concat([nameKey(LEASED_PREFIX, lease), keyBytes(key)]);
+function attachmentKey(lease: LeaseIdentity, key: string): Buffer {
+  return Buffer.concat([leaseRecordKey(LEASED_PREFIX, lease), keyBytes(key)]);
 }
 
-function nameKey(prefix: string, lease: LeaseName): Buffer {
+function leaseRecordKey(prefix: string, lease: LeaseIdentity): Buffer {
   const key = numberKey(prefix, 0);
   writeLease(key, lease, prefix.length);
   return key;
 }
 
 /** Decodes the lease that a record's key refers to. */
-function nameIn(logical: Buffer): LeaseName {
+function leaseIdentityIn(logical: Buffer): LeaseIdentity {
   const leaseId = longLeaseId(logical, 1);
   return { id: readLease(logical, 1), ...(leaseId !== undefined && { leaseId }) };
 }

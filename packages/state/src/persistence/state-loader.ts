@@ -44,7 +44,7 @@ import {
   KIND_JOURNAL,
   KIND_KEY,
   KIND_LEASE,
-  KIND_LEASED,
+  KIND_LEASE_ATTACHMENT,
   KIND_OLD_VERSION,
   KIND_RESULT,
   KIND_RESULTS,
@@ -140,7 +140,7 @@ export class StateRecords extends Tables {
         return this.sessions.loadResult(logical, record);
       case KIND_IDEMPOTENCY:
         return this.idempotency.load(logical, record);
-      case KIND_LEASED:
+      case KIND_LEASE_ATTACHMENT:
         return this.leases.loadKey(logical, record);
       case KIND_LEASE:
         return this.leases.loadLease(logical, record);
@@ -238,7 +238,7 @@ export function* loadStateSteps(store: OrderedStore): Coroutine<LoadedState> {
   yield* checkFlushes(store, flush);
   const tables = new StateRecords();
   const ranges = [
-    kindRange(generation, KIND_IDEMPOTENCY, KIND_LEASED),
+    kindRange(generation, KIND_IDEMPOTENCY, KIND_LEASE_ATTACHMENT),
     kindRange(generation, KIND_LEASE, KIND_RESULT),
   ];
   for (const range of ranges) yield* eachPair(store.range(range), tables.addPair);

@@ -85,7 +85,7 @@ export const MARKERS_RETAINED = 1024;
 export const KIND_VERSION = 0x67;
 export const KIND_OLD_VERSION = 0x68;
 export const KIND_IDEMPOTENCY = 0x69;
-export const KIND_LEASED = 0x6a;
+export const KIND_LEASE_ATTACHMENT = 0x6a;
 export const KIND_KEY = 0x6b;
 export const KIND_LEASE = 0x6c;
 export const KIND_JOURNAL = 0x6e;
@@ -103,7 +103,7 @@ export const PREFIX_BYTES = 1 + GENERATION_BYTES;
 export const USER_KEY_OFFSET = PREFIX_BYTES + 1;
 export const GENERATION_MAX = 2 ** 32 - 1;
 /** The maximum of each 32-bit half of a hash. */
-const LANE_MAX = 2 ** 32 - 1;
+const HASH_HALF_MAX = 2 ** 32 - 1;
 
 /** The head: the state's metadata record, which every flush rewrites. */
 export interface StateHead {
@@ -151,7 +151,7 @@ interface RetainedHistory {
 }
 
 /** The head fields of a state below SYSTEM_HISTORY_VERSION, which has no samples of its history's size. */
-export const NOT_MEASURED: Pick<StateHead, 'systemCompactRevision' | 'systemHistoryFrom' | 'marks'> = {
+export const NO_HISTORY_METRICS: Pick<StateHead, 'systemCompactRevision' | 'systemHistoryFrom' | 'marks'> = {
   systemCompactRevision: 0,
   systemHistoryFrom: { revision: 0, index: 0 },
   marks: { user: [], system: [] },
@@ -171,7 +171,7 @@ export function emptyHead(generation: number): StateHead {
     retention: { keepRevisions: DEFAULT_KEEP_REVISIONS, keepMs: DEFAULT_KEEP_MS },
     retainedHistory: { compactedThrough: 0, records: 0, hash: new Hash64() },
     leader: NO_LEADER,
-    ...NOT_MEASURED,
+    ...NO_HISTORY_METRICS,
   };
 }
 
@@ -347,8 +347,8 @@ const HASH: Codec<Hash64> = codec(
     out.uint(b);
   },
   (reader) => {
-    const a = reader.readUint('hash', LANE_MAX);
-    return new Hash64(a, reader.readUint('hash', LANE_MAX));
+    const a = reader.readUint('hash', HASH_HALF_MAX);
+    return new Hash64(a, reader.readUint('hash', HASH_HALF_MAX));
   },
   2,
 );
@@ -399,7 +399,7 @@ export const stateHeadCodec: Codec<StateHead> = extendedRecord(
       marks: record<HistoryMarks>('marks', { user: marks, system: marks }),
     },
     // Missing below SYSTEM_HISTORY_VERSION.
-    defaults: () => NOT_MEASURED,
+    defaults: () => NO_HISTORY_METRICS,
     omitsFields: (head) =>
       head.systemCompactRevision + head.marks.user.length + head.marks.system.length === 0,
   },

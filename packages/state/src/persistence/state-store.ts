@@ -95,7 +95,7 @@ interface OutdatedValue {
   readonly bytes: number;
 }
 
-const NOTHING = Buffer.alloc(0);
+const EMPTY = Buffer.alloc(0);
 const VALUES_PER_TURN = 256;
 /** Outdated values may take up this much space before they are deleted. */
 const OUTDATED_BYTES_MAX = 64 * 1024 * 1024;
@@ -106,7 +106,7 @@ export class StateStore implements OrderedStore {
   private outdated = new Map<string, OutdatedValue>();
   private outdatedBytes = 0;
   /** True if an interrupted flush left values. The records do not mark those as outdated. */
-  private hasUnfinished = false;
+  private hasOrphanedValues = false;
   /** The key of the last value written. Empty if it was removed, and null if there never was one. */
   private lastValueKey: Buffer | null = null;
   /** True if `lastValueKey` could not be read. The next batch then rewrites it. */
@@ -247,7 +247,7 @@ export class StateStore implements OrderedStore {
     // An interrupted flush may have left values.
     const unfinished = head === undefined ? values.range() : values.range(valuesBeyond(head));
     yield* eachPair(unfinished, ([key, { length }]) => this.addOutdated({ key, bytes: length }));
-    this.hasUnfinished = this.outdated.size > noted;
+    this.hasOrphanedValues = this.outdated.size > noted;
     const last = lastValueOf(records);
     // A value from another generation was left by an install, and is irrelevant to this state.
     const isCurrentGeneration = last !== null && last.length > 0 && generationOf(last) === head?.generation;
@@ -280,52 +280,53 @@ export class StateStore implements OrderedStore {
       }
       // Values that are marked as outdated must also be deleted before any of them is written again, because the mark
       // would then be wrong.
-      const sweeps =
+      const shouldSweep =
         this.outdated.size > 0 &&
         (mustSweep ||
-          this.hasUnfinished ||
+          this.hasOrphanedValues ||
           this.outdated.size > this.options.outdatedMax ||
           this.outdatedBytes > OUTDATED_BYTES_MAX ||
           added.some(({ key }) => this.outdated.has(keyText(key))));
-      if (mustSweep && !sweeps) {
+      if (mustSweep && !shouldSweep) {
         // Another batch has deleted the outdated values meanwhile.
         records.discard();
         return this.defer(() => end(null));
       }
-      this.writeValues(added, sweeps, (error) => {
+      this.writeValues(added, shouldSweep, (error) => {
         if (error !== null) {
           records.discard();
           return end(error);
         }
-        this.writeRecords(batch, sweeps, end);
+        this.writeRecords(batch, shouldSweep, end);
       });
     });
   }
 
-  writeValues(added: readonly StoreOp[], sweeps: boolean, done: (error: Error | null) => void): void {
-    if (added.length === 0 && !sweeps) return done(null);
+  writeValues(added: readonly StoreOp[], shouldSweep: boolean, done: (error: Error | null) => void): void {
+    if (added.length === 0 && !shouldSweep) return done(null);
     // The values are on disk before the callback, so records may refer to them from now on.
     this.hasValues = true;
-    const swept = sweeps ? [...this.outdated.values()].map(({ key }) => ({ key, value: null })) : [];
+    const swept = shouldSweep ? [...this.outdated.values()].map(({ key }) => ({ key, value: null })) : [];
     this.values.batchFromPages(inSlices([...swept, ...added]), done);
   }
 
-  private writeRecords(batch: PendingBatch, sweeps: boolean, end: (error: Error | null) => void): void {
+  private writeRecords(batch: PendingBatch, shouldSweep: boolean, end: (error: Error | null) => void): void {
     const { added, removed, records } = batch;
     const markers: StoreOp[] = [];
-    const swept = sweeps ? [...this.outdated.values()] : [];
+    const swept = shouldSweep ? [...this.outdated.values()] : [];
     for (const { key } of swept) markers.push({ key: outdatedKey(key), value: null });
     for (const value of removed) markers.push(outdatedMarkerOf(value));
-    const isSwept = sweeps && this.lastValueKey !== null && this.outdated.has(keyText(this.lastValueKey));
+    const isSwept =
+      shouldSweep && this.lastValueKey !== null && this.outdated.has(keyText(this.lastValueKey));
     // The `L` record remains even when the value is removed: it indicates that this state must not be opened without
     // its values.
-    const last = added.at(-1)?.key ?? (isSwept || this.isLastUnknown ? NOTHING : this.lastValueKey);
+    const last = added.at(-1)?.key ?? (isSwept || this.isLastUnknown ? EMPTY : this.lastValueKey);
     if (last !== null && last !== this.lastValueKey)
       markers.push({ key: LAST_VALUE_KEY, value: seal(LAST_VALUE_KEY, 0, last) });
     const sweptBytes = swept.reduce((sum, { bytes }) => sum + bytes, 0);
-    if (sweeps) {
+    if (shouldSweep) {
       const deadBytes = this.deadBytes + sweptBytes;
-      markers.push({ key: DEAD_BYTES_KEY, value: sealNumbered(DEAD_BYTES_KEY, 0, deadBytes, NOTHING) });
+      markers.push({ key: DEAD_BYTES_KEY, value: sealNumbered(DEAD_BYTES_KEY, 0, deadBytes, EMPTY) });
     }
     try {
       records.add(markers);
@@ -337,7 +338,7 @@ export class StateStore implements OrderedStore {
       if (error === null) {
         this.lastValueKey = last;
         this.isLastUnknown = false;
-        if (sweeps) this.onSwept(swept, sweptBytes);
+        if (shouldSweep) this.onSwept(swept, sweptBytes);
         for (const value of removed) this.addOutdated(value);
       }
       end(error);
@@ -347,7 +348,7 @@ export class StateStore implements OrderedStore {
   private onSwept(swept: readonly OutdatedValue[], sweptBytes: number): void {
     this.outdated = new Map();
     this.outdatedBytes = 0;
-    this.hasUnfinished = false;
+    this.hasOrphanedValues = false;
     this.deadBytes += sweptBytes;
     for (const { key } of swept)
       if (this.deadThrough === null || this.deadThrough.compare(key) < 0) this.deadThrough = key;
@@ -399,7 +400,7 @@ class PendingBatch {
 
 function outdatedMarkerOf({ key, bytes }: OutdatedValue): StoreOp {
   const noted = outdatedKey(key);
-  return { key: noted, value: sealNumbered(noted, 0, bytes, NOTHING) };
+  return { key: noted, value: sealNumbered(noted, 0, bytes, EMPTY) };
 }
 
 async function openValues(databases: StateDatabases, mustExist: boolean): Promise<CompactableStore> {

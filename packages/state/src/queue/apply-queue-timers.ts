@@ -33,62 +33,64 @@ export class QueueTimerCommands {
     private readonly kv: KvCommands,
   ) {}
 
-  run(command: CommandOf<'tend-queues'>, call: CommandContext): CommandResult {
+  run(command: CommandOf<'tend-queues'>, commandContext: CommandContext): CommandResult {
     const { keySpace, queues } = this.model;
-    if (!queues.isStrict) return this.runInOneRevision(command, call);
+    if (!queues.isStrict) return this.runInOneRevision(command, commandContext);
     // Each run is its own revision, so that a failing run does not block the others.
     for (const time of command.times) {
-      const run = scheduledRunOf(time, queues, keySpace, call.wallMs);
-      if (run !== null) this.runSchedule(run, call);
-      if (this.model.revision >= call.lastRevision) return DONE;
+      const run = scheduledRunOf(time, queues, keySpace, commandContext.wallMs);
+      if (run !== null) this.runSchedule(run, commandContext);
+      if (this.model.revision >= commandContext.lastRevision) return DONE;
     }
-    this.commit([], { due: this.queuesNamedBy(command) }, call);
+    this.commit([], { due: this.queuesNamedBy(command) }, commandContext);
     return DONE;
   }
 
   /**
    * Below STRICT_QUEUES_VERSION, as in release 0.4.0: all schedules and timers share one revision, or fail together.
    */
-  private runInOneRevision(command: CommandOf<'tend-queues'>, call: CommandContext): CommandResult {
+  private runInOneRevision(command: CommandOf<'tend-queues'>, commandContext: CommandContext): CommandResult {
     const { keySpace, queues, clusterMs } = this.model;
-    const runs = command.times.flatMap((time) => scheduledRunOf(time, queues, keySpace, call.wallMs) ?? []);
+    const runs = command.times.flatMap(
+      (time) => scheduledRunOf(time, queues, keySpace, commandContext.wallMs) ?? [],
+    );
     const operations = runs.flatMap((run) => [run.advance(), ...(run.job === null ? [] : [run.job])]);
-    const context = this.kv.txnContext(call);
+    const context = this.kv.txnContext(commandContext);
     const evaluation = this.evaluate(operations, context);
     if (isFailure(evaluation)) return evaluation;
     context.numbers.commit(clusterMs);
-    this.commit(evaluation.changes, { due: this.queuesNamedBy(command) }, call);
+    this.commit(evaluation.changes, { due: this.queuesNamedBy(command) }, commandContext);
     return DONE;
   }
 
   /**
    * The schedule always advances to its next run time. If its job cannot be added, the reason is stored in its record.
    */
-  private runSchedule(run: ScheduledRun, call: CommandContext): void {
-    if (run.job === null) return this.advanceWithoutJob(run, undefined, call);
-    const skipReason = this.advanceWithJob(run, run.job, call);
-    if (skipReason !== null) this.advanceWithoutJob(run, skipReason, call);
+  private runSchedule(run: ScheduledRun, commandContext: CommandContext): void {
+    if (run.job === null) return this.advanceWithoutJob(run, undefined, commandContext);
+    const skipReason = this.advanceWithJob(run, run.job, commandContext);
+    if (skipReason !== null) this.advanceWithoutJob(run, skipReason, commandContext);
   }
 
   private advanceWithoutJob(
     run: ScheduledRun,
     skipReason: SkipReason | undefined,
-    call: CommandContext,
+    commandContext: CommandContext,
   ): void {
-    const context = { ...this.kv.txnContext(call), accountFor: () => run.accounts.schedule };
+    const context = { ...this.kv.txnContext(commandContext), accountFor: () => run.accounts.schedule };
     const evaluation = this.evaluate([run.advance(skipReason)], context);
-    if (!isFailure(evaluation)) this.commit(evaluation.changes, {}, call);
+    if (!isFailure(evaluation)) this.commit(evaluation.changes, {}, commandContext);
   }
 
   /** Adds the job and advances the schedule in one revision. Returns null on success, otherwise why it did neither. */
-  private advanceWithJob(run: ScheduledRun, job: Enqueue, call: CommandContext): SkipReason | null {
+  private advanceWithJob(run: ScheduledRun, job: Enqueue, commandContext: CommandContext): SkipReason | null {
     const { auth, clusterMs } = this.model;
     if (isTooLarge(job)) return 'data-too-large';
     const account = payingAccount(run, auth);
     const advance = run.advance();
     const isSchedule = (key: Uint8Array): boolean => 'key' in advance && key === advance.key;
     const context = {
-      ...this.kv.txnContext(call),
+      ...this.kv.txnContext(commandContext),
       accountFor: (key: Uint8Array) => (isSchedule(key) ? run.accounts.schedule : account),
     };
     const evaluation = this.evaluate([advance, job], context);
@@ -100,7 +102,7 @@ export class QueueTimerCommands {
     )
       return 'quota-exceeded';
     context.numbers.commit(clusterMs);
-    this.commit(evaluation.changes, { replaced: evaluation.replaced }, call);
+    this.commit(evaluation.changes, { replaced: evaluation.replaced }, commandContext);
     return null;
   }
 
@@ -120,8 +122,12 @@ export class QueueTimerCommands {
   }
 
   /** Commits the changes, and those that follow from them, as one revision, unless nothing changes. */
-  private commit(changes: TxnEvaluation['changes'], triggers: DispatchTriggers, call: CommandContext): void {
-    const note = systemNote(this.model, call, QUEUE_TIMERS_REASON);
+  private commit(
+    changes: TxnEvaluation['changes'],
+    triggers: DispatchTriggers,
+    commandContext: CommandContext,
+  ): void {
+    const note = systemNote(this.model, commandContext, QUEUE_TIMERS_REASON);
     // Schedules delete no ranges, so there are no bulk deletions among the changes.
     const all = this.committer.withQueueChanges(changes as readonly KeyRecordChange[], note, triggers);
     if (all.length > 0) this.model.keySpace.commit(all, note);

@@ -20,7 +20,7 @@ export function jobFields({ attempts, backoffMs, terms }: Enqueue, addedMs: numb
     ...(keepMs > 0 && { keepMs }),
     ...(addedMs !== null && { addedMs }),
   };
-  return membersOf(fields);
+  return jsonWithoutBraces(fields);
 }
 
 /** A key relative to the queue's prefix, and its new value. */
@@ -68,14 +68,14 @@ export function changesOfMove(
         requeueAt(dueMs),
       ];
     case 'failed': {
-      const fields = membersOf({ failedMs: wallMs, ...positionFields(position), startMs });
+      const fields = jsonWithoutBraces({ failedMs: wallMs, ...positionFields(position), startMs });
       const error = value.length === 0 ? Buffer.from('null') : value;
       return [leaveOldState, [`failed/${id}`, surround('{"error":', error, `,${fields}}`)]];
     }
     case 'done': {
       if (value.length === 0 && keepMs === 0) return [leaveOldState, [`job/${id}`, null]];
       const untilMs = wallMs + Math.max(keepMs, RESULT_RETENTION_MIN_MS);
-      const fields = membersOf({ untilMs, keepMs, endMs: wallMs, startMs });
+      const fields = jsonWithoutBraces({ untilMs, keepMs, endMs: wallMs, startMs });
       const record =
         value.length === 0 ? Buffer.from(`{${fields}}`) : surround(`{${fields},"result":`, value, '}');
       return [leaveOldState, [`done/${id}`, record]];
@@ -84,7 +84,7 @@ export function changesOfMove(
 }
 
 /** Serializes an object as JSON, without its braces. */
-function membersOf(fields: object): string {
+function jsonWithoutBraces(fields: object): string {
   return JSON.stringify(fields).slice(1, -1);
 }
 

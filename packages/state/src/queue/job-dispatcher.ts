@@ -55,7 +55,7 @@ export class JobDispatcher {
   private movesLeft = 0;
 
   constructor(
-    private readonly space: KeySpace,
+    private readonly keySpace: KeySpace,
     private readonly journals: JournalTable,
     private readonly queues: QueueTable,
   ) {}
@@ -69,7 +69,7 @@ export class JobDispatcher {
     now: ClockReading,
     { due = [], replaced }: DispatchTriggers,
   ): readonly KeyRecordChange[] {
-    const draft = new RevisionDraft(this.space, this.queues, changes);
+    const draft = new RevisionDraft(this.keySpace, this.queues, changes);
 
     // 1. Clean up after the jobs that the command replaced or deleted.
     for (const [jobKey, newStateKey] of replaced ?? []) this.cleanUpJob(draft, jobKey, newStateKey);

@@ -25,7 +25,7 @@ import { byPosition } from './job-lists.js';
 import { notesForWorker } from './job-notes.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, toKeyString, isId, prefixOf } from './queue-keys.js';
-import { fieldsIn, asNonNegativeInteger } from './records.js';
+import { parseJsonFields, asNonNegativeInteger } from './records.js';
 import type { Worker } from './worker-pool.js';
 
 const EMPTY = Buffer.alloc(0);
@@ -193,7 +193,9 @@ class JobReader {
       case 'done': {
         const bytes = asBuffer(valueIn(stateKeyOf(job)));
         const at = bytes.indexOf(RESULT);
-        const head = fieldsIn(at < 0 ? bytes : Buffer.concat([bytes.subarray(0, at), Buffer.from('}')]));
+        const head = parseJsonFields(
+          at < 0 ? bytes : Buffer.concat([bytes.subarray(0, at), Buffer.from('}')]),
+        );
         const result = at < 0 ? EMPTY : bytes.subarray(at + RESULT.length, -1);
         return { ...ended(head['startMs'], head['endMs']), result };
       }

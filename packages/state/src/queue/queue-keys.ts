@@ -82,13 +82,13 @@ function isPrintable(text: string): boolean {
   return name !== '' && !/\p{Cc}/u.test(name) && toKeyString(name) === text;
 }
 
-const STEP = /^((?:[^/%]|%25|%2F)+)\/(\d{5})$/;
+const STEP_KEY = /^((?:[^/%]|%25|%2F)+)\/(\d{5})$/;
 
 /**
  * The inverse of stepKey(). `rest` is the part of the key after `step/`. Returns null if it is not a valid step key.
  */
 export function parseStepKey(rest: string): { readonly id: string; readonly number: number } | null {
-  const [, escaped, digits] = STEP.exec(rest) ?? [];
+  const [, escaped, digits] = STEP_KEY.exec(rest) ?? [];
   if (escaped === undefined) return null;
   return { id: escaped.replaceAll('%2F', '/').replaceAll('%25', '%'), number: Number(digits) };
 }

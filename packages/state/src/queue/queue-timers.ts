@@ -62,7 +62,7 @@ export class QueueTimers {
     let hasHeavy = false;
     for (const [queue, dueMs] of this.dueMs) {
       if (dueMs > now.wallMs || !isQueueName(queue.name)) continue;
-      const moves = isLeftByOldRelease(queue, keys) ? 0 : dueMoves(queue, now);
+      const moves = hasOnlyLegacyDelayedJob(queue, keys) ? 0 : dueMoves(queue, now);
       const runs = dueRuns(queue, now.wallMs, keys, isWanted);
       const cost = moves + runs.cost;
       const isHeavy = cost > LIGHT_COST_MAX;
@@ -144,7 +144,7 @@ function dueRuns(
  * True if the queue's only work is a delayed job from release 0.3.0 and no newer worker is waiting for it. The job then
  * stays where that release left it, so that an upgrade alone changes no key.
  */
-function isLeftByOldRelease(queue: QueueIndex, keys: KeyReader): boolean {
+function hasOnlyLegacyDelayedJob(queue: QueueIndex, keys: KeyReader): boolean {
   const { pending, done, workers } = queue;
   const job = pending.delayed.first;
   if (job === undefined || workers.leastLoaded !== undefined || workers.lost.size + done.size > 0)

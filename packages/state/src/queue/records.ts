@@ -61,7 +61,7 @@ export function parsePendingKey(kind: 'ready' | 'later', rest: string): PendingK
 }
 
 /** Returns the fields of a JSON object, or no fields if the value is anything else. */
-export function fieldsIn(value: Uint8Array | null): Fields {
+export function parseJsonFields(value: Uint8Array | null): Fields {
   if (value === null || value.length === 0) return {};
   const json = parseRecordJson(asBuffer(value).toString());
   return typeof json === 'object' && json !== null ? (json as Fields) : {};
@@ -73,7 +73,7 @@ export function asNonNegativeInteger(field: unknown): number | undefined {
 }
 
 export function parseRunning(id: string, value: Uint8Array, claim: number): RunningJob | null {
-  const fields = fieldsIn(value);
+  const fields = parseJsonFields(value);
   const { worker, startMs } = fields;
   const position = positionIn(fields);
   if (typeof worker !== 'string' || position === null) return null;
@@ -81,7 +81,7 @@ export function parseRunning(id: string, value: Uint8Array, claim: number): Runn
 }
 
 export function parseFailed(id: string, value: Uint8Array): FailedJob {
-  return { state: 'failed', id, position: positionIn(fieldsIn(value)) ?? FIRST_POSITION };
+  return { state: 'failed', id, position: positionIn(parseJsonFields(value)) ?? FIRST_POSITION };
 }
 
 /** The inverse of `positionFields()`. Clients of 0.3.0 write only `place`. */
@@ -121,7 +121,7 @@ export function parseCount(value: Uint8Array): number {
 }
 
 export function parseCrashes(value: Uint8Array): CrashRecord {
-  const { count, excused, isolatedAttempt } = fieldsIn(value);
+  const { count, excused, isolatedAttempt } = parseJsonFields(value);
   return {
     count: asNonNegativeInteger(count) ?? 0,
     excused: asNonNegativeInteger(excused) ?? 0,
@@ -134,24 +134,24 @@ export function parseAttempts(job: Uint8Array): number {
   const tail = asBuffer(job).subarray(-JOB_TAIL_BYTES).toString('latin1');
   const start = tail.lastIndexOf('"attempts":');
   if (start < 0) return DEFAULT_JOB_ATTEMPTS;
-  const { attempts } = fieldsIn(Buffer.from(`{${tail.slice(start)}`));
+  const { attempts } = parseJsonFields(Buffer.from(`{${tail.slice(start)}`));
   return asNonNegativeInteger(attempts) ?? DEFAULT_JOB_ATTEMPTS;
 }
 
 /** Parses `worker/NAME`, whose field `room` is the number of jobs that the worker runs at a time. */
 export function parseConcurrency(value: Uint8Array): number {
-  return Math.min(asNonNegativeInteger(fieldsIn(value)['room']) ?? 0, WORKER_CONCURRENCY_MAX);
+  return Math.min(asNonNegativeInteger(parseJsonFields(value)['room']) ?? 0, WORKER_CONCURRENCY_MAX);
 }
 
 export function parseLimit(value: Uint8Array): QueueLimit | null {
-  const fields = fieldsIn(value);
+  const fields = parseJsonFields(value);
   const jobs = asNonNegativeInteger(fields['jobs']);
   const perMs = asNonNegativeInteger(fields['perMs']);
   return jobs && perMs ? { jobs, perMs } : null;
 }
 
 export function parseJobStartMarks(value: Uint8Array): JobStartMarks {
-  const json = fieldsIn(value);
+  const json = parseJsonFields(value);
   const marks = Array.isArray(json) ? (json as readonly unknown[]) : [];
   return marks.filter(
     (mark): mark is [number, number] =>
@@ -160,7 +160,7 @@ export function parseJobStartMarks(value: Uint8Array): JobStartMarks {
 }
 
 export function parseSchedule(value: Uint8Array): ScheduleRecord | null {
-  const fields = fieldsIn(value);
+  const fields = parseJsonFields(value);
   const timetable = timetableIn(fields);
   if (timetable === null) return null;
   const integer = (name: string, otherwise = 0): number =>

@@ -21,7 +21,7 @@ export class RevisionDraft {
   private readonly changes = new Map<string, KeyRecordChange>();
 
   constructor(
-    private readonly space: KeySpace,
+    private readonly keySpace: KeySpace,
     private readonly table: QueueTable,
     changes: readonly KeyRecordChange[],
   ) {
@@ -35,31 +35,31 @@ export class RevisionDraft {
   /** Returns the key's value after these changes, or null if it does not exist or is larger than `bytesMax`. */
   valueOf(key: string, bytesMax: number): Uint8Array | null {
     const change = this.changes.get(key);
-    const stored = change === undefined ? this.space.peek(key) : change.after;
+    const stored = change === undefined ? this.keySpace.peek(key) : change.after;
     if (stored === null || valueLengthOf(stored) > bytesMax) return null;
-    return valueOf(change?.after ?? (this.space.lookup(key) as KvRecord));
+    return valueOf(change?.after ?? (this.keySpace.lookup(key) as KvRecord));
   }
 
   has(key: string): boolean {
     const change = this.changes.get(key);
-    return (change === undefined ? this.space.peek(key) : change.after) !== null;
+    return (change === undefined ? this.keySpace.peek(key) : change.after) !== null;
   }
 
   put(key: string, value: string | Uint8Array, lease = 0): void {
     const bytes = typeof value === 'string' ? Buffer.from(value) : value;
-    const before = this.before(key);
+    const before = this.recordBefore(key);
     // The key still counts against its writer's quota. A key created by the state machine counts against none.
-    const present = this.changes.get(key)?.after ?? before;
-    const account = present === null ? 0 : accountOf(present);
+    const current = this.changes.get(key)?.after ?? before;
+    const account = current === null ? 0 : accountOf(current);
     this.set({
       key,
       before,
-      after: this.space.recordOfPut(keyBytes(key), bytes, before, account, lease),
+      after: this.keySpace.recordOfPut(keyBytes(key), bytes, before, account, lease),
     });
   }
 
   delete(key: string): void {
-    this.set({ key, before: this.before(key), after: null });
+    this.set({ key, before: this.recordBefore(key), after: null });
   }
 
   /** Rewrites a key with the same value, changing only its revision and version, so that watchers read it again. */
@@ -68,13 +68,13 @@ export class RevisionDraft {
     // key.
     if (keyText(keyBytes(key)) !== key) return;
     const change = this.changes.get(key);
-    const record = change === undefined ? this.space.lookup(key) : change.after;
+    const record = change === undefined ? this.keySpace.lookup(key) : change.after;
     if (record !== null) this.put(key, Buffer.from(valueOf(record)), leaseOf(record));
   }
 
-  private before(key: string): KeyRecordChange['before'] {
+  private recordBefore(key: string): KeyRecordChange['before'] {
     const change = this.changes.get(key);
-    return change === undefined ? this.space.recordToSupersede(key) : change.before;
+    return change === undefined ? this.keySpace.recordToSupersede(key) : change.before;
   }
 
   /** A key that is created and deleted within the revision does not count as changed. */

@@ -42,14 +42,14 @@ export interface ScheduledRun {
 export function scheduledRunOf(
   { queue: name, id, atMs, nextMs }: ScheduleTime,
   table: QueueTable,
-  space: KeySpace,
+  keySpace: KeySpace,
   wallMs: number,
 ): ScheduledRun | null {
   const queue = table.get(toKeyString(name));
   const schedule = queue?.schedules.get(toKeyString(id));
   if (queue === undefined || schedule?.nextMs !== atMs || atMs > wallMs) return null;
-  const record = space.lookup(`${prefixOf(queue.name)}schedule/${toKeyString(id)}`);
-  const data = space.lookup(`${prefixOf(queue.name)}scheduled/${toKeyString(id)}`);
+  const record = keySpace.lookup(`${prefixOf(queue.name)}schedule/${toKeyString(id)}`);
+  const data = keySpace.lookup(`${prefixOf(queue.name)}scheduled/${toKeyString(id)}`);
   const isRun = atMs > 0 && !isCoalescedWhilePaused(queue, id, schedule.lastMs);
   const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs } = schedule.job;
   const job: Enqueue = {

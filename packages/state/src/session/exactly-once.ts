@@ -99,7 +99,7 @@ export class ExactlyOnce {
       !this.idempotency.hasCapacityForLargeResult(context.quotaOwner) &&
       largeBytesOf(result) > 0;
     if (result.type !== 'error' && !skipsStoring)
-      this.idempotency.keep(key, bytes, result, this.executor.nowMs());
+      this.idempotency.store(key, bytes, result, this.executor.nowMs());
     return result;
   }
 
@@ -164,7 +164,7 @@ export class ExactlyOnce {
     const result = this.executor.mutate(command, context, session);
     // A client that revokes its own token thereby closes this session.
     const isOpen = this.sessions.get(id) === session;
-    if (isOpen && result.type !== 'error' && mayChange(command))
+    if (isOpen && result.type !== 'error' && mayModifyState(command))
       this.sessions.store(session, sequence, result);
     return result;
   }
@@ -223,8 +223,8 @@ const KEY_PREDATES_AUTH = errorResult(
 const OUTCOME_QUERIES: ReadonlySet<Command['type']> = new Set(['outcome', 'keyed-outcome']);
 
 /** True if the command can modify the state in some circumstances. Its result is then stored for retries. */
-export function mayChange(command: Command): boolean {
-  if (command.type === 'guarded') return mayChange(command.command);
+export function mayModifyState(command: Command): boolean {
+  if (command.type === 'guarded') return mayModifyState(command.command);
   if (command.type !== 'txn') return true;
   return [...command.success, ...command.failure].some((operation) => operation.type !== 'get');
 }

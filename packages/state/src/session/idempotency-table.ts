@@ -121,7 +121,7 @@ export class IdempotencyTable extends Table {
     this.add(key, { createdMs: now, digest: ANY_COMMAND, result, largeBytes: 0 });
   }
 
-  keep(key: Uint8Array, command: Uint8Array, result: CommandResult, now: ClusterMs): void {
+  store(key: Uint8Array, command: Uint8Array, result: CommandResult, now: ClusterMs): void {
     this.add(key, { createdMs: now, digest: digestOf(command), result, largeBytes: largeBytesOf(result) });
   }
 

@@ -341,7 +341,7 @@ function newSession(id: SessionId, activeMs: ClusterMs, lowest: number, principa
 
 /** Returns the size of a large result, or 0 for any other. Only transaction results can be large. */
 export function largeBytesOf(result: CommandResult): number {
-  if (result.type !== 'txn' || isSmall(result)) return 0;
+  if (result.type !== 'txn' || isKnownSmall(result)) return 0;
   const bytes = encodeResult(result).length;
   return bytes > RESULT_BYTES_MAX ? bytes : 0;
 }
@@ -350,7 +350,7 @@ export function largeBytesOf(result: CommandResult): number {
  * True if the result types alone show that the results are small. Encoding them would take longer than most commands
  * do.
  */
-function isSmall({ results }: Extract<CommandResult, { type: 'txn' }>): boolean {
+function isKnownSmall({ results }: Extract<CommandResult, { type: 'txn' }>): boolean {
   return results.length <= FEW_RESULTS && results.every(({ type }) => NUMERIC_RESULT_TYPES.has(type));
 }
 

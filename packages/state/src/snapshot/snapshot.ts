@@ -77,8 +77,8 @@ export class StateSnapshot implements SnapshotReader {
     readonly store: OrderedStore,
     private readonly extent: SnapshotExtent,
   ) {
-    const present = ({ generation }: StateHead): KeyRange[] => [currentRecordsRange(generation)];
-    const { head, reader } = consistentRange(store, extent === 'present' ? present : undefined);
+    const currentRanges = ({ generation }: StateHead): KeyRange[] => [currentRecordsRange(generation)];
+    const { head, reader } = consistentRange(store, extent === 'present' ? currentRanges : undefined);
 
     this.head = head;
     this.reader = reader;

@@ -243,12 +243,12 @@ export class MemoryStore implements CompactableStore {
   }
 
   begin(): StoreBatch {
-    const pendingOps: StoreOp[] = [];
+    const batchOps: StoreOp[] = [];
     return {
       add: (ops) => {
-        for (const each of ops) pendingOps.push(each);
+        for (const each of ops) batchOps.push(each);
       },
-      write: (done) => this.write(pendingOps, done),
+      write: (done) => this.write(batchOps, done),
       discard: () => {},
     };
   }
@@ -257,13 +257,13 @@ export class MemoryStore implements CompactableStore {
     writePages(this, pages, false, done);
   }
 
-  private write(pendingOps: readonly StoreOp[], done: Done<void>): void {
+  private write(batchOps: readonly StoreOp[], done: Done<void>): void {
     const closedFailure = this.state === 'open' ? null : closedError();
     this.scheduleTask('write', () => {
       const failure = closedFailure ?? this.failure;
       if (failure !== null) return done(failure, undefined);
       const fault = this.content.takeWriteFault();
-      if (fault?.extent !== 'once' && fault?.extent !== 'always') this.content.apply(pendingOps);
+      if (fault?.extent !== 'once' && fault?.extent !== 'always') this.content.apply(batchOps);
       this.failure = fault?.error ?? null;
       done(this.failure, undefined);
     });

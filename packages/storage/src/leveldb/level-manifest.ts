@@ -95,7 +95,7 @@ function applyVersionEdit(
     const kind = record.readVarint();
     switch (kind) {
       case EDIT_TAG.comparator:
-        skipText(record);
+        skipLengthPrefixed(record);
         break;
       case EDIT_TAG.logNumber:
         found.firstLogNumber = record.readVarint();
@@ -107,7 +107,7 @@ function applyVersionEdit(
         break;
       case EDIT_TAG.compactPointer:
         record.readVarint();
-        skipText(record);
+        skipLengthPrefixed(record);
         break;
       // A table that moves to another level is first deleted and then added.
       case EDIT_TAG.deletedTable:
@@ -119,7 +119,7 @@ function applyVersionEdit(
         const number = record.readVarint();
         record.readVarint();
         const smallest = record.readBytes(record.readVarint());
-        skipText(record);
+        skipLengthPrefixed(record);
         tables.set(number, { name: `${String(number).padStart(6, '0')}.ldb`, number, level, smallest });
         break;
       }
@@ -129,7 +129,7 @@ function applyVersionEdit(
   }
 }
 
-function skipText(record: LevelByteReader): void {
+function skipLengthPrefixed(record: LevelByteReader): void {
   record.readBytes(record.readVarint());
 }
 

@@ -127,7 +127,7 @@ export class LevelStore implements CompactableStore {
 
   bytes(range: KeyRange | null, done: Done<number>): void {
     const { gte, lt } = range ?? ALL_KEYS;
-    this.tables.approximateSize(gte, lt).then(
+    this.compactionApi.approximateSize(gte, lt).then(
       (bytes) => done(null, bytes),
       (error: unknown) => done(asStoreError(error), 0),
     );
@@ -143,7 +143,7 @@ export class LevelStore implements CompactableStore {
       }
       this.readerBarrier.beforeMemtableSwitch(() => {
         const before = lastLevelLogFile(this.location);
-        const compacted = this.tables.compactRange(gte, lt);
+        const compacted = this.compactionApi.compactRange(gte, lt);
         settle(compacted, done);
         void this.waitForMemtableSwitch(before, compacted).then(release);
       });
@@ -164,7 +164,7 @@ export class LevelStore implements CompactableStore {
     }
   }
 
-  private get tables(): CompactionApi {
+  private get compactionApi(): CompactionApi {
     return this.db as unknown as CompactionApi;
   }
 

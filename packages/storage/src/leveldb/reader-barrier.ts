@@ -61,7 +61,7 @@ export class ReaderBarrier {
   constructor(
     private readonly location: string,
     writeBufferBytes: number,
-    private readonly openCopy: (place: string) => Promise<Database>,
+    private readonly openCopy: (position: string) => Promise<Database>,
   ) {
     this.memtable = new MemtableEstimate(writeBufferBytes);
   }
@@ -157,11 +157,12 @@ export class ReaderBarrier {
     const written = name === null ? Buffer.alloc(0) : await readFile(join(this.location, name));
     const byPosition = new Map<number, LevelRangeReader[]>();
     for (const reader of stale) {
-      const place = this.positions.get(reader);
-      if (place === undefined) continue;
-      const next = batchFromEnd(written, this.writes - place.writes);
+      const position = this.positions.get(reader);
+      if (position === undefined) continue;
+      const next = batchFromEnd(written, this.writes - position.writes);
       const writes =
-        place.writes + (place.wasWriteInFlight && (await seesWrite(reader, operationsOf(next))) ? 1 : 0);
+        position.writes +
+        (position.wasWriteInFlight && (await seesWrite(reader, operationsOf(next))) ? 1 : 0);
       this.positions.set(reader, { writes, wasWriteInFlight: false });
       // The reader has seen all writes, so it needs no copy.
       if (writes === this.writes) continue;

@@ -6,7 +6,7 @@
 import {
   checkJournalName,
   JOURNAL_END,
-  journalDigits,
+  sortableDigits,
   journalEntryJson,
   journalIndex,
   type JournalPage,
@@ -92,7 +92,7 @@ async function* pagesOf(
       // Send the headers now, so that a waiting client knows that its request was accepted.
       response.flushHeaders();
       const range = {
-        from: Buffer.from(prefix + journalDigits(from)),
+        from: Buffer.from(prefix + sortableDigits(from)),
         to: Buffer.from(prefix + JOURNAL_END),
       };
       const watchRequest = { ...range, fromRevision: page.revision + 1, previous: false };

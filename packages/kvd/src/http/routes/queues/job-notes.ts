@@ -23,11 +23,11 @@ import { type HttpResponse, jsonResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
 
 /** Splits a JSON object into its members, each as JSON text. */
-const membersOf = (value: Uint8Array): Map<string, string> => jsonMembers(Buffer.from(value).toString());
+const jsonMembersOf = (value: Uint8Array): Map<string, string> => jsonMembers(Buffer.from(value).toString());
 
 /** The results of the job's steps as JSON, by step name. */
 export async function stepsOf(queue: QueueCall, job: StoredJob): Promise<Map<string, string>> {
-  const notes = membersOf(job.notes);
+  const notes = jsonMembersOf(job.notes);
   const steps = jsonMembers(notes.get('steps') ?? '');
   // `stepsOmitted` means that the replica left out the steps that have their own keys, so they are read here.
   if (!notes.has('stepsOmitted')) return steps;
@@ -35,7 +35,7 @@ export async function stepsOf(queue: QueueCall, job: StoredJob): Promise<Map<str
   const scan = scanOf(queue.call, { from, to: prefixEnd(from) });
   for await (const { entries } of followPages(queue.call, scan, await firstPage(queue.call, scan)))
     for (const { value } of entries) {
-      const step = membersOf(value);
+      const step = jsonMembersOf(value);
       const name = parseRecordJson(step.get('name') ?? '');
       if (typeof name === 'string') steps.set(name, step.get('result') ?? 'null');
     }
@@ -59,7 +59,7 @@ export async function storeStep(
       const steps = jsonMembers(notes.get('steps') ?? '');
       if (!steps.has(name)) notes.set('steps', joinJsonMembers(steps.set(name, result)));
     });
-  const number = Number(membersOf(job.notes).get('storedSteps') ?? 0) + 1;
+  const number = Number(jsonMembersOf(job.notes).get('storedSteps') ?? 0) + 1;
   if (number > JOB_STEPS_MAX)
     throw new KvdError('KVD_TOO_LARGE', `a job can have at most ${JOB_STEPS_MAX} steps`);
   const value = joinJsonMembers(Object.entries({ name: writeJson(name, 'name'), result }));
@@ -84,7 +84,7 @@ async function updateNotes(
 ): Promise<HttpResponse> {
   const key = queue.keys.keyOf('notes', job.id);
   const { entry } = await queue.call.read('entry', { type: 'get', key: Buffer.from(key), revision: 0 });
-  const notes = entry === null ? new Map<string, string>() : membersOf(entry.value);
+  const notes = entry === null ? new Map<string, string>() : jsonMembersOf(entry.value);
   change(notes);
   return putUnlessChanged(queue, job, key, joinJsonMembers(notes), entry?.modRevision ?? 0);
 }

@@ -102,8 +102,11 @@ async function listJobs(queue: QueueCall): Promise<void> {
   const { revision } = await queue.readJobs({ consistency });
   await sendJsonLines(queue.call, revision, async function* lines() {
     let remaining = maxJobs;
-    for (const of of state === undefined ? LISTED_STATES : [state])
-      for await (const jobs of pagesOf(queue, of, { consistency, limit: Math.min(maxJobs, JOB_PAGE_MAX) })) {
+    for (const jobState of state === undefined ? LISTED_STATES : [state])
+      for await (const jobs of pagesOf(queue, jobState, {
+        consistency,
+        limit: Math.min(maxJobs, JOB_PAGE_MAX),
+      })) {
         yield jobs.slice(0, remaining).map((job) => jobJson(job));
         remaining -= jobs.length;
         if (remaining <= 0) return;
@@ -113,11 +116,11 @@ async function listJobs(queue: QueueCall): Promise<void> {
 
 async function* pagesOf(
   queue: QueueCall,
-  of: JobState,
+  jobState: JobState,
   overrides: Partial<JobsRequest> = {},
 ): AsyncGenerator<readonly StoredJob[]> {
   for (let name: string | null = ''; name !== null; ) {
-    const page: JobsPage = await queue.readJobs({ of, name, ...overrides });
+    const page: JobsPage = await queue.readJobs({ of: jobState, name, ...overrides });
     yield page.jobs;
     name = page.next;
   }
