@@ -1,6 +1,7 @@
 /**
  * Detects whether a call is awaited by one of the client's own tasks, as when a job handler awaits `worker.close()`.
- * Such a call must not wait for that task, or the two would deadlock.
+ * Such a call must not wait for that task, or the two would deadlock. The worker runs each handler inside a function
+ * with a unique name (runNamedTask), and the call looks for such a name among its awaiters (awaitingTaskName).
  *
  * It reads the async stack trace, which lists exactly the functions that await the call. AsyncLocalStorage would also
  * match calls that a handler merely starts, and would slow down every promise in the process. On a runtime without

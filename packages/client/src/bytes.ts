@@ -1,4 +1,7 @@
-/** Pure helpers that convert keys and values to bytes and build key ranges. */
+/**
+ * Converts keys and values to bytes and builds key ranges. A range includes `from` and excludes `to`; an empty `to`
+ * means no upper bound.
+ */
 import {
   type Bytes,
   checkKey,
@@ -13,7 +16,8 @@ import {
 export { type Bytes, copyBytes, type KeyRange, ownedBytes, toBytes, toRange };
 
 /**
- * Returns the range of `key`, or the range of the bounds as in toRange().
+ * Returns the range that contains only `key`, or else the range given by `prefix`, `from` and `to`. `operation` names
+ * the call in the error message.
  * @throws KvdError KVD_BAD_REQUEST: neither or both are given
  */
 export function toKeys(
@@ -35,6 +39,7 @@ export function toKeys(
  */
 export function keyRange(key: Uint8Array): KeyRange {
   checkKey(key);
+  // The key followed by a zero byte is the next possible key.
   const to = new Uint8Array(key.length + 1);
   to.set(key);
   return { from: copyBytes(key), to };

@@ -21,11 +21,16 @@ export interface ClientSettings {
   readonly timeoutMs: number;
   readonly connectTimeoutMs: number;
   readonly consistency: Consistency;
+  /** The name by which the client identifies itself to replicas. */
   readonly name: string;
+  /** The author that the history records for this client's changes, unless its auth token has a name. */
   readonly principal: string;
+  /** Returns the current auth token, or '' for none. */
   readonly token: () => string;
+  /** Limits on the operations that have been sent and await a response. */
   readonly inFlightMax: number;
   readonly inFlightBytesMax: number;
+  /** Limits on the operations that wait in the client to be sent. */
   readonly queueMax: number;
   readonly queueBytesMax: number;
 }
@@ -57,9 +62,11 @@ function checkToken(token: unknown): () => string {
   const get = typeof token === 'function' ? (token as () => unknown) : () => token;
   const read = (): string => {
     const text = get();
+    // Printable ASCII without spaces.
     if (typeof text === 'string' && /^[\x21-\x7e]*$/.test(text)) return text;
     throw badRequest('token: expected a string without spaces, or a function that returns it');
   };
+  // A fixed token is validated right away.
   if (typeof token !== 'function') read();
   return read;
 }
@@ -102,6 +109,7 @@ export function parseEndpoints(endpoints: string | readonly string[]): string[] 
 function parseEndpoint(endpoint: string): string {
   const text = String(endpoint).trim();
   const address = text.replace(/^https?:\/\//i, '').replace(/\/$/, '');
+  // Matches `host:port` or `[IPv6]:port`. The port is NaN if there is no match.
   const port = Number(/^(?:[^\s:/[\]]+|\[[0-9a-fA-F:.]+\]):(\d{1,5})$/.exec(address)?.[1]);
   if (!(port >= 1 && port <= 65_535)) throw badRequest(`endpoints: '${text}' is not HOST:PORT`);
   if (URL.canParse(`http://${address}/`)) return address;
@@ -127,6 +135,7 @@ export function tlsFor({ endpoints, tls }: Pick<ConnectOptions, 'endpoints' | 't
   try {
     return tlsDialer(options);
   } catch (error) {
+    // The message of tlsDialer() begins with the name of the option.
     throw badRequest(`tls.${error instanceof Error ? error.message : String(error)}`);
   }
 }
@@ -162,7 +171,7 @@ export function noteOf(options: MutationOptions | undefined): Note | null {
   };
 }
 
-/** Returns the options that apply to every step of a multi-step call, without those that the call handles itself. */
+/** For a call that sends several requests: picks the options that are passed on to each request. */
 export function commonOptionsOf({ timeoutMs, signal, principal, reason }: MutationOptions): MutationOptions {
   return { timeoutMs, signal, principal, reason } as MutationOptions;
 }

@@ -1,5 +1,7 @@
 /**
- * The public client API. KvdClient documents every operation and delegates each call to the module that implements it.
+ * The public client API: connect() and KvdClient. KvdClient documents every operation and delegates each call to the
+ * module that implements it. A "mutation" is any write. All requests go through a `Caller`, which hands them to a
+ * `SenderDriver`; the driver owns the connections, the timers and the retries.
  */
 import { checkNoOptions, closeTimeoutOf } from '@kvd/protocol';
 import type { TxnParts } from '@kvd/protocol';
@@ -143,6 +145,7 @@ export class KvdClient {
     try {
       await driver.connect({
         timeoutMs: settings.connectTimeoutMs,
+        // Slow DNS lookups count toward the timeout only if the application set the timeout itself.
         countsLookups: options.connectTimeoutMs !== undefined,
         failsFast: checkFlag('failFast', options.failFast),
         signal: options.signal,
@@ -209,6 +212,7 @@ export class KvdClient {
    * one revision. See TxnBuilder.
    */
   txn(): TxnBuilder {
+    // Options belong to commit(). Reject them if a plain JavaScript caller passes them here.
     checkNoOptions('txn', arguments[0]);
     return this.writes.txn();
   }
@@ -260,7 +264,7 @@ export class KvdClient {
 
   /**
    * Finds the last revision at or before a time, for point-in-time reads. The lookup allows for clocks that were wrong.
-   * Revision 0 means that nothing had been stored yet. `madeMs` is when the revision was created.
+   * Revision 0 means that nothing had been stored yet. `madeMs` is when the revision was created, in ms since 1970.
    *
    * @throws KvdError KVD_COMPACTED: the history does not go back that far. KVD_BAD_REQUEST: the time is ambiguous; the
    *   message lists the candidate revisions
@@ -349,8 +353,8 @@ export class KvdClient {
 
   /**
    * Returns a handle for the semaphore with this name, which allows `n` holders at a time. No request is sent yet. If
-   * clients use different values of n concurrently, the smallest n among the holders and the waiters ahead in the queue
-   * applies.
+   * clients pass different values of `n`, a waiter obeys the smallest `n` among the holders and the waiters ahead of
+   * it.
    */
   semaphore(name: string, n: number): Semaphore {
     checkNoOptions('semaphore', arguments[2]);
@@ -364,9 +368,10 @@ export class KvdClient {
   }
 
   /**
-   * Resolves the outcome of an operation that failed with outcome 'unknown'. An operation that has not been applied by
-   * then never will be. Any client can call this, until about ten minutes after the client that sent the operation has
-   * gone away.
+   * Finds out whether an operation that failed with outcome 'unknown' was applied. `operation` is its
+   * `error.operationId`, or `{ idempotencyKey }`. The answer is final: if the operation has not been applied when the
+   * cluster handles this query, it never will be. Any client can call this, until about ten minutes after the client
+   * that sent the operation has gone away.
    */
   async outcome(operation: OperationName, options?: OperationOptions): Promise<OperationOutcome> {
     return queryOutcome(this.caller, operation, options);
@@ -394,9 +399,9 @@ export class KvdClient {
   }
 
   /**
-   * Waits up to a second for in-flight mutations, releases permits and memberships, and disconnects. Other operations
-   * reject with KVD_CLOSED, watches end, and leases are no longer kept alive. When it resolves, no timers or sockets
-   * remain. Leases are not revoked, so a lock stays held until its lease expires: release locks first.
+   * Waits up to a second for in-flight mutations, releases semaphore permits, leaves groups, and disconnects. Other
+   * operations reject with KVD_CLOSED, watches end, and leases are no longer kept alive. When it resolves, no timers or
+   * sockets remain. Leases are not revoked, so a lock stays held until its lease expires: release locks first.
    *
    * With `timeoutMs`, mutations get half of that time instead of one second, and releasing gets the other half. Closing
    * the connections takes at most another half second.
@@ -404,7 +409,7 @@ export class KvdClient {
   async close(options: CloseOptions = {}): Promise<void> {
     const timeoutMs = closeTimeoutOf('close', options);
     const stageMs = Number.isFinite(timeoutMs) ? timeoutMs / 2 : undefined;
-    // An earlier call may have started this with a longer timeout.
+    // If close() was called before, releaseAll() returns the promise of that call, which may have a longer timeout.
     await settlesWithin(
       this.resources.releaseAll(() => this.caller.finishWrites(), stageMs),
       timeoutMs,

@@ -51,6 +51,7 @@ async function deleteEachPart(
   let soFar: DeleteResult = { revision: 0, deleted: 0 };
   try {
     while (rest !== null) {
+      // `next` is the first key after this batch, or null if the batch is the last.
       const { next } = await reads.countFirst(rest, partKeys, options);
       try {
         const { revision, deleted } = await deleteAtOnce({ from: rest.from, to: next ?? rest.to });

@@ -20,10 +20,13 @@ export class HeldResources {
     return () => void this.held.delete(release);
   }
 
-  /** Waits for `finish`, then releases all resources. Each of the two stages may take `stageMs`. Never rejects. */
+  /**
+   * Waits for `finish` (the client's in-flight writes), then releases all resources. Each of the two stages may take
+   * `stageMs`. Later calls return the same promise. Never rejects.
+   */
   releaseAll(finish: () => Promise<void>, stageMs = RELEASE_TIMEOUT_MS): Promise<void> {
     this.releasing ??= (async () => {
-      // Jobs added in this turn of the event loop are sent at its end.
+      // `queue.add()` batches jobs until the end of this turn of the event loop. Let those be sent first.
       await nextTurn();
       await settlesWithin(finish(), stageMs);
       await settlesWithin(Promise.allSettled([...this.held].map((release) => release())), stageMs);

@@ -4,7 +4,12 @@
  * that an expensive one cannot hold up the verdict on the rest. Each violation comes with a minimal counterexample: the
  * smallest part of the history that cannot be linearized.
  *
- * The caller passes the clock as `now`; `stepLimit` works without one.
+ * A history is the recorded list of client requests, with their start and end times and their responses. This file
+ * schedules the searches within the caller's limits; search/search.ts runs them. Search effort is counted in "search
+ * steps", one for each configuration (node of the search tree) visited. `KeyGroup.steps` is something else: the
+ * operations of a partition.
+ *
+ * The caller passes the clock as `now`; `stepLimit` works without a clock.
  */
 import { findInvalidResponses, type InvalidResponse } from './invalid-responses.js';
 import { explain } from './explain.js';
@@ -24,7 +29,10 @@ export interface Violation {
   readonly key: string;
   /** The keys concerned. There are several only where transactions connect them. */
   readonly keys: readonly string[];
-  /** Indices in the history, ordered by start time. See `withFinalReads()` for final reads. */
+  /**
+   * Indices in the history, ordered by start time. Final reads (the values read from the store after the run) count as
+   * gets at the end of the history: see `withFinalReads()`.
+   */
   readonly operations: readonly number[];
   /** The operation whose response is impossible. Without it the others can be linearized. */
   readonly culprit: number;
@@ -54,6 +62,7 @@ export interface CheckOptions {
 
 export interface Linearizability {
   readonly verdict: 'linearizable' | 'violated' | 'undecided';
+  /** The number of keys that were checked. */
   readonly keys: number;
   /** Number of configurations that the search visited. */
   readonly steps: number;
@@ -77,6 +86,7 @@ const VIOLATIONS_MAX = 5;
 /** The total budget for minimizing the counterexamples of all violations. */
 const MINIMIZE_MS = 5_000;
 const MINIMIZE_STEPS = 10_000_000;
+/** The budget for searching one candidate counterexample. */
 const MINIMIZE_TRIAL_STEPS = 30_000;
 /** The clock is read only once in this many steps. */
 const STEPS_PER_CLOCK_CHECK = 16;
@@ -106,13 +116,17 @@ export function checkLinearizability(history: History, options: CheckOptions = {
     throw new TypeError('the option timeLimitMs requires the option now');
   const untilMs = now() + timeLimitMs;
   const split = partition(history);
+  // Responses that are impossible in any order are violations that need no search.
   const violated = findInvalidResponses(history, split).map((invalid): ViolatedGroup => {
     return { keys: [invalid.key], show: () => invalidResponseViolation(history, invalid) };
   });
   const keys = new Set([...violated, ...split.groups].flatMap((part) => part.keys)).size;
   let stepsUsed = 0;
 
-  /** Searches for at most `stepsMax` steps, and until `lastMs`. */
+  /**
+   * Searches for at most `stepsMax` steps, and until the time `lastMs`. `variant` selects the heuristic order in which
+   * the search tries its choices.
+   */
   function attempt(
     problem: () => SearchProblem,
     variant: number,
@@ -129,9 +143,10 @@ export function checkLinearizability(history: History, options: CheckOptions = {
   }
 
   /**
-   * Searches a group once or, with restarts, many times, each time with a different heuristic variant. A lucky search
-   * ends quickly, so most attempts are short. Some are longer, for groups that are expensive under any variant. Returns
-   * true if an attempt reached a verdict.
+   * Searches a group, and records it in `violated` if it cannot be linearized. Returns true if an attempt reached a
+   * verdict. In the first pass (`isFirst`) there is a single attempt. In the second pass the search restarts until a
+   * limit is reached, each time with a different heuristic variant. A lucky search ends quickly, so most attempts are
+   * short. Some are longer, for groups that are expensive under any variant.
    */
   function decide(group: KeyGroup, isFirst: boolean, lastMs: number): boolean {
     let problem: SearchProblem | undefined;
@@ -143,7 +158,8 @@ export function checkLinearizability(history: History, options: CheckOptions = {
     );
     const last = stepsUsed + stepLimit;
     for (let variant = isFirst ? 0 : 1; ; variant++) {
-      // Every second attempt has the shortest length, every fourth has twice that, and so on.
+      // Every second attempt has the shortest length, every fourth has twice that, and so on: `variant & -variant` is
+      // the lowest set bit of `variant`, which gives 1, 2, 1, 4, 1, 2, 1, 8, …
       const length = shortest * (variant & -variant || 1);
       const { answer, notReached } = attempt(prepare, variant, Math.min(length, last - stepsUsed), lastMs);
       if (answer === 'no')
@@ -156,6 +172,10 @@ export function checkLinearizability(history: History, options: CheckOptions = {
     }
   }
 
+  /**
+   * Shrinks a violated group to a counterexample. `notReached` is the earliest end time of an operation that no order
+   * gets past, if the search determined it.
+   */
   function minimizeViolation(
     { keys: all, steps }: KeyGroup,
     notReached: number | undefined,
@@ -202,14 +222,16 @@ export function checkLinearizability(history: History, options: CheckOptions = {
     };
   }
 
+  // First pass: one attempt for each group, smallest group first.
   const unresolved = sortedBy(split.groups, ({ steps }) => steps.length).filter(
     (group) => !decide(group, true, untilMs),
   );
-  // Each remaining group gets an equal share of the remaining time.
+  // Second pass: each unresolved group gets an equal share of the remaining time.
   const undecided = unresolved.filter(
     (group, index) => !decide(group, false, now() + (untilMs - now()) / (unresolved.length - index)),
   );
   const steps = stepsUsed;
+  // The violations that are shown share the minimization budget equally.
   const violations = violated.slice(0, violationsMax).map(({ show }, _, { length }) => show(1 / length));
   return {
     verdict: violated.length > 0 ? 'violated' : undecided.length > 0 ? 'undecided' : 'linearizable',

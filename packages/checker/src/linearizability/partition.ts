@@ -7,8 +7,10 @@
  * A scan is a read of every key under its prefix, including absent ones, and a prefix deletion is a deletion of each.
  * Neither connects keys: they are atomic only within each group.
  *
- * Steps, ways (alternative executions of a step) and moves (elementary checks and writes) are defined in
- * search/steps.ts.
+ * A step is what one operation checks and writes in one group, and is the input of the linearizability search. A move
+ * is one check or write of one key: a get that returned "a" becomes `{ requires: 'a' }`, and a put of "b" becomes
+ * `{ sets: 'b' }`. The value null means that the key is absent. A way is a list of moves. A step has one way, except
+ * that a transaction with an unknown outcome can have one for each branch (search/steps.ts).
  */
 import { branchesOf, namedKeys, assignedRevision, type ActionWithResult } from '../history/actions.js';
 import { checkSize, type Compare, type History, type Operation } from '../history/operation.js';
@@ -27,7 +29,7 @@ export interface KeyGroup {
 
 export interface Partition {
   readonly groups: readonly KeyGroup[];
-  /** The groups of the keys that no transaction or addition touches. */
+  /** The groups of the keys that no transaction or `add` (atomic increment) touches, by key. */
   readonly singleKeyGroups: ReadonlyMap<string, KeyGroup>;
   /** Lists the keys of the history under a prefix; no others can be read or deleted. */
   readonly keysUnder: (prefix: string) => readonly string[];
@@ -44,12 +46,14 @@ export function partition({ operations }: History): Partition {
   const underPrefix = new Map<string, string[]>();
   const keysUnder = (prefix: string) =>
     getOrCreate(underPrefix, prefix, () => named.filter((key) => hasPrefix(key, prefix)));
+  // The keys that an operation connects into one group. An `add` lists its key to keep it out of `singleKeyGroups`.
   const touchedBy = (operation: Operation) => {
     if (operation.op !== 'txn') return operation.op === 'add' ? [operation.key] : [];
     const parts = [...operation.compares, ...operation.success, ...operation.failure];
     return parts.flatMap((part) => ('key' in part ? part.key : keysUnder(part.prefix)));
   };
 
+  // For each key, its group and its index in the group. Moves refer to keys by that index.
   const keyLocations = new Map<string, { readonly group: KeyGroup; readonly index: number }>();
   const makeGroup = (keys: readonly string[]) => {
     const group: KeyGroup = { keys, steps: [] };
@@ -58,6 +62,7 @@ export function partition({ operations }: History): Partition {
   };
   const locationOf = (key: string) =>
     keyLocations.get(key) as { readonly group: KeyGroup; readonly index: number };
+  // An operation with the outcome 'fail' definitely had no effect, so it is ignored here and below.
   const connected = connect(operations.filter(({ outcome }) => outcome !== 'fail').map(touchedBy)).map(
     makeGroup,
   );
@@ -93,6 +98,7 @@ export function partition({ operations }: History): Partition {
     else addTally(compare.key, [compare], 1, 1);
   }
 
+  /** `deleted` is the number of deleted keys that the response reported, or undefined if that is unknown. */
   function addDeletion(keys: readonly string[], deleted: number | undefined): void {
     const isCounted = deleted !== undefined && deleted > 0;
     // The count does not identify which of several keys existed. If the keys span several groups, invalid-responses.ts
@@ -105,10 +111,12 @@ export function partition({ operations }: History): Partition {
         deleted,
       );
     }
+    // A single key that was reported as deleted must have existed: its value was not null. Undefined checks nothing.
     const excludes = isCounted && keys.length === 1 ? null : undefined;
     for (const key of keys) add(key, deleted === 0 ? { requires: null } : { excludes, sets: null });
   }
 
+  /** Adds the moves for one action: a plain operation, or one operation in the branch of a transaction. */
   function addAction({ action, result: { value, swapped, deleted, entries } }: ActionWithResult): void {
     switch (action.op) {
       case 'get':
@@ -156,11 +164,15 @@ export function partition({ operations }: History): Partition {
 
   operations.forEach((operation, index) => {
     if (operation.outcome === 'fail') return;
+    // An operation with an unknown outcome never ends: it may take effect at any later time.
     const end = (operation.outcome === 'ok' ? operation.end : null) ?? Infinity;
     for (const { succeeded, actions } of branchesOf(operation)) {
       movesByGroup = new Map();
       const compares = operation.op === 'txn' ? operation.compares : [];
+      // Compares do not count toward MOVES_MAX, so cancel in advance what add() is about to count for them.
       count -= succeeded ? compares.length : 1;
+      // The success branch requires all compares to hold, and the failure branch at most all but one. The transaction's
+      // keys are all in one group, so its first key serves to identify that group.
       if (succeeded) compares.forEach(addCompare);
       else
         for (const key of touchedBy(operation).slice(0, 1)) addTally(key, compares, 0, compares.length - 1);
@@ -168,6 +180,8 @@ export function partition({ operations }: History): Partition {
       for (const [{ steps }, way] of movesByGroup) {
         // With an unknown outcome, a way that writes nothing is equivalent to omitting the operation.
         if (end === Infinity && !way.some(writes)) continue;
+        // If the other branch of this transaction has already produced a step, replace it with a step that has both
+        // ways.
         const others = steps.at(-1)?.operation === index ? steps.pop()?.ways : undefined;
         const ways = others === undefined ? [way] : [...others, way];
         steps.push({

@@ -1,6 +1,10 @@
 /**
- * Renders a report as one self-contained HTML page, with no scripts, fonts or external URLs. Everything from the
- * history is escaped, and the page's Content Security Policy forbids loading anything.
+ * Renders the result of a linearizability check as one self-contained HTML page, with no scripts, fonts or external
+ * URLs. The page shows the verdict, the counts, a section for each violation, and the other findings, such as lost
+ * writes. A violation is a small set of operations that has no valid order; its culprit is the operation whose response
+ * is impossible. Each violation is drawn as an SVG timeline with a bar for each operation, and listed in a table.
+ *
+ * Everything from the history is escaped, and the page's Content Security Policy forbids loading anything.
  */
 import type { FindingList, HistoryReport } from '../check.js';
 import { withFinalReads } from '../history/final-reads.js';
@@ -22,13 +26,15 @@ import { at } from '../lists.js';
 export interface HtmlOptions {
   /** Default: "History". */
   readonly title?: string;
-  /** Trusted HTML between the verdict and the violations, for example the faults that a drill injected. */
+  /** Trusted HTML between the verdict and the violations, for example the faults that a test run injected. */
   readonly details?: string;
 }
 
 /** The maximum number of operations in a chart that are shown only for context. */
 const CONTEXT_MAX = 60;
+/** The maximum number of operations shown for one violation. The latest ones are kept. */
 const OPERATIONS_MAX = 200;
+// Sizes in pixels. Columns shrink from COLUMN_WIDTH down to COLUMN_MIN so that the chart fits into CHART_WIDTH.
 const COLUMN_WIDTH = 160;
 const COLUMN_MIN = 14;
 const CHART_WIDTH = 1300;
@@ -75,6 +81,7 @@ ${[verdictHtml(report), countsHtml(report), ...sections.filter(Boolean)].join('\
 
 /** Renders one violation as a section of a page that has REPORT_STYLE. */
 export function violationHtml(recorded: History, violation: Violation): string {
+  // A violation's indices can also refer to the final reads: the values read from the store after the run.
   const history = withFinalReads(recorded);
   const listed = violation.operations.slice(-OPERATIONS_MAX);
   const hidden = violation.operations.length - listed.length;
@@ -142,11 +149,13 @@ function operationRow(history: History, violation: Violation, index: number): st
   return `<tr${index === violation.culprit ? ' class="culprit"' : ''}>${cells.join('')}</tr>`;
 }
 
+/** Draws the timeline as SVG: a vertical line for each start or end time, and a bar for each operation. */
 function chart({ rows, times }: Timeline, violation: Violation): string {
   const column = Math.max(COLUMN_MIN, Math.min(COLUMN_WIDTH, CHART_WIDTH / (times.length + 1)));
   const xOf = (columnIndex: number) => Math.round(LABEL_WIDTH + columnIndex * column);
   const width = xOf(times.length + 1);
   const bottom = rows.length * ROW_HEIGHT;
+  // Only every n-th column gets a time label, so that a label has room for ten characters.
   const every = Math.ceil((10 * CHARACTER_WIDTH) / column);
   const shapes: string[] = [];
   times.forEach((time, columnIndex) => {
@@ -161,6 +170,7 @@ function chart({ rows, times }: Timeline, violation: Violation): string {
   });
   rows.forEach(({ bars }, row) => {
     bars.forEach((bar, i) => {
+      // An operation without an end is drawn to the right edge.
       const isOpen = bar.to === Infinity;
       const [x, y] = [xOf(bar.from), row * ROW_HEIGHT + 5];
       const barWidth = Math.max(6, (isOpen ? width - 4 : xOf(bar.to)) - x);
@@ -181,6 +191,7 @@ ${shapes.join('\n')}
 </div>`;
 }
 
+/** The tooltip of a bar. */
 function details({ operation, index }: Bar, violation: Violation): string {
   const lines = [
     describeOperation(operation),

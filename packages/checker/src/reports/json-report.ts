@@ -1,6 +1,6 @@
 /**
- * Converts a report to a machine-readable object, to be printed as one line of JSON. Its size is bounded regardless of
- * the history.
+ * Converts the result of a linearizability check to a machine-readable object, to be printed as one line of JSON. Its
+ * size is bounded regardless of the history.
  */
 import type { HistoryReport } from '../check.js';
 import { withFinalReads } from '../history/final-reads.js';
@@ -14,9 +14,13 @@ const OPERATIONS_MAX = 200;
  * Returns `{ verdict, linearizable, operations, acknowledged, failed, unknown, keys, keysViolated,
  * keysUndecided, lost, repeated, revisions, violations, findings }`.
  *
- * `linearizable` is null when it is undecided. Operations have the fields of the JSON lines, and `culprit`,
- * `open` and `effectOnly` where these are true. Keys that are not UTF-8 are in `keyBase64`. A violation of
- * several keys, which transactions connect, has `keys` as well.
+ * `linearizable` is null when the check is undecided. `lost`, `repeated` and `revisions` count acknowledged writes that
+ * were lost, operations applied twice, and inconsistent revisions; `findings` describes them.
+ *
+ * The operations of a violation have the same fields as in a JSON Lines history file, plus three flags where true:
+ * `culprit` (its response is impossible), `open` (it had not ended when the culprit did) and `effectOnly` (only its
+ * write matters, not its response). Keys that are not UTF-8 are in `keyBase64`. A violation of several keys, which
+ * transactions connect, has `keys` as well.
  */
 export function jsonReport(history: History, report: HistoryReport): object {
   const { linearizability, lost, repeated, revisions } = report;

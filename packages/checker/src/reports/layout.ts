@@ -1,7 +1,10 @@
 /**
- * Code shared by the text and HTML reports: labels, and the timeline layout of a violation. Each client has as many
- * rows as it has overlapping operations. Each start and each end has a column. Columns are in time order but not to
- * scale, so that both bursts and pauses are readable.
+ * Code shared by the checker's text and HTML reports: labels, and the timeline layout of a violation. A violation (or
+ * counterexample) is a small set of operations that cannot be linearized. Its culprit is the operation whose response
+ * is impossible.
+ *
+ * In a timeline, each operation is a bar. Each client has as many rows as it has overlapping operations. Each start and
+ * each end has a column. Columns are in time order but not to scale, so that both bursts and pauses are readable.
  */
 import type { FindingList, HistoryReport } from '../check.js';
 import { namedKeys } from '../history/actions.js';
@@ -28,7 +31,10 @@ export function headingOf({ keys, operations: { length }, minimal }: Violation):
   return `${describeKeys(keys)}: ${size}${minimal ? '' : ', possibly not minimal'}`;
 }
 
-/** Returns notes for an operation that the violation treats differently from its recorded response. */
+/**
+ * Returns notes for an operation whose recorded response the violation ignores. `open` is the note for an operation
+ * that was acknowledged, but only after the culprit had ended.
+ */
 export function notesOn(
   operation: Operation,
   index: number,
@@ -71,13 +77,17 @@ export interface Timeline {
   readonly times: readonly number[];
 }
 
-/** Lays out the violation's operations in `counterexample`, together with the additional operations in `context`. */
+/**
+ * Lays out a violation. `counterexample` lists the violation's operations to draw, and `context` additional ones, both
+ * as indices in the history.
+ */
 export function makeTimeline(
   history: History,
   violation: Violation,
   counterexample: readonly number[],
   context: readonly number[] = [],
 ): Timeline {
+  // One event, and so one column, for each start (`side` 0) and each end (`side` 1).
   const events = [...counterexample, ...context].flatMap((index) => {
     const { start, end, outcome } = at(history.operations, index);
     const isOpen = violation.open.includes(index) || outcome === 'unknown' || end === null;
@@ -102,8 +112,8 @@ export function makeTimeline(
 }
 
 /**
- * Finds other operations on the same keys that were in flight between the first start and the last end of the
- * violation.
+ * Finds up to `count` other operations on the same keys that were in flight between the violation's first start and the
+ * end of its culprit.
  */
 export function contextOf({ operations }: History, violation: Violation, count: number): readonly number[] {
   const startOf = (index: number) => at(operations, index).start;

@@ -1,4 +1,8 @@
-/** Renders a report as plain text, for a terminal or a log. */
+/**
+ * Renders the result of a linearizability check as plain text, for a terminal or a log. Each violation (a small set of
+ * operations that has no valid order) is drawn as an ASCII timeline and then listed. The culprit, the operation whose
+ * response is impossible, is drawn in square brackets and listed with a leading `>`.
+ */
 import type { HistoryReport } from '../check.js';
 import { withFinalReads } from '../history/final-reads.js';
 import type { Violation } from '../linearizability/linearizability.js';
@@ -48,6 +52,7 @@ function verdictLine({ linearizability, verdict }: HistoryReport): string {
 
 /** Renders one violation: its explanation, a drawing, and all its operations. */
 export function violationLines(recorded: History, violation: Violation): string[] {
+  // A violation's indices can also refer to the final reads: the values read from the store after the run.
   const history = withFinalReads(recorded);
   const { operations, explanation } = violation;
   const hidden = operations.length - LISTED_MAX;
@@ -84,6 +89,10 @@ function drawing(history: History, violation: Violation): string[] {
   return [...lines, ''];
 }
 
+/**
+ * Draws one operation as `|label---|`, or as `|label---..` if it has no end. `column` is the width of a column in
+ * characters, and `columns` their number. `key`: whether the label names the key.
+ */
 function drawBar(bar: Bar, column: number, columns: number, key: boolean): string {
   const isOpen = bar.to === Infinity;
   const labelWidth = ((isOpen ? columns : bar.to + 1) - bar.from) * column - 3;

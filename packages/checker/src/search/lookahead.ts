@@ -1,6 +1,12 @@
 /**
- * Pruning rules for the search of a single register. They detect dead ends early, which the search would otherwise
- * notice only after trying everything in between. No rule here discards a valid linearization:
+ * Pruning rules for the linearizability search (search.ts) of a register: a single key that is read and written. The
+ * search builds a linearization by "taking" (appending) one step at a time, where a step is one operation. A step is
+ * known if it was acknowledged, and open if its outcome is unknown (steps.ts). A step "requires" a value if it must
+ * have found that value, as a get that returned it. It "shows" a value if it requires or sets it. A swap requires one
+ * value and sets another, as a compare-and-swap does.
+ *
+ * The rules detect dead ends early, which the search would otherwise notice only after trying everything in between. No
+ * rule here discards a valid linearization:
  *
  * - A value is not overwritten while a step still has to read it and no remaining step can write it again.
  * - If two steps require a value and a step between them shows a different one, the value must be set again in between.
@@ -8,10 +14,6 @@
  *   for that.
  * - A string that was appended to must be a prefix of what the next read finds.
  * - When an unconditional write is taken, all in-flight writes that no step needs to observe are taken just before it.
- *
- * A register is a single key that is read and written. A step is one operation, and taking it appends it to the
- * linearization. It is known if it was acknowledged, and open if its outcome is unknown (steps.ts). A swap is a step
- * that requires one value and sets another, as a compare-and-swap does.
  */
 import type { Value } from '../history/operation.js';
 import { at, countWhile, suffixMinima, getOrCreate, sortedBy } from '../lists.js';
@@ -19,6 +21,7 @@ import { changes, isKnown, type Step, type TimeInterval, type KeyAccess } from '
 
 /** A step in a search. */
 export interface SearchStep extends TimeInterval {
+  /** What the step requires of each key and writes to it. In a register there is exactly one access. */
   readonly step: Step;
   readonly accesses: readonly KeyAccess[];
   /** True when it changes nothing. */
@@ -31,7 +34,7 @@ export interface SearchStep extends TimeInterval {
   readonly kind: { readonly open: SearchStep[]; taken: number; first: SearchStep | undefined };
   /** Its index when steps are ordered by end time. Infinity if it is open. */
   rank: number;
-  /** Its bit in the masks of known steps, or in those of open steps. */
+  /** Its bit in the bit masks that encode a search position. Known and open steps have separate masks. */
   bit: number;
   /** In a register, the value that the step requires, and the value that it writes. */
   required: ValueUsage | undefined;
@@ -40,12 +43,15 @@ export interface SearchStep extends TimeInterval {
 
 /** The current position of a search. See `SearchFrame` in search.ts. */
 interface SearchPosition {
+  /** The number of known steps that have started. */
   readonly started: number;
+  /** The known steps that have started but are not taken yet. */
   readonly inFlight: readonly SearchStep[];
+  /** The earliest end time in `inFlight`. Only a step that starts by then can be taken next. */
   readonly horizon: number;
 }
 
-/** Tracks the steps that require or set one value. */
+/** Tracks the readers (steps that require it) and the sources (steps that set it) of one value. */
 class ValueUsage {
   /** The known steps that require the value, and all steps that set it, ordered by end time. */
   readonly readers: SearchStep[] = [];
@@ -66,7 +72,10 @@ class ValueUsage {
   constructor(readonly value: Value) {}
 }
 
-/** Describes how often the key must be set back to a value. */
+/**
+ * Describes how often the key must be set back to a value. Example: if consecutive reads return a, b, a, then the two
+ * reads of a form a chain, and each needs its own write of a.
+ */
 interface ValueDemand {
   /** A chain of steps that require the value. Each needs the value to be set once more than the preceding step does. */
   readonly chain: readonly {
@@ -82,9 +91,11 @@ interface ValueDemand {
   /** The known steps that require the value and set a different one, ordered by end time. */
   readonly swaps: readonly SearchStep[];
   /**
-   * Suffix minima of the spare supply of writes. For a step of the chain, the term is minus its 1-based position, minus
-   * the number of writes that start too late for it. For a swap, it is the number of later swaps, minus the number of
-   * writes that start too late.
+   * Precomputed so that hasTooFewWrites() can check all later steps with one lookup. Each step of `chain` or `swaps`
+   * has an adjustment to the number of writes available to it, and entry i is the lowest adjustment from step i on. For
+   * a step of the chain, the adjustment is minus its 1-based position (the writes needed up to it). For a swap, it is
+   * the number of later swaps (whose writes are not needed yet). In both cases the writes that start after the step has
+   * ended are subtracted.
    */
   readonly chainSpare: readonly number[];
   readonly swapSpare: readonly number[];
@@ -99,6 +110,7 @@ export class Lookahead {
   /** The required values, sorted. Set only if there are appends and no step excludes a value. */
   private readonly requiredTexts: readonly string[] | undefined;
 
+  /** `byStart` and `byEnd` both hold the known steps, sorted by start time and by end time. */
   constructor(
     private readonly byStart: readonly SearchStep[],
     private readonly byEnd: readonly SearchStep[],
@@ -123,7 +135,7 @@ export class Lookahead {
     }
   }
 
-  /** Adds a step to the counts of remaining steps, or removes it from them. */
+  /** Adds a step to the counts of remaining steps (`by` is 1), or removes it from them (`by` is -1). */
   count(entry: SearchStep, by: number): void {
     const { required, written } = entry;
     const { inspectsValue, appends } = accessOf(entry);
@@ -169,7 +181,10 @@ export class Lookahead {
     );
   }
 
-  /** True if too few of the remaining steps set `value` to satisfy all the steps that will require it. */
+  /**
+   * True if too few of the remaining steps set `value` to satisfy all the steps that will require it. `isCurrent`: the
+   * key has this value now, which counts as one write.
+   */
   private hasTooFewWrites(value: Value, isCurrent: boolean, { horizon }: SearchPosition): boolean {
     const usage = this.usages.get(value);
     if (usage === undefined || usage.remainingKnownReaders === 0) return false;
@@ -177,8 +192,10 @@ export class Lookahead {
     const supply = Number(isCurrent) + knownSources + openSources;
     if (supply === 0) return true;
     const { chain, chainSpare, swaps, swapSpare } = (usage.demand ??= this.demandOf(usage));
+    // Each swap uses up one write of the value. The swaps that ended before the horizon are already taken.
     const swap = countWhile(swaps, ({ end }) => end < horizon);
     if (supply - usage.swaps + (swapSpare[swap] ?? Infinity) < 0) return true;
+    // Each step of the chain that starts after the horizon needs a write of its own.
     const first = countWhile(chain, ({ start }) => start <= horizon);
     const link = chain[first];
     if (link === undefined) return false;
@@ -199,7 +216,10 @@ export class Lookahead {
     const tooLateFor = (step: SearchStep) =>
       starts.length - countWhile(starts, ({ start }) => start <= step.end);
     const chain = [];
-    /** The first end of a step that shows another value after the last step of the chain. */
+    /**
+     * The time by which the key must have left the value again: the first end of a step that shows another value after
+     * the last step of the chain. Only a reader that starts later needs a new write, and extends the chain.
+     */
     let left = -Infinity;
     for (const step of readers) {
       if (step.start <= left) continue;
@@ -244,12 +264,14 @@ export class Lookahead {
   private canBeRead(text: string, { inFlight, started }: SearchPosition): boolean {
     let read: SearchStep | undefined;
     for (let i = 0; ; i++) {
+      // Visits the remaining known steps in start order, to find the read that ends first.
       const entry = inFlight[i] ?? this.byStart[started + i - inFlight.length];
       if (entry === undefined || entry.start > (read?.end ?? Infinity)) break;
       if (entry.written !== undefined) return true;
       if (entry.isRead && entry.required !== undefined && entry.end < (read?.end ?? Infinity)) read = entry;
     }
     if (read === undefined || (accessOf(read).requires ?? '').startsWith(text)) return true;
+    // The read does not match, so only an open write that starts in time can still explain it.
     return this.open.some(
       ({ written, kind }) => written !== undefined && (kind.open[kind.taken]?.start ?? Infinity) <= read.end,
     );

@@ -3,8 +3,10 @@
  * first in large chunks and finally one by one, and keeps each one after which there is still no linearization. The
  * counterexample is therefore a proof on its own.
  *
- * A step is one operation, with its preconditions (what it must have read) and its effects (what it writes). See
- * steps.ts.
+ * A step is one operation, with its preconditions (what it must have read) and its effects (what it writes). It is
+ * "known" if it was acknowledged (steps.ts). The reductions are: drop the end of the history, drop keys, drop the
+ * preconditions of a write, and drop steps that no other step observes. A trial is one search of a reduced candidate;
+ * it answers 'yes' (linearizable), 'no', or 'stopped' (out of budget).
  */
 import { at, countWhile, distinct, sortedBy } from '../lists.js';
 import { prefixThrough, effectOf, hasPrecondition, withoutKeys, withoutUnobserved } from './removal.js';
@@ -35,10 +37,16 @@ export interface TrialRunner {
  * reduced first.
  */
 const PREFIX_SEARCH_MAX = 5_000;
-/** The number of steps left intact in the first attempt. Each further attempt leaves four times as many. */
+/**
+ * The number of final steps whose preconditions dropEarlyPreconditions() keeps in its first attempt. Each further
+ * attempt keeps four times as many.
+ */
 const INITIAL_INTACT_STEPS = 16;
 
-/** `keys` is the size of the group. `notReached` comes from the search that found no linearization of the steps. */
+/**
+ * `keys` is the number of keys that the steps cover. `notReached` is the earliest end time that no linearization gets
+ * past, if the search that found the violation determined it.
+ */
 export function minimize(
   steps: readonly Step[],
   keys: number,
@@ -49,6 +57,7 @@ export function minimize(
   let current = sortedBy(steps, ({ start }) => start);
   let isMinimal = true;
 
+  /** Adopts the candidate and returns true if it still cannot be linearized. */
   function tryCandidate(candidate: Step[]): boolean {
     const verdict = trials.check(candidate);
     if (verdict.answer === 'stopped') isMinimal = false;
@@ -62,6 +71,7 @@ export function minimize(
   function truncateTail(): void {
     const ends = distinct(sortedBy(current.filter(isKnown), ({ end }) => end).map(({ end }) => end));
     const mayBePassed = (end: number) => trials.check(prefixThrough(current, end)).answer !== 'no';
+    // Without `notReached`, find that end time by binary search. The last end time is already known to fail.
     current = prefixThrough(current, notReached ?? at(ends, countWhile(ends.slice(0, -1), mayBePassed)));
   }
 
@@ -99,12 +109,14 @@ export function minimize(
   }
 
   /**
-   * Restores the preconditions that do not weaken the proof: without the last step, the others can still be linearized.
+   * Gives steps their original preconditions back, so that the report can show their real responses. A precondition is
+   * restored only if `last` remains to blame: without `last`, the other steps can still be linearized.
    */
   function restorePreconditions(last: Step): void {
     const left = new Set(keysOf(current));
     for (const step of current.filter(isEffectOnly)) {
       const original = [originalOf(step)];
+      // The original moves on the keys that are still in the counterexample. If there are none, `step` stays as it is.
       const [{ ways } = step] = withoutKeys(
         original,
         new Set(keysOf(original).filter((key) => !left.has(key))),
@@ -126,6 +138,7 @@ export function minimize(
 
   if (notReached !== undefined || current.length <= PREFIX_SEARCH_MAX) truncateTail();
   if (notReached !== undefined) dropEarlyPreconditions();
+  // Each pass splits the counterexample into `share` chunks, and tries to remove each chunk.
   for (let share = 1; ; share *= 4) {
     const before = removableCount();
     // Only trials that are inconclusive in the last pass make minimality uncertain.

@@ -1,12 +1,15 @@
 /**
- * The search problem for one group: its steps, indexed for the search, and which of them have been taken. Known steps
- * were acknowledged and must appear in the linearization. Open steps may be omitted. There can be thousands of them and
- * they stay open forever, so they are indexed by the value they write. Steps are taken and undone in stack order. This
- * file only does bookkeeping; search.ts makes the decisions.
+ * The input and the bookkeeping of the linearizability search (search.ts) for one group of keys: the group's steps,
+ * indexed for the search, and which of them have been taken. A step is one operation, and taking it appends it to the
+ * linearization. Steps are taken and undone in stack order.
  *
- * A step is one operation, and taking it appends it to the linearization. An open step has an unknown outcome. A way is
- * one possible execution of a step (steps.ts). The horizon is the earliest end time among the known steps not yet
- * taken: only a step that starts by then can come next.
+ * Known steps were acknowledged and must appear in the linearization. Open steps have an unknown outcome and may be
+ * omitted. There can be thousands of open steps and they never end, so they are indexed by the value they write. Steps
+ * with identical preconditions and effects are interchangeable, and share a `kind`.
+ *
+ * A way is one possible execution of a step, such as a branch of a transaction (steps.ts). A key access sums up what a
+ * way requires of one key and writes to it. The horizon is the earliest end time among the known steps not yet taken:
+ * only a step that starts by then can come next.
  */
 import type { Value } from '../history/operation.js';
 import { at, groupBy, minOf, getOrCreate, sortedBy } from '../lists.js';
@@ -41,15 +44,18 @@ export class SearchProblem {
   /** The known steps in order of their starts. */
   readonly known: readonly SearchStep[];
   readonly open: readonly SearchStep[];
-  /** The number of mask bits that the known steps share. */
+  /** The size of a bit mask of in-flight known steps. Steps that do not overlap in time can share a bit. */
   readonly maskBits: number;
   /** One bit for each open step that is taken. */
   readonly openTaken: Int32Array;
   /** The steps taken so far, in order: the linearization being built. */
   readonly trail: SearchStep[] = [];
-  /** Set only for a register: a single key whose steps each consist of one move, with no tally or addition. */
+  /** Extra pruning rules. Set only for a register: a single key whose steps all satisfy `isSimple()`. */
   readonly lookahead: Lookahead | undefined;
-  /** The end time by which it is evident without a search that no linearization exists, or Infinity. */
+  /**
+   * The end time by which it is evident without a search that no linearization exists. -Infinity if that is evident but
+   * the time is unknown; Infinity if it is not evident.
+   */
   readonly impossibleAt: number = Infinity;
   private readonly openWriters: readonly OpenWriter[];
   /** Indexed by key, then by the value written. Writers that compute their value are stored under undefined. */
@@ -57,10 +63,13 @@ export class SearchProblem {
 
   constructor(
     steps: readonly Step[],
+    /** The number of keys in the group. Keys are identified by their index. */
     readonly keys: number,
+    /** The value of every key before the first step. */
     readonly initial: Value,
   ) {
     const isRegister = keys === 1 && steps.every(isSimple);
+    // tighten() narrows the steps' time intervals, and returns undefined if that proves a violation.
     const tightened = isRegister ? tighten(steps, initial) : steps;
     const kinds = new Map<string, SearchStep['kind']>();
     const entries = sortedBy(tightened ?? [], ({ start }) => start).map((step): SearchStep => {
@@ -142,6 +151,7 @@ export class SearchProblem {
   unblockingChoices(blocked: readonly SearchStep[], horizon: number, state: ModelState): Choice[] {
     const choices: Choice[] = [];
     const visited = new Set<Way>();
+    // A work list of unmet preconditions. The loop appends those of open writers that are blocked themselves.
     const wanted = this.open.length === 0 ? [] : blocked.flatMap(({ accesses }) => unmet(accesses, state));
     for (const { key, requires } of wanted) {
       const byValue = this.writersByValue.get(key);
@@ -156,6 +166,7 @@ export class SearchProblem {
         } of ofValue ?? []) {
           const entry = nextOf(kind, horizon);
           if (entry === undefined || visited.has(way)) continue;
+          // The value that this writer would leave under the key, or undefined if it cannot run now.
           const left = state.valueAfter(way, key);
           if (sets === undefined && requires !== undefined && left !== requires) continue;
           visited.add(way);
@@ -173,6 +184,7 @@ export class SearchProblem {
   }
 }
 
+/** True if the step is a single check or write of one key, with no count of compares (tally) and no addition. */
 function isSimple({ ways }: Step): boolean {
   const way = at(ways, 0);
   return ways.length === 1 && way.length === 1 && (way[0]?.tally ?? way[0]?.adds) === undefined;
@@ -223,6 +235,7 @@ function firstUnwritten(entries: readonly SearchStep[], initial: Value): number 
   return minOf(entries, ({ accesses, end }) => (accesses.some(isUnwritten) ? end : Infinity));
 }
 
+/** Toggles one bit of a bit set that is stored as 32-bit words. */
 export function flip(words: Int32Array, bit: number): void {
   words[bit >>> 5] = (words[bit >>> 5] as number) ^ (1 << bit);
 }

@@ -37,8 +37,10 @@ export function prefixThrough(steps: readonly Step[], end: number): Step[] {
 /** True if the step is a conditional write: it writes only if its precondition holds. */
 export function hasPrecondition({ ways: [way = [], other] }: Step): boolean {
   const isConditional = way.some(({ requires, excludes, tally, adds, sets }) => {
+    // With `adds`, `sets` is the sum that the client saw, which is a condition on the previous value.
     return requires !== undefined || excludes !== undefined || (tally ?? (adds && sets)) !== undefined;
   });
+  // A step with a second way (a transaction whose branch is unknown) is never reduced to its effect.
   return isConditional && other === undefined && way.some(writes);
 }
 
@@ -127,6 +129,8 @@ class KeyObservers {
 
   /** True if any step could observe that a write took effect. Conservative: returns true when in doubt. */
   mayObserve({ step, start, end, sets, appends = '' }: KeyAccess, remaining: ReadonlySet<Step>): boolean {
+    // No `sets`: the new value depends on the previous one. `appends` is then the appended text, or '' for any other
+    // computed value, such as a sum.
     if (sets === undefined) {
       // Every later step sees the appended string unless the value was overwritten, in which case the append can be
       // omitted.
@@ -142,7 +146,9 @@ class KeyObservers {
     if (this.observers.countBetween(start, hiddenAfter) > 0 || readers?.countBetween(start, hiddenAfter))
       return true;
     if (!readers?.countAfter(hiddenAfter)) return false;
-    // Keep the write unless another write of the value remains that ends no earlier and starts in time.
+    // The remaining readers of the value all start after it was overwritten. Keep the write so that the report shows
+    // where the value came from, unless another write of the value remains that ends no earlier than this one and
+    // starts before the first of those readers ends.
     const firstEnd = readers.firstEndAfter(hiddenAfter);
     const other = this.sources.get(sets)?.findLast((each) => {
       return each.end < end || (each.step !== step && remaining.has(each.step) && each.start <= firstEnd);

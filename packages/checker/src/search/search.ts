@@ -1,15 +1,20 @@
 /**
- * Searches for a linearization of one group's steps: an order that respects real time and satisfies every precondition.
- * It is a depth-first search following Wing and Gong (Testing and Verifying Concurrent Objects, 1993), with Lowe's
- * memoization of configurations (Testing for Linearizability, 2017). It takes one step at a time, each before the end
- * of every step not yet taken. These rules prune the search without losing a linearization:
+ * Searches for a linearization of the operations on one group of keys: an order that respects real time and satisfies
+ * every precondition (such as the value that a get returned). It is a depth-first search following Wing and Gong
+ * (Testing and Verifying Concurrent Objects, 1993), with Lowe's memoization of configurations (Testing for
+ * Linearizability, 2017).
+ *
+ * A step is one operation: known if it was acknowledged, open if its outcome is unknown. A way is one possible
+ * execution of a step (steps.ts). Taking a step appends it to the linearization, which is allowed if no remaining step
+ * ended before it started. A configuration is a node of the search: the steps taken so far, and the resulting values.
+ * These rules prune the search without losing a linearization:
  *
  * - A known step without effect is taken as soon as its precondition holds. Taking it early blocks no other step.
  * - Among steps with identical preconditions and effects, the one that ends first is taken first, so a known one comes
  *   before an open one. Any two of them can be swapped in a linearization.
  * - If two configurations differ only in that one has used fewer open steps or satisfied more reads, the other is
  *   dominated and is dropped.
- * - A register allows further pruning: see tighten.ts and lookahead.ts.
+ * - A register (a single key with simple reads and writes) allows further pruning: see tighten.ts and lookahead.ts.
  *
  * A narrow search takes an open step only where that satisfies the precondition of a blocked step. In a register
  * without appends this loses no linearization: an open step can be postponed to where it is first observed, or be
@@ -17,10 +22,6 @@
  * and leave few choices. But if they find no linearization, that proves nothing, so a full search follows.
  *
  * The search has no clock. The caller's budget determines when it stops.
- *
- * A step is one operation: known if it was acknowledged, open if its outcome is unknown. A way is one possible
- * execution of a step (steps.ts). A configuration is a node of the search: the steps taken so far, and the resulting
- * values.
  */
 import { at, minOf } from '../lists.js';
 import type { SearchStep } from './lookahead.js';
@@ -52,6 +53,7 @@ export function search(problem: SearchProblem, budget: SearchBudget, variant = 0
   if (impossibleAt < Infinity)
     return { answer: 'no', notReached: Number.isFinite(impossibleAt) ? impossibleAt : undefined };
   const run = (isNarrow: boolean) => new Search(problem, budget, variant, isNarrow).run();
+  // Only a register has a lookahead. One search decides it: a narrow one, or a full one if there are appends.
   if (lookahead !== undefined) return { answer: run(!lookahead.hasAppends).answer };
   const narrow = variant % 2 === 0 ? run(true) : undefined;
   return narrow === undefined || narrow.answer === 'no' ? run(false) : narrow;
@@ -65,7 +67,7 @@ interface SearchFrame {
   readonly inFlight: readonly SearchStep[];
   /** The earliest end time in `inFlight`. Steps that start by then can be taken. */
   readonly horizon: number;
-  /** Backtracking positions in the problem and in the state. */
+  /** Where to backtrack to: the number of steps taken (`depth`), and the position in the state's undo log (`mark`). */
   readonly depth: number;
   readonly mark: number;
   /** The choices that are not tried yet, the most promising one last. */
@@ -78,10 +80,12 @@ class Search {
   private readonly state: ModelState;
   private readonly seen: VisitedSet;
   /**
-   * The encoded configuration for the visited set. Its key is the number of steps started, the state, and a mask of the
-   * in-flight writes. Its cost bits are the masks of the in-flight reads and of the open steps used.
+   * The encoded configuration for the visited set: [steps started, state number, mask of in-flight writes, mask of
+   * in-flight reads, mask of open steps used]. The first three parts must match exactly. In the last two, a
+   * configuration with a subset of the bits dominates.
    */
   private readonly words: Int32Array;
+  /** The number of 32-bit words in each of the two masks of in-flight steps. */
   private readonly maskWords: number;
 
   constructor(
@@ -113,7 +117,9 @@ class Search {
         continue;
       }
       const { entry, way } = choice;
+      // A known step of the same kind (identical preconditions and effects) goes before an open one.
       if (!isKnown(entry) && frame.inFlight.some(({ kind }) => kind === entry.kind)) continue;
+      // `before` and `value` matter only in a register, whose single key has index 0.
       const before = at(state.values, 0);
       if (!state.run(way)) continue;
       const value = at(state.values, 0);
@@ -129,7 +135,7 @@ class Search {
     return { answer: 'no', notReached };
   }
 
-  /** Takes a step whose way has just run, and everything that follows from it. */
+  /** Takes a step whose way has just run. In-flight writes that it overwrites unobserved are taken just before it. */
   private take(entry: SearchStep, { inFlight, started }: SearchFrame): SearchFrame {
     const { problem } = this;
     const left: SearchStep[] = [];
@@ -142,7 +148,10 @@ class Search {
     return this.settle(left, started);
   }
 
-  /** Takes all known steps without effect whose preconditions hold, and admits the steps that can now start. */
+  /**
+   * Builds the next frame from the steps `left` in flight. Takes all known steps without effect whose preconditions
+   * hold, and admits the steps that can now start.
+   */
   private settle(left: readonly SearchStep[], started: number): SearchFrame {
     const { problem, state } = this;
     const inFlight: SearchStep[] = [];
@@ -168,6 +177,7 @@ class Search {
     };
   }
 
+  /** Records the configuration. Returns false if an equal or dominating one was visited before. */
   private isNew({ started, inFlight }: SearchFrame): boolean {
     const { words, maskWords } = this;
     words.fill(0).set(this.problem.openTaken, 2 + 2 * maskWords);
@@ -185,6 +195,7 @@ class Search {
     const { problem } = this;
     const { lookahead } = problem;
     const { inFlight, horizon, choices } = frame;
+    // Outside a register, a narrow search takes writes in revision order: only the lowest revision is a choice.
     const lowest =
       this.isNarrow && !lookahead ? minOf(inFlight, ({ step }) => step.revision ?? Infinity) : Infinity;
     for (const entry of inFlight)
@@ -210,6 +221,7 @@ class Search {
    */
   private addChoice(choices: Choice[], entry: SearchStep, rank: number): void {
     const { variant } = this;
+    // Adds a hash from 0 to 7. It is always 0 for variant 0.
     const urgency =
       rank + (Math.imul(Math.imul(entry.bit + 32 * rank, 0x9e3779b1) ^ variant, variant) >>> 29);
     choices.push({ entry, way: at(entry.step.ways, 0), urgency });

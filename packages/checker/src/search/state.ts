@@ -1,7 +1,9 @@
 /**
- * The model state of a search: the values of all keys in a group. It executes a way (the checks and writes of one
- * operation, see steps.ts) on them, and can undo it.
+ * The model of the store that the linearizability search runs operations against: the values of all keys in a group, by
+ * key index, with null for an absent key. It executes a way (the checks and writes of one operation, each called a
+ * move; see steps.ts) on them, and can undo it.
  *
+ * The search must recognize states that it has seen before, so each state has a number.
  * Two states have the same number exactly when all their values are equal. The number is the root of a binary tree over
  * the keys, in which every node interns the pair of its children (hash consing). Changing a key renumbers only its
  * ancestors, so the cost of a change is logarithmic in the number of keys.
@@ -11,7 +13,7 @@ import { compareBytes, integerOf } from '../history/text.js';
 import { at } from '../lists.js';
 import type { Move, CompareCount, Way } from './steps.js';
 
-/** The largest number of values and nodes, and the largest total length of the values. */
+/** Memory limits: the number of interned values and pairs, and the total length of the interned values. */
 const NUMBERS_MAX = 8_000_000;
 const CHARACTERS_MAX = 200_000_000;
 /** Numbers are below this, so a pair of them fits exactly into a double. */
@@ -23,6 +25,7 @@ export class ModelState {
   private readonly undo: { readonly key: number; readonly value: Value }[] = [];
   /** Node 1 is the root. Nodes 2n and 2n + 1 are below node n. The values are the second half. */
   private readonly nodes: Int32Array;
+  /** The interning table. A key is a value, or a pair of node numbers packed as `left * RADIX + right`. */
   private readonly numbers = new Map<Value | number, number>();
   private characters = 0;
   /** Keys whose nodes have not been renumbered yet. */
@@ -83,6 +86,7 @@ export class ModelState {
     return this.numbers.size > NUMBERS_MAX || this.characters > CHARACTERS_MAX;
   }
 
+  /** Checks the preconditions of one move and applies its write. Returns false if a precondition does not hold. */
   private applyMove({ key, requires, excludes, tally, sets, appends, adds }: Move): boolean {
     const value = this.values[key] as Value;
     if ((requires !== undefined && value !== requires) || value === excludes) return false;
@@ -92,6 +96,7 @@ export class ModelState {
       const present = integerOf(value);
       if (present === undefined) return false;
       newValue = String(present + BigInt(adds));
+      // With `adds`, `sets` is the sum that the client saw.
       if (sets !== undefined && sets !== newValue) return false;
     }
     if (newValue !== undefined && newValue !== value) {
@@ -101,7 +106,10 @@ export class ModelState {
     return true;
   }
 
-  /** A compare whose result is undetermined may count as either true or false. */
+  /**
+   * True if between `least` and `most` of the compares can hold. A compare whose result is undetermined may count as
+   * either true or false.
+   */
   private mayHold({ compares, least, most }: CompareCount): boolean {
     let [definite, possible] = [0, 0];
     for (const { key, compare } of compares) {
@@ -117,6 +125,7 @@ export class ModelState {
     if (this.stale.at(-1) !== key) this.stale.push(key);
   }
 
+  /** Interns a value or a packed pair. A new one gets the next unused number. */
   private numberOf(thing: Value | number): number {
     const known = this.numbers.get(thing);
     if (known !== undefined) return known;
@@ -126,8 +135,9 @@ export class ModelState {
 }
 
 /**
- * Evaluates `compare` for a key with this value. The numeric fields of an existing key are unknown, except that all but
- * the lease are at least 1. Returns undefined if that leaves the result undetermined.
+ * Evaluates a transaction's `compare` for a key with this value. The model does not track a key's version, revisions or
+ * lease. It knows only that they are all 0 for an absent key, and that all but the lease are at least 1 for an existing
+ * key. Returns undefined if that leaves the result undetermined.
  */
 function holds(compare: Compare, value: Value): boolean | undefined {
   if (compare.target === 'exists') return (value !== null) === compare.exists;

@@ -1,8 +1,12 @@
 /**
- * The data model of the search. A step is one operation's atomic preconditions and effects on a group of keys. It is
- * known if the operation was acknowledged, and open if its outcome is unknown. A step has one or more ways (alternative
- * executions), each a sequence of moves (elementary checks and writes). Keys are identified by their index in the
- * group. Most groups have one key, and most steps one move. partition.ts creates steps; state.ts executes them.
+ * The data model of the linearizability search. A step is one operation's atomic preconditions and effects on a group
+ * of keys. It is known if the operation was acknowledged, and open if its outcome is unknown. A step has one or more
+ * ways (alternative executions, such as the branches of a transaction), each a sequence of moves (elementary checks and
+ * writes). For example, a successful compare-and-swap from "a" to "b" has one way with the single move
+ * `{ requires: 'a', sets: 'b' }`. The value null means that the key is absent.
+ *
+ * Keys are identified by their index in the group. Most groups have one key, and most steps one move. partition.ts
+ * creates steps; state.ts executes them.
  */
 import type { Compare, Value } from '../history/operation.js';
 import { distinct } from '../lists.js';
@@ -16,7 +20,7 @@ export interface TimeInterval {
 export interface Step extends TimeInterval {
   /** Index of the operation in the history. */
   readonly operation: number;
-  /** The revision returned to the client. The search tries the position that it implies first, then others. */
+  /** The revision returned to the client. Only a hint: the search tries steps in revision order first. */
   readonly revision: number | undefined;
   /** The ways in which it may have taken effect. Several only for an open transaction. */
   readonly ways: readonly Way[];
@@ -32,7 +36,7 @@ export interface Move {
   requires: Value | undefined;
   /** The value must not be this one. */
   excludes: Value | undefined;
-  /** A precondition that cannot be expressed by a single value. It has its own keys. */
+  /** A precondition on how many of a list of compares hold. Each compare names its own key, so `key` is not used. */
   tally: CompareCount | undefined;
   /** The value becomes this one. With `adds`, the sum must be this one. */
   sets: Value | undefined;
@@ -124,11 +128,14 @@ function mergeMove(access: KeyAccess, move: Move): void {
   const isUnwritten = !writes(access);
   if (isUnwritten && access.requires === undefined) access.requires = requires;
   if (isUnwritten && excludes !== undefined) access.excludes = excludes;
+  // `access.requires` can express only one required value, checked before the way's first write to the key. Any other
+  // check, and any addition, counts as inspecting the value.
   access.inspectsValue ||=
     requires === undefined
       ? excludes !== undefined || (tally ?? adds) !== undefined
       : !isUnwritten || requires !== access.requires;
   if (!writes(move)) return;
+  // Consecutive additions are summed. Any other write clears `adds`.
   access.adds = isUnwritten ? adds : adds && access.adds && String(BigInt(access.adds) + BigInt(adds));
   access.sets = sets;
   access.appends = sets === undefined ? (appends ?? '') : undefined;

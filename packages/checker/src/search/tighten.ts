@@ -1,12 +1,14 @@
 /**
- * Preprocesses the steps (operations, see steps.ts) of a register, which is a single key, to make the search cheaper.
- * Values that no step compares against are indistinguishable, so they are merged into one. The time intervals of steps
- * are narrowed where a value has only one possible source. If only one step can have set a value that other steps
- * require, then:
+ * Preprocesses the steps (operations, see steps.ts) of a register, which is a single key, to make the linearizability
+ * search cheaper. A step "requires" a value if it must have found that value, as a get that returned it. A "source" of
+ * a value is a step that sets it. An open step has an unknown outcome, and its end is Infinity.
  *
- * - The source took effect before each of them, even if its outcome is unknown. So it ends when the first of them ends.
- * - None of them took effect before the source. So they start when it starts.
- * - At most one of them can set a different value, and it comes last.
+ * Values that no step compares against are indistinguishable, so they are merged into one. And the time intervals of
+ * steps are narrowed. If a value has only one source, and other steps (its readers) require it, then:
+ *
+ * - The source took effect before each reader, even if its outcome is unknown. So it ends when the first reader ends.
+ * - No reader took effect before the source. So no reader starts before the source starts.
+ * - At most one reader can set a different value (a swap), and it comes last.
  * - The value is present from the first end among all these steps until the last start. Any step that shows a different
  *   value comes before or after that interval (the zones of Gibbons and Korach, Testing Shared Memories, 1997).
  *
@@ -17,7 +19,7 @@ import type { Value } from '../history/operation.js';
 import { at, countWhile, minOf, maxOf, getOrCreate, sortedBy } from '../lists.js';
 import { changes, isKnown, makeMove, type Move, type Step } from './steps.js';
 
-/** Limits how often a value is revisited, on average. More visits would do no harm. */
+/** Bounds the work: narrowing stops after this many visits of a value per step. Stopping early is always sound. */
 const VISITS_PER_STEP = 20;
 /** Represents all values that no step compares against. A lone surrogate is never a real value (text.ts). */
 const UNOBSERVED = '\ud800';
@@ -45,6 +47,7 @@ export function tighten(steps: readonly Step[], initial: Value): readonly Step[]
     start: step.start,
     end: step.end,
   }));
+  // Appends create values that no step names, so sources cannot be counted.
   if (spans.some(({ move }) => move.appends !== undefined)) return steps;
   if (!narrowAll(spans, initial)) return undefined;
   const compared = new Set(
@@ -54,7 +57,8 @@ export function tighten(steps: readonly Step[], initial: Value): readonly Step[]
   const simpler: Step[] = [];
   for (const { step, move, start, end } of spans) {
     const isUnseen = move.sets !== undefined && !compared.has(move.sets);
-    // No step could observe such an open step.
+    // An open write of a value that no step compares against can be omitted, unless some step requires that the key
+    // does not have a certain value (`excludes`): the write could explain that.
     if (isUnseen && end === Infinity && !hasExclusions) continue;
     const ways = isUnseen ? [[makeMove(0, { ...move, sets: UNOBSERVED })]] : step.ways;
     simpler.push({ start, end, operation: step.operation, revision: step.revision, ways });
@@ -74,6 +78,7 @@ function narrowAll(spans: readonly Span[], initial: Value): boolean {
     if (sets !== undefined && changes(span.move)) spansOf(sets).sources.push(span);
     if (requires !== undefined && isKnown(span)) spansOf(requires).readers.push(span);
   }
+  // A work list of values to visit. limit() adds to it while the loop below iterates.
   const waiting = new Set(spansByValue.values());
   let isPossible = true;
 
@@ -81,6 +86,7 @@ function narrowAll(spans: readonly Span[], initial: Value): boolean {
   function limit(span: Span, start: number, end: number): void {
     if (start <= span.start && span.end <= end) return;
     const { requires, sets } = span.move;
+    // An open step that gets an end has definitely taken effect, so its precondition now counts.
     const isNowKnown = !isKnown(span) && end < Infinity;
     if (isNowKnown && requires !== undefined && requires !== sets) spansOf(requires).readers.push(span);
     span.start = Math.max(span.start, start);
@@ -106,7 +112,7 @@ function narrowAll(spans: readonly Span[], initial: Value): boolean {
       limit(swap, to, Infinity);
       for (const span of readers) limit(span, -Infinity, swap.end);
     }
-    // The value is present from `from` to `to`. Steps that show another one move out of that time.
+    // The value is present from `from` to `to`. A step that shows another value is moved out of that interval.
     const from = source?.end ?? -Infinity;
     const conflicts = ({ move }: Span, time: number) => from < time && time < to && showsOther(move, value);
     for (const span of between(byStart, 'start', from, to))
@@ -139,8 +145,8 @@ function between(sorted: readonly Span[], side: 'start' | 'end', from: number, t
 }
 
 /**
- * True when the move shows that another value was present just before or after it, and `value` at neither
- * time.
+ * True if the move proves that the key had a value other than `value` just before or after it, and neither requires nor
+ * sets `value`.
  */
 function showsOther({ requires, excludes, sets }: Move, value: Value): boolean {
   if (requires === value || sets === value) return false;

@@ -16,6 +16,7 @@ export class VisitedSet {
   private words = new Int32Array(0);
   private used = 0;
 
+  /** `keyWords`: how many leading words of a configuration are its key. The rest are its cost bits. */
   constructor(private readonly keyWords: number) {}
 
   /** True if the memory limit has been reached. The search must then stop. */
@@ -36,6 +37,7 @@ export class VisitedSet {
       hash ^= hash >>> 15;
     }
     const head = this.heads.get(hash) ?? 0;
+    // Where to store the configuration: over an old one that it dominates, or, if this stays 0, at the end.
     let offset = 0;
     for (let entry = head; entry > 0; entry = words[entry - 1] as number) {
       // The bits that only the old one has, and those that only the new one has. A difference in the key

@@ -3,8 +3,12 @@
  * active one (the leader's, if it is reachable), and replaces a link whose replica is down, unresponsive or making no
  * progress.
  *
- * There is at most one link per address. A replaced link stays open until its last response has arrived. Time advances
- * only through tick(). The Sender decides what happens to operations.
+ * A link is usable once the replica has sent its "welcome": the handshake response, which names the cluster, its
+ * members and the leader. A replica may send an updated welcome later.
+ *
+ * There is at most one link per address. A replaced link stays open until its last response has arrived. This class has
+ * no timers: its owner calls tick() periodically. The Sender (core/sender.ts) decides which requests to send or retry
+ * on the links.
  */
 import {
   type ErrorCode,
@@ -19,6 +23,7 @@ import type { SenderHost } from '../core/sender.js';
 import { Link, type OpenSocket } from './link.js';
 import { EndpointList } from './endpoint-list.js';
 
+/** The callbacks through which the connector reports to its owner. */
 export interface ConnectorHost {
   /**
    * Called when `link` becomes the active link. `resendOutstanding`: also resend on it the requests that are
@@ -29,7 +34,7 @@ export interface ConnectorHost {
   linkLost(link: Link): void;
   onResponse(link: Link, requestId: number, response: Response): void;
   onWatchMessage(link: Link, watchId: number, message: WatchMessage): void;
-  /** Called when another cluster has replaced this client's cluster. */
+  /** Called when a different cluster now answers at this cluster's addresses, as after a restore from a backup. */
   onClusterReplaced(error: KvdError): void;
 }
 
@@ -45,6 +50,7 @@ export interface ConnectorOptions {
 
 /** If an address has not responded after this delay, the next one is dialed as well. */
 const DIAL_STAGGER_MS = 300;
+/** The maximum number of connection attempts in progress at once. */
 const DIALS_MAX = 3;
 /** The client fails over if a replica gives no useful response for this long. Doubles with each failover. */
 const NO_PROGRESS_MS = 1_500;
@@ -59,12 +65,14 @@ export const PROCESS_STALL_MS = 250;
 export class Connector implements SenderHost<Link> {
   /** The active link. */
   current: Link | null = null;
+  /** The id of the cluster that answered first. Empty until then. */
   clusterId = '';
   readonly endpointList: EndpointList;
   private readonly links = new Map<string, Link>();
   /** Links that were closed and whose sockets still exist. */
   private readonly closingLinks = new Set<Promise<void>>();
   private lastRequestId = 0;
+  /** The number of failovers since the last useful response. */
   private failovers = 0;
   private tickedMs = 0;
   private closed = false;
@@ -99,12 +107,13 @@ export class Connector implements SenderHost<Link> {
     const wasStalled = nowMs - this.tickedMs > PROCESS_STALL_MS;
     this.tickedMs = nowMs;
     for (const link of this.links.values()) {
-      // This process was not reading its sockets, so the silence is no evidence against the replica.
+      // After a stall, silence is no evidence against the replica, because this process was not reading its sockets.
       if (wasStalled) link.recordActivity(nowMs);
       else if (!link.checkLiveness(nowMs, () => this.nextRequestId())) {
         this.endpointList.avoid(link.address, nowMs, AVOID_MS * 2);
         this.drop(link, new KvdError('KVD_UNAVAILABLE', `${link.address} does not respond`), true);
       } else if (link !== this.current && link.welcome !== null && link.outstanding.size === 0) {
+        // No longer the active link, and its last response has arrived.
         this.drop(link, new KvdError('KVD_CLOSED', 'replaced'), false);
       }
     }
@@ -175,6 +184,7 @@ export class Connector implements SenderHost<Link> {
     if (address !== null) this.open(address, 'any', nowMs);
   }
 
+  /** Switches to the leader if it is known and is not the active replica, opening a link to it if necessary. */
   private followLeader(nowMs: number): void {
     const address = this.endpointList.leaderAddress;
     if (address === null || this.current === null || this.current.isLeader) return;
@@ -195,6 +205,7 @@ export class Connector implements SenderHost<Link> {
   /** Fails over to another replica if there is one, reusing an open link if possible. */
   private failOver(from: Link, nowMs: number): void {
     this.endpointList.avoid(from.address, nowMs, AVOID_MS);
+    // A link that was opened for a failover ('rotate') is still connecting, so do not start another.
     for (const link of this.links.values()) if (link.purpose === 'rotate' && link.welcome === null) return;
     const address = this.endpointList.pick(nowMs, (a) => a === from.address);
     if (address === null) return;
@@ -252,6 +263,8 @@ export class Connector implements SenderHost<Link> {
     // A replica other than the active one may report an outdated leader.
     if (this.current === null || link === this.current || link.isLeader)
       this.endpointList.updateMembers(welcome);
+    // A new link takes over, with all outstanding requests, if there is no active link or it was opened for a failover.
+    // A link to the leader takes over from a follower's, but leaves outstanding requests where they are.
     if (first && this.current === null) this.activate(link, true);
     else if (first && link.purpose === 'rotate') this.activate(link, true);
     else if (link.isLeader && link !== this.current && this.current?.isLeader !== true)
@@ -274,6 +287,7 @@ export class Connector implements SenderHost<Link> {
     this.closeLink(link);
     this.host.linkLost(link);
     if (failed) this.onFailed(link.address, error);
+    // If the active link was dropped, fall back to any other link that has completed its handshake.
     if (this.current !== null || this.closed) return;
     for (const other of this.links.values()) {
       if (other.welcome === null) continue;

@@ -1,15 +1,15 @@
 /**
- * The list of replica addresses: those passed to connect() and those discovered from replicas. Decides which address to
- * try next, which to back off from, and whether another cluster has replaced this client's cluster. Opens no
- * connections.
+ * The list of replica addresses: those passed to connect() and those discovered from replicas. Decides for connector.ts
+ * which address to try next, and which to back off from. It also detects that another cluster has replaced this
+ * client's cluster at the same addresses, as after a restore from a backup. Opens no connections.
  */
 import { KvdError, type Welcome } from '@kvd/protocol';
 
 const BACK_OFF_MS_MIN = 50;
 const BACK_OFF_MS_MAX = 5_000;
 /**
- * How long the last result for an address stays valid. While the client is searching for a replica, it retries sooner
- * than this.
+ * How long a wrong-cluster error from an address counts as evidence in isClusterReplaced(). While the client is
+ * searching for a replica, it retries each address sooner than this.
  */
 const FRESH_MS = 30_000;
 /** If only another cluster responds for this long, this client's cluster is considered gone. */
@@ -24,6 +24,7 @@ interface EndpointHealth {
 }
 
 export class EndpointList {
+  /** The address of each cluster member, by replica id. */
   private members: ReadonlyMap<number, string> = new Map();
   private leaderId = 0;
   private readonly healthByAddress = new Map<string, EndpointHealth>();
@@ -43,7 +44,7 @@ export class EndpointList {
     private readonly random: () => number,
   ) {}
 
-  /** Updates the members and the leader from a replica's welcome message. */
+  /** Updates the members and the leader from a replica's welcome message (its handshake response). */
   updateMembers(welcome: Welcome): void {
     this.leaderId = welcome.leaderId;
     if (welcome.members.length > 0) this.members = new Map(welcome.members.map((m) => [m.id, m.address]));
@@ -58,8 +59,8 @@ export class EndpointList {
   }
 
   /**
-   * Returns the address to try next: the leader's, else a configured endpoint, else a member's. Returns null if all are
-   * in backoff.
+   * Returns the address to try next: the one with the fewest consecutive failures. On a tie it prefers the leader, then
+   * the configured endpoints, then the other members. Returns null if all are in backoff or rejected by `except`.
    */
   pick(nowMs: number, except: (address: string) => boolean): string | null {
     let best: string | null = null;
@@ -89,7 +90,7 @@ export class EndpointList {
     this.avoid(address, nowMs, backOffMs * (0.5 + this.random() / 2));
   }
 
-  /** Called when the replica at the address responds but cannot serve requests at the moment. */
+  /** Keeps the address from being tried for `forMs`, without counting a failure. */
   avoid(address: string, nowMs: number, forMs: number): void {
     const health = this.healthOf(address);
     health.avoidUntilMs = Math.max(health.avoidUntilMs, nowMs + forMs);

@@ -64,6 +64,7 @@ function failureOf(
   const isRefused = refusal !== undefined && codes.every((code) => code === refusal);
   const haveAllFailed = [...errors.values()].every((error) => error !== undefined);
   if (!isRefused && !hasTimedOut && !(failsFast && haveAllFailed)) return null;
+  // Groups the addresses by failure reason, so that the message states each reason once.
   const addresses = new Map<string, string[]>();
   for (const [address, error] of errors) {
     const message = error?.message ?? 'no response';

@@ -68,6 +68,7 @@ export class Link implements SenderLink {
     this.socket = socket;
   }
 
+  /** Whether the DNS lookup of the replica's host name is in progress. */
   get isLookingUp(): boolean {
     return this.socket?.isLookingUp ?? false;
   }
@@ -77,6 +78,8 @@ export class Link implements SenderLink {
   }
 
   send(operation: Operation, nowMs: number): void {
+    // The sender has already added this operation, so it is the only one. Silence counts from now, because no response
+    // was expected before.
     if (this.outstanding.size === 1) {
       this.lastReceivedMs = nowMs;
       this.lastProgressMs = nowMs;

@@ -24,6 +24,7 @@ export async function checkSameCluster({ current, options: connectorOptions }: C
   const { endpoints, openSocket, name, handshakeTimeoutMs } = connectorOptions;
   const options = { name, handshakeTimeoutMs, token };
   const known = new Set([address, ...members.map((member) => member.address)]);
+  // An empty cluster id means that the replica does not belong to a cluster yet. Undefined: it did not answer.
   const nonMembers = clusterId === '' ? [] : endpoints.filter((endpoint) => !known.has(endpoint));
   const welcomes = await Promise.all(nonMembers.map((endpoint) => welcomeOf(endpoint, openSocket, options)));
   const others = nonMembers.filter((_, i) => ![undefined, '', clusterId].includes(welcomes[i]?.clusterId));

@@ -1,6 +1,8 @@
 /**
- * The queue of operations waiting to be sent, bounded in count and bytes. Mutations and reads have separate queues, so
- * that mutations waiting for a session do not block reads.
+ * The client's queue of operations waiting to be sent, bounded in count and bytes. Mutations (writes) and reads have
+ * separate queues. A mutation must wait until the client has opened a session, which deduplicates retries, and that
+ * wait must not block reads. An operation has "settled" once it has succeeded or failed, for example by timing out
+ * here.
  */
 import { Fifo, KvdError } from '@kvd/protocol';
 import type { Operation } from './operation.js';

@@ -1,9 +1,10 @@
 /**
- * One client operation, from the call until its promise settles: the request, its deadline, and the state of its
- * attempts.
+ * One client operation, from the call until its promise settles: the request (`task`), its deadline, and the state of
+ * its attempts. An attempt is one transmission of the request to a replica; sender.ts makes the attempts. A write that
+ * must not be applied twice gets a sequence number in the client's session, by which the cluster recognizes a retry.
  *
- * It also decides which outcome may be reported when the operation fails. 'not-done' is allowed only if no attempt can
- * have been applied, or can still be. Otherwise the outcome is unknown, whatever later attempts return.
+ * This file also decides which outcome may be reported when the operation fails. 'not-done' is allowed only if no
+ * attempt can have been applied, or can still be. Otherwise the outcome is 'unknown', whatever later attempts return.
  */
 import {
   copyBytes,
@@ -25,7 +26,8 @@ import {
 import type { SequenceNumber } from './session.js';
 
 /**
- * The author and reason that the history records for a mutation. An empty principal means the principal of the session.
+ * The author (`principal`) and reason that the history records for a mutation. An empty principal means the author
+ * given when the session was opened.
  */
 export interface Note {
   readonly principal: string;
@@ -54,6 +56,7 @@ type IdempotentTask =
   /** Any other idempotent command, already encoded. */
   | { readonly type: 'repeatable'; readonly command: Uint8Array };
 
+/** Omits `timeoutMs` from each member of a union. */
 type WithoutTimeout<R> = R extends unknown ? Omit<R, 'timeoutMs'> : never;
 
 export type ReadTask = WithoutTimeout<Exclude<Request, MutateRequest>>;
@@ -61,7 +64,10 @@ export type ReadTask = WithoutTimeout<Exclude<Request, MutateRequest>>;
 /** The request to the cluster, without the fields that each attempt sets anew. */
 export type Task = SequencedTask | IdempotentTask | ReadTask;
 
-/** The fraction of the remaining time that is withheld from the replica, so that its response arrives in time. */
+/**
+ * A replica is given a shorter timeout than the client has left, so that its response arrives in time. This margin is a
+ * fraction of the remaining time, within the bounds below.
+ */
 const RESPONSE_MARGIN_FRACTION = 0.1;
 /**
  * The minimum time reserved for the response, because a replica checks its deadlines only every 100 ms. Never more than
@@ -73,7 +79,7 @@ const RESPONSE_MARGIN_MS_MAX = 500;
 const OVERHEAD_BYTES = 128;
 
 export class Operation {
-  /** The id of its requests, the same on every connection; 0 until the operation is admitted. */
+  /** The id of its requests, the same on every connection; 0 while the operation still waits in the client's queue. */
   requestId = 0;
   /** Its sequence number in the session, or null if it has none (yet). */
   sequenceNumber: SequenceNumber | null = null;
@@ -106,6 +112,7 @@ export class Operation {
     private readonly onError: (error: KvdError) => void,
   ) {
     this.bytes = OVERHEAD_BYTES + payloadBytes(task);
+    // Exactly the SequencedTask variants have a `note` field, even if it is null.
     this.isMutation = 'note' in task;
   }
 
@@ -174,6 +181,7 @@ export class Operation {
   /** Returns the error to fail with when the last response was `error`, which may apply to only one attempt. */
   finalError(error: KvdError): KvdError {
     if (!this.mayBeApplied || error.outcome === 'unknown') return error;
+    // Some errors are recorded by the state machine, and so hold for all attempts.
     if (outcomeOf(error.code, true) === 'not-done') return error;
     const code: ErrorCode = ERRORS[error.code].retry ? 'KVD_OUTCOME_UNKNOWN' : error.code;
     return withCause(
@@ -191,7 +199,10 @@ export class Operation {
     return this.retryAtMs > 0 ? Math.min(this.retryAtMs, this.deadlineMs) : this.deadlineMs;
   }
 
-  /** Returns the error to fail with when the deadline has passed. */
+  /**
+   * Returns the error to fail with when the deadline has passed. `neverSentReason` is used if the operation never left
+   * the client's queue.
+   */
   timeoutError(neverSentReason: string): KvdError {
     const last = this.lastError;
     const after = `after ${this.timeoutMs} ms${last === null ? '' : ` (last: ${last.code} ${last.message})`}`;

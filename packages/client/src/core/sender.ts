@@ -6,7 +6,13 @@
  * Sans-I/O: it has no I/O, clock, timer or promise. Each input carries the current time, and effects go to a
  * `SenderHost`. `@kvd/client` and the simulator's clients therefore run this same code.
  *
- * An operation that may have been applied never fails with 'not-done' (operation.ts).
+ * A session is a record in the cluster that keeps the result of each numbered mutation (write) until the client
+ * acknowledges it, so that a retry gets the stored result instead of being applied again. An operation first waits in
+ * the `backlog`, and is then "admitted": given a request id and sent on a link (a connection to one replica). The
+ * sender also makes "control" requests of its own, to open, keep alive and close the session, and to query outcomes.
+ *
+ * A failed operation reports the outcome 'not-done' or 'unknown'. An operation that may have been applied never fails
+ * with 'not-done' (operation.ts).
  */
 import {
   type CommandResult,
@@ -32,7 +38,7 @@ export interface SenderLink {
   send(operation: Operation, nowMs: number): void;
 }
 
-/** Provides the links and the timer. */
+/** Provides the active link and request ids, and is told how the replicas respond, so that it can fail over. */
 export interface SenderHost<L extends SenderLink> {
   /** The active link. */
   readonly current: L | null;
@@ -47,6 +53,7 @@ export interface SenderHost<L extends SenderLink> {
 }
 
 export interface SenderOptions extends BacklogBounds {
+  /** The default author that the history records for the mutations of the session. */
   readonly principal: string;
   readonly inFlightMax: number;
   readonly inFlightBytesMax: number;
@@ -67,8 +74,8 @@ const RETRY_MS_MAX = 1_000;
  */
 const ATTEMPT_MS_MIN = 200;
 /**
- * How many more sequence numbers a session issues after an operation with an unknown outcome. The replicas retain all
- * results from that operation on. After that a new session is opened, and the old one expires on its own.
+ * An operation with an unknown outcome is never acknowledged, so the replicas retain all results of the session from
+ * that operation on. Once they retain this many, a new session is opened, and the old one expires on its own.
  */
 const SEQUENCES_AFTER_UNKNOWN_MAX = 1024;
 
@@ -149,6 +156,7 @@ export class Sender<L extends SenderLink> {
     return [...this.admitted.values(), ...this.backlog];
   }
 
+  /** Explains, for a timeout error, why an operation is still in the backlog. */
   private waitReason({ isMutation }: Operation, noLinkReason: string): string {
     if (this.host.current === null) return noLinkReason;
     if (!isMutation || this.session !== null) return 'too many operations were in flight';
@@ -197,7 +205,7 @@ export class Sender<L extends SenderLink> {
     }
   }
 
-  /** Removes an operation that ends from all lists. */
+  /** Stops tracking an operation that is about to succeed or fail, which frees its share of the in-flight limits. */
   private release(operation: Operation): void {
     if (!this.admitted.delete(operation.requestId)) return;
     this.admittedBytes -= operation.bytes;
@@ -225,6 +233,7 @@ export class Sender<L extends SenderLink> {
     if (this.backlog.length > 0) this.pump();
   }
 
+  /** Handles an error response: retries the operation, fails it, or asks the cluster for its outcome. */
   private onRefusal(operation: Operation, link: L, error: KvdError): void {
     if (error.outcome === 'unknown') operation.uncertain = true;
     if (operation.isResolvingOutcome) return;
@@ -232,11 +241,13 @@ export class Sender<L extends SenderLink> {
     if (operation.task.type === 'open-session') this.sessionError = error;
     if (error.code === 'KVD_SESSION_EXPIRED' && this.sessionOf(operation) !== null) this.session = null;
     if (this.host.onRefused(link, error.code) || ERRORS[error.code].retry) {
+      // If an attempt is still outstanding on another link, wait for that response instead.
       if (operation.outstanding === 0) this.retryLater(operation, error);
       return;
     }
     const finalError = operation.finalError(error);
     const { sequenceNumber } = operation;
+    // finalError() returns a different error only if an earlier attempt may have been applied.
     if (finalError === error || sequenceNumber === null) this.fail(operation, finalError);
     else this.resolveOutcome(operation, sequenceNumber, error);
   }
@@ -319,7 +330,8 @@ export class Sender<L extends SenderLink> {
   canAssignSequence(nowMs: number): boolean {
     const { session } = this;
     if (session === null) return false;
-    // Replace a session that may have expired, to avoid an error, but only while it has no mutation in flight.
+    // Replace a session that has been idle so long that it may have expired, to avoid an error, but only while it has
+    // no mutation in flight. Also replace one in which an unknown outcome "pins" too many results.
     const isStale = session.isStale(nowMs) && !session.has('under-way');
     const { retainedResults } = session;
     if (isStale || (retainedResults >= SEQUENCES_AFTER_UNKNOWN_MAX && session.isPinned)) this.session = null;
@@ -372,7 +384,8 @@ export class Sender<L extends SenderLink> {
       { type: 'keep-alive', origin: session.reportOrigin() },
       this.options.controlTimeoutMs,
       (result) => {
-        // Without a response the session may expire; the next mutation then opens another.
+        // The acknowledgment may not have arrived, so let it be sent again. If the session expires meanwhile, the next
+        // mutation opens another.
         if (result instanceof KvdError) session.reportedLowest = 0;
       },
     );
@@ -389,7 +402,7 @@ export class Sender<L extends SenderLink> {
     else this.sendControl({ type: 'close-session', session: session.id }, timeoutMs, done);
   }
 
-  /** The open session, if the operation is in it. */
+  /** Returns the open session if the operation belongs to it, and otherwise null. */
   private sessionOf({ task, sequenceNumber }: Operation): Session | null {
     const origin = task.type === 'keep-alive' ? task.origin : sequenceNumber;
     return origin?.session === this.session?.id ? this.session : null;

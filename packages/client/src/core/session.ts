@@ -25,6 +25,7 @@ export interface SequenceNumber extends Origin {
 export class Session {
   /** The lowest unanswered number last reported to the replicas. They retain all results from there on. */
   reportedLowest = 0;
+  /** The last sequence number issued. */
   private sequence = 0;
   /** The issued sequence numbers, in order. Those with a known outcome are dropped from the front. */
   private readonly issued = new Fifo<SequenceNumber>();
@@ -66,7 +67,9 @@ export class Session {
     return this.sequence + 1 - this.lowestUnanswered();
   }
 
-  /** Whether an unknown outcome prevents the replicas from discarding results. */
+  /**
+   * Whether the oldest unanswered mutation has an unknown outcome, which keeps the replicas from discarding results.
+   */
   get isPinned(): boolean {
     return this.retainedResults > 0 && this.issued.peek()?.state === 'unknown';
   }

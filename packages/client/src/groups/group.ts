@@ -1,6 +1,7 @@
 /**
- * Group membership (presence, service discovery): `kv.group(name)`. Each member has a key `kvd/group/NAME/ID`
- * (membership.ts).
+ * Group membership (presence, service discovery): `kv.group(name)`. Application processes join a named group, and can
+ * list or observe its live members. Each member is a key `kvd/group/NAME/ID`, attached to a lease that the member keeps
+ * alive (membership.ts). ID is 16 random hex digits.
  */
 import { randomBytes } from 'node:crypto';
 import { type Bytes, ownedBytes } from '../bytes.js';

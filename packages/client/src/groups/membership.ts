@@ -1,5 +1,6 @@
 /**
- * One member of a group: a key attached to a lease that is kept alive.
+ * One application process's membership in a group (`kv.group(name).join()`, for presence or service discovery): a key
+ * attached to a lease that the process keeps alive.
  *
  * Rule: the key exists as long as the member's process is alive and can reach the cluster. Otherwise it is deleted
  *   after ttlMs.
@@ -40,11 +41,13 @@ export class Membership {
    * closed. Its reason is the KvdError.
    */
   readonly signal: AbortSignal;
+  /** The controller of `signal`. Unlike `left`, it does not fire on leave(). */
   private readonly lost = new AbortController();
   /** Fires when the member has left. */
   private readonly left = new AbortController();
   /** The leases that the key may be attached to, newest last. */
   private leases: readonly Lease[] = [];
+  /** Removes the cleanup that would run when the client closes. */
   private readonly unregister: () => void;
 
   private constructor(
@@ -151,6 +154,9 @@ export class Membership {
     }
   }
 
+  /**
+   * Retries joining until it succeeds. Resolves with the revision of the join, or with 0 if the membership has ended.
+   */
   private async rejoin(): Promise<number> {
     const { signal } = this.left;
     while (!signal.aborted) {
@@ -167,6 +173,7 @@ export class Membership {
     return 0;
   }
 
+  /** Ends the membership for good because of `error`, and fires `signal`. */
   private end(error: KvdError): void {
     if (this.left.signal.aborted) return;
     this.left.abort();

@@ -1,4 +1,8 @@
-/** Yields the contents of a prefix, and again whenever they change. A slow reader gets only the latest state. */
+/**
+ * Yields the contents of a prefix, and again whenever they change; `Group.observe()` is built on this. A `Mirror` keeps
+ * an in-memory copy of the prefix up to date. A `WatchReader` is the async iterator: it calls `take` for the next item
+ * when its consumer is waiting, so a slow consumer gets only the latest state.
+ */
 import { checkOptions, KvdError } from '@kvd/protocol';
 import { checkObject, checkSignal } from '../checks.js';
 import { isTimeout, onAbort } from '../abort.js';
@@ -16,10 +20,12 @@ export function observeRange<T>(
 ): AsyncIterableIterator<T> {
   const signal = checkSignal(checkObject('options', options).signal);
   let mirror: Mirror | null = null;
+  /** Null while the iteration is running. `{ error: null }` is a normal end. */
   let end: { readonly error: Error | null } | null = null;
   /** A fingerprint of the state that was yielded last: its keys and their revisions. */
   let lastYielded: string | null = null;
 
+  /** Returns the current view, or undefined if there is nothing new to yield. */
   const take = (): T | undefined => {
     if (mirror === null || end !== null) return undefined;
     const entries = mirror.entries();
@@ -28,6 +34,7 @@ export function observeRange<T>(
     lastYielded = state;
     return toView(entries);
   };
+  /** Ends the iteration with `error`. Null and KVD_CLOSED end it normally. */
   const finish = (error: unknown): void => {
     end ??= {
       error: error instanceof KvdError && error.code === 'KVD_CLOSED' ? null : (error as Error | null),
@@ -45,6 +52,7 @@ export function observeRange<T>(
     signal === undefined || signal.aborted
       ? (): void => undefined
       : onAbort(signal, () => {
+          // An ordinary abort ends the iteration silently, but a timeout is reported as an error.
           if (isTimeout(signal)) end = { error: new KvdError('KVD_CLOSED', 'the signal timed out') };
           finish(null);
         });

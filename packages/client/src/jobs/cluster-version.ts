@@ -1,4 +1,8 @@
-/** The client's cache of the cluster version. The version never decreases, so the cached value is a lower bound. */
+/**
+ * The client's cache of the cluster version: a number for the set of features that all replicas support, which rises
+ * after a rolling upgrade. Job queues use it to choose between old and new formats. The version never decreases, so the
+ * cached value is a lower bound.
+ */
 import { KvdError, CLUSTER_VERSION } from '@kvd/protocol';
 import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from '../requests/caller.js';
 import type { OperationOptions } from '../options.js';
@@ -30,6 +34,7 @@ export class ClusterVersionCache {
         .catch(rethrowAsVersionTooLow);
       this.known = Math.max(this.known, version);
     } catch (error) {
+      // KVD_LEVEL_TOO_LOW: the cluster is too old to know the query, so the cached version stays as it is.
       if (!(error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW')) throw error;
     }
   }

@@ -8,9 +8,13 @@ import { pause } from './retry.js';
 /** The wait is bounded, because one isolated job may be waiting for the result of another. */
 const WAIT_MS_MAX = 60_000;
 
+/** Resolves when all isolated jobs queued so far have ended. */
 let last: Promise<unknown> = Promise.resolve();
 
-/** The task also runs as soon as one of the signals fires, so it has to check them itself. */
+/**
+ * Runs `task` when the earlier isolated jobs have ended, or after WAIT_MS_MAX. It also runs `task` as soon as one of
+ * the signals fires, so the task has to check the signals itself.
+ */
 export function runIsolated<T>(task: () => Promise<T>, signals: AbortSignal[]): Promise<T> {
   const before = last;
   const previousDone = new AbortController();

@@ -1,9 +1,11 @@
 /**
  * Reads and writes the state of a job that persists between attempts: its progress and the results of its steps
- * (docs/internals/JOBS.md, "Keys"). Values are held as JSON text, so a handler cannot mutate them.
+ * (docs/internals/JOBS.md, "Keys"). A step is a part of the handler, `job.step(name, task)`, whose result is stored so
+ * that a later attempt can skip it. Values are held as JSON text, so a handler cannot mutate them.
  *
- * From cluster version 7 on, each step has its own key. Before that, all steps are stored inline in the job's "notes":
- * the key `notes/ID`, which also holds the progress.
+ * The progress is stored in the job's "notes", the key `notes/ID`. From cluster version 7 (STRICT_QUEUES_VERSION) on,
+ * each step has its own key, `step/ID/NNNNN`. In older clusters the steps are stored "inline" in the notes:
+ * `{"progress":…,"steps":{"NAME":…}}`. A job that lived through an upgrade can have steps in both places.
  */
 import {
   ifNonNegativeInteger,
@@ -29,6 +31,7 @@ interface StoredJobState {
   readonly steps: StepResults;
   /** How many steps have keys of their own. */
   readonly storedSteps: number;
+  /** True if the replica left out the steps that have their own keys, so that the worker has to read them. */
   readonly stepsOmitted: boolean;
 }
 
@@ -36,7 +39,7 @@ export interface JobStoreContext {
   readonly kv: QueueClient;
   readonly keys: QueueKeys;
   readonly clusterVersion: number;
-  /** The worker session. Its signal aborts all retries. */
+  /** The worker's registration with the queue. Its signal aborts all retries. */
   readonly session: { readonly signal: AbortSignal };
 }
 
@@ -57,7 +60,10 @@ export class JobStore {
   /** The progress that is waiting to be written. A later report replaces it. */
   private nextProgress: { json: string; readonly written: Promise<void> } | undefined;
 
-  /** `commit` applies operations if the worker still holds the job, and throws otherwise. */
+  /**
+   * `notes` is the JSON of a `StoredJobState`, as delivered with the job. `commit` applies operations if the worker
+   * still holds the job, and throws otherwise.
+   */
   constructor(
     private readonly context: JobStoreContext,
     private readonly id: string,
@@ -144,6 +150,7 @@ export class JobStore {
     return written;
   }
 
+  /** Rewrites `notes/ID` with this progress, the existing inline steps, and `newSteps`. */
   private async writeNotes(progress: string | undefined, newSteps: StepResults): Promise<void> {
     const { keys } = this.context;
     const steps = new Map([...(await this.loadInlineSteps()), ...newSteps]);
@@ -190,6 +197,7 @@ function parseNotes(value: Uint8Array): StoredJobState {
   };
 }
 
+/** Returns `value` if it fits into one key. `subject` begins the error message, as in "the progress takes". */
 function checkSize(subject: string, value: string): string {
   const bytes = Buffer.byteLength(value);
   if (bytes <= VALUE_BYTES_MAX) return value;

@@ -1,4 +1,8 @@
-/** Read-only views of jobs and schedules, and helpers that parse their stored records. */
+/**
+ * The read-only views of jobs and schedules (recurring jobs) that `queue.get()`, `queue.jobs()` and `queue.schedules()`
+ * return, and helpers that parse the stored records. Records are JSON values of ordinary keys, which a user can
+ * overwrite "by hand", so the helpers must expect malformed values.
+ */
 import { isUtf8 } from 'node:buffer';
 import {
   jobDataOf,
@@ -70,6 +74,7 @@ export function viewOf<Data>(job: StoredJob): JobView<Data> {
  */
 export function idIn({ key, keyBytes }: Entry, prefix: string): string | null {
   const id = key.slice(prefix.length);
+  // `\P{Cc}` matches anything but a control character.
   const isId = /^\P{Cc}+$/u.test(id) && Buffer.byteLength(id) <= JOB_ID_BYTES_MAX && isUtf8(keyBytes);
   return isId ? id : null;
 }

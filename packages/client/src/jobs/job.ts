@@ -1,4 +1,11 @@
-/** A running job, as passed to the handler: steps, progress, completion and release. */
+/**
+ * A running job, as passed to the handler of `queue.work()`: steps, progress, completion and release. The worker drives
+ * it through the `@internal` methods: run(), then complete() or fail().
+ *
+ * A worker "holds" a job from its dispatch until a "transition", the transaction that moves the job to its next state
+ * (done, failed, delayed or waiting). The hold is identified by a claim, the revision of the dispatch. Every write for
+ * the job is conditional on that claim, so a worker that has lost the job to another worker cannot change it.
+ */
 import {
   afterFailure,
   countedAttempt,
@@ -38,14 +45,19 @@ import { warn } from './warn.js';
 export interface WorkerContext {
   readonly kv: QueueClient;
   readonly keys: QueueKeys;
+  /** The worker's registration with the queue. Its signal aborts all retries. */
   readonly session: WorkerSession;
   /** True if the cluster is too old to dispatch jobs, so that clients claim jobs themselves. */
   readonly isLegacyCluster: boolean;
-  /** A lower bound of the cluster version, or 0 if it is below 7. It may increase while a job runs. */
+  /**
+   * A lower bound of the cluster version (the feature level that all replicas support), or 0 if the cluster is older
+   * than version 7 and cannot report it. It may increase while a job runs.
+   */
   readonly clusterVersion: number;
   readonly versionCache: ClusterVersionCache;
   /** How long finished jobs of the queue are retained, unless a job has its own setting. */
   readonly keepMs: number;
+  /** Combines the transitions of several jobs into one transaction. */
   readonly completions: TransactionBatcher;
 }
 
@@ -67,7 +79,7 @@ export class Job<Data = unknown> {
   private readonly stopped = new AbortController();
   /** Ends the wait for the handler. */
   private interrupt: (reason: unknown) => void = () => undefined;
-  /** Settles when it is known whether the job was ended. */
+  /** The latest transition. Settles when it is known whether the transition was applied. */
   private pendingTransition: Promise<unknown> = Promise.resolve();
   private readonly store: JobStore;
   private steps: Steps | undefined;
@@ -80,7 +92,10 @@ export class Job<Data = unknown> {
     private readonly context: WorkerContext,
     private readonly assigned: AssignedJob,
     private readonly record: JobRecord,
-    /** The name under which the worker runs the handler (awaiters.ts). */
+    /**
+     * The function name under which the worker runs the handler. `worker.close()` looks for it in the async stack
+     * trace, to avoid waiting for a handler that is itself awaiting close() (awaiters.ts).
+     */
     private readonly taskName: string,
   ) {
     this.id = assigned.id;
@@ -126,10 +141,10 @@ export class Job<Data = unknown> {
         this.stop(error);
       },
     });
-    // An async stack trace ends at a promise with two listeners, so run the step under the task's name again
-    // (awaiters.ts).
+    // The promise of a step has two listeners, and an async stack trace ends at such a promise. Run the step under
+    // `taskName` again, so that the name is still in the traces of calls made inside the step.
     const result = this.steps.run(name, () => runNamedTask(this.taskName, task));
-    // A handler that has started several steps may never await those after the first that fails.
+    // Prevents an unhandled rejection: a handler that has started several steps may stop awaiting after one fails.
     result.catch(() => undefined);
     return result as Promise<StepResult<Awaited<T>>>;
   }
@@ -195,6 +210,10 @@ export class Job<Data = unknown> {
     }
   }
 
+  /**
+   * Calls the handler, and calls it again if it threw a step's error that was replayed from an earlier attempt. A
+   * replayed error has lost its class, so the handler may have failed to recognize it (`Steps.restartAfter()`).
+   */
   private async callHandler(handler: (job: this) => unknown): Promise<unknown> {
     for (;;) {
       try {
@@ -222,7 +241,8 @@ export class Job<Data = unknown> {
       await retryTransient(() => this.transition({ to: 'done', value }), signal);
     } catch (error) {
       if (value === undefined || !isQuotaError(error)) throw error;
-      // The handler has done its work, and would repeat it in another attempt.
+      // The result exceeds the token's quota. Complete the job without it, because another attempt would repeat the
+      // work.
       await retryTransient(() => this.transition({ to: 'done' }), signal);
       onResultDropped(error);
     }
@@ -231,8 +251,10 @@ export class Job<Data = unknown> {
   /** @internal Records a failed attempt. Returns true if it was the last one. */
   async fail(error: unknown): Promise<boolean> {
     if (await this.waitForTransition()) return false;
+    // After a fatal error, `attempts: 0` makes afterFailure() fail the job instead of scheduling a retry.
     const record = this.fatal === undefined ? this.record : { ...this.record, attempts: 0 };
     const nextState = afterFailure(record, countedAttempt(this.assigned), errorReport(this.fatal ?? error));
+    // If the error text exceeds the token's quota, only its beginning is stored.
     await failWithinQuota(nextState, (transitionOptions) =>
       retryTransient(() => this.transition(transitionOptions), this.context.session.signal),
     );
@@ -305,6 +327,7 @@ export class Job<Data = unknown> {
       claim: this.assigned.claim,
       keepMs,
     });
+    // A move with no other operations checks the claim itself, so it can share a transaction with other jobs.
     if (!isLegacyCluster && operations.length === 0) {
       const done = await completions.add(move);
       if (done.type !== 'job-moved' || !done.moved) throw this.markLost();
@@ -317,6 +340,7 @@ export class Job<Data = unknown> {
     return results.slice(moves.length);
   }
 
+  /** Throws unless the cluster is new enough to support `release({ delayMs })`. */
   private async requireDelayedRelease(): Promise<void> {
     const { versionCache, session } = this.context;
     await retryTransient(() => versionCache.refresh({ signal: session.signal }), session.signal);

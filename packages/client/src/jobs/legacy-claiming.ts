@@ -1,12 +1,16 @@
 /**
- * Client-side job claiming, for a cluster that does not dispatch jobs because a replica is older than 0.4.0. It works
- * as 0.3.0 clients do, except that it polls instead of watching.
+ * Client-side job claiming. Normally the cluster dispatches jobs to workers. If a replica is older than kvd 0.4.0 it
+ * cannot, so workers move jobs between keys themselves. This works as in 0.3.0 clients, except that it polls instead of
+ * watching.
  *
  * Rule: a transaction moves a job only on the condition that the job is still where it was.
  * Why: the job is never lost, and the client that moves it knows that no other client does.
  *
- * JOBS.md, "Keys", describes the keys that are used here (`ready`, `later`, `running`, `tries`, `notes`) and their
- * values.
+ * The keys of a queue that are used here (JOBS.md, "Keys"):
+ * - `job/ID`: the job's data and options. `notes/ID`: its progress and stored steps. `tries/ID`: its failed attempts.
+ * - `ready/POSITION`, `later/TIME-POSITION`: the id of a job that may start now, or at TIME.
+ * - `running/ID`: the worker that runs the job. The revision that wrote this key is the worker's "claim" on the job.
+ * - `worker/NAME`: exists, attached to a lease, while that worker is alive. `session.key` is this worker's.
  */
 import {
   jobDataOf,
@@ -37,6 +41,7 @@ export async function claimJobs(
   const due = { from: keys.keyOf('later'), to: keys.keyOf('later', sortableDigits(Date.now())) };
   const claimed: AssignedJob[] = [];
   for (const range of [due, { prefix: keys.keyOf('ready') }])
+    // Reads more entries than needed, because other workers may claim some of them first.
     for await (const queueEntry of kv.scan({ ...LINEARIZABLE, ...range, limit: 4 * limit })) {
       if (claimed.length === limit) return claimed;
       const job = await claimJob(kv, keys, session, queueEntry);
@@ -53,6 +58,7 @@ async function claimJob(
   queueEntry: Entry,
 ): Promise<AssignedJob | null> {
   const id = queueEntry.text();
+  // `place` is the job's position in the queue: the 16 digits at the end of its `ready` or `later` key.
   const running = JSON.stringify({ worker: session.name, place: Number(queueEntry.key.slice(-16)) });
   const txn = kv
     .txn()
@@ -101,12 +107,14 @@ export async function requeueStalledJobs(kv: QueueClient, keys: QueueKeys): Prom
     const job = await loadJob(kv, keys, entry.key.slice(keys.keyOf('running').length), entry.modRevision);
     if (job === null) continue;
     const requeue = keys.ifClaimed(job.id, job.claim, ...transitionOperations(keys, job, { to: 'delayed' }));
+    // The added compare checks that the worker's key is still absent, or has no lease.
     await commit(kv, { ...requeue, compares: [...requeue.compares, compare.lease(worker, '=', 0)] });
   }
 }
 
 /**
- * Returns the key operations that emulate `moveJob` of cluster version 6. A requeued job goes to the back of the queue.
+ * Returns the plain key operations that move a running job to the state `to`. They emulate the `moveJob` operation,
+ * which clusters older than version 6 lack. A requeued job goes to the back of the queue.
  */
 export function transitionOperations(
   keys: QueueKeys,

@@ -32,7 +32,10 @@ export function commit(
     .commit(options);
 }
 
-/** `of` selects the jobs: those in a state, a single job (`one`), or those of a `worker`. See `jobs` in requests.ts. */
+/**
+ * `of` selects the jobs: those in a state, a single job (`one`), or those of a `worker`. `name` is then the page
+ * cursor, the job id or the worker's name, respectively. See `jobs` in requests.ts of @kvd/protocol.
+ */
 type JobsQuery = Pick<JobsRequest, 'of'> & Partial<Pick<JobsRequest, 'name' | 'after' | 'limit'>>;
 
 /**

@@ -1,4 +1,11 @@
-/** The job queue API. A job is never lost, and is completed exactly once. JOBS.md describes how jobs are stored. */
+/**
+ * The job queue API: `kv.queue(name)`. A job is never lost, and is completed exactly once.
+ *
+ * A queue is a set of ordinary keys under `kvd/queue/NAME/` (JOBS.md, "Keys"). `job/ID` holds a job's data and options,
+ * and a key under `ready/`, `later/` (delayed), `running/`, `failed/` or `done/` gives its state. `schedule/ID` defines
+ * a recurring job, whose data is in `scheduled/ID`. `QueueKeys` builds these keys and the transactions that change
+ * them. KVD_LEVEL_TOO_LOW means that some replica is too old for a feature.
+ */
 import {
   checkOptions,
   checkUnambiguousZone,
@@ -72,6 +79,7 @@ export interface QueueStatus {
   readonly failed: number;
 }
 
+/** The default TTL of a worker's lease. When the lease expires, the worker's jobs go to other workers. */
 const TTL_MS = 10_000;
 /** After a lost response, add() keeps querying for this long whether the job was added. */
 const OUTCOME_TIMEOUT_MS = 10_000;
@@ -131,6 +139,7 @@ export class Queue<Data = unknown> {
     const job: EnqueueOptions = Object.fromEntries(ADD_OPTIONS.map((name) => [name, mutationOptions[name]]));
     for (const name of ADD_OPTIONS) delete mutationOptions[name];
     const enqueue = op.enqueue(this.name, data, { ...job, keepMs: job.keepMs ?? this.keepMs });
+    // Concurrent adds share one transaction, unless the call has its own timeout, signal, principal or reason.
     const isPlain = Object.values(mutationOptions).every((value) => value === undefined);
     const done = isPlain
       ? await this.addBatcher.add(enqueue)
@@ -190,6 +199,7 @@ export class Queue<Data = unknown> {
     if (state !== undefined && !LISTED_STATES.includes(state))
       throw badRequest(`state: '${state}' is not one of ${LISTED_STATES.join(', ')}`);
     for (const of of state === undefined ? LISTED_STATES : [state])
+      // For a query by state, `name` is the page cursor: '' for the first page, null after the last.
       for (let name: string | null = ''; name !== null; ) {
         const page: JobsPage = await this.queryJobs({ of, name }, options);
         for (const job of page.jobs) yield viewOf<Data>(job);
@@ -268,9 +278,12 @@ export class Queue<Data = unknown> {
     const declare = keys.schedule(id, timetable, data, { keepMs, ...options }, Date.now());
     const stored = (await kv.get(keys.keyOf('schedule', id), LINEARIZABLE))?.text();
     checkUnambiguousZone(timetable, stored);
+    // Declaring an unchanged schedule is a no-op, so a schedule that has ended must be reopened first.
     const reopen = keys.reopenSchedule(id, stored);
     if (reopen !== null) await this.commitSetting(reopen);
     await this.commitSetting(declare);
+    // Waits for the leader to store the next run: `nextMs` is undefined until then, and null if there is none. A
+    // schedule that was removed in the meantime counts as 0, which ends the wait.
     for (
       const timeout = AbortSignal.timeout(NEXT_RUN_TIMEOUT_MS);
       !timeout.aborted;
@@ -316,6 +329,7 @@ export class Queue<Data = unknown> {
     const revision = await kv.revision(options);
     const count = (range: { prefix?: string; from?: string; to?: string }): Promise<number> =>
       kv.count({ ...options, ...range, revision });
+    // Keys under `later/` sort by start time. Those before `now` are due, and count as waiting.
     const now = keys.keyOf('later', sortableDigits(Date.now()));
     const [ready, due, delayed, running, failed] = await Promise.all([
       count({ prefix: keys.keyOf('ready') }),
@@ -383,6 +397,7 @@ export class Queue<Data = unknown> {
     } catch (error) {
       if (!(error instanceof KvdError) || error.code !== 'KVD_LEVEL_TOO_LOW') throw error;
     }
+    // The cluster is too old to move jobs itself, so requeue the job with plain key operations.
     const job = await kv.get(keys.keyOf('job', id));
     if (job === undefined) return false;
     const success = [
