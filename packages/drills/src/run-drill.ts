@@ -1,7 +1,13 @@
 /**
- * Runs one drill: starts a cluster of real processes from a template, puts it under load, lets the drill inject its
- * faults, clears all faults, and checks the invariants. A drill that aborts has failed, but what happened up to that
- * point is still checked.
+ * Runs one drill, a fault injection test against a cluster of real kvd processes:
+ *
+ * 1. Start the cluster from a template: the data directories of an empty cluster that was bootstrapped earlier.
+ * 2. Start the load: clients that read and write, and record every operation in a history.
+ * 3. Let the drill inject its faults, for example kill a replica or cut a network link.
+ * 4. Clear all faults, then check the history and that all replicas have the same state.
+ *
+ * If a drill throws while injecting its faults, it has failed, but what happened up to that point is still checked.
+ * `context.check(name, ok, detail)` records a check for the report and does not throw.
  */
 import { checkHistory, formatFinal, formatHeader, formatOperation, type History } from '@kvd/checker';
 import { mkdirSync, rmSync } from 'node:fs';
@@ -88,6 +94,8 @@ async function injectFaultsUnderLoad(
     progress = setInterval(() => context.options.progress.progress(load, context.now), PROGRESS_MS);
     await context.sleep(WARM_UP_MS);
     await drill.injectFaults(context);
+    // Replicas are connected through proxies, which inject the network faults. Check that each kind of network fault
+    // that the drill expects really happened at least once.
     if (drill.expectedLinkEffects !== undefined) {
       const detail = drill.expectedLinkEffects
         .map((effect) => `${network.count(effect)} ${EFFECTS[effect]}`)
@@ -117,6 +125,7 @@ async function recover(context: DrillContext): Promise<number> {
   const { cluster, network, load } = context;
   network.heal();
   for (const id of context.ids) cluster.resume(id);
+  // Restart every replica that is not running.
   context.restart(...context.others(...cluster.running));
   const healedMs = context.now;
   const served = await cluster.waitFor(RECOVERY_MS_MAX, () => load.allSucceededSince(healedMs));
@@ -142,6 +151,7 @@ async function checkDrill(
       context.check('every replica can be read', false, `replica ${id}: ${messageOf(error)}`),
     );
   const longestGap = load.longestGap(loadedMs, tookMs);
+  // `mayStall` marks a drill whose faults are allowed to make the cluster unavailable.
   if (!drill.mayStall) {
     const detail = `longest gap ${Math.round(longestGap.ms)} ms, at most ${GAP_MS_MAX} ms`;
     context.check('operations went on', longestGap.ms <= GAP_MS_MAX, detail);
@@ -185,6 +195,7 @@ async function checkDrill(
  */
 async function checkConvergence(context: DrillContext): Promise<string | null> {
   const { cluster, ids } = context;
+  // The detail text of the check: the distinct state hashes, or else a description of what went wrong.
   let found = 'not all replicas responded';
   let hash: string | null = null;
   await cluster.waitFor(RECOVERY_MS_MAX, async () => {
@@ -199,8 +210,8 @@ async function checkConvergence(context: DrillContext): Promise<string | null> {
     hash = hashes.size === 1 ? found : null;
     return true;
   });
-  // A replica that detected divergence has replaced its state and is correct at the end, but it still counts as a
-  // failure.
+  // A replica that detected divergence has replaced its state and is correct at the end, but the drill must still fail.
+  // So the check passes only if `found` is still the one common hash.
   const diverged = ids.filter((id) => cluster.log(id).includes(DIVERGED));
   if (diverged.length > 0) found = `the state of replica ${diverged.join(', ')} diverged and was replaced`;
   context.check('all replicas hold the same', hash === found, found);

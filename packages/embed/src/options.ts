@@ -1,4 +1,8 @@
-/** The options of startReplica(). Those shared with `kvd` are documented here; @kvd/kvd validates and parses them. */
+/**
+ * The options of startReplica(), which runs a kvd replica as a child process of the calling program. All except `log`
+ * are also options of the `kvd` command. This file only declares and documents them; @kvd/kvd validates and parses
+ * them.
+ */
 
 /** Addresses by replica id, or the same as a string: `1=10.0.0.1:15000,2=10.0.0.2:15000`. */
 type ByReplica = Readonly<Record<number, string>> | string;
@@ -13,8 +17,8 @@ export interface KvdSettings {
    */
   readonly id?: number;
   /**
-   * The founding members that bootstrap a cluster together: `{ 1: '10.0.0.1:15000', 2: … }`. The address of a witness
-   * ends in `/witness`. On later starts, only the addresses are used.
+   * The initial members that bootstrap a cluster together: `{ 1: '10.0.0.1:15000', 2: … }`. The address of a witness
+   * (see `witness`) ends in `/witness`. On later starts, only the addresses are used.
    */
   readonly peers?: ByReplica;
   /**
@@ -82,12 +86,13 @@ export interface KvdSettings {
    */
   readonly slowLeaderMs?: number;
   /**
-   * The number of votes needed to choose a value. Takes effect only when the cluster is founded. Default: a majority.
+   * The number of votes needed to choose a value. Takes effect only when the cluster is bootstrapped. Default: a
+   * majority.
    */
   readonly acceptQuorum?: number;
   /**
-   * The number of slots after which a membership change takes effect. Used only when the cluster is founded. Default:
-   * 256.
+   * The number of slots (log positions) after which a membership change takes effect. Used only when the cluster is
+   * bootstrapped. Default: 256.
    */
   readonly alpha?: number;
   /** The number of slots that may be proposed concurrently. Default: 8. */
@@ -98,7 +103,10 @@ export interface KvdSettings {
   readonly batchCommands?: number;
   /** The number of applied slots that the log retains. Default: 10,000. */
   readonly snapshotSlots?: number;
-  /** For tests (fault injection): the probability that a role fails in each interval. Default: 0. */
+  /**
+   * For tests (fault injection): the probability that a Paxos role of this replica, such as its acceptor, fails in each
+   * `chaosIntervalMs`. Default: 0.
+   */
   readonly chaosFailRate?: number;
   /** The fault injection interval in ms. Default: 1,000. */
   readonly chaosIntervalMs?: number;

@@ -1,4 +1,10 @@
-/** The child process that runs the embedded replica. replica.ts decides what happens after it exits. */
+/**
+ * Spawns and controls the child process that runs an embedded replica, a replica that an application (the "host
+ * program") starts with startReplica(). The two exchange IPC messages: the host sends `start`, `status` and `stop`; the
+ * child sends `ready`, `status`, `waits` (for its disk) and `failed` (just before it exits).
+ *
+ * A ReplicaProcess stands for one run of the child. replica.ts decides whether to start another after it exits.
+ */
 import type { FromReplica, EmbeddedOptions, ToReplica } from '@kvd/kvd';
 import { type ErrorCode, KvdError, MEMORY_SETTINGS } from '@kvd/protocol';
 import { type ChildProcess, fork } from 'node:child_process';
@@ -9,7 +15,11 @@ import type { LogOutput } from './log-output.js';
 const EXECUTABLE = fileURLToPath(new URL('../../../bin/kvd-embedded', import.meta.url));
 /** How long after a stop request the process is killed. It normally exits by itself before that. */
 const STOP_TIMEOUT_MS = 10_000;
-/** Maps the exit codes of kvd (docs/OPERATIONS.md) to the error codes that the host program sees. */
+/**
+ * Maps the exit codes of kvd (docs/OPERATIONS.md) to the error codes that the host program sees. 2: bad options. 3: the
+ * data directory is the wrong one or in use. 4: the disk failed. 5: the port is taken. 6: the replica no longer belongs
+ * to the cluster. Any other exit code counts as a crash.
+ */
 const ERROR_CODE_BY_EXIT_CODE: Readonly<Record<number, ErrorCode>> = {
   2: 'KVD_BAD_REQUEST',
   3: 'KVD_STORAGE',
@@ -49,10 +59,11 @@ export class ReplicaProcess {
         'not-done',
       );
     this.#log = log;
-    // The child inherits all Node.js options except debugger flags. Plug'n'Play needs them to resolve packages.
+    // The child inherits NODE_OPTIONS, which Yarn's Plug'n'Play needs to resolve packages, but no debugger flags.
     const NODE_OPTIONS = (process.env['NODE_OPTIONS'] ?? '').replace(/--inspect\S*/g, '');
     this.#child = fork(EXECUTABLE, {
       cwd,
+      // MEMORY_SETTINGS tunes malloc to retain less memory. The host's environment overrides it.
       env: { ...MEMORY_SETTINGS, ...process.env, NODE_OPTIONS },
       execArgv: [],
       // Ctrl-C in a terminal must reach only the host program, which may still have writes to make.
@@ -130,6 +141,7 @@ export class ReplicaProcess {
     if (failed !== null) {
       const code = ERROR_CODE_BY_EXIT_CODE[failed.exitCode];
       return {
+        // 'not-done' is the outcome of the error: the operation certainly had no effect.
         error: new KvdError(code ?? 'KVD_INTERNAL', failed.reason, 'not-done'),
         isCrash: code === undefined,
       };

@@ -1,4 +1,8 @@
-/** The host program's handle to an embedded replica. Supervises the replica process and restarts it after a crash. */
+/**
+ * startReplica() and the `Replica` handle that it returns. They let an application (the "host program") embed a kvd
+ * replica. The replica runs in a child process, which the handle restarts after a crash. Clients from
+ * `replica.connect()` reach the child through a Unix socket.
+ */
 import { type CloseOptions, type ConnectOptions, connectByPipe, type KvdClient } from '@kvd/client';
 import type { EmbeddedOptions } from '@kvd/kvd';
 import {
@@ -14,7 +18,7 @@ import type { ReplicaOptions } from './options.js';
 import { type ReadyMessage, ReplicaProcess } from './replica-process.js';
 import type { ReplicaReport } from './report.js';
 
-/** Crash loop limit: more crashes than this within the window have a cause that a restart does not fix. */
+/** After more crashes than this within CRASH_WINDOW_MS, restarting evidently does not help, and is given up. */
 const CRASHES_MAX = 5;
 const CRASH_WINDOW_MS = 60_000;
 
@@ -118,13 +122,16 @@ class RunningReplica implements Replica {
   }
 
   async connect(options: ProgramClientOptions = {}): Promise<KvdClient> {
+    // The path is passed as a function, so that the client finds the current socket after a restart.
     const client = await this.#withProcess(() => connectByPipe(options, () => this.#socketPath));
     this.#clients = [...this.#clients.filter((each) => each.deref()), new WeakRef(client)];
+    // The replica may have ended, and closed its other clients, while this client was connecting.
     if (this.#hasEnded) await client.close();
     return client;
   }
 
   async status(): Promise<ReplicaReport> {
+    // status() takes no options. Reject any that a JavaScript caller passes.
     checkNoOptions('status', arguments[0]);
     return (await this.#withProcess((process) => process.status())) as ReplicaReport;
   }
@@ -158,6 +165,7 @@ class RunningReplica implements Replica {
         await process.ready;
         return await operation(process);
       } catch (error) {
+        // If the process was replaced, retry on the new one. If the replica has ended, the next iteration throws.
         if (process === this.#process && !this.#hasEnded) throw error;
       }
     }

@@ -1,6 +1,10 @@
 /**
- * The interfaces ("ports") through which this package uses the rest of kvd, which etcd-listener.ts in @kvd/kvd
- * implements, and the per-request client context.
+ * What kvd's etcd-compatible API needs from the rest of kvd. `EtcdPorts` lists those dependencies ("ports" as in ports
+ * and adapters, not TCP ports), and etcd-listener.ts in @kvd/kvd implements it. `Caller` is the context of one call.
+ *
+ * A token is kvd's equivalent of an etcd user: a named identity with permissions, referred to by its `TokenId`. A
+ * client proves that it holds a token with the token's secret, a client certificate, or the temporary credential that a
+ * password login returns. A refusal is the reason for denying a client access.
  */
 import type { Origin, Password, Refusal, Request, Response, Revision, TokenId } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/replica';
@@ -67,23 +71,23 @@ export interface EtcdPorts {
   /** True if TLS is on, so that clients can present certificates. */
   readonly hasTls: boolean;
   /**
-   * Returns the reason why authorization would currently protect nothing, for example because anyone can impersonate a
-   * replica. Null if it is effective.
+   * Returns the reason why enabling authentication would protect nothing, for example because anyone can impersonate a
+   * replica. Null if there is no such reason.
    */
   authIneffectiveReason(): Promise<string | null>;
   /** Returns the identity that the client presented when it connected. */
   certificateIdentityOf(socket: Socket): CertificateIdentity;
-  /** Records which token watches which keys, if reads are logged. */
+  /** Called when a watch is opened. Logs which token watches which keys, if the logging of reads is enabled. */
   onWatch(token: TokenId, remoteAddress: string, request: Parameters<ReplicaApi['watch']>[2]): void;
   /**
-   * The origin check for HTTP/1.1 requests: as on kvd's own port, requests from web pages are not allowed. If it
-   * returns false, a response has already been sent.
-   * @throws KvdError
+   * The origin check (against CSRF and DNS rebinding) for HTTP/1.1 requests, the same as on kvd's own HTTP port.
+   * Returns false if it has already sent a response, so that the request must not be handled further.
+   * @throws KvdError if the request is not allowed
    */
   checkOrigin(request: IncomingMessage, response: ServerResponse): boolean;
   /**
-   * Returns the reason for rejecting this token, or null if it is valid or none is required. Returns a promise only if
-   * the check cannot be completed synchronously.
+   * Checks a token. Returns null at once if the token is known to be valid or none is required. Otherwise returns a
+   * promise of the reason for rejecting it, or of null if it turns out to be valid.
    */
   refusalOf(token: TokenId): Promise<Refusal | null> | null;
   /** Like `refusalOf()`, for admin-only operations. */

@@ -1,4 +1,11 @@
-/** Formats the result of a drill as human-readable text. Pure. */
+/**
+ * Formats the result of a drill as human-readable text. No I/O.
+ *
+ * A drill injects faults into a real cluster while clients use it, and then checks the history, the record of all
+ * client operations. Besides reading and writing keys, the clients transfer money between accounts whose total must
+ * never change (the "bank"), increment a counter, and watch for changes. An operation is "unknown" if its client never
+ * learned whether it was applied.
+ */
 import { violationLines } from '@kvd/checker';
 import { styleText } from 'node:util';
 import { formatNumber, formatSeconds } from '@kvd/bench';
@@ -13,7 +20,7 @@ const LABEL_WIDTH = 14;
 const LINE_CHARACTERS_MAX = 300;
 const COLORS = { passed: 'green', failed: 'red', skipped: 'yellow' } as const;
 
-/** `color` is for terminals. */
+/** The report of one drill: a title and labeled lines. If `color` is true, the verdict gets ANSI colors. */
 export function resultText(result: DrillResult, color: boolean): string {
   const { name, replicas, clients, seed } = result;
   if (result.verdict === 'skipped') return `${name}: ${colorize('skipped', color)}  ${result.reason}`;
@@ -31,7 +38,7 @@ export function summaryText(results: readonly DrillResult[]): string {
   return `${count('passed')} drills passed, ${count('failed')} failed, ${count('skipped')} skipped`;
 }
 
-/** A label and a text. */
+/** One line of the report: the label in the left column, and the text beside it. */
 export type ReportLine = readonly [string, string];
 
 function lines(result: FinishedDrill): ReportLine[] {
@@ -65,11 +72,13 @@ function lines(result: FinishedDrill): ReportLine[] {
   ];
 }
 
-/** The verdict on transactions and watchers. */
+/** The report lines for the bank, the counter and the watchers. */
 export function dataLines({ data }: FinishedDrill): ReportLine[] {
   const { bank, counter, watchers, revision } = data;
-  // Opening the accounts is the first revision.
+  // `revision` is the last revision of the cluster. Creating the bank accounts already makes it 1, so 0 means that
+  // nothing could be read.
   if (revision === 0 || !data.isChecked) return [['transactions', 'NOT CHECKED: the history cannot be read']];
+  // A watcher's `moves` counts how often it opened a new watch stream. It is null if its client does not report that.
   const moves = watchers.reduce((sum, watcher) => sum + (watcher.moves ?? 0), 0);
   const unknownText = ({ unknown, unknownDone }: typeof bank | typeof counter): string =>
     unknown === 0 ? '' : `, ${unknown} unknown of which ${unknownDone} were applied`;
@@ -96,7 +105,7 @@ export function dataLines({ data }: FinishedDrill): ReportLine[] {
   ];
 }
 
-/** The first `count` texts, and how many more there are. */
+/** The first `count` texts. If there are more, a last line such as "… and 3 more" follows, starting with `before`. */
 function limitLines(texts: readonly string[], count: number, before: string): readonly string[] {
   return texts.length > count ? [...texts.slice(0, count), `${before} ${texts.length - count} more`] : texts;
 }

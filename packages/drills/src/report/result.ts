@@ -1,4 +1,8 @@
-/** Defines the result of a drill: everything that was measured and checked, and the verdict. */
+/**
+ * Defines the result of a drill, a test that injects faults into a real cluster while clients use it (the "load"). The
+ * result holds everything that was measured and checked, and the verdict. A "finding" is a detected violation, such as
+ * a lost write.
+ */
 import type { History, HistoryReport } from '@kvd/checker';
 import type { DataReport, DataFinding } from '../checks/invariant-checker.js';
 
@@ -35,15 +39,20 @@ export interface SkippedDrill extends DrillSettings {
 
 export interface FinishedDrill extends DrillSettings {
   readonly verdict: 'passed' | 'failed';
-  /** How long the load lasted, until all clients were served again. */
+  /** The time from the start of the load until all clients were served again after the last fault. */
   readonly tookMs: number;
   readonly injections: readonly Injection[];
-  /** The longest time without a success of any client, and when it began. */
+  /** The longest period in which no operation of any client succeeded, and when that period began. */
   readonly longestGap: { readonly ms: number; readonly atMs: number };
   readonly checks: readonly DrillCheck[];
+  /** Every recorded client operation, with its outcome. */
   readonly history: History;
+  /** The check of `history`: linearizability, writes that were lost or applied twice, and the order of revisions. */
   readonly report: HistoryReport;
-  /** The verdict on transactions, counter, watchers and the cluster's own history. */
+  /**
+   * The checks of the rest of the load: transfers between accounts whose total must not change (`bank`), increments of
+   * a counter, the events that watchers received, and the revision history that the cluster itself stores.
+   */
   readonly data: DataReport;
   /** The number of operations that failed or had an unknown outcome, by error code. */
   readonly errors: ReadonlyMap<string, number>;
@@ -58,7 +67,7 @@ export interface FinishedDrill extends DrillSettings {
 
 export type DrillResult = SkippedDrill | FinishedDrill;
 
-/** Formats a result as one line of JSON. Programs rely on its fields. */
+/** Builds the object that is printed as a drill's line of JSON output. Scripts rely on its field names. */
 export function resultLine(result: DrillResult): Record<string, unknown> {
   const { name, verdict, replicas, clients, seed, durationMs } = result;
   const setting = { drill: name, verdict, replicas, clients, seed, durationMs };
@@ -106,7 +115,7 @@ export function findingsOf({ report, data }: FinishedDrill): string[] {
   ];
 }
 
-/** Returns whether this part of the data has no findings, or null if it could not be checked. */
+/** Whether the subject `about`, such as the bank, has no findings. Null if the data could not be checked. */
 export function hasNoFindings(data: DataReport, about: DataFinding['subject']): boolean | null {
   return data.isChecked ? data.findings.every((finding) => finding.subject !== about) : null;
 }

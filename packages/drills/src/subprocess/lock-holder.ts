@@ -1,7 +1,10 @@
 /**
- * A process that acquires a lock and writes under it, for the drill lock-holder-paused, which pauses it. It queues for
- * the lock on each message from its parent, and reports the result of its writes: `wrote`, or a `WriteRejection`. Its
- * arguments are the endpoints, the lock name, the key to write, and the lease TTL in ms.
+ * The child process of the fault injection test `lock-holder-paused`. The test pauses this process until it loses its
+ * lock, and checks that it can no longer write afterward.
+ *
+ * On each message from the parent, the process acquires the lock and writes in a loop. It sends the parent `wrote`
+ * after each write, and a `WriteRejection` once the lock is lost. Its arguments are the endpoints, the lock name, the
+ * key to write, and the lease TTL in ms.
  */
 import { compare, connect, KvdError, op } from '@kvd/client';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -10,7 +13,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 export interface WriteRejection {
   /** The error code that the client returned. */
   readonly code: string;
-  /** True when the cluster accepted a write that was sent anyway. */
+  /** True if the cluster accepted a write that bypassed the client's own check, which would be a bug. */
   readonly accepted: boolean;
 }
 
@@ -50,8 +53,8 @@ async function hold(): Promise<WriteRejection> {
       throw error;
     }
   });
-  // The client itself rejects writes under a lock that it knows to be lost, so send the same write to the cluster
-  // directly.
+  // The client itself rejects writes under a lock that it knows to be lost. To test the cluster too, send the write as
+  // a plain transaction. `lock.token` is the fencing token: the revision at which the lock's key was created.
   const holds = compare.createRevision(lock.key, '=', lock.token);
   const { succeeded } = await withRetries(() =>
     kv

@@ -1,6 +1,10 @@
 /**
  * The protobuf messages of etcd's KV and Watch services, and those that all services share (mvccpb/kv.proto,
- * etcdserverpb/rpc.proto).
+ * etcdserverpb/rpc.proto), declared for kvd's own codec (message.ts).
+ *
+ * The number in each field is its protobuf field number: `key: bytes(1)` means `bytes key = 1`. `messages` is a
+ * repeated message field, and `safeInteger` an int64 that is read as a JavaScript number. `MessageOf` gives the type of
+ * a decoded message. A "draft" is a message to encode, in which every field is optional.
  */
 import {
   bool,

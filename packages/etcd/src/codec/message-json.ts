@@ -1,6 +1,10 @@
 /**
  * Converts protobuf messages to and from the JSON form used by etcd's gRPC gateway: field names as in the .proto files,
  * 64-bit integers as strings, bytes in base64, and default values omitted. (Protocol Buffers, "ProtoJSON Format")
+ *
+ * A message type is a table of fields (message.ts). A field of kind `number` is a 64-bit integer that is clamped to
+ * JavaScript's safe range, and one of kind `packed` is a list of enum values. `names` are the names of an enum's
+ * values.
  */
 import type { AnyMessage, Int64, NamedField } from './message.js';
 import { checkDepth, ProtoError } from './proto-reader.js';
@@ -11,6 +15,7 @@ const INT64 = /^-?\d{1,20}$/;
 
 export function toJson(type: AnyMessage, message: unknown): Values {
   const json: Record<string, unknown> = {};
+  // `fields` is sorted by descending field number. The JSON lists the fields in ascending order.
   for (const field of type.fields.toReversed()) {
     const value = (message as Values)[field.name];
     if (value === undefined || value === null) continue;
@@ -110,7 +115,8 @@ function bytesOf(value: unknown): Buffer | null {
   const bytes = Buffer.from(text, 'base64');
   let digits = text.length;
   while (text[digits - 1] === '=') digits -= 1;
-  // Buffer.from() skips characters that are not base64, so the length shows whether there were any.
+  // Buffer.from() skips characters that are not base64, so the length shows whether there were any: 4 digits must yield
+  // 3 bytes. A single leftover digit is never valid.
   return digits % 4 !== 1 && bytes.length === Math.floor((digits * 3) / 4) ? bytes : null;
 }
 

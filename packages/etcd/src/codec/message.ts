@@ -1,6 +1,10 @@
 /**
- * A small Protocol Buffers codec, with messages defined as tables of fields. One table yields a message's TypeScript
- * type, its binary encoding and its JSON form (message-json.ts). Names follow etcd's .proto files.
+ * A small Protocol Buffers codec for kvd's etcd-compatible API, with messages defined as tables of fields. One table
+ * yields a message's TypeScript type, its binary encoding and its JSON form (message-json.ts). Names follow etcd's
+ * .proto files. For example, `define({ key: bytes(1), lease: int64(3) })` is `message { bytes key = 1; int64 lease = 3;
+ * }`.
+ *
+ * Throughout, the type parameter `Read` is the type of a decoded value, and `Written` the type accepted for encoding.
  *
  * An absent field has its default value: 0, false, empty, or null for a message. Default values are not encoded.
  */
@@ -10,6 +14,7 @@ import { ProtoWriter } from './proto-writer.js';
 /** A 64-bit integer. Values beyond 2^53 are bigints. */
 export type Int64 = number | bigint;
 
+/** `number` and `int64` are both 64-bit varints, but a `number` is clamped to JavaScript's safe integer range. */
 export type FieldKind = 'bytes' | 'string' | 'bool' | 'number' | 'int64' | 'enum' | 'packed' | 'message';
 
 export interface Field<Read, Written = Read> {
@@ -50,6 +55,7 @@ const WIRE_TYPES: Readonly<Record<FieldKind, number>> = {
   enum: WIRE.varint,
 };
 const EMPTY = Buffer.alloc(0);
+/** The shared default of all list fields. Decoding replaces it with a new array at the first element. */
 const NONE: readonly never[] = [];
 
 const field = <Read, Written = Read>(
@@ -73,7 +79,7 @@ export const int64 = (number: number): Field<Int64> => field(number, 'int64', 0)
 /** An enum. `names` lists the names of its values, indexed by number. */
 export const enumeration = (number: number, names: readonly string[]): Field<number> =>
   field(number, 'enum', 0, { names });
-/** A 32-bit integer. In JSON it is a number, like an enum without names. */
+/** A 32-bit integer. It has the kind `enum`, without names, because JSON then shows it as a number and not a string. */
 export const int32 = (number: number): Field<number> => field(number, 'enum', 0);
 /** A packed repeated field of integers or enums, encoded as one length-delimited field. */
 export const packed = (number: number, names: readonly string[]): Field<readonly number[]> =>
@@ -101,7 +107,10 @@ export interface NamedField extends AnyField {
 type Values = Record<string, unknown>;
 
 export class Message<Read, Written> {
-  /** The fields by number, descending, because a message is written from its end. */
+  /**
+   * The fields in descending order of number. The writer fills its buffer back to front, so that the length of a value
+   * is known when its length prefix is written.
+   */
   readonly fields: readonly NamedField[];
   readonly #byNumber: readonly (NamedField | undefined)[];
   readonly #defaults: Values;
@@ -145,6 +154,7 @@ export class Message<Read, Written> {
     const values: Values = { ...this.#defaults };
     while (!reader.isAtEnd) {
       const tag = reader.number();
+      // A tag is the field number times 8, plus the wire type.
       const wire = tag & 7;
       const descriptor = this.#byNumber[Math.floor(tag / 8)];
       if (descriptor === undefined) {
@@ -175,6 +185,7 @@ export class Message<Read, Written> {
   }
 }
 
+/** One writer serves all messages, because encoding is synchronous. */
 const WRITER = new ProtoWriter();
 
 export type Defined<F> = Message<ReadOf<F>, WrittenOf<F>>;
@@ -207,7 +218,10 @@ function readValue(reader: ProtoReader, { kind, messageType }: NamedField, depth
   }
 }
 
-/** With `isRepeatedElement`, a default value is written too, as required for an element of a repeated field. */
+/**
+ * Writes one field, back to front: the value, then its length if it has one, then the tag. A default value is skipped,
+ * unless it is an element of a repeated field (`isRepeatedElement`).
+ */
 function writeField(
   writer: ProtoWriter,
   { kind, number, messageType }: NamedField,

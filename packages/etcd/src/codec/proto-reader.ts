@@ -14,7 +14,9 @@ export function checkDepth(depth: number): void {
 /** The protobuf wire types, which determine the length of a field. */
 export const WIRE = { varint: 0, fixed64: 1, bytes: 2, fixed32: 5 } as const;
 
-/** Varints up to this length are safe integers. */
+/**
+ * Varints up to this length are first decoded without bigints. 8 bytes hold 56 bits, so the result is still checked.
+ */
 const SAFE_VARINT_BYTES_MAX = 8;
 
 export class ProtoReader {
@@ -89,6 +91,7 @@ export class ProtoReader {
     return this.#position + length;
   }
 
+  /** The slow path of `int64()`, for negative and very large values. A varint has at most 10 bytes of 7 bits each. */
   #longInt64(): number | bigint {
     let value = 0n;
     for (let shift = 0n; shift < 70n; shift += 7n) {

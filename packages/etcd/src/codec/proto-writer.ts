@@ -42,6 +42,7 @@ export class ProtoWriter {
       this.#longVarint(BigInt.asUintN(64, BigInt(value)));
       return;
     }
+    // Count the bytes first, at 7 bits each, because the varint itself is written front to back.
     let length = 2;
     for (let bound = 0x4000; value >= bound; bound *= 0x80) length += 1;
     this.#start -= length;

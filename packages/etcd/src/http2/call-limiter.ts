@@ -60,6 +60,7 @@ export class CallLimiter {
 
   #dispatch(stream: Stream): void {
     const responded = stream.handler?.onEnd();
+    // A handler that returns no promise does not count toward the limit: for example a watch, or a wait for a lock.
     if (responded === undefined) return;
     this.#inFlight += 1;
     void responded.then(() => {

@@ -14,6 +14,7 @@ const SKIPPED_MAX = 100;
 
 export class ClosedStreams {
   readonly #locallyReset = new Set<number>();
+  /** Ranges of ids that the client jumped over, with both bounds exclusive. */
   readonly #skipped: (readonly [number, number])[] = [];
   #highestId = 0;
 
@@ -23,6 +24,7 @@ export class ClosedStreams {
   }
 
   open(stream: number): void {
+    // Client stream ids are odd, so consecutive ones differ by 2.
     if (stream > this.#highestId + 2) {
       this.#skipped.push([this.#highestId, stream]);
       if (this.#skipped.length > SKIPPED_MAX) this.#skipped.shift();
@@ -42,7 +44,7 @@ export class ClosedStreams {
 
   /**
    * True for a stream that the server reset, on which the client may have sent more frames before receiving the reset.
-   * `isLast` means that no further frames follow.
+   * If `isLast` is true, no further frames follow, and this call also forgets the stream.
    */
   wasLocallyReset(stream: number, isLast: boolean): boolean {
     return isLast ? this.#locallyReset.delete(stream) : this.#locallyReset.has(stream);

@@ -1,9 +1,11 @@
 /**
- * The server side of an HTTP/2 connection (RFC 9113), implemented on a plain socket. A gRPC call costs a small fraction
- * of what it costs with node:http2, which needs several objects and event loop iterations for each stream.
+ * The server side of an HTTP/2 connection (RFC 9113), implemented on a plain socket. It carries the gRPC calls of kvd's
+ * etcd-compatible API, one call per stream. kvd has its own implementation because a call costs many times more with
+ * node:http2, which needs several objects and event loop iterations for each stream.
  *
- * The memory that a client can make the server hold is bounded: requests by flow control (inbound-flow-control.ts), and
- * unread responses by backpressure, which stops dispatching the client's further calls.
+ * The memory that a client can make the server hold is bounded. Requests are limited by flow control
+ * (inbound-flow-control.ts). Unsent responses wait in two places: in their streams, for a send window, and then in the
+ * socket's write buffer. When too much waits, the client's further calls are not dispatched to their handlers.
  */
 import type { Socket } from 'node:net';
 import { CallLimiter } from './call-limiter.js';
@@ -36,12 +38,12 @@ const STREAMS_MAX = 10_000;
 /** The stream limit until the client has authenticated. */
 const UNAUTHENTICATED_STREAMS_MAX = 256;
 /**
- * While more than this is buffered for writing in the socket, the server stops reading from it. The first limit is for
- * authenticated clients, the second for all others.
+ * While the socket's write buffer holds more than this, the server stops reading from the socket. The first limit is
+ * for authenticated clients, the second for all others.
  */
 const UNREAD_BYTES_MAX = 4 * 1024 * 1024;
 const UNAUTHENTICATED_UNREAD_BYTES_MAX = 16 * 1024;
-/** While more than this waits for the client to read it, no further calls are dispatched. */
+/** While the streams and the socket together hold more unsent bytes than this, no further calls are dispatched. */
 const WAITING_BYTES_MAX = 16 * 1024 * 1024;
 /**
  * The limit on changes of the initial stream window. Clients change it a few times as they estimate the network's
@@ -70,13 +72,17 @@ export class Http2Connection implements StreamTransport {
   });
   /** Streams opened by the chunk that is currently being read. */
   #newStreams: Stream[] = [];
-  /** The header block that was incomplete at the last periodic check. */
+  /**
+   * The header block that was incomplete at the last `closeIfStalled()`. If it still is at the next, it has stalled.
+   */
   #slowHeaders: object | null = null;
   readonly #inboundFlowControl = new InboundFlowControl((stream, bytes) =>
     this.write(numberFrame(FRAME.window, stream.id, bytes)),
   );
   #sendWindow = STREAM_WINDOW;
+  /** The send window that a new stream starts with (the client's SETTINGS_INITIAL_WINDOW_SIZE). */
   #streamWindow = STREAM_WINDOW;
+  /** How often the client has changed that setting. */
   #resizes = 0;
   /** Bytes received since the last connection-level WINDOW_UPDATE. */
   #received = 0;
@@ -93,9 +99,10 @@ export class Http2Connection implements StreamTransport {
 
   #streamsMax = UNAUTHENTICATED_STREAMS_MAX;
   #unreadBytesMax = UNAUTHENTICATED_UNREAD_BYTES_MAX;
-  /** Bytes written to the socket: the payload of DATA frames, and the total. */
+  /** Running totals for the slow-reader detectors: the payload bytes of DATA frames sent, and all bytes sent. */
   #dataBytes = 0;
   #sentBytes = 0;
+  /** The first detects a client that grants no send window, the second a client that does not read its socket. */
   readonly #slowReaderDetectors: readonly [SlowReaderDetector, SlowReaderDetector];
 
   constructor(
@@ -209,6 +216,7 @@ export class Http2Connection implements StreamTransport {
   #remove(stream: Stream): void {
     this.#streams.delete(stream.id);
     this.#inboundFlowControl.release(stream);
+    // No bytes arrived, but the memory just released may allow a window update that was held back.
     this.#replenishWindow(0);
     this.#blockedStreams.delete(stream);
     this.#calls.remove(stream);
@@ -260,6 +268,7 @@ export class Http2Connection implements StreamTransport {
       case FRAME.settings:
         return this.#onSettings(flags, payload);
       case FRAME.window:
+        // WINDOW_MAX, 2^31 - 1, doubles as the mask that clears the reserved top bit.
         return this.#onWindow(id, payload.readUInt32BE() & WINDOW_MAX);
       case FRAME.reset:
         return this.#onReset(id);
@@ -294,6 +303,9 @@ export class Http2Connection implements StreamTransport {
     else this.#newStreams.push(stream);
   }
 
+  /**
+   * Tells the handlers of new streams if their request did not arrive in one chunk, so that they can limit its time.
+   */
   #notifyIncompleteRequests(): void {
     for (const stream of this.#newStreams)
       if (!stream.isRemoteEnded && !stream.isClosed) stream.handler?.onIncomplete?.();
@@ -318,6 +330,7 @@ export class Http2Connection implements StreamTransport {
     const stream = this.#streams.get(id);
     if (stream === undefined) {
       this.#checkNotIdle(id);
+      // Expected are frames of a stream that was ignored during shutdown, and frames sent before our reset arrived.
       const isExpected =
         id > this.#closedStreams.highestId || this.#closedStreams.wasLocallyReset(id, isEndStream);
       if (!isExpected) this.write(numberFrame(FRAME.reset, id, ERROR.streamClosed));
@@ -346,6 +359,7 @@ export class Http2Connection implements StreamTransport {
       this.#fail(stream, ERROR.enhanceYourCalm, isEndStream);
   }
 
+  /** Called when the client has sent its whole request. Queues the call for dispatch. */
   #endRemote(stream: Stream): void {
     // The client has sent more or less than its content-length announced.
     if ((stream.expectedBytes ?? 0) !== 0) return this.#fail(stream, ERROR.protocol, true);
@@ -431,6 +445,7 @@ export class Http2Connection implements StreamTransport {
     const stream = this.#streams.get(id);
     if (stream !== undefined) return this.#remove(stream);
     this.#checkNotIdle(id);
+    // Called for its side effect: the client sends nothing more on this stream, so it can be forgotten.
     this.#closedStreams.wasLocallyReset(id, true);
   }
 }

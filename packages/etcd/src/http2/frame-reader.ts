@@ -15,6 +15,7 @@ export interface FrameHandler {
 
 interface OpenHeaders {
   readonly stream: number;
+  /** The END_STREAM flag of the HEADERS frame. */
   readonly isLast: boolean;
   readonly parts: Buffer[];
   bytes: number;
@@ -36,7 +37,10 @@ export class Http2FrameReader {
     return this.#open;
   }
 
-  /** Reads what has arrived. @throws Http2Error After that, nothing more may be read. */
+  /**
+   * Parses received bytes, and calls the handler for each complete frame.
+   * @throws Http2Error on a protocol violation. Do not call `push()` again after that.
+   */
   push(bytes: Buffer): void {
     const all = this.#partial.length === 0 ? bytes : Buffer.concat([this.#partial, bytes]);
     this.#partial = all.subarray(this.#read(all));
@@ -58,6 +62,8 @@ export class Http2FrameReader {
       at = PREFACE.length;
     }
     while (all.length - at >= FRAME_HEADER_BYTES) {
+      // A frame header is: length (3 bytes), type (1), flags (1), stream id (4). WINDOW_MAX, 2^31 - 1, doubles as the
+      // mask that clears the reserved top bit of the id.
       const length = all.readUIntBE(at, 3);
       if (length > FRAME_BYTES_MAX)
         throw new Http2Error(ERROR.frameSize, 'frame exceeds the maximum frame size');

@@ -3,15 +3,18 @@
  */
 import { ERROR, FLAG, FRAME, Http2Error, SETTING } from './frames.js';
 
+/** The largest flow-control window. Also used as a mask for the low 31 bits of a field, such as a stream id. */
 export const WINDOW_MAX = 2 ** 31 - 1;
 /** The initial maximum frame size of both endpoints. */
 export const FRAME_BYTES_MAX = 16_384;
+/** The highest value to which SETTINGS_MAX_FRAME_SIZE may raise the maximum frame size. */
 const FRAME_BYTES_LIMIT = 2 ** 24 - 1;
 const PRIORITY_BYTES = 5;
 
 /** Frames that belong to the connection. They are on stream 0, and all others are not. */
 const CONNECTION_FRAMES: ReadonlySet<number> = new Set([FRAME.settings, FRAME.ping, FRAME.goAway]);
 const CONNECTION_OR_STREAM_FRAMES: ReadonlySet<number> = new Set([FRAME.window]);
+/** The payload lengths of the frame types that have a fixed length. */
 const SIZES: ReadonlyMap<number, number> = new Map([
   [FRAME.priority, PRIORITY_BYTES],
   [FRAME.reset, 4],

@@ -13,6 +13,7 @@ const ENTRY_BYTES = 32;
 /** The maximum number of cached header blocks, and the maximum size of each. */
 const CACHED_BLOCKS_MAX = 16;
 const CACHED_BLOCK_BYTES_MAX = 512;
+/** The shortest and the longest Huffman code, in bits. */
 const FIRST_LENGTH = 5;
 const LONGEST_CODE = 30;
 
@@ -48,6 +49,8 @@ export class HpackReader {
     let isFirst = true;
     while (this.#at < block.length) {
       const first = block[this.#at] as number;
+      // The top bits say what follows (RFC 7541, 6). 1: a table index. 01: a literal to add to the dynamic table. 001:
+      // a table size update. 000: a literal not to add. The bits that remain (7, 6, 5 or 4) begin an integer.
       if (first >= 0x80) {
         const [name, value] = this.#entryAt(this.#integer(7));
         headers.add(name, value);
@@ -106,6 +109,7 @@ export class HpackReader {
     }
   }
 
+  /** Reads an integer that starts in the low `prefixBits` bits of the current byte (RFC 7541, 5.1). */
   #integer(prefixBits: number): number {
     const max = 2 ** prefixBits - 1;
     let value = this.#byte() & max;
@@ -151,6 +155,7 @@ const OFFSETS: number[] = [];
 for (let length = 1, code = 0; length <= LONGEST_CODE; length += 1, code *= 2) {
   FIRST_CODES[length] = code;
   OFFSETS[length] = SYMBOLS.length;
+  // CODE_LENGTHS gives the code length of each byte as a letter: A (character 65) is 5 bits, B is 6, and so on.
   const letter = String.fromCharCode(65 + length - FIRST_LENGTH);
   for (let byte = 0; byte < CODE_LENGTHS.length; byte += 1)
     if (CODE_LENGTHS[byte] === letter) SYMBOLS.push(byte);
@@ -169,6 +174,7 @@ function decodeHuffman(block: Buffer, start: number, end: number): string {
       if (length > LONGEST_CODE) compressionError('invalid Huffman code');
       const codeIndex = code - (FIRST_CODES[length] ?? 0);
       const offset = OFFSETS[length] ?? 0;
+      // If the bits so far are not a code of this length, read another bit.
       if (codeIndex < 0 || offset + codeIndex >= (OFFSETS[length + 1] ?? SYMBOLS.length)) continue;
       decoded.push(SYMBOLS[offset + codeIndex] as number);
       code = 0;
@@ -180,7 +186,7 @@ function decodeHuffman(block: Buffer, start: number, end: number): string {
   return Buffer.from(decoded).toString('latin1');
 }
 
-/** Writes headers as literals, which need no table at the other end. */
+/** Encodes headers as literals, which need no table. A zero byte announces each pair of name and value. */
 export function encodeHeaders(headers: readonly HeaderEntry[]): Buffer {
   const text = (value: string): Buffer => {
     const bytes = Buffer.from(value, 'latin1');

@@ -22,7 +22,10 @@ export class InboundFlowControl {
   /** Streams whose message is too long for their window, in FIFO order. */
   readonly #waiting = new Set<Stream>();
   #bufferedBytes = 0;
-  /** Bytes held for requests that have arrived completely. They are answered whatever the client sends next. */
+  /**
+   * The part of `#bufferedBytes` that belongs to completely received requests. Only these bytes can safely hold back
+   * the connection window, because they are freed without the client having to send anything more.
+   */
   #completeBytes = 0;
 
   constructor(sendWindowUpdate: (stream: Stream, bytes: number) => void) {
@@ -78,6 +81,7 @@ export class InboundFlowControl {
     this.#admit();
   }
 
+  /** Grants the large window to waiting streams, as far as the limits allow. */
   #admit(): void {
     for (const stream of this.#waiting) {
       if (this.#largeWindowStreams.size >= LARGE_WINDOWS_MAX || this.#bufferedBytes > BUFFERED_BYTES_MAX / 2)
@@ -88,6 +92,9 @@ export class InboundFlowControl {
     }
   }
 
+  /**
+   * Tops up the stream's receive window. To save frames, it does so only once a quarter of the window can be granted.
+   */
   #refill(stream: Stream): void {
     const window = this.#largeWindowStreams.has(stream) ? LARGE_WINDOW : STREAM_WINDOW;
     const bytes = window - stream.bufferedInputBytes - stream.receiveWindow;

@@ -1,6 +1,7 @@
 /**
- * One HTTP/2 stream. It passes incoming data to its handler, and buffers outgoing data until the flow-control windows
- * allow sending it.
+ * One stream of kvd's HTTP/2 server, which normally carries one gRPC call. The connection (connection.ts) passes the
+ * stream's incoming data to its `handler`. The stream queues outgoing data until both its own send window and that of
+ * the connection allow sending it.
  */
 import { FLAG, FRAME, frame, FRAME_HEADER_BYTES, STREAM_WINDOW, writeHeader } from './frames.js';
 
@@ -13,7 +14,8 @@ export interface StreamHandler {
   onData(bytes: Buffer, isLast: boolean): number;
   /**
    * Called when the client has finished sending. The promise resolves when the response is ready, whether or not the
-   * client is still waiting for it.
+   * client is still waiting for it. Until then the call counts toward the connection's limit on concurrent calls. A
+   * handler that returns undefined does not count.
    */
   onEnd(): Promise<void> | undefined;
   /**
@@ -30,7 +32,7 @@ export interface StreamTransport {
   write(bytes: Buffer): void;
   /** The connection's send window, in bytes. */
   readonly window: number;
-  /** Consumes up to this many bytes of the send window. */
+  /** Consumes up to `bytes` of the connection's send window. Returns how many bytes it got. */
   consumeWindow(bytes: number): number;
   readonly frameBytesMax: number;
   /** True if the client has read most of what was sent on the connection. */
@@ -57,6 +59,7 @@ const UNREAD_BYTES_MAX = 1024 * 1024;
 
 export class Stream {
   handler: StreamHandler | null = null;
+  /** True once the client has sent END_STREAM. */
   isRemoteEnded = false;
   isClosed = false;
   /** The stream's send window, in bytes. It may be negative (RFC 9113, 6.9.2). */
@@ -66,8 +69,10 @@ export class Stream {
   /** The stream's receive window, and the received bytes that are still buffered (inbound-flow-control.ts). */
   receiveWindow = STREAM_WINDOW;
   bufferedInputBytes = 0;
+  /** Outgoing chunks that wait for a send window. */
   #waiting: Buffer[] = [];
   #waitingBytes = 0;
+  /** Null until `end()` is called. Empty if the stream is to end without trailers. */
   #trailers: Buffer | null = null;
   readonly #transport: StreamTransport;
   readonly #onClosed = new Set<() => void>();
@@ -105,7 +110,7 @@ export class Stream {
     this.#notifyDrained();
   }
 
-  /** Updates the count of buffered bytes between two calls of `onData()`. */
+  /** Lets the handler report how many received bytes it still buffers, when that changes outside `onData()`. */
   setBufferedInput(bytes: number): void {
     if (!this.isClosed && !this.isRemoteEnded) this.#transport.setBufferedInput(this, bytes);
   }
@@ -117,7 +122,7 @@ export class Stream {
     return () => void this.#onClosed.delete(callback);
   }
 
-  /** `block`: encoded headers. */
+  /** Sends the HPACK-encoded headers `block`. If `isLast` is true, they end the stream. */
   sendHeaders(block: Buffer, isLast: boolean): void {
     if (this.isClosed) return;
     this.#transport.write(this.#headerFrame(block, isLast));
@@ -135,6 +140,7 @@ export class Stream {
       return;
     }
     this.#transport.consumeWindow(length);
+    // Three frames in one buffer: HEADERS at offset 0, DATA at `first`, and the trailers at `second`.
     const first = FRAME_HEADER_BYTES + headers.length;
     const second = first + FRAME_HEADER_BYTES + length;
     const bytes = Buffer.allocUnsafe(second + FRAME_HEADER_BYTES + trailers.length);
@@ -155,7 +161,7 @@ export class Stream {
     this.flush();
   }
 
-  /** The stream ends with these trailers, or with none, once all data is sent. */
+  /** Ends the stream once all queued data is sent. `trailers` are encoded headers, or an empty buffer for none. */
   end(trailers: Buffer): void {
     if (this.isClosed) return;
     this.#trailers ??= trailers;

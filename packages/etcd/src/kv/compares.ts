@@ -1,8 +1,10 @@
 /**
- * Translates the conditions (compares) of etcd transactions into kvd's, and evaluates them.
+ * Translates the conditions (compares) of etcd transactions into the conditions of kvd's native transactions, for kvd's
+ * etcd-compatible API. `evaluateCompare()` instead evaluates an etcd condition here, on entries that were already read.
  *
- * etcd's revisions are one higher than kvd's, but 0 stands for an absent key in both. So a few conditions are always
- * true or always false.
+ * etcd's revisions are one higher than kvd's, but 0 stands for an absent key in both. So no key has etcd revision 1,
+ * and none has a negative number. A condition such as `mod_revision = 1` is therefore always false, and its negation
+ * always true.
  */
 import type { Compare as KvdCompare, Comparison, Entry, RangeCompare } from '@kvd/protocol';
 import type { Int64 } from '../codec/message.js';
@@ -10,8 +12,10 @@ import type { Compare } from '../codec/kv-messages.js';
 import { etcdRevision, leaseIdOf, leaseNumberOf } from '../services/id-mapping.js';
 import { isSingleKey, rangeOf } from './ranges.js';
 
+/** The operator for each value of etcd's enum `Compare.result`. */
 const RESULT = ['=', '>', '<', '!='] as const satisfies readonly Comparison[];
 const TARGET = { version: 0, create: 1, mod: 2, value: 3, lease: 4 } as const;
+/** kvd's target for each number in TARGET. Index 3 is only a filler: comparisons of values are handled separately. */
 const KVD_TARGETS = ['version', 'create-revision', 'mod-revision', 'version', 'lease'] as const;
 
 /** The conditions of a transaction in kvd's form: those on single keys, and those on ranges. */
@@ -55,6 +59,7 @@ function holdsForNumber(compare: Compare, number: Int64): boolean {
   return compares(number < operand ? -1 : number > operand ? 1 : 0, compare);
 }
 
+/** Applies the condition's operator. `order` is the sign of the key's actual value minus the operand. */
 function compares(order: number, { result }: Compare): boolean {
   switch (RESULT[result]) {
     case '>':
@@ -91,11 +96,15 @@ function keyConditions(compare: Compare): KvdCompare[] {
     ];
   const number = numberCondition(compare, comparison);
   if (number === 'always') return [];
+  // kvd has no constant false, so use a condition that cannot hold: no version is negative.
   if (number === 'never') return [{ key, target: 'version', comparison: '<', number: 0 }];
   return [{ key, target: KVD_TARGETS[compare.target] ?? 'version', ...number }];
 }
 
-/** etcd treats an empty range as one absent key, whereas in kvd every condition holds for it. */
+/**
+ * Translates a condition on all keys of a range. If the range has no keys, etcd evaluates the condition as for one
+ * absent key, whereas in kvd it always holds. So if etcd's result would be false, "the range has a key" is added.
+ */
 function rangeConditions(compare: Compare): RangeCompare[] {
   const range = rangeOf(compare);
   const comparison = RESULT[compare.result] ?? '=';
@@ -126,5 +135,6 @@ function numberCondition(
     // No key has revision 1 in etcd: `> 1` holds for every key that exists, `< 1` for absent ones.
     return comparison === '>' ? { comparison, number: 0 } : { comparison, number: 1 };
   }
+  // leaseNumberOf() maps a lease id beyond 2^53 to kvd's lease number. Smaller operands pass through unchanged.
   return { comparison, number: isRevision && operand > 0 ? Number(operand) - 1 : leaseNumberOf(operand) };
 }

@@ -1,6 +1,10 @@
 /**
- * Evaluates the conditions of a transaction at one revision, and records the read set that must stay unchanged for the
- * result to remain valid (optimistic concurrency).
+ * Evaluates the conditions of an etcd transaction by reading keys at one revision, to find out which branches it takes.
+ * txn.ts uses this for read-only transactions, and for those that one native kvd transaction cannot express, such as
+ * nested ones.
+ *
+ * Every read also adds a condition to `compares` (single keys) or `ranges`, which says "this is still unchanged".
+ * txn.ts then sends the writes under those conditions, and starts over if one fails (optimistic concurrency).
  */
 import type { Consistency, Entry, Compare as KvdCompare, RangeCompare, Revision } from '@kvd/protocol';
 import type { Compare, PutRequest, RangeRequest, TxnRequest } from '../codec/kv-messages.js';
@@ -28,7 +32,9 @@ export class ConditionEvaluator {
   readonly #consistency: Consistency;
   readonly compares: KvdCompare[] = [];
   readonly ranges: RangeCompare[] = [];
-  /** The values read for puts that keep the key's value or lease. */
+  /**
+   * The current values of the keys of puts with `ignore_value` or `ignore_lease`, in clusters too old to apply those.
+   */
   readonly preservedValues = new Map<PutRequest, Uint8Array>();
   /** The results of reads at past revisions. */
   readonly pastReads = new Map<RangeRequest, RangeResult>();
@@ -64,6 +70,7 @@ export class ConditionEvaluator {
     }
     const range = rangeOf(compare);
     const { entries, count } = await readRange(this.#caller, range, this.#revision);
+    // The range is unchanged if it has as many keys as before, and none of them was modified after this revision.
     this.ranges.push(
       { ...range, target: 'count', comparison: '=', number: count },
       { ...range, target: 'mod-revision', comparison: '<', number: this.#revision + 1 },

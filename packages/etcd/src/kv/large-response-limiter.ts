@@ -1,6 +1,7 @@
 /**
- * A concurrency limiter that bounds the memory used by multi-page responses: only a few are assembled at a time, and
- * none for a client that leaves earlier responses unread.
+ * Bounds the memory used by large etcd range responses. kvd reads a range in pages, and a response of several pages
+ * must be assembled in memory. A process-wide semaphore lets only a few be assembled at a time, and none for a client
+ * that leaves earlier responses unread.
  */
 import type { Caller } from '../ports.js';
 import { status } from '../services/status.js';

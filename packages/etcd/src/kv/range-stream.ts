@@ -1,10 +1,11 @@
 /**
- * Implements the RangeStream RPC: the response of Range, in chunks. Every chunk has the next keys, and only the last
+ * Implements etcd's RangeStream RPC: the response of Range, in chunks. Every chunk has the next keys, and only the last
  * one has the header, `more` and `count`.
  *
- * The first page fixes the revision, and all others are read at that revision. A page is read only when the server
- * pulls the next chunk, so a slow client costs a bounded amount of memory. If the revision is compacted in the
- * meantime, the stream fails.
+ * A chunk is normally one page, the result of one kvd scan. A page's `next` is the key at which the following page
+ * starts, or null at the end of the range. The first page fixes the revision, and all others are read at that revision.
+ * A page is read only when the gRPC server pulls the next chunk, so a slow client costs a bounded amount of memory. If
+ * the revision is compacted in the meantime, the stream fails.
  */
 import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, rangeOfKey } from '@kvd/protocol';
 import type { RangeRequest, RangeResponse } from '../codec/kv-messages.js';
@@ -74,6 +75,8 @@ async function* streamPages(caller: Caller, request: RangeRequest): AsyncGenerat
     count += page.entries.length;
   }
   const last = page.entries.at(-1);
+  // etcd's `count` covers the whole range, so the keys beyond the limit must be counted too. `rangeOfKey(key).to` is
+  // the smallest key after `key`.
   const total =
     page.next === null || last === undefined
       ? count

@@ -1,4 +1,9 @@
-/** Implements the Range RPC: selects, filters and sorts the entries, and counts the total. */
+/**
+ * Implements etcd's Range RPC on top of kvd's reads: selects, filters and sorts the entries, and counts the total.
+ *
+ * Revisions in requests and responses are etcd's, which are one higher than kvd's (`etcdRevision()`, `kvdRevision()`).
+ * kvd's consistency `stale` is what etcd calls serializable. `caller` is the context of the client's call.
+ */
 import type { Consistency, Entry, Revision } from '@kvd/protocol';
 import type { DraftOf } from '../codec/message.js';
 import type { KeyValue, RangeRequest, RangeResponse, ResponseHeader } from '../codec/kv-messages.js';
@@ -13,6 +18,7 @@ export const SORT_TARGET = { key: 0, version: 1, create: 2, mod: 3, value: 4 } a
 
 /** @throws StatusError */
 export function checkRange(request: RangeRequest): void {
+  // Called only because it throws if the key is missing or too long.
   rangeOf(request);
   if (request.sort_order > SORT_ORDER.descending || request.sort_target > SORT_TARGET.value)
     throw status('invalidSort');
@@ -28,11 +34,12 @@ export async function range(caller: Caller, request: RangeRequest): Promise<Draf
 }
 
 /**
- * Runs a read at the requested revision and consistency, and builds its response header.
+ * Calls `read` at the requested revision and consistency, and builds the response header. `at` is null for the current
+ * state.
  *
- * The keys at a past revision never change, but the rest of the response does: the header carries the current revision,
- * and the revision may have been compacted or the permission revoked. So such a read is linearizable too, unless the
- * request is serializable.
+ * A read of a past revision is linearizable too, unless the request is serializable. The keys at that revision never
+ * change, but the header carries the current revision, and the revision may have been compacted or the client's
+ * permission revoked.
  */
 export async function readAsRequested<Result extends { readonly revision: Revision }>(
   caller: Caller,
@@ -66,7 +73,8 @@ export async function findRange(
       revision,
     };
   }
-  // kvd can read only in key order.
+  // kvd can read only in key order and has no revision filters. For any other order or a filter, read the whole range
+  // (limit 0), and filter and sort it here.
   const readsAll = request.sort_target !== SORT_TARGET.key || hasFilters(request);
   const found = await readRange(
     caller,

@@ -9,7 +9,7 @@ export interface KeyRange {
 }
 
 export const NO_BYTES = Buffer.alloc(0);
-/** The key that consists of one zero byte. Every token may read it. */
+/** The key that consists of one zero byte. Every client may read it, whatever its permissions. */
 export const SMALLEST_KEY = Buffer.alloc(1);
 
 /** A request addresses a single key unless it has a range end. An end of one zero byte means no upper bound. */

@@ -1,6 +1,11 @@
 /**
- * Reads keys through the replica, at the current or a past revision. Pages are concatenated, because etcd responds with
- * a single message.
+ * The reads behind kvd's etcd-compatible API: sends native `get` and `scan` requests to the local replica on behalf of
+ * an etcd client (`caller`). A scan returns one page, whose `next` is the key at which to continue, or null at the end.
+ * Pages are concatenated, because etcd responds with a single message.
+ *
+ * All revisions here are kvd's, and 0 has two meanings. In the arguments of these functions, null is the current state
+ * and 0 is the empty store before the first write. In a request to the replica, 0 is the current state. The consistency
+ * `stale` reads the replica's local state, like etcd's serializable.
  */
 import {
   type CommandResult,
@@ -37,7 +42,10 @@ export type SuccessOf<Type> = Extract<Response | CommandResult, { type: Type }>;
 
 const SCAN_DEFAULTS = { limit: 0, keysOnly: false, countOnly: false, reverse: false };
 
-/** The response, or the result of the command in it. @throws StatusError when it is an error */
+/**
+ * Returns the response, or the command result inside it, which must have the given `type`.
+ * @throws StatusError if it is an error instead
+ */
 export function successOf<Type>(response: Response, type: Type, token: TokenId): SuccessOf<Type> {
   const result = response.type === 'result' ? response.result : response;
   if (result.type === type) return result as SuccessOf<Type>;
@@ -69,6 +77,7 @@ async function readAt<Type extends Response['type']>(
     try {
       return await read(caller, { ...request, consistency: 'stale' }, type);
     } catch (error) {
+      // After any other error, for example if this replica is behind, fall back to the linearizable read below.
       if (isStatus(error, 'compacted')) throw error;
     }
   }
@@ -108,12 +117,16 @@ export async function readKey(
 ): Promise<{ readonly entry: Entry | null; readonly revision: Revision }> {
   if (revision !== 0)
     return readAt(caller, { type: 'get', key, revision: revision ?? 0 }, 'entry', consistency);
+  // A request cannot name revision 0. No key exists at that revision, so only check that it has not been compacted.
   if ((await readRevisionBounds(caller, key, consistency ?? 'stale')).compactRevision > 0)
     throw status('compacted');
   return { entry: null, revision };
 }
 
-/** Reads the current revision and the compact revision. Any key that the token may read will do. */
+/**
+ * Reads the current revision and the compact revision, which come with every response to a `history` request. `key` may
+ * be any key that the caller is allowed to read.
+ */
 export function readRevisionBounds(
   caller: Caller,
   key: Uint8Array,
@@ -141,6 +154,7 @@ export async function readRange(
   consistency?: Consistency,
 ): Promise<RangeResult> {
   if (at === 0 || isEmpty(query)) {
+    // There can be no entries. One key is read anyway, to get the revision or the error that a scan would have had.
     const { revision } = await readKey(caller, query.from, at, consistency);
     return { entries: [], count: 0, revision };
   }
@@ -164,6 +178,8 @@ async function readRest(
   const { revision } = first;
   const { replicaClient } = caller;
   const entries: Entry[] = [...first.entries];
+  // True if the client is paginating. etcd reports the count of the whole range with every page. To avoid counting
+  // again each time, the number of remaining keys is cached for the client's next request.
   const isPage = query.limit > 0 && !countOnly && !reverse;
   const cachedTotal = isPage ? cachedCount(replicaClient, revision, query) : undefined;
   let { count } = first;
@@ -189,7 +205,7 @@ async function readRest(
   return { entries, count, revision };
 }
 
-/** Counts all keys of a range, given how many of them lie before `restFrom`. */
+/** Counts all keys of a range, given that `count` of them lie before the key `restFrom`. */
 export async function countAfterPage(
   caller: Caller,
   range: KeyRange,
@@ -210,8 +226,8 @@ export async function currentRevision(caller: Caller, consistency?: Consistency)
 }
 
 /**
- * Checks that the client may read these ranges. Must be called before a write that returns their contents, because
- * afterward it is too late to reject the request.
+ * Checks that the client may read these ranges, by reading one key of each. Must be called before a write that returns
+ * their contents, because afterward it is too late to reject the request.
  * @throws StatusError
  */
 export async function checkReadable(caller: Caller, ranges: readonly KeyRange[]): Promise<void> {
@@ -219,7 +235,7 @@ export async function checkReadable(caller: Caller, ranges: readonly KeyRange[])
   for (const range of ranges) {
     if (isEmpty(range)) continue;
     const query = { ...range, limit: 1, keysOnly: true };
-    // This replica may not yet have applied a recently granted permission.
+    // If the local read fails, retry linearizably: this replica may not yet have applied a newly granted permission.
     await readPage(caller, query, null, 'stale').catch(() => readPage(caller, query, null));
   }
 }

@@ -1,6 +1,10 @@
 /**
- * Builds the response to an executed transaction, by reading the results of its operations at the revision before or
- * after it.
+ * Builds etcd's response to a transaction that kvd has already executed. Only the writes went through the log, so the
+ * results of Range operations and `prev_kv` are read afterward, from past revisions.
+ *
+ * In etcd, each operation sees the writes of the operations before it. In `[get a, put a, get a]`, the first get is
+ * therefore read at the revision before the transaction, and the second at the transaction's own revision. The builder
+ * goes through the operations in order, and tracks which ranges have been written so far.
  */
 import { type Entry, type Revision, rangeOfKey } from '@kvd/protocol';
 import type { DraftOf } from '../codec/message.js';
@@ -50,6 +54,7 @@ export class TxnResponseBuilder {
   /** The ranges changed by the operations before the current one, and by all operations. */
   readonly #earlierChanges: KeyRange[] = [];
   readonly #changes: readonly KeyRange[];
+  /** The number of deletions handled so far, and thus the next index into `outcome.deleted`. */
   #deletions = 0;
   /** True once an operation has changed something. */
   #hasChanged = false;
@@ -63,7 +68,8 @@ export class TxnResponseBuilder {
   async build({ succeeded, steps }: TxnPath): Promise<TxnResponseDraft> {
     const responses: DraftOf<typeof ResponseOp>[] = [];
     for (let i = 0; i < steps.length; ) {
-      // Single-key reads run concurrently. Other reads may be large, so they run one at a time.
+      // Each iteration handles the steps from `i` up to `end`: either a run of single-key steps, concurrently, or one
+      // other step alone, because its result may be large. `next` is the index of the next such step, or -1.
       const next = steps.findIndex((step, at) => at >= i && !isSingleKeyStep(step));
       const end = next === i ? i + 1 : next < 0 ? steps.length : next;
       responses.push(...(await Promise.all(steps.slice(i, end).map((step) => this.#buildStep(step)))));
@@ -72,7 +78,10 @@ export class TxnResponseBuilder {
     return { header: {}, succeeded, responses };
   }
 
-  /** Everything that depends on the preceding operations is captured before the first await. */
+  /**
+   * Builds the response of one operation. Single-key steps run concurrently, so they must read and update the builder's
+   * fields before their first await.
+   */
   async #buildStep({ operation, inner }: TxnStep): Promise<DraftOf<typeof ResponseOp>> {
     const { request_range: range, request_put: put, request_delete_range: deletion } = operation;
     if (inner !== undefined) return { response_txn: await this.build(inner) };
@@ -110,7 +119,7 @@ export class TxnResponseBuilder {
     if (this.#outcome.changed) this.#earlierChanges.push(...changeOf(operation));
   }
 
-  /** The revision after the transaction, or before it. */
+  /** The revision before the transaction if `isBefore` is true, else the revision after it. */
   #revisionAt(isBefore: boolean): Revision {
     const { revision, changed } = this.#outcome;
     return isBefore && changed ? revision - 1 : revision;
@@ -134,6 +143,8 @@ export class TxnResponseBuilder {
     const range = rangeOf(request);
     const earlier = this.#earlierChanges.some((each) => rangesOverlap(each, range));
     const later = this.#changes.slice(this.#earlierChanges.length).some((each) => rangesOverlap(each, range));
+    // If no earlier operation wrote to the range, read it before the transaction. If only earlier ones did, read it
+    // after. Otherwise merge the two states, key by key.
     if (!earlier || !later) return findRange(this.#caller, request, this.#revisionAt(!earlier));
     const before = await readRange(this.#caller, range, this.#revisionAt(true));
     const after = await readRange(this.#caller, range, this.#revisionAt(false));

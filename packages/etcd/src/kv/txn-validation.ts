@@ -7,7 +7,10 @@ import { containsKey, type KeyRange, rangeOf } from './ranges.js';
 
 /** The maximum number of conditions, and of operations in each branch, including those of nested transactions. */
 const OPERATIONS_MAX = 128;
-/** The limit across all branches. Each put is checked against each deletion, which blocks the replica meanwhile. */
+/**
+ * The limit on operations across all branches. Validation compares each put with each deletion, and blocks the event
+ * loop meanwhile.
+ */
 const ALL_OPERATIONS_MAX = 4_096;
 
 interface WriteSet {
@@ -35,6 +38,7 @@ export function checkPut(request: PutRequest): void {
 function checkOperations({ compare, success, failure }: TxnRequest, max: number): void {
   const count = Math.max(compare.length, success.length, failure.length);
   if (count > max) throw status('tooManyOps');
+  // rangeOf() is called only because it throws if the key is missing or too long.
   for (const each of compare) rangeOf(each);
   for (const each of [...success, ...failure]) {
     if (each.request_range !== null) checkRange(each.request_range);
@@ -53,8 +57,8 @@ function countOperations({ success, failure }: TxnRequest): number {
 }
 
 /**
- * What the operations put and delete, whichever branches are taken. No key may be put twice, or put and deleted.
- * Deletions may overlap.
+ * Returns the keys that the operations may put and delete, in any branch. Deletions may overlap.
+ * @throws StatusError if a key could be put twice, or both put and deleted
  */
 function checkedWriteSetOf(operations: readonly RequestOp[]): WriteSet {
   const ownDeletes = operations.flatMap(({ request_delete_range: each }) =>
@@ -73,7 +77,7 @@ function checkedWriteSetOf(operations: readonly RequestOp[]): WriteSet {
     const success = checkedWriteSetOf(txn.success);
     const failure = checkedWriteSetOf(txn.failure);
     for (const key of success.puts) add(key);
-    // Only one of the two branches is executed.
+    // Only one of the two branches is executed, so a key that `success` puts may be put by `failure` too.
     for (const key of failure.puts) add(key, success.puts);
     deletes.push(...success.deletes, ...failure.deletes);
   }

@@ -1,6 +1,8 @@
 /**
- * Translates the writes of an etcd transaction into kvd operations. kvd allows only one change per key, so keys covered
- * by an earlier deletion are excluded from later ones.
+ * Translates the puts and deletions of an etcd transaction into the operations of a native kvd transaction.
+ *
+ * etcd allows deletions to overlap, but kvd allows only one change per key. So keys covered by an earlier deletion are
+ * cut out of later ones: after deleting [b, c), a deletion of [a, d) becomes two operations, [a, b) and [c, d).
  */
 import { ETCD_COMPAT_VERSION, type TxnOperation, type TxnOperationResult } from '@kvd/protocol';
 import type { PutRequest, RequestOp } from '../codec/kv-messages.js';
@@ -13,8 +15,8 @@ export function preservesValueOrLease(put: PutRequest): boolean {
 }
 
 /**
- * True if the put keeps its key's value or lease, and not all members support that natively, so the key must be read
- * first.
+ * True if the put has `ignore_value` or `ignore_lease`, and the cluster is too old to apply those flags itself. The key
+ * must then be read first.
  */
 export function mustReadBeforePut({ ports }: Caller, put: PutRequest): boolean {
   // `level` is the cluster version.
@@ -23,7 +25,7 @@ export function mustReadBeforePut({ ports }: Caller, put: PutRequest): boolean {
 
 interface TxnWrites {
   readonly operations: readonly TxnOperation[];
-  /** Reads the results of these operations. */
+  /** From the results of `operations`: whether anything changed, and how many keys each etcd deletion removed. */
   outcomeOf(results: readonly TxnOperationResult[]): {
     readonly changed: boolean;
     readonly deleted: readonly number[];
@@ -39,7 +41,7 @@ export function writesOf(
   /** For each operation, the index of the deletion that it belongs to, or -1 for a put. */
   const deletionIndexes: number[] = [];
   const deletedRanges: KeyRange[] = [];
-  /** Keys that were deleted one by one. There are often many, so they are not compared with each other. */
+  /** The keys of single-key deletions. There are often many, so they are looked up here, not compared pairwise. */
   const deletedKeys = new Set<string>();
   const deletedMultiKeyRanges: KeyRange[] = [];
   for (const { request_put: put, request_delete_range: deletion } of requests) {
@@ -50,6 +52,7 @@ export function writesOf(
       const range = rangeOf(deletion);
       const isKey = isSingleKey(deletion);
       const key = deletion.key.toString('latin1');
+      // The earlier deletions that may overlap this one. A key not yet in `deletedKeys` can only overlap a wider range.
       const earlier = isKey && !deletedKeys.has(key) ? deletedMultiKeyRanges : deletedRanges;
       const parts = earlier.reduce<readonly KeyRange[]>(
         (remaining, each) => remaining.flatMap((part) => subtractRange(part, each)),
@@ -79,6 +82,7 @@ export function writesOf(
 function putOf(put: PutRequest, preservedValue: Uint8Array | undefined): TxnOperation {
   const { key, value, ignore_value: keepsValue, ignore_lease: keepsLease } = put;
   const operation = { type: 'put', key, value, lease: leaseNumberOf(put.lease) } as const;
+  // In an old cluster the key was read first, and its value is written again. A newer one applies `keeps` itself.
   if (preservedValue !== undefined)
     return {
       ...operation,

@@ -1,16 +1,17 @@
 /**
- * Implements the Txn RPC. The writes of a transaction become one kvd command. Its reads are performed afterward, at the
- * command's revision or the one before, since kvd can read past revisions. Its response can therefore be as large as
- * any other.
+ * Implements etcd's Txn RPC. The writes of a transaction become one kvd command, an entry in the replicated log. Its
+ * reads are performed afterward, at the command's revision or the one before, since kvd can read past revisions. The
+ * response can therefore be as large as that of any other read. There are three paths:
  *
- *     read-only            everything is read at one revision; no command
- *     writes               conditions and writes become one command; the reads follow
- *     nested, or reads     optimistic concurrency: the conditions are evaluated at one revision, and the writes
- *     a past revision      become one command, conditional on nothing that was read having changed. Otherwise
- *                          it retries. So an unreadable revision is detected before anything is written.
+ * - `readOnly()`: everything is read at one revision, and no command is sent.
+ * - `writeDirectly()`: the conditions and the writes of both branches become one command.
+ * - `writeOptimistically()`, if there is a nested transaction or a read of a past revision: the conditions are
+ *   evaluated here, at one revision. The writes of the chosen branches become one command, which applies only if
+ *   nothing that was read has changed. Otherwise the attempt is repeated. An unreadable past revision is thus detected
+ *   before anything is written.
  *
- * Below cluster version `ETCD_COMPAT_VERSION`, a put that keeps the key's value or lease also takes the last path, and
- * so requires read permission.
+ * In clusters older than version `ETCD_COMPAT_VERSION`, a put with `ignore_value` or `ignore_lease` also takes the
+ * optimistic path, and so requires read permission.
  */
 import { type Consistency, rangeOfKey } from '@kvd/protocol';
 import type { RequestOp, TxnRequest, TxnResponseDraft } from '../codec/kv-messages.js';
@@ -27,8 +28,8 @@ import { readAfterChange, transact } from './writes.js';
 
 export async function txn(caller: Caller, request: TxnRequest): Promise<TxnResponseDraft> {
   checkTxn(request);
-  // An attempt that has changed something never fails as compacted (`readAfterChange()`), so no change is applied
-  // twice.
+  // An attempt is retried if a revision that it reads gets compacted. That cannot apply a write twice: once an attempt
+  // has written, `readAfterChange()` reports every read error as a timeout, which is not retried.
   const attempt = async (): Promise<TxnResponseDraft> => {
     const outcome = isReadOnly(request) ? await readOnly(caller, request) : await write(caller, request);
     const reading = new TxnResponseBuilder(caller, outcome).build(outcome.path);
@@ -102,7 +103,8 @@ async function writeOptimistically(caller: Caller, request: TxnRequest): Promise
     const evaluator = new ConditionEvaluator(caller, await currentRevision(caller), 'linearizable');
     const path = await evaluator.pathOf(request);
     const writes = writesOf(operationsOf(path), evaluator.preservedValues);
-    // If a revision that was read is compacted first, this fails, and so does the next attempt when it reads it.
+    // `historyFrom` makes the command fail if one of the past revisions that were read has been compacted since. The
+    // next attempt then fails on reading that revision, and the client gets the error.
     const revisions = [...evaluator.pastReads.values()].map((found) => found.revision);
     const preconditions = revisions.length > 0 ? { historyFrom: Math.min(...revisions) + 1 } : undefined;
     const { succeeded, revision, results } = await transact(

@@ -1,4 +1,10 @@
-/** Sends mutations through the replica. Each gets a session sequence number, so that it is applied at most once. */
+/**
+ * Sends the writes of etcd clients to the local replica, as kvd commands (mutations) for the replicated log.
+ *
+ * Each command gets an `origin`: a session id and a sequence number, which ensure that a retried command is applied at
+ * most once. A command can also be wrapped in a "guarded" command, which adds preconditions. The wrapper then carries
+ * the origin, and the inner command has NO_ORIGIN.
+ */
 import {
   type Command,
   type CommandResult,
@@ -18,7 +24,7 @@ import type { TxnConditions } from './compares.js';
 import { successOf, type SuccessOf } from './reads.js';
 
 type WithOrigin = Extract<Command, { readonly origin: Origin }>;
-/** A mutation without its origin (session and sequence number). */
+/** A mutation without its origin. The conditional type applies `Omit` to each member of the union separately. */
 export type EtcdMutation = WithOrigin extends infer C
   ? C extends WithOrigin
     ? Omit<C, 'origin'>
@@ -26,7 +32,7 @@ export type EtcdMutation = WithOrigin extends infer C
   : never;
 
 /**
- * Applies a mutation.
+ * Applies a mutation, and returns its result, which must have the given `type`.
  * @throws StatusError; if its message is "request timed out", the mutation may have been applied
  */
 export async function mutate<Type extends CommandResult['type']>(
@@ -42,6 +48,10 @@ export async function mutate<Type extends CommandResult['type']>(
 
 /** A mutation that may have preconditions, without its origin. */
 export type GuardableMutation = Extract<EtcdMutation, { readonly type: GuardableCommand['type'] }>;
+/**
+ * `historyFrom`: the compact revision must be below this revision. `authRevision`: the counter of changes to users and
+ * roles must have this value. For both, 0 means no precondition.
+ */
 type Preconditions = Partial<Pick<GuardedCommand, 'historyFrom' | 'authRevision'>>;
 
 /**
@@ -58,8 +68,9 @@ export function guarded(command: GuardableCommand, preconditions: Preconditions)
 }
 
 /**
- * Applies a mutation that creates no revision. Returns the revision at which it was applied, and the lease if it
- * granted one. Without guards, the revision is the one that this replica has reached afterward.
+ * Applies a mutation that changes no key and so creates no revision, such as a lease grant. Returns the revision that
+ * was current when it was applied, for the response header, and the lease that it granted, or 0. A cluster without
+ * guarded commands does not report that revision, so the one that this replica has reached afterward is returned.
  * @throws StatusError
  */
 export async function mutateAtRevision(
@@ -77,8 +88,8 @@ export async function mutateAtRevision(
 }
 
 /**
- * Sends a transaction. The field `ranges` requires a cluster version that not all members may support, so it is omitted
- * unless needed.
+ * Sends a transaction. `compares` are conditions on single keys, and `ranges` conditions on key ranges. Older clusters
+ * do not support the field `ranges`, so it is omitted when empty.
  */
 export function transact(
   caller: Caller,
@@ -93,8 +104,8 @@ export function transact(
 }
 
 /**
- * Reads the results of a mutation that has been applied. If that fails, for example because the history was compacted,
- * the error must not imply that nothing was applied.
+ * Awaits reads that follow an applied mutation. Any failure, for example a compacted revision, is reported as a
+ * timeout, which tells the client that the mutation may have been applied.
  */
 export async function readAfterChange<Result>(reading: Promise<Result>): Promise<Result> {
   try {

@@ -1,6 +1,9 @@
 /**
- * Authenticates calls: determines the token of a call from its headers, or from the client certificate of its
- * connection.
+ * Authenticates calls to kvd's etcd-compatible API, over both gRPC and JSON. A token is kvd's equivalent of an etcd
+ * user. `callerOf()` works out which token a call presents, and `refusalOf()` checks that this token is valid.
+ *
+ * A header may hold either the temporary credential of a password login or a token's secret. If it holds neither, the
+ * call gets the token that the connection's client certificate maps to, if any.
  */
 import { bearerOf, NO_TOKEN, type TokenId, tokenIdOf } from '@kvd/protocol';
 import type { Socket } from 'node:net';
@@ -42,9 +45,9 @@ export class CallAuthenticator {
   }
 
   /**
-   * Returns the reason why the client may not make calls that require authentication, judging by the token alone, or
-   * null if it may. Returns a promise only if the check cannot be completed synchronously. It runs before any of the
-   * message is read, so that unauthenticated clients cannot make this process buffer it.
+   * Checks that the token is valid, but not what it may access. Returns null at once if it is known to be valid.
+   * Otherwise returns a promise of the error to send, or of null. Call this before reading the request message, so that
+   * unauthenticated clients cannot make this process buffer large messages.
    */
   refusalOf(socket: Socket, token: TokenId): Promise<StatusError | null> | null {
     const pendingRefusal = this.#ports.refusalOf(token);
@@ -66,12 +69,14 @@ export class CallAuthenticator {
   }
 
   /**
-   * Returns a promise only for a login that is not yet known to this replica.
+   * Builds the context of a call, including its token. Returns a promise only if the call presents a login credential
+   * that this replica does not know yet.
    * @throws StatusError when the certificate of the connection is missing or not trusted
    */
   callerOf(socket: Socket, metadata: CallMetadata): Caller | Promise<Caller> {
     const identity = this.#ports.certificateIdentityOf(socket);
     if (identity.refusal !== null)
+      // The reason is both the message for the client and the text that `logRefusal()` logs.
       throw new StatusError(CODE.unauthenticated, identity.refusal, identity.refusal);
     const login = this.#ports.logins.idOf(bareTokenOf(metadata));
     if (login instanceof Promise) return login.then((id) => this.#callerWith(id, socket, metadata));
@@ -102,7 +107,10 @@ function bareTokenOf({ token, authorization = '' }: CallMetadata): string {
   return token ?? authorization.replace(/^Bearer +/i, '');
 }
 
-/** Anything that is not a kvd token maps to an id that no token has. etcd's clients then log in again. */
+/**
+ * The id of the token whose secret is in the headers, bare or as `Bearer SECRET`. A string that is not a kvd secret
+ * maps to an id that no token has. The call is then rejected, which makes etcd's clients log in again.
+ */
 function tokenIn({ token, authorization = '' }: CallMetadata): TokenId {
   if (token) return tokenIdOf(token);
   return /^\S+$/.test(authorization) ? tokenIdOf(authorization) : bearerOf(authorization);

@@ -23,12 +23,12 @@ const METHODS = [KV, LEASES, WATCHES, CLUSTER, MAINTENANCE, AUTH, LOCKS, HEALTH]
 
 /** Matches a first line that is not an HTTP/1.1 request line. */
 const INVALID_REQUEST_LINE = /^[A-Z]+ [^\r\n]*(?<! HTTP\/1\.[01])\r?\n/;
-/** The HTTP/2 connection preface begins with this (RFC 9113, 3.4). No other HTTP method does. */
+/** The HTTP/2 connection preface begins with this (RFC 9113, 3.4). No HTTP/1.1 request does. */
 const PREFACE = 'PRI';
-/** The handshake of a WebSocket, which begins a connection (RFC 6455, 4.1). */
+/** A WebSocket handshake is a GET request with an Upgrade header (RFC 6455, 4.1). */
 const GET = 'GET ';
 const WEBSOCKET = /\r\nupgrade:[ \t]*websocket[ \t]*\r\n/i;
-/** Longer headers are not accepted. */
+/** If the headers of a GET have not ended by this size, the connection is treated as plain HTTP/1.1. */
 const HEADER_BYTES_MAX = 16 * 1024;
 /** How long a client may take to send its first bytes. */
 const FIRST_BYTES_MS = 10_000;
@@ -109,6 +109,7 @@ export class EtcdServer {
       clearTimeout(timer);
       socket.off('data', onData);
       socket.pause();
+      // Put the inspected bytes back, so that the chosen server reads the connection from its start.
       socket.unshift(Buffer.from(first, 'latin1'));
       if (kind === 'grpc') this.#grpc.serve(socket);
       else this.#json.serve(socket, kind === 'websocket');

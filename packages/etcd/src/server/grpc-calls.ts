@@ -1,6 +1,13 @@
 /**
- * The handlers of gRPC calls, each on one HTTP/2 stream. They decode the request messages for their method and send the
- * responses.
+ * The handlers of the gRPC calls of kvd's etcd-compatible API. grpc-server.ts attaches one to each HTTP/2 stream. A
+ * handler decodes the request messages, invokes the RPC method, and sends the responses.
+ *
+ * The connection calls `onIncomplete()` if the request did not arrive together with its headers, `onData()` for each
+ * chunk, `onEnd()` when the client has finished sending, and `onClosed()` when the stream is gone. `onData()` returns
+ * how many bytes the handler still buffers, for flow control.
+ *
+ * An `Upload` is a request message that is only partly received. It is charged to an `UploadBudget`, a memory limit
+ * shared by all connections, which aborts the call if memory runs out or the message takes too long.
  */
 import { REQUEST_BYTES_MAX } from '@kvd/protocol';
 import { encodeHeaders } from '../http2/hpack.js';
@@ -20,8 +27,9 @@ import { GrowableBuffer } from './growable-buffer.js';
 import type { HealthEndpointResponse } from './health-endpoints.js';
 import type { UploadBudget, Upload } from './upload-limiter.js';
 
+/** The size limit of a request message for methods that need no authentication, such as Authenticate. */
 export const UNAUTHENTICATED_BYTES_MAX = 16 * 1024;
-/** Bytes to read before checking again whether the client is reading its responses. */
+/** Deferred requests are processed in slices of this size, with a check for backpressure before each slice. */
 const SLICE_BYTES = 4 * 1024;
 
 const RESPONSE_HEADERS = [
@@ -34,7 +42,11 @@ const TRAILERS_OK = encodeHeaders([['grpc-status', '0']]);
 /** Ends a call with an error, and logs it if it is an authorization failure. */
 type Fail = (error: unknown) => void;
 
-/** Buffers a call until its token has been checked. */
+/**
+ * A temporary handler that buffers a call until the client's auth token has been checked. If `refusal` resolves to an
+ * error, the call fails. Otherwise `begin` creates the real handler, which takes over the stream and the buffered
+ * bytes.
+ */
 export class PendingAuthCall implements StreamHandler {
   readonly #stream: Stream;
   readonly #budget: UploadBudget;
@@ -66,6 +78,7 @@ export class PendingAuthCall implements StreamHandler {
 
   async onEnd(): Promise<void> {
     await this.#authChecked;
+    // By now the stream's handler is the real one.
     if (!this.#stream.isClosed) await this.#stream.handler?.onEnd();
   }
 
@@ -84,7 +97,7 @@ export class PendingAuthCall implements StreamHandler {
   }
 }
 
-/** Serves a plain HTTP request that is not a gRPC call. */
+/** Serves a plain HTTP request, such as GET /health, with a response that is already computed. */
 export class PlainHttpCall implements StreamHandler {
   readonly #stream: Stream;
   readonly #response: HealthEndpointResponse;
@@ -164,8 +177,11 @@ export class SingleRequestCall implements StreamHandler {
   }
 
   onEnd(): Promise<void> | undefined {
+    // The request is complete, so end its upload. The stream itself stays open.
     this.onClosed();
     const responded = this.#respond().catch(this.#fail);
+    // A call that may wait for other clients, as Lock does, must not count toward the connection's limit on concurrent
+    // calls. Returning no promise exempts it.
     return this.#method.isBlocking ? undefined : responded;
   }
 
@@ -240,6 +256,8 @@ export class BidiStreamCall implements StreamHandler {
 
   onData(bytes: Buffer): number {
     if (this.#isFinished) return 0;
+    // True if no earlier input is deferred. New bytes must not overtake deferred ones, and `#resume()` is scheduled
+    // only once. `isDrained` means that the client has read most of its responses.
     const isFirst = this.#deferredInput.length === 0;
     if (isFirst && this.#stream.isDrained) this.#read(bytes);
     else this.#deferredInput.push(bytes);
@@ -293,6 +311,7 @@ export class BidiStreamCall implements StreamHandler {
       this.#upload ??= this.#budget.begin((reason) => this.#end(reason));
       this.#budget.setBuffered(this.#upload, bytes);
     }
+    // The budget may just have aborted this call.
     return this.#isFinished ? 0 : bytes;
   }
 

@@ -7,7 +7,7 @@ import { GrowableBuffer } from './growable-buffer.js';
 
 export const FRAME_HEADER_BYTES = 5;
 
-/** Fills in the frame header in front of a message. */
+/** Fills in the first FRAME_HEADER_BYTES of `frame`, which the caller has left free in front of the message. */
 export function writeFrameHeader(frame: Buffer): Buffer {
   frame[0] = 0;
   frame.writeUInt32BE(frame.length - FRAME_HEADER_BYTES, 1);
@@ -79,7 +79,7 @@ export function readTimeout(header: string | undefined): number | undefined {
   return Math.max(1, Math.ceil(Number(digits) * (UNITS_MS[unit] ?? 1)));
 }
 
-/** A message for the header `grpc-message`, which is percent-encoded. */
+/** Percent-encodes an error text for the header `grpc-message`: `%` and everything that is not printable ASCII. */
 export function encodeMessage(message: string): string {
   return message.replace(/[^ -$&-~]/gu, (character) =>
     encodeURIComponent(character.isWellFormed() ? character : '?'),

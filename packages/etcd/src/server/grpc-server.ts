@@ -1,5 +1,6 @@
 /**
- * The gRPC transport: routes calls that arrive over HTTP/2 to their methods. It is independent of what the methods do.
+ * The gRPC server of kvd's etcd-compatible API. For each new HTTP/2 stream, it looks up the RPC method by its path,
+ * authenticates the client, and attaches a handler from grpc-calls.ts. It is independent of what the methods do.
  */
 import type { Socket } from 'node:net';
 import { Http2Connection } from '../http2/connection.js';
@@ -88,6 +89,7 @@ export class GrpcServer {
         isWritable: () => stream.isWritable,
         whenWritable: (callback) => stream.whenWritable(callback),
       });
+      // The memory budget to which the request is charged while it is only partly received.
       const budget = method.allowsUnauthenticated ? uploads.unauthenticated : uploads.authenticated;
       const begin = (caller: Caller): StreamHandler => {
         if (!method.allowsUnauthenticated) connection.markAuthenticated();
@@ -95,6 +97,8 @@ export class GrpcServer {
           ? new BidiStreamCall(stream, method, caller, budget)
           : new SingleRequestCall(stream, method, caller, budget, fail);
       };
+      // Returns null if the call may begin at once. Otherwise returns a promise of the error, or of null if the token
+      // is valid after all. PendingAuthCall buffers the request until that promise resolves.
       const authorize = (caller: Caller) =>
         method.allowsUnauthenticated ? null : authenticator.refusalOf(socket, caller.token);
       const refusal =

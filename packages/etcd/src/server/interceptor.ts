@@ -1,6 +1,7 @@
 /**
- * The interceptor that wraps every call, regardless of transport. It fills in the response header, counts the call
- * under etcd's metric names, and fails calls that require a leader when there is none.
+ * Wraps every RPC method of kvd's etcd-compatible API, for both gRPC and JSON, like a gRPC interceptor. The wrapper
+ * fills in the response header and counts the call under etcd's metric names. If the client set etcd's require-leader
+ * option, the wrapper also fails the call when this replica knows of no leader.
  */
 import type { Caller, EtcdPorts } from '../ports.js';
 import type { Method, ServerStreamMethod, StreamMethod, UnaryMethod } from '../services/method.js';
@@ -8,8 +9,8 @@ import { asStatus, CODE, status, type StatusError } from '../services/status.js'
 import { logRefusal } from './call-authenticator.js';
 
 /**
- * Streams that require a leader are ended after this long without one. They survive an election, as in etcd, because
- * reopening them costs more than rejecting a call.
+ * Streams that require a leader are ended after this long without one. The delay lets them survive a normal election,
+ * as in etcd, because reopening a stream costs more than retrying a unary call.
  */
 const LEADERLESS_MS = 2_500;
 const LEADER_CHECK_MS = 250;
@@ -60,6 +61,7 @@ export class CallInterceptor {
     );
     const ended = this.#counts.flatMap(({ labels, ended }) =>
       Object.entries(CODE).map(([name, code]) => {
+        // gRPC's spelling of the code: `ok` becomes `OK`, and `notFound` becomes `NotFound`.
         const codeName = name.replace(/^ok|^./, (first) => first.toUpperCase());
         return `grpc_server_handled_total{grpc_code="${codeName}",${labels}} ${ended[code] ?? 0}\n`;
       }),

@@ -42,19 +42,22 @@ const TIMEOUTS = {
 /** How long a client may leave responses unread. */
 const UNREAD_MS = 30_000;
 
-/** The path prefixes used by older clients, which etcd serves as well. */
+/**
+ * The path prefixes used by older clients, which etcd serves as well. Replacing the match with `/v3/` turns
+ * `/v3beta/kv/put` into `/v3/kv/put`, and `/v3/kv/lease/revoke` into `/v3/lease/revoke`.
+ */
 const LEGACY_PATH = /^\/v3(beta)?\/(kv\/(?=lease\/(revoke|timetolive|leases)$))?/;
 /**
- * The form in which etcd's gateway accepts a token from web pages, which cannot set other WebSocket headers: `Bearer,
- * TOKEN`.
+ * Browsers cannot set an Authorization header on a WebSocket. So, as with etcd's gateway, they send `Bearer, TOKEN` in
+ * the header Sec-WebSocket-Protocol.
  */
 const TOKEN_AS_PROTOCOL = /^Bearer, *(\S+)$/;
 
 export class JsonGateway {
   readonly #server: Server;
   /**
-   * Handles connections that begin with a WebSocket upgrade request. The other server ignores upgrade requests, such as
-   * those for HTTP/2.
+   * Handles connections that begin with a WebSocket upgrade request. It is separate from `#server` so that `#server`
+   * has no `upgrade` listener, and so serves other upgrade requests, such as those for HTTP/2, as ordinary requests.
    */
   readonly #upgradeServer: Server;
   readonly #webSocketServer = new WebSocketServer({
@@ -73,6 +76,7 @@ export class JsonGateway {
   ) {
     this.#methods = new Map(
       context.methods.flatMap((method) =>
+        // Server-streaming methods, and methods without a path, are available over gRPC only.
         method.kind === 'server-stream' || method.path === '' ? [] : [[method.path, method]],
       ),
     );
@@ -108,6 +112,7 @@ export class JsonGateway {
       return;
     }
     if (path === '/metrics') {
+      // Called only because it throws if the client is not authenticated.
       await this.#callerOf(request, response);
       const page = await this.#metrics();
       response.writeHead(200, { 'Content-Type': 'text/plain; version=0.0.4' }).end(page);
@@ -161,8 +166,9 @@ export class JsonGateway {
   }
 
   /**
-   * The call is over when `channel` is closed.
-   * @throws StatusError if the client is not authorized to make it
+   * Authenticates the request and builds the context of the call. The client counts as disconnected once `channel`
+   * closes.
+   * @throws StatusError if the client is not authorized to make the call
    */
   async #callerOf(
     { socket, headers }: IncomingMessage,
@@ -190,7 +196,8 @@ export class JsonGateway {
   }
 
   /**
-   * Runs the origin check.
+   * Runs the origin check, which protects against CSRF and DNS rebinding. Returns false if the check has already sent a
+   * response.
    * @throws StatusError with kvd's own message, which explains what to do
    */
   #passesOriginCheck(request: IncomingMessage, response: ServerResponse): boolean {
@@ -228,7 +235,11 @@ function send(response: ServerResponse, httpStatus: number, json: object): void 
   response.writeHead(httpStatus, { 'Content-Type': 'application/json' }).end(`${JSON.stringify(json)}\n`);
 }
 
-/** @throws StatusError if the body is too long, or the upload is aborted */
+/**
+ * Reads the request body and parses its JSON messages. The bytes received so far are charged to `budget`, a memory
+ * limit shared by all connections, which may abort the upload.
+ * @throws StatusError if the body is too long, or the upload is aborted
+ */
 async function readMessages(
   request: IncomingMessage,
   budget: UploadBudget,

@@ -3,9 +3,11 @@
 /** Finds numbers that may be too long. Most documents have none, and go to JSON.parse() as they are. */
 const LONG_NUMBER = /[\s:[,]-?\d{16}/;
 const STRINGS_AND_NUMBERS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/gs;
-/** No field has more digits, and converting a million of them takes seconds. */
+/** An integer of 16 to 20 digits. No 64-bit field needs more, and converting a million digits would take seconds. */
 const LONG_INTEGER = /^-?[1-9]\d{15,19}$/;
-/** Marks a number that was quoted as a string to get it through `JSON.parse()`. */
+/**
+ * A long integer is turned into a string that starts with this NUL escape, so that `JSON.parse()` does not round it.
+ */
 const MARK = String.raw`\u0000`;
 const MARKED = /^\0-?\d{1,20}$/;
 

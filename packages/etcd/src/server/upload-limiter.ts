@@ -12,7 +12,7 @@ const MIB = 1024 * 1024;
 export interface UploadLimits {
   readonly authenticatedBytes: number;
   readonly unauthenticatedBytes: number;
-  /** The maximum number of in-flight requests from unauthenticated clients. One more aborts the oldest. */
+  /** The maximum number of concurrent uploads from unauthenticated clients. One more aborts the oldest. */
   readonly unauthenticatedMax: number;
   readonly timeoutMs: number;
 }
@@ -34,6 +34,7 @@ export class Upload {
   constructor(readonly abort: AbortUpload) {}
 }
 
+/** The memory budget of one class of clients. A request calls `begin()`, `setBuffered()` as it grows, and `end()`. */
 export class UploadBudget {
   readonly #bytesMax: number;
   readonly #uploadsMax: number;

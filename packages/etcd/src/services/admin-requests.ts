@@ -1,4 +1,4 @@
-/** The checks and requests that the Cluster and Maintenance services share. */
+/** The checks and requests that kvd's implementations of etcd's Cluster and Maintenance services share. */
 import type { MemberChange, MembersReport } from '@kvd/protocol';
 import { currentRevision, read } from '../kv/reads.js';
 import type { Caller } from '../ports.js';
@@ -18,10 +18,14 @@ export async function checkAdmin({ token, ports }: Caller): Promise<void> {
  * @throws StatusError
  */
 export async function requestMembers(caller: Caller, change: MemberChange | null): Promise<MembersReport> {
+  // `plan: true` would be a dry run.
   return (await read(caller, { type: 'members', change, plan: false, force: false }, 'members')).report;
 }
 
-/** Waits until this replica has applied what was acknowledged before the call. @throws StatusError */
+/**
+ * Waits until this replica has applied every write acknowledged before the call, by making a linearizable read.
+ * @throws StatusError
+ */
 export async function catchUp(caller: Caller): Promise<void> {
   await currentRevision(caller);
 }

@@ -1,9 +1,13 @@
 /**
- * etcd's Auth service (etcdserverpb/rpc.proto, authpb/auth.proto). Each user is a kvd token, usually with a password
- * instead of a secret. Roles hold the same kind of range permissions that kvd's tokens can have.
+ * Implements etcd's Auth service (etcdserverpb/rpc.proto, authpb/auth.proto) on top of kvd's own access control.
  *
- * Logging in with a token's name and the token itself as the password returns that token. Logging in with a password
- * returns a temporary credential.
+ * kvd has tokens instead of users: a token is a named identity with permissions, which a client normally proves with a
+ * generated secret. Each etcd user is a kvd token, usually with a password instead of a secret. Roles hold the same
+ * kind of range permissions that tokens can have. Logging in with a password returns a temporary credential. Logging in
+ * with a token's name and its secret as the password returns that secret.
+ *
+ * Each method is declared as `unary(gRPC name, JSON path, request type, response type, handler)`. A change first reads
+ * an `AuthReport`, the list of tokens and roles, to fail with the same error as etcd, and then sends a kvd command.
  *
  * In kvd's commands and reports, `rights` holds a token's own permissions, `more` its roles and range permissions, and
  * `given` is true for a grant and false for a revocation.
@@ -43,9 +47,11 @@ import { CODE, isStatus, status, StatusError, type StatusName } from './status.j
 
 const ROOT_USER = 'root';
 const NO_PASSWORD = `the user ${ROOT_USER} has no password, and client certificates are unavailable without TLS`;
+/** The `rights` of a new user. 0 means no expiry (`endsMs`) and no rate limit (`rate`). */
 const NO_PERMISSIONS = { admin: false, grants: [], endsMs: 0, rate: 0 };
-/** etcd's numeric permission types are the indices of this list. */
+/** kvd's names for etcd's READ, WRITE and READWRITE, indexed by their number. kvd's `write` includes reading. */
 const ACCESS: readonly RangeAccess[] = ['read', 'write-only', 'write'];
+/** Read and write access to all keys. A `range_end` of one zero byte means no upper bound. */
 const ROOT_PERMISSION = { permType: ACCESS.indexOf('write'), key: NO_BYTES, range_end: SMALLEST_KEY };
 
 const name = string(1);
@@ -62,6 +68,7 @@ export const AUTH = [
     const { enabled } = await readAuthReport(caller, true);
     const reason = enabled ? null : await ports.authIneffectiveReason();
     if (reason !== null) throw new StatusError(CODE.failedPrecondition, reason);
+    // `auth-resume` enables authentication with the existing tokens. The root user must then be able to log in.
     return changeAuth(caller, { type: 'auth-resume' }, (report) => {
       const root = userIn(report, ROOT_USER);
       if (root === undefined) return 'rootUserNotFound';
@@ -96,6 +103,7 @@ export const AUTH = [
         const { replicaClientOf, logins } = caller.ports;
         const isToken = password.startsWith(TOKEN_PREFIX);
         const id = isToken ? tokenIdOf(password) : caller.token;
+        // If the password is a token's secret, read as that token: `report.name` is then the token's name.
         const report = await readAuthReport(
           { ...caller, token: id, replicaClient: replicaClientOf(id) },
           false,
@@ -103,7 +111,7 @@ export const AUTH = [
         if (!report.enabled) throw status('authNotEnabled');
         const isOwnToken = isToken && name !== '' && report.name === name;
         const token = isOwnToken ? password : await logins.logIn(name, password, caller);
-        // The user may have typed a secret as the name.
+        // The user may have typed a secret as the name, and a secret must not appear in the log.
         const user = name.startsWith(TOKEN_PREFIX)
           ? 'this name'
           : `the name ${JSON.stringify(name.slice(0, 64))}`;
@@ -124,7 +132,8 @@ export const AUTH = [
       // Checked before the password is hashed, because that takes long.
       await checkAuthChange(caller, isNew);
       const password = options?.no_password ? null : await caller.ports.logins.newPassword(text, caller);
-      // The user has no secret until `kvctl token rotate` creates one.
+      // The user has no secret until `kvctl token rotate` creates one. So the token gets the id that a client
+      // certificate with this name maps to.
       const token = certificateIdOf(name);
       return changeAuth(
         caller,
@@ -305,12 +314,12 @@ async function checkAuthChange(caller: Caller, check: AuthChangeCheck): Promise<
 }
 
 /**
- * Changes users or roles. etcd reports exactly why it rejects a change, so the permissions are read beforehand, and
- * again if they were changed concurrently.
+ * Changes users or roles. etcd reports exactly why it rejects a change, so `check` runs on the current users and roles
+ * before the command is sent. If the command fails anyway, `check` runs again to find etcd's error for the new state.
  *
- * The state machine performs the same checks, except those about the user root, which has no special meaning in kvd. A
- * change that depends on those checks is applied only if nothing has changed since the read, and is otherwise checked
- * again.
+ * kvd's state machine repeats these checks when it applies the command, except those about the user root, which has no
+ * special meaning in kvd. A change that concerns root therefore carries the precondition `authRevision` (0: none): it
+ * is applied only if no user or role has changed since the check. Otherwise it is checked and sent again.
  */
 async function changeAuth(
   caller: Caller,
@@ -323,7 +332,7 @@ async function changeAuth(
     (command.type === 'token-revoke' && command.name === ROOT_USER) ||
     (command.type === 'token-role' && command.name === ROOT_USER && !command.given);
   for (;;) {
-    // Taken before the read: if it still holds at apply, the read has seen exactly that state.
+    // Taken before the check: if the value is the same when the command is applied, the check saw exactly that state.
     const authRevision = concernsRoot ? authRevisionOf(caller) : 0;
     await checkAuthChange(caller, check);
     try {
@@ -365,8 +374,9 @@ function hasRole(user: ReportedToken | undefined, role: string): boolean {
 }
 
 /**
- * A range from the smallest key is extended to the empty key, where ranges of other kvd clients begin. Without a key,
- * the range is empty.
+ * Converts the keys of an etcd permission to a kvd range. etcd's smallest key is one zero byte, but native kvd clients
+ * start a scan of all keys at the empty key. So a range from etcd's smallest key is extended to the empty key. A
+ * permission without a key becomes an empty range.
  */
 function grantRangeOf(keys: Parameters<typeof rangeOf>[0]): KeyRange {
   if (keys.key.length === 0) return { from: SMALLEST_KEY, to: SMALLEST_KEY };
@@ -375,6 +385,7 @@ function grantRangeOf(keys: Parameters<typeof rangeOf>[0]): KeyRange {
   return { from: isAll ? NO_BYTES : from, to };
 }
 
+/** The inverse of `grantRangeOf()`. A range that ends at its first key plus a zero byte holds only that key. */
 function permissionOf({ access, from, to }: RangeGrant): DraftOf<typeof Permission> {
   const isSingleKey = Buffer.concat([from, SMALLEST_KEY]).equals(to);
   return {

@@ -1,8 +1,10 @@
 /**
- * etcd's Cluster service (etcdserverpb/rpc.proto).
+ * Implements etcd's Cluster service (etcdserverpb/rpc.proto) on top of kvd's membership changes. Each method is
+ * declared as `unary(gRPC name, JSON path, request type, response type, handler)`.
  *
- * Member ids are replica ids. A new kvd replica announces its own id and address, then waits to be added. So a member
- * is added after it has started, whereas etcd adds it before.
+ * Member ids are replica ids. A new kvd replica announces its own id and address, and then appears in the `waiting`
+ * list of the leader's report until it is added. So a member is added after it has started, whereas etcd adds it
+ * before.
  */
 import type { MemberReport, MembersReport } from '@kvd/protocol';
 import { ById, response } from '../codec/kv-messages.js';
@@ -59,6 +61,7 @@ export const CLUSTER = [
       const replicaId = report.waiting.find(matchesPeerUrl)?.id;
       if (replicaId === undefined)
         throw new StatusError(CODE.failedPrecondition, memberAddInstructions(addresses, report));
+      // `promote` makes the new member a voter once it has caught up. `replaces: 0` means that no member leaves.
       const added = await requestMembers(caller, {
         type: 'add',
         replicaId,
@@ -78,6 +81,7 @@ export const CLUSTER = [
       await checkAdmin(caller);
       const { id, address } = await memberOf(caller, ID);
       const addresses = peerURLs.map(addressIn);
+      // An address cannot be changed through this API, so only an update that changes nothing succeeds.
       if (addresses.includes(address)) return { members: membersOf(caller) };
       const advice = `start replica ${id} again, on its directory, with --advertise ${addresses[0] ?? 'HOST:PORT'}`;
       throw new StatusError(CODE.failedPrecondition, `a replica advertises its own address: ${advice}`);

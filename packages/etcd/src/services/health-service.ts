@@ -1,4 +1,7 @@
-/** gRPC's Health service (grpc/health/v1/health.proto). A replica is serving while it is ready. */
+/**
+ * gRPC's Health service (grpc/health/v1/health.proto). A replica is SERVING while it can serve linearizable requests.
+ * The empty second argument of each method means that it has no path in the JSON gateway.
+ */
 import { Empty } from '../codec/kv-messages.js';
 import { define, enumeration } from '../codec/message.js';
 import type { Caller } from '../ports.js';
