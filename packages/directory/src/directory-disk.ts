@@ -1,6 +1,9 @@
 /**
- * The disk interface that directory.ts depends on. file-disk.ts implements it on the file system, memory-disk.ts in
- * memory for the simulator.
+ * The disk operations that directory.ts needs to open a replica's data directory. file-disk.ts implements them on the
+ * file system, memory-disk.ts in memory for the simulator.
+ *
+ * A data directory holds the Paxos log and the state (the key-value data that results from applying the log). A damaged
+ * state is dropped and rebuilt. A damaged log is quarantined: moved aside, together with the state.
  */
 import type { Incarnation } from '@kvd/paxos';
 import type { CompactableStore, OrderedStore, AckFile, WalFile } from '@kvd/storage';
@@ -42,33 +45,36 @@ export interface VerificationResult {
 }
 
 export interface DirectoryDisk {
-  /** Its name in messages. */
+  /** The directory's name in error messages: its path, on a real disk. */
   readonly name: string;
   exists(part: DataDirectoryPart): boolean;
   /** Names of subdirectories that no replica created. */
   unknownSubdirectories(): readonly string[];
-  /** @throws StoreError damaged: it exists and cannot be read */
+  /**
+   * Returns null if the file does not exist.
+   * @throws StoreError damaged: the file exists and cannot be read
+   */
   readText(part: DataDirectoryPart): string | null;
   /** Writes the text atomically, and syncs it. */
   writeText(part: DataDirectoryPart, text: string): void;
-  /** Synced. */
+  /** Deletes the parts, and syncs the directory. */
   remove(parts: readonly DataDirectoryPart[]): void;
   /** If there is a state, moves state/ and values/ to state-dropped/, replacing any earlier one. */
   dropState(): void;
-  /** Quarantines `parts` in a new subdirectory of set-aside/, with a copy of the identity, and returns its name. */
+  /** Moves `parts` and a copy of identity.json to a new subdirectory `set-aside/N-label`, and returns its path. */
   quarantine(parts: readonly DataDirectoryPart[], label: string, reason: string): string;
   /** @throws StoreError */
   openLog(createIfMissing: boolean): Promise<CompactableStore>;
   /** @throws StoreError */
   openState(createIfMissing: boolean): Promise<OrderedStore>;
-  /** Synced. */
+  /** Creates the ack file with this content, and syncs it. */
   createAckFile(bytes: Buffer): void;
   /** @throws StoreError damaged */
   openAckFile(): AckFile;
   walFile(): WalFile;
   /**
-   * Verifies parts, without a time limit. Their databases must be closed. If the log is intact, its WAL has been
-   * replayed into its database afterwards.
+   * Checks the parts for damage, without a time limit. Their databases must be closed. As a side effect, the WAL of an
+   * intact log is replayed into the log's database.
    * @throws DirectoryError locked; StoreError
    */
   verify(parts: readonly StorePart[]): Promise<VerificationResult>;
@@ -77,10 +83,11 @@ export interface DirectoryDisk {
    * @throws StoreError away: the disk is unreachable, so nothing is known about the data
    */
   assertResponsive(): Promise<void>;
+  /** Generates the unique id of a newly formatted directory, by which other replicas notice that a disk was lost. */
   newIncarnation(): Incarnation;
   /** The clock of the machine. */
   nowMs(): number;
-  /** Creates or removes the reserve, a large ballast file whose space is released when the disk is full. */
+  /** Creates (true) or removes (false) the reserve, a large ballast file that is deleted when the disk is full. */
   setReserve(held: boolean): void;
   hasReserve(): boolean;
 }

@@ -1,6 +1,8 @@
 /**
- * Creates or opens the state machine's databases in a data directory, and drops them if they are unusable. The marker
- * file `state-condemned` records that the state was found corrupt, and why.
+ * Creates or opens the state (the key-value data that results from applying the log) when a replica starts. The state
+ * is stored in two databases of the data directory, state/ and values/. An unusable state is dropped: moved to
+ * state-dropped/ and replaced by an empty one. The marker file `state-condemned` records that the state was found
+ * corrupt, and why.
  */
 import { damaged, type LoadedLog, loadFrom, type OrderedStore, writeAll } from '@kvd/storage';
 import { formatStateOps, freshState, type LoadedState, loadState } from '@kvd/state';
@@ -8,7 +10,10 @@ import type { DirectoryDisk } from './directory-disk.js';
 import { recordRepair } from './repairs.js';
 import { damageReasonOf, readMarkerFile, openDatabase } from './open-helpers.js';
 
-/** Prefix of the text in `state-condemned` once the state has been dropped: state/ is then incomplete. */
+/**
+ * Prefix of the text in `state-condemned` once the corrupt state has been moved away. Whatever is in state/ then is an
+ * unfinished replacement.
+ */
 const DROPPED_PREFIX = 'dropped: ';
 
 export interface OpenedState {
@@ -50,8 +55,9 @@ export async function openState(
     throw damaged(`the state is damaged (${reason}), ${why}; ${remedy}`);
   }
   await disk.assertResponsive();
-  // The dropped state is kept until the next one is dropped, in case all replicas wrongly dropped theirs. After a crash
-  // at this point, state/ is incomplete and must not replace the one that was kept.
+  // state-dropped/ keeps the last dropped state, in case all replicas wrongly dropped theirs. If an earlier startup
+  // already dropped the state and then crashed, state/ is only an unfinished replacement. Delete it, so that it does
+  // not overwrite state-dropped/.
   if (corruptionMark?.startsWith(DROPPED_PREFIX)) {
     disk.remove(['state', 'values']);
   } else {
@@ -66,7 +72,7 @@ export async function openState(
   return created;
 }
 
-/** True if the log goes back to the beginning, or another member keeps a state. */
+/** True if the log goes back to the beginning, or another member keeps a state. A witness votes but keeps none. */
 function canBeRebuilt({ head, recovered }: LoadedLog): boolean {
   const latest = recovered.configurations.at(-1)?.configuration;
   if (head.truncatedThrough === 0 || latest === undefined) return true;

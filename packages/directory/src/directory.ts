@@ -1,9 +1,17 @@
 /**
- * Opens a replica's data directory (ARCHITECTURE, "The log"). A new directory is formatted, another replica's is
- * rejected, and a used one is verified. A damaged one is quarantined: moved to `set-aside/`, but never deleted or
- * repaired. Only a state may be dropped, because its log or another replica can rebuild it.
+ * Opens a replica's data directory at startup (ARCHITECTURE, "The log"). The directory holds the Paxos log and the
+ * state, which is the key-value data that results from applying the log. A witness is a replica that votes but keeps no
+ * state.
  *
- * Its files are described at `DataDirectoryPart` (directory-disk.ts).
+ * - A new directory is formatted, and gets a new incarnation: a unique id for this copy of the replica's data.
+ * - Another replica's directory is rejected.
+ * - A used directory is verified. If its log is damaged, log and state are quarantined (moved to `set-aside/`, never
+ *   deleted or repaired), and the directory is formatted again.
+ * - If only the state is damaged, the state is dropped, because the log or another replica can rebuild it.
+ *
+ * In names, "found" means bootstrap, and the "founding" list is the list of the cluster's initial members.
+ *
+ * The files of a directory are described at `DataDirectoryPart` (directory-disk.ts).
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
 import { foundingMembers, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol';
@@ -40,9 +48,9 @@ import { damageReasonOf, readMarkerFile, openDatabase, withReserveFallback } fro
 export interface OpenDirectoryOptions {
   readonly replicaId: ReplicaId;
   /**
-   * The founding members as `ID=HOST:PORT,…`, needed to format a directory. If empty, a new directory joins an existing
-   * cluster. A used directory keeps its own list; if a list is given, it must match either its founders or the members
-   * that it has recorded.
+   * The initial members as `ID=HOST:PORT,…`. If empty, a new directory joins an existing cluster. Null means not given,
+   * which is an error for a new directory. A used directory keeps its own list; a list given here must match either
+   * that list or the latest members in the directory's log.
    */
   readonly founding: string | null;
   readonly state?: KvStateOptions;
@@ -60,10 +68,11 @@ export interface OpenedDirectory {
   readonly identity: Identity;
   /** Empty if it is not known yet. */
   readonly clusterId: ClusterId;
+  /** The initial members as `ID=HOST:PORT,…`. Empty if the replica joined an existing cluster. */
   readonly foundingList: string;
   /**
-   * Permanently false once the directory has been quarantined: the replica then takes no part in founding
-   * (bootstrapping) a new cluster.
+   * True if the replica may take part in bootstrapping a new cluster. Permanently false once the directory has been
+   * quarantined, and for a replica that joined an existing cluster.
    */
   readonly mayFound: boolean;
   /** True if the directory was formatted at this startup. */
@@ -79,9 +88,15 @@ export interface OpenedDirectory {
    * @throws DirectoryError foreign: the directory has a different cluster id
    */
   setClusterId(clusterId: ClusterId): void;
-  /** Makes the next startup drop the state, because a scrub failed or a majority contradicts it. Synced. */
+  /**
+   * Makes the next startup drop the state, because a scrub (a full check of the stored state) failed, or a majority of
+   * the replicas contradicts the state. Synced.
+   */
   markStateCorrupt(reason: string): void;
-  /** Makes the next startup quarantine everything, because the log lost a promise (S5). Synced. */
+  /**
+   * Makes the next startup quarantine everything, because the log lost a Paxos promise. Safety rule S5 of PROTOCOL.md
+   * forbids such a directory to vote. Synced.
+   */
   markLogCorrupt(reason: string): void;
   /** Makes the next startup quarantine everything and join another cluster. Synced. */
   leaveCluster(reason: string): void;
@@ -104,6 +119,7 @@ const QUARANTINED_PARTS = [...FORMATTED_PARTS, 'state-condemned', 'log-condemned
 const NO_CLUSTER = '';
 
 /**
+ * Opens the directory on `disk`, formatting or quarantining it first if necessary.
  * @throws DirectoryError the directory cannot be used; nothing in it was changed
  * @throws StoreError the disk failed
  */
@@ -134,11 +150,11 @@ export async function openOnDisk(
 interface OpenContext {
   readonly disk: DirectoryDisk;
   readonly options: OpenDirectoryOptions;
-  /** The founding list recorded in the directory, otherwise the requested one. */
+  /** The initial members recorded in the directory, otherwise those in `options`. */
   founding: string | null;
   witness: boolean | undefined;
   clusterId: ClusterId;
-  /** False as soon as something shows that the directory was used before. */
+  /** Whether the replica may bootstrap a cluster. Becomes false if an existing identity file says so. */
   mayFound: boolean;
   readonly repairNotices: string[];
 }
@@ -151,8 +167,8 @@ function isWitness({ witness }: OpenContext): boolean {
 async function inspectDirectory(context: OpenContext): Promise<DirectoryIdentity | null> {
   const { disk } = context;
   if (disk.exists('formatting')) {
-    // The replica sends no promise before formatting completes, so nothing is lost. If another process is formatting,
-    // it holds the lock.
+    // An earlier formatting was interrupted. Its parts can be deleted, because a replica makes no Paxos promise before
+    // formatting completes. But first make sure that no other process is formatting right now.
     await refuseIfLocked(disk);
     disk.remove(FORMATTED_PARTS);
     adoptAfterInterruptedFormat(context);
@@ -176,6 +192,7 @@ async function inspectDirectory(context: OpenContext): Promise<DirectoryIdentity
     if (!(error instanceof StoreError)) throw error;
     reason = error.message;
   }
+  // The directory was used, but its identity file or its log is missing or damaged.
   refuseIfRemoved(disk);
   await refuseIfLocked(disk);
   await quarantine(context, 'log-lost', reason);
@@ -204,8 +221,8 @@ function adoptAfterInterruptedFormat(context: OpenContext): void {
 }
 
 /**
- * Fills in from the identity file whatever the request does not specify.
- * @throws DirectoryError foreign, and others
+ * Checks that the directory belongs to this replica, and copies the settings in its identity file to `context`.
+ * @throws DirectoryError `foreign` (another replica's directory), `removed`, or an unsupported format
  */
 function adoptIdentity(context: OpenContext, identity: DirectoryIdentity): void {
   checkOwner(context.disk, context.options, identity);
@@ -224,6 +241,7 @@ async function quarantine(context: OpenContext, label: string, reason: string): 
   context.repairNotices.push(`${reason}; the old files were quarantined in ${quarantinePath}`);
 }
 
+/** Throws if another process has the log open. The verification runs only because it fails on the database's lock. */
 async function refuseIfLocked(disk: DirectoryDisk): Promise<void> {
   if (disk.exists('log')) await withReserveFallback(disk, () => disk.verify(['log']));
 }
@@ -236,6 +254,7 @@ function refuseIfRemoved(disk: DirectoryDisk): void {
 
 /** A directory of another replica or format is rejected, not quarantined. */
 function checkOwner(disk: DirectoryDisk, options: OpenDirectoryOptions, identity: DirectoryIdentity): void {
+  // Cluster version 0 uses the oldest format that was ever released.
   if (identity.format < FORMAT_OF_CLUSTER_VERSION_0) {
     const what = `${disk.name} has format ${identity.format}, which no release of kvd wrote; nothing was changed`;
     const remedy =
@@ -247,7 +266,8 @@ function checkOwner(disk: DirectoryDisk, options: OpenDirectoryOptions, identity
     const message = `${disk.name} has format ${identity.format}, but this release supports ${known}`;
     throw new DirectoryError('newer-format', message);
   }
-  // `level` is the identity file's name for the cluster version.
+  // `level` is the identity file's name for the cluster version, which numbers the features that all members support.
+  // CLUSTER_VERSION is the highest that this release supports.
   if (identity.level > CLUSTER_VERSION) {
     const message = `${disk.name} requires cluster version ${identity.level}, but this release supports only up to ${CLUSTER_VERSION}`;
     throw new DirectoryError('newer-format', message);
@@ -258,7 +278,10 @@ function checkOwner(disk: DirectoryDisk, options: OpenDirectoryOptions, identity
   }
 }
 
-/** @throws DirectoryError the given list matches neither the founders nor the known members */
+/**
+ * @throws DirectoryError the initial members in `options` match neither those in the identity file nor the latest
+ * members in `log`
+ */
 function checkFounding(
   { disk, options }: OpenContext,
   { founding }: DirectoryIdentity,
@@ -285,6 +308,7 @@ function checkFounding(
 function checkWitnessRole(context: OpenContext, identity: DirectoryIdentity): void {
   const { witness } = identity;
   if (witness === isWitness(context)) return;
+  // If the member list is wrong too, report that error instead.
   checkFounding(context, identity);
   const { name } = context.disk;
   const message = witness
@@ -306,6 +330,7 @@ async function format(context: OpenContext): Promise<OpenedDirectory> {
   const { replicaId } = context.options;
   const incarnation = disk.newIncarnation();
   const witness = isWitness(context);
+  // A new directory starts at cluster version (`level`) 0. recordClusterVersion() raises version and format later.
   const format = FORMAT_OF_CLUSTER_VERSION_0;
   const identity = { format, replicaId, incarnation, clusterId, founding, mayFound, witness, level: 0 };
   disk.writeText('formatting', '');
@@ -340,6 +365,7 @@ async function open(
   const { disk } = context;
   const logStore = await openDatabase(disk, () => disk.openLog(false));
   const loaded = await loadFrom(logStore, loadLog).catch(damageReasonOf);
+  // A string is the description of the damage.
   if (typeof loaded === 'string') return quarantineAndFormat(context, 'log-damaged', loaded);
   try {
     checkFounding(context, identity, loaded);
@@ -365,6 +391,7 @@ interface OpenedStores {
   readonly state: OpenedState | null;
 }
 
+/** Builds the result from the open databases. `isNew` is true if the directory was just formatted. */
 function assemble(
   context: OpenContext,
   identity: DirectoryIdentity,
@@ -372,6 +399,7 @@ function assemble(
   isNew: boolean,
 ): OpenedDirectory {
   const { disk, options, repairNotices } = context;
+  // The log calls this when it reloads after a failed write.
   const verify = (done: Done<void>): void => {
     disk.verify(['log']).then(
       ({ logDamage }) => done(logDamage === null ? null : damaged(logDamage), undefined),
@@ -384,7 +412,10 @@ function assemble(
     disk.writeText('identity.json', encodeIdentity(next));
     written = next;
   };
-  /** Synced before the log holds anything that a release with a lower maximum cluster version cannot read. */
+  /**
+   * Raises the cluster version in the identity file, and returns the recorded version. The log calls this before it
+   * stores anything that needs the new version, so that an older release refuses the directory.
+   */
   const recordClusterVersion = (clusterVersion: number): number => {
     if (clusterVersion > written.level) updateIdentity({ format: FORMAT_VERSION, level: clusterVersion });
     return written.level;
@@ -423,7 +454,7 @@ function assemble(
     markStateCorrupt: (reason) => disk.writeText('state-condemned', reason),
     markLogCorrupt: (reason) => disk.writeText('log-condemned', reason),
     leaveCluster(reason) {
-      // Clear the cluster id first, because a quarantined directory keeps it.
+      // Clear the cluster id first. Otherwise the reformatted directory would inherit it from the old identity file.
       updateIdentity({ clusterId: NO_CLUSTER });
       disk.writeText('log-condemned', reason);
     },

@@ -1,4 +1,11 @@
-/** A data directory in the file system. All files and directories are synced before anything relies on them. */
+/**
+ * Implements a replica's data directory on the file system. directory.ts decides what to do at startup, and `FileDisk`
+ * carries it out; the methods are documented in directory-disk.ts. All files and directories are synced before anything
+ * relies on them.
+ *
+ * The directory has three LevelDB databases: log/ (the Paxos log), state/ (the key-value records that result from
+ * applying the log) and values/ (the large values of those records). "The state" means the last two together.
+ */
 import type { ReplicaId } from '@kvd/paxos';
 import { randomBytes } from 'node:crypto';
 import {
@@ -39,23 +46,27 @@ import type { DirectoryDisk, DataDirectoryPart, StorePart, VerificationResult } 
 import { type OpenDirectoryOptions, type OpenedDirectory, openOnDisk } from './directory.js';
 
 const MIB = 1024 * 1024;
-/** Permissions of a directory that holds data, and of its parents. */
+/** Permissions of the data directory itself. */
 const PRIVATE_MODE = 0o700;
+/** Permissions of parent directories that have to be created. */
 const DEFAULT_MODE = 0o777;
-/** Space for LevelDB to open on a full disk: it first writes its WAL files out as tables. */
+/**
+ * The size of the reserve, a ballast file that is deleted when the disk is full. LevelDB needs that space to open,
+ * because it first writes its WAL files out as tables.
+ */
 const RESERVE_BYTES = 80 * MIB;
 const RESERVE = 'reserve';
 /** Files of a LevelDB that hold data. */
 const LEVELDB_DATA_FILE = /\.(ldb|sst|log)$|^MANIFEST-/;
 
 /**
- * Maximum number of obsolete values in a state: large values that no record refers to any more (state-store.ts). Their
- * keys are kept on disk and in memory. They are deleted in bulk, because each deletion creates a table that overlaps
- * others.
+ * Maximum number of obsolete values in values/: those that no record refers to any more (state-store.ts). Until they
+ * are deleted, their keys are kept on disk and in memory. They are deleted in bulk, because each deletion creates a
+ * LevelDB table that overlaps other tables.
  */
 const OBSOLETE_VALUES_MAX = 4096;
 /**
- * The disk space that deleted values may take up before it is reclaimed, in addition to half that of the live values.
+ * Space in values/ is reclaimed when deleted values take up more than this plus half the size of the live values.
  */
 const DEAD_BYTES_MAX = 64 * MIB;
 
@@ -66,8 +77,8 @@ const STORES = new Set(['log', 'state', 'values']);
 const STORE_OPTIONS: Record<StorePart | 'values', Omit<LevelStoreOptions, 'createIfMissing'>> = {
   // Entries are written once and read only by replicas that are catching up, so compression would not pay off. The
   // write buffer absorbs the writes that arrive while the state is being compacted, because all databases of a process
-  // share one LevelDB background thread. Tables are only moved down the levels, with a sync for each move, so a few
-  // large ones are best.
+  // share one LevelDB background thread. Compaction only moves the log's tables from level to level, with a sync for
+  // each move, so a few large tables are best.
   log: { writeBufferBytes: 32 * MIB, cacheBytes: 4 * MIB, compression: false, tableBytes: 8 * MIB },
   // A larger write buffer means fewer compactions. At 100,000 keys of 100 B it saves a sixth of the cost of a
   // put.
@@ -87,7 +98,7 @@ const UNREACHABLE_RETRY_MS = 5_000;
 
 /**
  * Opens the data directory of a replica, or formats a new one. Waits for an unresponsive disk. Only one process may
- * have it open. `close` closes it; so does closing both its log and its state.
+ * have it open. To close it, call `close()` on the result, or close both its log and its state.
  * @throws DirectoryError it cannot be used by this replica; nothing in it was changed
  * @throws StoreError the disk failed
  */
@@ -100,6 +111,7 @@ export async function openDirectory(path: string, options: OpenDirectoryOptions)
       makeDirectory(disk.name);
       const opened = await openOnDisk(disk, options);
       if (isUnused) restrictToOwner(disk.name);
+      // Null tells the listener that the wait for the disk is over.
       disk.diskWait.onWait?.(null);
       return opened;
     } catch (error) {
@@ -116,7 +128,7 @@ export async function openDirectory(path: string, options: OpenDirectoryOptions)
 }
 
 export class FileDisk implements DirectoryDisk {
-  /** `replicaId` only decides the size of a write buffer. */
+  /** `name` is the path of the directory. `replicaId` only selects one of STATE_WRITE_BUFFER_BYTES. */
   constructor(
     readonly name: string,
     private readonly replicaId: ReplicaId = 0,
@@ -273,8 +285,9 @@ export class FileDisk implements DirectoryDisk {
 }
 
 /**
- * Opens both databases of a state, state/ and values/. With `mayCreate`, it creates values/ if that is missing, as in
- * older directories (identity-file.ts). The verification must not create it.
+ * Opens both databases of a state, state/ and values/. `createIfMissing` allows creating state/. `mayCreate` allows
+ * creating values/, which directories from early releases lack (identity-file.ts). The startup verification passes
+ * false for both, because it must not create anything.
  * @throws StoreError
  */
 export function openStateStore(
@@ -290,6 +303,7 @@ export function openStateStore(
   };
   return StateStore.open({
     mayCreate,
+    // Generate each page of a large batch in a separate event loop turn.
     paced: true,
     outdatedMax: OBSOLETE_VALUES_MAX,
     deadBytesMax: DEAD_BYTES_MAX,
@@ -308,8 +322,8 @@ export function levelDbOptions(part: StorePart | 'values', replicaId: ReplicaId 
 }
 
 /**
- * True for an empty directory that was created for this replica and left accessible to all users. A world-writable
- * directory, such as /tmp, is shared with others and does not count.
+ * True for an empty directory that this user owns and that other users can read. kvd makes such a directory private
+ * when it first uses it. A world-writable directory, such as /tmp, is shared with others and does not count.
  */
 function isEmptyAndOurs(path: string): boolean {
   const found = statSync(path, { throwIfNoEntry: false });

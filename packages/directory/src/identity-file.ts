@@ -1,16 +1,17 @@
 /**
- * The identity of a data directory: a small JSON file, written last when the directory is formatted. It has a checksum,
- * so that a flipped bit is not mistaken for another replica's identity.
+ * Encodes and decodes `identity.json`, which says which replica and cluster a data directory belongs to, and which
+ * on-disk format the directory has. The file is written last when the directory is formatted. It has a checksum, so
+ * that a flipped bit is not mistaken for another replica's identity.
  *
  * Formats before 6 were never released, and are rejected. But release 0.1.0 relabeled such directories as format 6
  * without rewriting their content. So a directory of format 6 may be an **older directory**, with
  *
- * - historical versions that are not in spans (version-spans.ts)
- * - values among the records of the state (state-store.ts), or no values database (file-disk.ts)
- * - batches, a state head and a log head that lack their last fields (wire/batch.ts in replica, state-records.ts,
- *   log-records.ts). New directories also start with a state head that has no leader.
+ * - old versions of keys that are sorted by key alone, not grouped into spans of revisions (version-spans.ts)
+ * - large values stored among the state's records (state-store.ts), or no separate values database (file-disk.ts)
+ * - command batches, and head (metadata) records of the state and the log, that lack their last fields (wire/batch.ts
+ *   in replica, state-records.ts, log-records.ts). In new directories too, the state's head at first names no leader.
  *
- * The code that reads these must stay.
+ * The code in those files that reads these older layouts must stay.
  */
 import type { ClusterId, Identity } from '@kvd/paxos';
 import { crc32 } from 'node:zlib';
@@ -18,8 +19,8 @@ import { damaged } from '@kvd/storage';
 
 export const FORMAT_VERSION = 7;
 /**
- * The format while the cluster version is 0, which release 0.1.0 can open. A higher cluster version changes it to
- * FORMAT_VERSION.
+ * The format of a directory while its cluster version (the number of the feature set that all members support) is 0.
+ * Release 0.1.0 can open this format. When the cluster version rises, the format becomes FORMAT_VERSION.
  */
 export const FORMAT_OF_CLUSTER_VERSION_0 = 6;
 
@@ -33,11 +34,11 @@ export interface DirectoryIdentity extends Identity {
    */
   readonly founding: string;
   /**
-   * True if the replica may take part in founding a cluster. False once the directory has been quarantined, and for a
-   * replica that joined an existing cluster.
+   * True if the replica may take part in bootstrapping ("founding") a cluster. False once the directory has been
+   * quarantined (its damaged files moved aside), and for a replica that joined an existing cluster.
    */
   readonly mayFound: boolean;
-  /** True if the replica keeps no state. Only written if it is true. */
+  /** True if the replica votes but stores no key-value data. Only written if it is true. */
   readonly witness: boolean;
   /**
    * The cluster version that a release must support to open the log (PROTOCOL, "Cluster versions"). Only

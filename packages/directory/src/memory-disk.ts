@@ -1,7 +1,10 @@
 /**
  * An in-memory data directory, for the simulator and for tests. MemoryDisk models the hardware: it survives crashes,
  * and tests can corrupt it. openMemoryDirectory starts a simulated process on it, using the same code that opens real
- * directories.
+ * directories (directory.ts).
+ *
+ * As on a real disk, the directory has a Paxos log with a write-ahead log (WAL) file, and a state: the key-value data
+ * that results from applying the log. At startup, a "check" reads both to find damage (verify/verification.ts).
  */
 import type { Identity, Incarnation } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
@@ -31,7 +34,7 @@ import { verifyLogPart, verifyStatePart } from './verify/verify-parts.js';
 import type { DirectoryDisk, DataDirectoryPart, StorePart, VerificationResult } from './directory-disk.js';
 import { type OpenDirectoryOptions, type OpenedDirectory, openOnDisk } from './directory.js';
 
-/** The values of the state have a database of their own (state-store.ts). */
+/** `log`, `state`, or `values`, which holds the state's large values (state-store.ts). */
 export type MemoryDatabaseName = StorePart | 'values';
 
 /** Kept small, so that simulations exercise many WAL checkpoints. */
@@ -39,12 +42,13 @@ const WAL_SECTORS = 16;
 
 /** A disk with one data directory. Tests damage it through its public fields. */
 export class MemoryDisk {
-  /** `ahead` is the WAL file, with one record per sector. */
+  /** The content of each database. `ahead` is the WAL file, modeled as a database with one record per sector. */
   readonly stores = new Map<MemoryDatabaseName | 'ahead', MemoryContent>();
+  /** The small text files, such as identity.json. */
   readonly texts = new Map<DataDirectoryPart, string>();
-  /** The ack file (ack-file.ts); null if there is none. */
+  /** The file that holds the number of the last acknowledged log write (ack-file.ts); null if there is none. */
   ackFile: Buffer | null = null;
-  /** What was quarantined, and why. */
+  /** One entry for each time that a damaged directory was moved aside. The damaged data itself is not kept. */
   readonly quarantined: { readonly label: string; readonly reason: string }[] = [];
   private process: MemoryProcess | null = null;
 
@@ -101,7 +105,8 @@ const NO_TIMERS: MemoryProcessPorts = { after: () => undefined, shouldKillCheck:
 
 /**
  * Opens the disk as a process does at startup. After a crash() of the disk, open it again. `newIncarnation` is called
- * when the disk is formatted.
+ * when the disk is formatted, and returns the directory's new unique id. `schedule` decides when the log's disk
+ * operations complete, and `stateSchedule` does the same for the state.
  * @throws DirectoryError, StoreError as for openDirectory
  */
 export async function openMemoryDirectory(
@@ -137,11 +142,13 @@ export function createMemoryLog(identity: Identity, schedule: Schedule = schedul
   const ackFile = new MemoryAckFile(formatAckFile(loaded.recovered.marker));
   const store = new MemoryStore(content, schedule);
   const verify = (done: Done<void>): void => {
+    // `undefined`: this log has no WAL file.
     verifyLogPart(new MemoryStore(content, schedule), ackFile, undefined, done);
   };
   return new OrderedLogStore({ store, ackFile, verify }, loaded);
 }
 
+/** Converts a write to the WAL file at byte offset `position` into one put per sector, keyed by sector number. */
 function sectorOps(sectors: Buffer, position: number): StoreOp[] {
   return Array.from({ length: sectors.length / SECTOR_BYTES }, (_, i) => ({
     key: Buffer.of(position / SECTOR_BYTES + i),
@@ -153,13 +160,13 @@ function isDatabase(part: DataDirectoryPart): part is MemoryDatabaseName {
   return part === 'log' || part === 'state' || part === 'values';
 }
 
-/** A process that has a MemoryDisk open. */
+/** A simulated process that has a MemoryDisk open. Its methods are documented in directory-disk.ts. */
 class MemoryProcess implements DirectoryDisk {
   readonly name = 'the memory disk';
   private readonly opened: MemoryStore[] = [];
-  /** Number of operations that the disk has completed. */
+  /** Number of operations that the disk has completed. A check times out if this stops growing. */
   private completedOps = 0;
-  /** The torn write that a crash would leave of the WAL write in flight. */
+  /** The partly garbled sectors that end up in the WAL if the process crashes now. Empty if no write is in flight. */
   private tornWrite: readonly StoreOp[] = [];
 
   constructor(
@@ -217,6 +224,7 @@ class MemoryProcess implements DirectoryDisk {
     return this.database('log', createIfMissing);
   }
 
+  /** `mayCreate` allows creating the `values` database if it is missing. */
   openState(createIfMissing: boolean, mayCreate = true): Promise<OrderedStore> {
     return StateStore.open({
       mayCreate,
@@ -272,7 +280,8 @@ class MemoryProcess implements DirectoryDisk {
         this.disk.stores.set('ahead', content);
       },
       write: (sectors, position, done) => {
-        // A crash leaves every sector intact except the first, of which only the envelope survives.
+        // Prepare the torn write: all sectors reach the disk, but the first is overwritten with 0xff from byte 32 on,
+        // so that only its header survives.
         this.tornWrite = sectorOps(Buffer.from(sectors).fill(0xff, 32, SECTOR_BYTES), position);
         open ??= this.database('ahead', false);
         open.batch(sectorOps(sectors, position), (error) => {
@@ -314,6 +323,7 @@ class MemoryProcess implements DirectoryDisk {
     const reports: PartCheckReport[] = [];
     if (this.ports.shouldKillCheck())
       return Promise.resolve({ reports, timedOut: false, reason: 'it was killed' });
+    // The stores from this index on are opened by this check, and crash with it on a timeout.
     const first = this.opened.length;
     return new Promise((resolve, reject) => {
       let isFinished = false;
@@ -343,16 +353,19 @@ class MemoryProcess implements DirectoryDisk {
     for (const part of parts) {
       const reason = await this.damageOf(part);
       reports.push(reason === null ? { part, kind: 'ok' } : { part, kind: 'damaged', reason });
+      // If the log is damaged, the state is quarantined too, so it need not be checked.
       if (part === 'log' && reason !== null) return;
     }
   }
 
+  /** Verifies one part without creating anything. Returns a description of its damage, or null if it is intact. */
   private async damageOf(part: StorePart): Promise<string | null> {
     if (!this.disk.stores.has(part)) return `${part} is missing`;
     // As on a real disk, a read that fails does not prove damage.
     try {
       const store = part === 'log' ? this.database('log', false) : await this.openState(false, false);
       await asPromise<void>((done) => {
+        // `true`: check every record.
         if (part === 'state') verifyStatePart(store, true, done);
         else verifyLogPart(store, { read: () => this.openAckFile().read() }, this.walFile(), done);
       });

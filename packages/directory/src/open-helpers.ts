@@ -35,8 +35,9 @@ export async function withReserveFallback<T>(disk: DirectoryDisk, task: () => Pr
 }
 
 /**
- * The text of a marker file left for this startup, or null if there is none. A `-condemned` file marks the log or the
- * state as corrupt. An unreadable file still counts as present.
+ * Returns the text of a marker file that an earlier run left, or null if there is none. `removed` says that the replica
+ * was removed from the cluster. A `-condemned` file marks the log or the state as corrupt. An unreadable file counts as
+ * present, and the read error is returned as its text.
  */
 export function readMarkerFile(
   disk: DirectoryDisk,

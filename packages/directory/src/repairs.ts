@@ -1,6 +1,6 @@
 /**
- * The repair history: what was quarantined or rebuilt, and when. It is kept in the data directory's `repairs` file,
- * because a disk that has corrupted data may do so again.
+ * The repair history of a data directory: when its log or its state (the key-value data) was found damaged and
+ * replaced. It is kept in the file `repairs`, because a disk that has corrupted data may do so again.
  */
 import { StoreError } from '@kvd/storage';
 import type { DirectoryDisk } from './directory-disk.js';
@@ -9,8 +9,8 @@ export interface Repair {
   /** By the clock of the machine. */
   readonly atMs: number;
   /**
-   * `log`: everything was quarantined, and the replica continued as if it had lost its disk. `state`: the state was
-   * rebuilt.
+   * `log`: log and state were quarantined (moved aside), and the replica continued as if it had lost its disk. `state`:
+   * only the state was rebuilt.
    */
   readonly part: 'log' | 'state';
   readonly reason: string;
@@ -32,8 +32,8 @@ export function readRepairs(disk: DirectoryDisk): readonly Repair[] {
 }
 
 /**
- * Records a repair and returns all of them. Startup calls this before the repair; if it is interrupted and repeats the
- * repair, that is recorded only once.
+ * Records a repair and returns the whole history. Startup calls this before it repairs, and may crash and try again. So
+ * a repair with the same part and reason as the last entry replaces that entry.
  */
 export function recordRepair(disk: DirectoryDisk, part: Repair['part'], reason: string): readonly Repair[] {
   const before = readRepairs(disk);

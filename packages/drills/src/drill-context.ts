@@ -1,6 +1,7 @@
 /**
- * The context of a running drill: the cluster, its network links, the load, seeded random choices, and time. The drill
- * also records its injected faults and check results here.
+ * The object through which a drill (a fault-injection test, see catalog/) does its work. It gives access to a cluster
+ * of real kvd processes, the proxies between them (`network`), and the clients that run in the background (`load`). It
+ * also has seeded random choices and ways to wait, and collects the injected faults and check results for the report.
  */
 import { connect, type KvdClient } from '@kvd/client';
 import type { MemberChange, MembersQuery, MembersReport } from '@kvd/protocol';
@@ -26,6 +27,7 @@ export interface DrillContextOptions {
       list(): Promise<MembersReport>;
       request(query: MembersQuery): Promise<MembersReport>;
     };
+    /** Tells from `report` whether `change` is complete. `stage` says what the change is still waiting for. */
     progressOf(
       change: MemberChange,
       report: MembersReport,
@@ -34,6 +36,7 @@ export interface DrillContextOptions {
   };
 }
 
+/** Timeouts: for a chaos request, for a leader to be elected, and for any other awaited condition. */
 const CALL_MS = 1_000;
 const LEADER_MS = 20_000;
 const READY_MS = 30_000;
@@ -56,6 +59,7 @@ export class DrillContext {
     this.load = new LoadGenerator(setting, cluster.endpoints, () => this.now);
   }
 
+  /** Milliseconds since `startMs`. */
   get now(): number {
     return performance.now() - this.startMs;
   }
@@ -117,7 +121,8 @@ export class DrillContext {
   }
 
   /**
-   * Makes a replica campaign, or changes its chaos settings.
+   * Calls the fault-injection API built into a replica. `campaign` makes the replica start an election. An object sets
+   * how its Paxos roles fail at random, as in `{ failRate: 0.25, roles: ['acceptor'] }`.
    * @throws Error if the request fails
    */
   async chaos(id: number, action: 'campaign' | object): Promise<void> {
@@ -129,7 +134,7 @@ export class DrillContext {
     if (reply.status !== 200) throw new Error(`replica ${id}: ${errorOf(reply)}`);
   }
 
-  /** Repeats `round` with one more client, which is closed afterwards. */
+  /** Like repeat(), and gives `round` a client of its own. `name` and `timeoutMs` are options of that client. */
   async repeatWithClient(
     name: string,
     timeoutMs: number,
@@ -150,6 +155,7 @@ export class DrillContext {
 
   // Random choices
 
+  /** Picks `count` different replicas at random. */
   pick(count: number, from: readonly number[] = this.ids): number[] {
     return sample(this.random, from, count);
   }
@@ -206,6 +212,9 @@ export class DrillContext {
     );
   }
 
+  /**
+   * Waits until the status of a replica satisfies `predicate`. `what` describes the condition for the timeout error.
+   */
   untilState(id: number, what: string, predicate: (state: ReplicaState) => boolean): Promise<void> {
     return this.until(`replica ${id} ${what}`, () => this.cluster.allSatisfy(predicate, [id]));
   }

@@ -18,7 +18,10 @@ export interface DrillDefinition {
   readonly replicasMin?: number;
   /** True if the cluster may lack a majority for a while. In other drills, operations may pause only briefly. */
   readonly mayStall?: boolean;
-  /** The effects that the link proxies must have had by the end. Without them, the drill would prove nothing. */
+  /**
+   * What the proxies between the replicas must have done by the end, such as blocking or delaying data. This proves
+   * that the network fault really happened.
+   */
   readonly expectedLinkEffects?: readonly LinkEffect[];
   /** Returns the reason that the drill cannot run on this machine, or null. */
   readonly unsupportedReason?: () => string | null;
@@ -35,6 +38,7 @@ export interface DrillDefinition {
   readonly cleanUp?: (context: DrillContext) => void;
 }
 
+/** A definition with the defaults filled in. */
 export interface Drill extends DrillDefinition {
   readonly replicas: number;
   readonly replicasMin: number;

@@ -1,5 +1,6 @@
 /**
- * Reads the current endpoint's status, and verifies that it belongs to this page's cluster before sending the token.
+ * Reads the status of the replica that the web console is talking to. Another cluster may have taken over that address,
+ * so the cluster id is checked before the user's auth token is sent.
  */
 import { ApiError, callJson, reachability, STATUS_PATH } from '../api/call.js';
 import type { ReplicaStatus } from '../api/types.js';
@@ -35,6 +36,7 @@ export async function readStatus(withToken: boolean, signal?: AbortSignal): Prom
   }
   exposesClusterId ||= publicStatus.clusterId !== undefined;
   reachability.value = 'open';
+  // With authentication enabled, a request without a token may get only part of the status, with no `revision`.
   const isRedacted = publicStatus.needsToken === true && publicStatus.revision === undefined;
   const status = isRedacted && withToken ? await callJson<ReplicaStatus>(STATUS_PATH, options) : publicStatus;
   clusterId = status.clusterId ?? clusterId;

@@ -1,4 +1,4 @@
-/** Failover: finds another replica of this cluster when the current endpoint is unresponsive. */
+/** Failover for the web console: finds another replica of this cluster when the current one is unresponsive. */
 import { switchEndpoint, token } from '../api/call.js';
 import type { Member, ReplicaStatus } from '../api/types.js';
 
@@ -22,6 +22,7 @@ export async function failOverTo(
   });
   try {
     const url = await Promise.any(attempts);
+    // An empty URL means the replica that served the page.
     switchEndpoint(url === location.origin ? '' : url);
     return true;
   } catch {
@@ -30,8 +31,9 @@ export async function failOverTo(
 }
 
 /**
- * Another application or cluster may have taken over the address. So the token is sent only to a replica that reports
- * this cluster's id, or has proved by TLS that it owns the address.
+ * Returns the status of the replica at `url`, if it belongs to this cluster. Another application or cluster may have
+ * taken over the address. So the user's auth token is sent only to a replica that reports this cluster's id, or has
+ * proved by TLS that it owns the address.
  * @throws Error when it is another cluster
  */
 async function verifyCluster(url: string, clusterId: string): Promise<ReplicaStatus> {

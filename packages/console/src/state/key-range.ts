@@ -1,6 +1,7 @@
 /**
- * Key ranges, for permissions that cannot be expressed as a prefix. etcd roles have such permissions, including for
- * single keys. Pure functions.
+ * Key range arithmetic, with which the web console works out what a token may read or write. Most permissions cover a
+ * prefix, but those of etcd roles can cover any range, or a single key. `Bytes` is a string with one character per
+ * byte, so `<` compares keys in the cluster's order. No I/O.
  */
 import { type Bytes, escapeForDisplay } from '../api/bytes.js';
 
@@ -10,6 +11,7 @@ export interface KeySpan {
   readonly to: Bytes;
 }
 
+/** A span of keys with the access that a token has to it. `write` includes reading; `write-only` does not. */
 export interface KeyRange extends KeySpan {
   readonly access: 'read' | 'write' | 'write-only';
 }
@@ -31,6 +33,8 @@ export function describeRange(range: KeySpan): string {
 
 /** The range of all keys with this prefix. */
 export function spanOf(prefix: Bytes): KeySpan {
+  // The end is the prefix with its last byte incremented: `a/` ends at `a0`. Trailing 0xff bytes cannot be incremented,
+  // so they are dropped first.
   const start = prefix.replace(/\xff+$/, '');
   const last = start.length - 1;
   const to = last < 0 ? '' : start.slice(0, last) + String.fromCharCode(start.charCodeAt(last) + 1);
@@ -55,7 +59,7 @@ export function spansWithin(prefix: Bytes, spans: readonly KeySpan[]): readonly 
   return merged;
 }
 
-/** The smallest folder that has all keys of the range. */
+/** The longest folder (a prefix that ends in `/`, or the empty prefix) that contains all keys of the range. */
 export function folderOf({ from, to }: KeySpan): Bytes {
   let folder = from.slice(0, from.lastIndexOf('/') + 1);
   while (folder !== '' && endsBefore(spanOf(folder).to, to))
@@ -68,6 +72,7 @@ function isBefore(key: Bytes, end: Bytes): boolean {
   return end === '' || key < end;
 }
 
+/** True if the range end `a` is lower than the range end `b`. An empty end is unbounded. */
 function endsBefore(a: Bytes, b: Bytes): boolean {
   return a !== '' && isBefore(a, b);
 }

@@ -18,7 +18,7 @@ export function onSteps(listener: (steps: readonly Step[]) => void): () => void 
   return () => listeners.delete(listener);
 }
 
-/** The election steps from before the page connected, as last reported. They may be delivered twice. */
+/** The steps of elections that took place before the page connected. A step here may also reach `onSteps` listeners. */
 export const pastElections = signal<readonly Step[]>([]);
 
 /** Adds steps that a replica has reported. */

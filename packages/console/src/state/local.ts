@@ -1,4 +1,7 @@
-/** Fault injection. It is available only on a local test cluster (`/v1/local`). */
+/**
+ * Lets the web console inject faults, such as killing or pausing a replica. This works only on a local test cluster,
+ * started by `kvctl cluster`, which serves `/v1/local`.
+ */
 import { signal } from '@preact/signals';
 import { call, callJson } from '../api/call.js';
 
@@ -13,6 +16,7 @@ export interface LocalClusterInfo {
     readonly address: string;
     readonly state: ProcessState;
   }[];
+  /** The fault-injection tests that this cluster offers. */
   readonly drills: readonly { readonly name: string; readonly title: string }[];
   /** Network links that are temporarily cut. */
   readonly cuts?: readonly { readonly between: readonly [number, number]; readonly endsInMs: number }[];

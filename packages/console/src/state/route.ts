@@ -1,6 +1,6 @@
 /**
- * Hash-based routing, as in `#/data?at=a/b/&key=a/b/c`. The back button works, and locations can be bookmarked and
- * shared.
+ * Hash-based routing for the web console. For example, `#/data?at=a/b/&key=a/b/c` opens the Data view (the key browser)
+ * at the folder `a/b/` and selects the key `a/b/c`. The back button works, and locations can be bookmarked and shared.
  */
 import { computed, signal } from '@preact/signals';
 import { type Bytes, percentEncode } from '../api/bytes.js';
@@ -28,6 +28,7 @@ export const route = computed<Route>(() => {
       const [name = '', value = ''] = field.split('=');
       return [
         name,
+        // Decodes each %XX to one byte. decodeURIComponent() would reject keys that are not UTF-8.
         value.replace(/%([0-9A-F]{2})/gi, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16))),
       ];
     });
@@ -53,7 +54,10 @@ export function navigate(view: string, query: Query): void {
   location.hash = hrefOf(view, query);
 }
 
-/** The query field `was` of the Data view, which selects a past revision. 0 means the current state. */
+/**
+ * The value of the Data view's query parameter `was`, which selects a past revision. Revision 0 means the current
+ * state, for which the parameter is left out.
+ */
 export function revisionQueryOf(revision: number): string | undefined {
   return revision === 0 ? undefined : String(revision);
 }

@@ -1,4 +1,10 @@
-/** The login session: the token that this page uses, and its permissions. */
+/**
+ * The login session of the web console: the auth token that this page uses, and what the token may read and write.
+ * Views use this to decide what to show and offer.
+ *
+ * A token's permissions are `grants`, each for a key prefix, and `ranges`, each for an arbitrary key range. The access
+ * `write` includes reading; `write-only` does not.
+ */
 import { computed, signal } from '@preact/signals';
 import { type Bytes, readBytesField } from '../api/bytes.js';
 import { callJson, hasNoQuorum, isApiError, reachability, errorMessageOf, token } from '../api/call.js';
@@ -33,7 +39,7 @@ export const isAdmin = computed(
   () => permissions.value?.enabled === false || permissions.value?.admin === true,
 );
 
-/** The root prefixes of the Data view: those that the token may read, or all keys. */
+/** The top-level prefixes of the Data view (the key browser): those that the token may read. `''` means all keys. */
 export const readablePrefixes = computed<readonly Bytes[]>(() => {
   if (permissions.value === undefined || isAdmin.value) return [''];
   const all = (permissions.value.grants ?? []).map((grant) => readBytesField(grant, 'prefix'));
@@ -53,6 +59,7 @@ const writable = computed<readonly KeySpan[]>(() => [
 
 export const readableRanges = computed(() => ranges.value.filter(({ access }) => access !== 'write-only'));
 
+/** Decodes ranges from the JSON form in which the replica reports them. */
 export function rangesIn(fields: readonly RangeFields[] = []): readonly KeyRange[] {
   return fields.map((range) => ({
     access: range.access,
@@ -68,6 +75,7 @@ export function readableIn(prefix: Bytes): readonly KeySpan[] {
 
 /** True if the token may read all keys with this prefix. */
 export function mayRead(prefix: Bytes): boolean {
+  // Adjacent spans are merged, so a fully readable prefix yields one span that covers it exactly.
   const [first] = readableIn(prefix);
   return first?.from === prefix && first.to === spanOf(prefix).to;
 }
@@ -97,22 +105,25 @@ export function hasSessionError(): boolean {
 }
 
 /**
- * Starts the session. It requests the replica's own status first, which is served immediately even without a quorum.
+ * Determines whether the user must log in, and reads the token's permissions. It requests the replica's own status
+ * first, which is served immediately even without a quorum.
  */
 export async function startSession(): Promise<void> {
   if (session.peek().phase === 'asking') await findReplica();
   try {
+    // `false`: read the status without sending the token.
     const { needsToken = false, ready } = await readStatus(false);
     hasNoQuorum.value = !ready;
     const auth = needsToken ? await callJson<AuthInfo>('/v1/auth') : { enabled: false };
     const isUnauthenticated = auth.enabled && auth.name === undefined;
     session.value = isUnauthenticated ? tokenNeeded() : { phase: 'in', auth, problem: '' };
   } catch (error) {
-    // The token of a user who is logging in must not be sent to another cluster.
+    // `foreign`: another cluster now answers at this address. The user's token must not be sent to it.
     if (reachability.peek() === 'foreign' && session.peek().phase !== 'in') {
       session.value = { phase: 'token-needed', loginError: `${errorMessageOf(error)}: reload the page` };
       return;
     }
+    // After any error other than 401 the console opens anyway, with placeholder permissions and the error in `problem`.
     session.value = isApiError(error, 401)
       ? tokenNeeded()
       : { phase: 'in', auth: { enabled: false }, problem: errorMessageOf(error) };

@@ -1,6 +1,9 @@
-/** Formats kvctl commands with the options that address one specific cluster and no other. Pure functions. */
+/**
+ * Completes the kvctl commands that the web console displays, so that a copied command reaches this cluster and no
+ * other: `kvctl get a` becomes `kvctl -e HOST:PORT,… get a`. No I/O.
+ */
 
-/** The parts of a command. `clusterFlags` names the cluster. */
+/** A command is `start + clusterFlags + rest`. It is split so that the flags can be styled differently. */
 export interface CommandParts {
   readonly start: string;
   readonly clusterFlags: string;
@@ -11,7 +14,7 @@ export interface ClusterTarget {
   readonly endpoints: readonly string[];
   readonly hasTls: boolean;
   readonly needsToken: boolean;
-  /** The directory in which `kvctl cluster` stores this cluster. Empty if unknown; the user then fills it in. */
+  /** The directory of a local test cluster (`kvctl cluster`). If empty, commands show the placeholder DIRECTORY. */
   readonly directory: string;
 }
 

@@ -13,8 +13,8 @@ export function formatBytes(count: number): string {
 }
 
 /**
- * Formats a short interval, such as that between two steps: `0.42 ms`, `12 ms`, `1.3 s`. Clock skew can make it
- * negative, which is shown as 0.
+ * Formats a short interval, such as that between two Paxos messages: `0.42 ms`, `12 ms`, `1.3 s`. Clock skew can make
+ * it negative, which is shown as 0.
  */
 export function formatLatency(ms: number): string {
   if (ms >= 1000) return formatDuration(ms);
@@ -32,7 +32,7 @@ export function formatDuration(ms: number): string {
   return `${Math.round(seconds / 86_400)} days`;
 }
 
-/** The virtual clocks of the simulator begin at 0. */
+/** A timestamp below this (the year 1973) comes from the simulator, whose virtual clocks begin at 0. */
 const VIRTUAL_TIME_MAX_MS = 1e11;
 
 /** The time of day, or a virtual time: `32.741 s`. */

@@ -48,6 +48,7 @@ export function useAsyncTask(describeError: (error: unknown) => string = errorMe
     } catch (error) {
       if (!isAborted(error)) errorMessage.value = describeError(error);
     }
+    // If a newer task has started meanwhile, the hook stays busy until that task ends.
     isBusy.value &&= latest.current !== controller;
   };
   const run = (task: Task): void => {

@@ -9,8 +9,10 @@ function laneCenter(id: number, ids: readonly number[]): number {
 }
 
 interface LaneNamesProps {
+  /** The replica id of each lane, from left to right. 0 is the client. */
   readonly ids: readonly number[];
   readonly height: number;
+  /** The vertical position of the labels, in pixels. */
   readonly baseline: number;
 }
 
@@ -38,6 +40,7 @@ interface ArrowsProps {
   readonly underWay?: readonly number[];
 }
 
+/** One row of the diagram: a message from lane `from` to each lane in `to`. */
 export function Arrows({ ids, from, to, lost = [], underWay = [] }: ArrowsProps) {
   const start = laneCenter(from, ids);
   const x = (id: number): string => `${laneCenter(id, ids)}%`;

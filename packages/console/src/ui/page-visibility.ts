@@ -4,7 +4,10 @@
  */
 const HIDDEN_MS = 5_000;
 
-/** Runs `task` until `signal` fires, and again whenever the page comes back into view. */
+/**
+ * Runs `task`, and aborts it when `signal` fires or the page has been hidden for HIDDEN_MS. A task that was aborted
+ * because the page was hidden is started again when the page becomes visible.
+ */
 export async function whileVisible(
   signal: AbortSignal,
   task: (signal: AbortSignal) => Promise<void>,

@@ -1,6 +1,6 @@
 /** A small inline line chart. */
 
-/** A sparkline of the latest values. */
+/** The vertical axis runs from 0 to the highest value, but at least to `minScale`, so that small values look small. */
 export function Sparkline({
   values,
   minScale,

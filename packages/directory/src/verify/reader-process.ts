@@ -1,6 +1,7 @@
 /**
- * Runs a program that reads a disk in a child process, with a watchdog. LevelDB may crash its process on a corrupt
- * table, and a system call to an unresponsive disk can be canceled only by killing the process.
+ * Runs a program that reads a data directory in a child process, with a watchdog. kvd checks its files this way for two
+ * reasons: LevelDB may crash its process on a corrupt table, and a system call to an unresponsive disk can be canceled
+ * only by killing the process.
  *
  * Rule: neither how the process exited nor its silence proves anything about the data. Only what it printed counts. It
  *   prints one JSON object per line: `{"at":"log/000005.log"}` before it reads something, and an empty one as a
@@ -10,7 +11,10 @@ import { type ChildProcess, type ChildProcessWithoutNullStreams, spawn } from 'n
 import { createInterface } from 'node:readline';
 import { StoreError } from '@kvd/storage';
 
-/** Called with what is being waited for and the time waited so far, and with null once the disk has responded. */
+/**
+ * Called while the disk is slow, with what kvd is waiting for and how long it has waited. Called with null once the
+ * disk has responded.
+ */
 export type DiskWaitListener = (reason: string | null, waitedMs?: number) => void;
 
 export interface DiskWaitOptions {
@@ -31,6 +35,7 @@ export interface ReaderProcessExit {
 }
 
 export interface ReaderProcessOptions extends DiskWaitOptions {
+  /** The executable. Default: the Node.js that runs this process. */
   readonly program?: string;
   readonly args: readonly string[];
   /** The process is killed when it has printed nothing for this long. */
@@ -38,7 +43,7 @@ export interface ReaderProcessOptions extends DiskWaitOptions {
   readonly onLine: (line: Readonly<Record<string, unknown>>) => void;
 }
 
-/** A step that takes longer than this is reported to `onWait`. */
+/** If the child stays at one path for longer than this, `onWait` is called. */
 const SLOW_STEP_MS = 10_000;
 const STDERR_CHARS_MAX = 64 * 1024;
 const REASON_CHARS_MAX = 200;
@@ -67,12 +72,14 @@ process.on('exit', () => {
 export async function runReaderProcess(options: ReaderProcessOptions): Promise<ReaderProcessExit> {
   const { program = process.execPath, args, inactivityTimeoutMs, onLine, onWait, signal } = options;
   signal?.throwIfAborted();
+  // The child does not inherit NODE_OPTIONS.
   const { NODE_OPTIONS: _, ...env } = process.env;
   let child: ChildProcessWithoutNullStreams;
   try {
     // The child exits when its stdin closes, that is, when this process exits. Otherwise it would keep the directory
     // locked.
     child = spawn(program, args, { env, stdio: 'pipe' });
+    // If the spawn failed, there is no pid, and the reason arrives as an 'error' event. Later errors are ignored.
     const failed = new Promise((_resolve, reject) => child.once('error', reject));
     if (child.pid === undefined) await failed;
     failed.catch(() => undefined);
@@ -84,6 +91,7 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
   const kill = (): boolean => child.kill('SIGKILL');
   running.add(child);
   signal?.addEventListener('abort', kill);
+  // The path that the child last said it was reading.
   let at = 'the data directory';
   let isWaitReported = false;
   const slowStepTimer = setTimeout(() => {

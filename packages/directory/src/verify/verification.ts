@@ -1,9 +1,11 @@
 /**
- * Verifies the parts of a data directory at startup, retrying until there is a verdict.
+ * Decides at startup whether the parts of a data directory are damaged. The parts are the Paxos log and the state (the
+ * key-value data). A check is one attempt to read them, normally in a child process; checks are repeated until there is
+ * a verdict. A replica quarantines a damaged log: it moves the files aside and starts with an empty one.
  *
  * Rule: only data that was read and found wrong counts as damage. A check that timed out or exited early proves
  *   nothing: the disk may come back later than the machine, and LevelDB also aborts when it cannot create a thread. In
- *   that case our own code reads the files. If it finds nothing wrong either, the check is retried.
+ *   that case kvd reads the files without LevelDB. If that finds nothing wrong either, the check is retried.
  * Why it matters: a replica that quarantines its log has forgotten its promises, and may no longer vote. The disks of
  *   several replicas may be unresponsive at the same time.
  */
@@ -56,6 +58,8 @@ export class Verification {
       const verdict = this.verdictOf(parts, check);
       if (verdict !== null) return verdict;
       if (!check.timedOut) {
+        // The check exited early, perhaps because LevelDB crashed on a corrupt file. Read the files without LevelDB.
+        // That can only prove damage, so its `ok` reports are ignored.
         const files = await runner.run(parts, 'files', backoffFactor * runner.inactivityTimeoutMs);
         const found = files.reports.filter(({ kind }) => kind === 'damaged');
         const fileVerdict = this.verdictOf(parts, { ...check, reports: [...check.reports, ...found] });

@@ -1,6 +1,8 @@
 /**
- * Verifies a data directory in a child process (verify-main.ts). Distinguishes corruption from other failures: a
- * directory in use, or a disk that returns errors or is unresponsive.
+ * Starts the child process (verify-main.ts) that checks a data directory's log and state (the key-value data) for
+ * corruption, and interprets its output. A child is used because LevelDB may crash on a corrupt file, and a read of a
+ * dead disk may hang. Distinguishes corruption from other failures: a directory in use, or a disk that returns errors
+ * or is unresponsive.
  */
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
@@ -18,7 +20,7 @@ const HEAP_MIB_MAX = 4_096;
  * Inactivity timeout. A working child prints a line every 5 s or, while it reads a large file, at the end of that file.
  */
 const INACTIVITY_TIMEOUT_MS = 20_000;
-/** Files that this process reads itself before it starts a child for the rest. */
+/** The files that the replica's own process reads at startup. The child reads the databases. */
 const SMALL_FILES = [
   'identity.json',
   'acknowledged',
@@ -29,7 +31,10 @@ const SMALL_FILES = [
 ];
 const PAUSE_MS = 1_000;
 
-/** The task that the child runs (verify-main.ts). */
+/**
+ * What the child does (verify-main.ts). `start`: the startup check. `records`: checks every record. `files`: checks
+ * table checksums without LevelDB. `tables`: like `files`, for a state in use. `disk`: checks that the disk responds.
+ */
 export type VerifyTask = 'start' | 'records' | 'files' | 'tables' | 'disk';
 
 /**
@@ -85,6 +90,7 @@ export async function checkTablesInChild(directory: string, signal: AbortSignal)
 export async function assertDiskResponds(directory: string, waitOptions: DiskWaitOptions): Promise<void> {
   for (;;) {
     const options = { ...waitOptions, inactivityTimeoutMs: INACTIVITY_TIMEOUT_MS };
+    // The child needs one part to report on. For the `disk` task it does not matter which.
     const { reports, reason } = await runChild(directory, 'disk', ['log'], options);
     if (reports.some(({ kind }) => kind !== undefined)) return;
     waitOptions.onWait?.(`the disk probe ended early (${reason})`);
@@ -93,9 +99,9 @@ export async function assertDiskResponds(directory: string, waitOptions: DiskWai
 }
 
 /**
- * Waits until the small files can be read. It uses a child process, because a hanging system call would block this one,
- * including its signal handlers. `cat` starts faster than Node.js. Its errors do not matter, because the same files are
- * read again.
+ * Waits until reading SMALL_FILES does not hang. It uses a child process, because a hanging system call would block
+ * this process, including its signal handlers. The child is `cat`, which starts faster than Node.js. Errors of `cat` do
+ * not matter, because this process then reads the same files itself.
  */
 export async function waitUntilDiskResponds(directory: string, waitOptions: DiskWaitOptions): Promise<void> {
   const args = SMALL_FILES.map((name) => join(directory, name));
@@ -114,6 +120,9 @@ export async function waitUntilDiskResponds(directory: string, waitOptions: Disk
   }
 }
 
+/**
+ * Runs the child once. A report with a `kind` is a verdict; any verdict but `ok` or `damaged` is thrown as an error.
+ */
 async function runChild(
   directory: string,
   task: VerifyTask,

@@ -1,10 +1,11 @@
 /**
- * Verifies a log at startup (ARCHITECTURE, "The log"): a single pass distinguishes a log that kept everything it
- * acknowledged from one that may have lost a promise. It never repairs. In kvd it runs in a child process
- * (verify-main.ts), because LevelDB may crash on a corrupt table.
+ * Verifies a replica's Paxos log at startup (ARCHITECTURE, "The log"). One pass over the log's database shows whether
+ * it still has every write that the replica acknowledged, or may have lost a promise. It never repairs. On a real disk
+ * it runs in a child process (verify-main.ts), because LevelDB may crash on a corrupt table.
  *
- * Each write of the log has a numbered marker, a commit record that lists the records written. A marker owns a record
- * until a later write replaces or deletes it (marker-series.ts). `acknowledged` is the marker number in the ack file.
+ * Each write of the log stores a numbered marker: a commit record that lists the log entries and other records in that
+ * write. A marker owns a record until a later write replaces or deletes the record (marker-series.ts). `acknowledged`
+ * is the number of the last acknowledged write, which is kept in a file outside the database.
  */
 import type { MarkerNumber, RecoveredLog } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
@@ -50,6 +51,7 @@ export function verifyLog(
     store,
     (error, loaded) => {
       if (error !== null || loaded === null) return done(error, null);
+      // `series` is the index of all markers, which knows the owner of each slot.
       const { series, recovered } = loaded;
       const lost = lostTailError(loaded, acknowledged);
       if (lost !== null) return done(lost, null);
@@ -63,6 +65,7 @@ export function verifyLog(
           const tally = tallies.get(series.ownerOf(slot) ?? 0);
           if (tally !== undefined) {
             tally.foundCount += 1;
+            // A marker's checksum is the sum of its entries' CRCs, modulo 2^32.
             tally.foundChecksum = (tally.foundChecksum + sealedCrc(pair[1])) >>> 0;
           }
           found += 1;
@@ -76,6 +79,7 @@ export function verifyLog(
             );
           }
           for (const [number, tally] of tallies) {
+            // The sum can be compared only if none of the marker's entries has been replaced or deleted since.
             if (tally.foundCount === tally.expectedCount && tally.foundChecksum !== tally.expectedChecksum) {
               return done(damaged(`the entries of marker ${number} fail their checksum`), null);
             }

@@ -1,11 +1,13 @@
 /**
- * The verification process: `node verify-main.js DIRECTORY TASK [log] [state]`. It prints a verdict on each part
- * (verification.ts), and must never create or repair anything.
+ * The child process that checks a data directory for corruption: `node verify-main.js DIRECTORY TASK [log] [state]`.
+ * verify-child.ts starts it. `log` is the LevelDB database of the Paxos log; `state` is the key-value data, in the
+ * databases state/ and values/. It prints a verdict on each of these parts as a line of JSON, such as
+ * `{"part":"log","kind":"ok"}` (verification.ts), and must never create or repair anything. TASK is one of:
  *
  *     start     reads the files, then opens each database and checks it. LevelDB may crash the process
  *     records   opens each database and checks every record, regardless of the condition of the files
  *     files     opens no database, and verifies the checksums of all table blocks
- *     tables    the same for a state that a replica has open, at low priority
+ *     tables    like `files`, for a state that a replica has open, at low priority
  *     disk      reports whether the disk responds at all
  */
 import { existsSync, readdirSync, statSync } from 'node:fs';
@@ -37,8 +39,8 @@ import { verifyLogPart, verifyStatePart } from './verify-parts.js';
 
 /**
  * A state up to this size is checked record by record at every startup. For a larger one, only the table checksums are
- * verified, and the scrub checks the records later. A state that an earlier release wrote is checked record by record
- * once, whatever its size.
+ * verified, and the running replica's background scrub checks the records later. A state that an earlier release wrote
+ * is checked record by record once, whatever its size (`mustCheckState`).
  */
 const FULL_CHECK_BYTES_MAX = 16 * 1024 * 1024;
 const HEARTBEAT_MS = 5_000;
@@ -50,13 +52,13 @@ const PAUSE_FACTOR = 4;
 /**
  * File system errors that indicate damage: a file is missing, is not a regular file, or is shorter than LevelDB expects
  * (reading a mapped table past its end is an invalid argument). All other errors concern the disk or its limits. An
- * exhausted quota must not cause a replica to quarantine its log and lose its vote.
+ * exhausted disk quota must not count as damage, or the replica would set its log aside and lose its vote.
  */
 const DAMAGE_MESSAGES = /no such file|invalid argument|is a directory|not a directory/i;
 
 const [directory, task, ...parts] = process.argv.slice(2) as [string, VerifyTask, ...StorePart[]];
 
-// The parent has exited, and its successor may be waiting for the directory. Stdin is used for nothing else.
+// Stdin closes when the parent exits. Exit too, because a restarted replica may be waiting for the directory's lock.
 const onOrphaned = (): void => process.exit(1);
 process.stdin.on('close', onOrphaned).resume();
 // Ctrl-C reaches the whole process group. The parent decides when the child exits.
@@ -97,7 +99,8 @@ async function checkFiles(part: StorePart, pauseFactor: number): Promise<void> {
     const databasePath = join(directory, name);
     if (name === 'values' && !existsSync(join(databasePath, 'CURRENT'))) continue;
     reportReading(join(databasePath, 'CURRENT'));
-    // A flipped bit in a table of the log matters only where a record is. The records have checksums of their own.
+    // At startup, the log's tables only have to be readable, and their checksums are skipped. A flipped bit there
+    // matters only if it is in a log record, and those have checksums of their own, which are checked next.
     const isLog = part === 'log' && task === 'start';
     if (!isLog)
       await checkTables(databasePath, pauseFactor, (table) => reportReading(join(databasePath, table)));
@@ -112,6 +115,7 @@ async function checkFiles(part: StorePart, pauseFactor: number): Promise<void> {
   }
 }
 
+/** Returns the number of the last log write that the replica acknowledged. */
 function readAckFile(): number {
   reportReading(join(directory, 'acknowledged'));
   const ackFile = new DiskAckFile(join(directory, 'acknowledged'));
@@ -142,18 +146,19 @@ async function main(): Promise<void> {
   for (const part of parts) {
     reportReading(join(directory, part));
     try {
+      // `true`: also try a synced write.
       if (task === 'disk') probeDisk(directory, true);
       else await verifyPart(part);
       report({ part, kind: 'ok' });
     } catch (error) {
       const failure = asStoreError(error);
       const { kind, message } = failure;
-      // Exit without a verdict, so that the caller investigates further.
+      // These errors prove nothing about the data. Exit without a verdict, so that the parent checks again.
       if (kind === 'io' && (RESOURCE_EXHAUSTION.test(message) || isUnreadable(failure))) throw error;
       const isDamage =
         kind === 'damaged' || (kind === 'io' && (DAMAGE_MESSAGES.test(message) || isDecodeError(error)));
       report({ part, kind: isDamage ? 'damaged' : kind, reason: message });
-      // If the log is damaged, the state is quarantined too, so it need not be checked.
+      // A damaged log is set aside together with the state, so the state need not be checked.
       if (part === 'log') break;
     }
   }

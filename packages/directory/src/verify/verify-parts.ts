@@ -1,13 +1,16 @@
 /**
- * Verifies the parts of a data directory, given as open databases. kvd runs this on LevelDB in a child process
- * (verify-main.ts); the simulator runs it in memory.
+ * Verifies a replica's Paxos log and its state (the key-value data), given as open databases. kvd runs this on LevelDB
+ * in a child process (verify-main.ts); the simulator runs it in memory.
  */
 import type { Done } from '@kvd/replica';
 import { asStoreError, type OrderedStore, type AckFile, type WalFile, WriteAheadLog } from '@kvd/storage';
 import { loadState, scrubState } from '@kvd/state';
 import { verifyLog } from './verify-log.js';
 
-/** First replays the WAL into the database, as LevelDB does with its own WAL on open. */
+/**
+ * Checks that the log has every write up to the last acknowledged one, whose number is in `ackFile`. First replays
+ * kvd's write-ahead log (`walFile`) into the database, as LevelDB does with its own WAL on open.
+ */
 export function verifyLogPart(
   store: OrderedStore,
   ackFile: Pick<AckFile, 'read'>,
@@ -28,8 +31,8 @@ export function verifyLogPart(
 }
 
 /**
- * With `isFullCheck`, also reads every record and compares the content hash, which takes longer the larger the state
- * is.
+ * Checks that the state loads. With `isFullCheck`, also reads every record and compares the result with the state's
+ * stored hash, which takes longer the larger the state is.
  */
 export function verifyStatePart(store: OrderedStore, isFullCheck: boolean, done: Done<void>): void {
   loadState(store, (error) => {

@@ -1,6 +1,7 @@
 /**
- * Drills for client applications: watchers that are disconnected, miss changes and resume at another replica, and a
- * lock holder that is paused for longer than its lease TTL, as on a machine that is swapping.
+ * Drills (fault-injection tests on real processes under load) in which the fault hits client applications. In one,
+ * watchers are disconnected, miss changes and resume at another replica. In the other, a lock holder is paused for
+ * longer than its lease TTL, as on a machine that is swapping.
  */
 import type { HistoryRevision } from '@kvd/client';
 import { type ChildProcess, fork } from 'node:child_process';
@@ -12,9 +13,11 @@ import type { WriteRejection } from '../subprocess/lock-holder.js';
 
 /** Operations that must succeed while the watchers are disconnected. Most of them are writes. */
 const MISSED_OPERATIONS = 40;
+/** Time limit for those operations, and for the watchers to reconnect. */
 const MISSED_MS_MAX = 20_000;
 
 const HOLDER_SCRIPT = fileURLToPath(new URL('../subprocess/lock-holder.js', import.meta.url));
+/** The name of the lock. */
 const LOCK = 'drill';
 /** The key that holders write. */
 const GUARDED_KEY = 'guarded';
@@ -28,6 +31,7 @@ export const APPLICATION_DRILLS: readonly DrillDefinition[] = [
     about:
       'disconnect all watchers and kill a replica while writes continue: each watcher resumes at another replica, and must see every missed event once and in order',
     injectFaults: repeatedly(async (context) => {
+      // `streams` are the HTTP watchers of the background load. `counts.ok` is its number of successful operations.
       const { streams, counts } = context.load;
       const victim = context.pickOne();
       context.recordInjection('all watchers disconnected');
@@ -72,10 +76,12 @@ export const APPLICATION_DRILLS: readonly DrillDefinition[] = [
           await next.waitForWrites();
           context.recordInjection(`holder ${holder.name} resumed; holder ${next.name} has the lock`);
           holder.child.kill('SIGCONT');
+          // The resumed process still tries to write. `accepted` says whether the cluster applied that write.
           const { code, accepted } = await holder.waitForRejection();
           const detail = `${code}; the cluster ${accepted ? 'ACCEPTED' : 'refused'} the write that holder ${holder.name} sent after losing the lock`;
           context.check('the paused holder is refused', code === 'KVD_LOCK_LOST' && !accepted, detail);
           await next.waitForWrites();
+          // Completes the previous check's name: the next holder is not refused. Otherwise the wait would have thrown.
           context.check('the next holder is not', true, `holder ${next.name} keeps writing`);
           [holder, next] = [next, holder];
         });
@@ -169,13 +175,15 @@ class LockHolderProcess {
  * The contender with the oldest key holds the lock, and the revision that created that key is its fencing token. `key`
  * is the key that holders write; its values begin with the writer's token.
  *
- * @returns the number of writes, the number of distinct holders that wrote, and the first write by a non-holder
+ * @returns `writes`: the number of writes. `tokens`: the number of distinct fencing tokens among them. `wrong`: a
+ * description of the first write by a non-holder, or null
  */
 export async function checkFencedWrites(
   history: AsyncIterable<HistoryRevision>,
   queue: string,
   key: string,
 ): Promise<{ readonly writes: number; readonly tokens: number; readonly wrong: string | null }> {
+  // Maps the key of each contender to its fencing token.
   const contenders = new Map<string, number>();
   const tokens: number[] = [];
   let wrong: string | null = null;

@@ -1,6 +1,7 @@
 /**
- * A drill that makes the wall clocks of replicas jump while a lease expires. It measures with this process's monotonic
- * clock, which no drill changes.
+ * A drill (a fault-injection test on real processes) that makes the wall clocks of replicas jump while a lease expires.
+ * Each replica preloads shifted-clock.js, which shifts its clock by an offset that the drill writes to a file. The
+ * drill measures with this process's monotonic clock, which is never shifted.
  */
 import { type KvdClient, KvdError } from '@kvd/client';
 import { writeFileSync } from 'node:fs';
@@ -17,8 +18,8 @@ const LEASE_TTL_MS = 2_000;
 /** How late the lease may expire. Expiry requires a leader, and a busy machine needs time. */
 const LATE_MS_MAX = 30_000;
 /**
- * The cluster's clock moves in ticks of 20 ms, and one may come right after the request was sent, so a lease may appear
- * to expire that much early.
+ * Leases expire by a replicated clock that the leader advances in ticks of 20 ms. A tick may come right after the grant
+ * or renewal was sent, so a lease may appear to expire up to one tick early.
  */
 const TICK_MS = 20;
 
@@ -28,7 +29,7 @@ export const CLOCK_DRILLS: readonly DrillDefinition[] = [
     about:
       'the wall clocks of the leader and of others jump by hours, forward and back: no session or lease expires early, and a lease that is not renewed expires on time',
     prepare(context) {
-      // A URL contains no spaces, at which NODE_OPTIONS would be split.
+      // Pass a URL, not a path: a path may contain spaces, at which NODE_OPTIONS would be split.
       const preload = `--import=${new URL('../subprocess/shifted-clock.js', import.meta.url).href}`;
       context.cluster.environment = (id) => ({
         NODE_OPTIONS: `${process.env.NODE_OPTIONS ?? ''} ${preload}`,
@@ -58,6 +59,7 @@ export const CLOCK_DRILLS: readonly DrillDefinition[] = [
         await context.sleep(100, 400);
       }),
     async verify(context) {
+      // A client session, which deduplicates a client's retried writes, has a TTL like a lease.
       const expired = context.load.errors.get('KVD_SESSION_EXPIRED') ?? 0;
       context.check('no session ended early', expired === 0, `${expired} sessions expired`);
     },
@@ -74,8 +76,8 @@ function setClocks(context: DrillContext, ids: readonly number[], offsetMs: numb
 }
 
 /**
- * Checks in the log of the replica that its clock is an hour ahead. Each PUT of the chaos settings writes a line,
- * even when it changes nothing.
+ * Checks by the timestamp of a fresh log line that the replica's clock is an hour ahead. To get such a line, it sets
+ * the replica's fault-injection (chaos) settings, which logs `chaos-set` even when nothing changes.
  */
 async function checkJump(context: DrillContext, id: number): Promise<void> {
   let offsetMs = Number.NaN;
@@ -115,6 +117,7 @@ async function grant(kv: KvdClient, prefix: string): Promise<Lease> {
   const deletions: Lease['deletions'] = [];
   const watch = async (): Promise<void> => {
     for await (const { type, modRevision: revision } of kv.watch({ prefix, fromRevision }))
+      // push() returns the new length: stop once both keys are deleted.
       if (type === 'delete' && deletions.push({ revision, atMs: performance.now() }) === 2) return;
   };
   // The watch fails when its client is closed, by which time it is no longer needed.
@@ -129,7 +132,10 @@ async function grant(kv: KvdClient, prefix: string): Promise<Lease> {
   }
 }
 
-/** On a slow machine the lease may have expired already. checkExpiry() verifies that it did not expire early. */
+/**
+ * Sends one keep-alive. A failure is ignored, because on a slow machine the lease may have expired already.
+ * checkExpiry() verifies that it did not expire early.
+ */
 function renew(kv: KvdClient, lease: Lease): Promise<void> {
   const sentMs = performance.now();
   return kv.lease.keepAlive(lease.id).then(() => {
@@ -137,7 +143,7 @@ function renew(kv: KvdClient, lease: Lease): Promise<void> {
   }, ignoreKvdError);
 }
 
-/** Waits until the keys of the lease are gone, or long overdue. */
+/** Waits until the keys of the lease are deleted, and checks that this was not early, and in one revision. */
 async function checkExpiry(context: DrillContext, { renewedAtMs, deletions }: Lease): Promise<void> {
   const name = 'no lease ends early, and each ends';
   await context.cluster.waitFor(

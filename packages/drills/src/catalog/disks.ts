@@ -1,4 +1,11 @@
-/** Disk fault drills: wiped disks, flipped bits, and a full disk. */
+/**
+ * Drills (fault-injection tests on real processes under load) for disks: wiped disks, flipped bits, and a full disk.
+ *
+ * A data directory holds the Paxos log and the state (the key-value data), and has a unique id, its incarnation. A
+ * replica that lost its log has forgotten its promises, so it returns with a new incarnation as a non-voting learner.
+ * It votes again once it is readmitted by a membership change: automatically or, with `--readmit manual`, by an
+ * operator. In this file, `before` is usually the incarnation from before the fault.
+ */
 import { spawnSync } from 'node:child_process';
 import {
   appendFileSync,
@@ -18,6 +25,7 @@ import type { DrillContext } from '../drill-context.js';
 import { changeMembers, CHANGE_TIMEOUT_MS, membersCondition } from './members.js';
 
 const FLIPS = 3;
+/** Bits are flipped only in a file of at least this size. */
 const FILE_BYTES_MIN = 1_024;
 const SMALL_DISK_MB = 64;
 const CHUNK = Buffer.alloc(64 * 1024);
@@ -105,10 +113,12 @@ export const DISK_DRILLS: readonly DrillDefinition[] = [
       context.cluster.dataDirOverrides.set(victim, path.join(disk, `replica-${victim}`));
     },
     injectFaults: repeatedly(async (context) => {
+      // prepare() moved exactly one replica to the small disk.
       const [victim = 1] = context.cluster.dataDirOverrides.keys();
       const filler = path.join(diskOf(context), 'filler');
       context.recordInjection(`the disk of replica ${victim} fills up`);
-      // Fill repeatedly: the replica first releases its reserve, and may free more space.
+      // Fill repeatedly: the replica first deletes its reserve (a ballast file), and may free more space. A replica
+      // with a full disk reports the role `stopped`.
       await context.until(`replica ${victim} reports that its disk is full`, async () => {
         fill(filler);
         await writeLarge(context, victim);
@@ -187,6 +197,7 @@ async function checkLearnerDoesNotVote(context: DrillContext, learner: number): 
  * @throws Error on timeout
  */
 async function waitForReadmitPrompt(context: DrillContext, id: number): Promise<void> {
+  // `note` is the leader's human-readable remark on a member.
   let note = '';
   const isAwaitingReadmit = membersCondition(context, ({ members }) => {
     note = members.find((member) => member.id === id)?.note ?? note;
@@ -208,6 +219,7 @@ async function checkVotesAgain(context: DrillContext, id: number, before: string
     membersCondition(context, ({ members, done }) => {
       const found = members.find((member) => member.id === id);
       note = found?.note ?? note;
+      // `done` means that the membership change is complete.
       return found?.role === 'voter' && found.incarnation !== before && done;
     }),
   );
@@ -219,8 +231,9 @@ async function checkVotesAgain(context: DrillContext, id: number, before: string
 }
 
 /**
- * Kills a replica, flips bits in its largest WAL file, and restarts it. The bits are in the middle of the acknowledged
- * data, where every byte matters; later bytes may be lost silently, as in a crash.
+ * Kills a replica, flips bits in the largest LevelDB WAL file (`*.log`) of `part`, and restarts the replica. The bits
+ * are in the middle of the acknowledged data, where every byte matters. Damage after that data could pass for a write
+ * that a crash cut short, and be dropped silently.
  */
 async function flipBits(context: DrillContext, id: number, part: 'state' | 'log'): Promise<void> {
   const dataDir = context.cluster.dataDir(id);
@@ -236,7 +249,8 @@ async function flipBits(context: DrillContext, id: number, part: 'state' | 'log'
     bytes = sizeOf(file);
     return bytes >= FILE_BYTES_MIN;
   });
-  // Writes are sequential, so the next acknowledgment covers everything that is in the file now.
+  // The file `acknowledged` holds the number of the last acknowledged log write. Writes are sequential, so once that
+  // number changes, everything that is in `file` now has been acknowledged.
   const acknowledged = (): string => readFileSync(path.join(dataDir, 'acknowledged'), 'latin1');
   const before = acknowledged();
   await context.until(`replica ${id} has acknowledged it`, () => acknowledged() !== before);
@@ -252,8 +266,9 @@ async function flipBits(context: DrillContext, id: number, part: 'state' | 'log'
 }
 
 /**
- * Makes a replica write to its log database, which receives small writes only occasionally. The put is large, and
- * changes nothing because its condition is false.
+ * Makes replica `id` write to its log database, by sending a large put through another replica. Small writes go to
+ * kvd's own write-ahead log, and reach the database only occasionally. The put changes no key, because its condition is
+ * false.
  */
 async function writeLarge(context: DrillContext, id: number): Promise<void> {
   const [other = id] = context.others(id);

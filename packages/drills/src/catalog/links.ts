@@ -1,6 +1,11 @@
 /**
- * Network fault drills, in which messages are delayed or lost: partitioned or slow replicas, and links that are
- * one-way, flapping, high-latency or bandwidth-limited.
+ * Drills (fault-injection tests on real processes under load) in which messages are delayed or lost: partitioned or
+ * slow replicas, and links that are one-way, flapping, high-latency or bandwidth-limited.
+ *
+ * All traffic between replicas passes through proxies, which `context.network` controls. `expectedLinkEffects` lists
+ * what the proxies must have done for a run to count: blocked data (`held`), delayed data (`late`), or `reset`
+ * connections. `mayStall` allows long pauses in service. `context.sleep(a, b)` waits a random time from a to b ms, and
+ * `context.pickOne(id)` picks any replica except `id`.
  */
 import { formatSeconds } from '@kvd/bench';
 import { BLOCKED } from '../cluster/network.js';
@@ -13,7 +18,7 @@ const THROTTLED_BYTES_PER_S = 2_000_000;
  */
 const LARGE_BYTES = 500_000;
 const LARGE_COUNT = 8;
-/** Several times as long as the transfer needs on the bandwidth-limited links. */
+/** Timeout of a large put: several times as long as the transfer needs on the bandwidth-limited links. */
 const LARGE_MS = 20_000;
 
 export const NETWORK_DRILLS: readonly DrillDefinition[] = [
@@ -58,6 +63,7 @@ export const NETWORK_DRILLS: readonly DrillDefinition[] = [
     expectedLinkEffects: ['held'],
     injectFaults(context) {
       const { network, ids } = context;
+      // The rounds cycle through three kinds of fault, starting with a random one.
       let round = Math.floor(context.random() * 3);
       return context.repeat(async () => {
         const leader = await context.waitForLeader();
@@ -92,6 +98,7 @@ export const NETWORK_DRILLS: readonly DrillDefinition[] = [
         `the links between replica ${leader}, the leader, and replica ${follower} flap`,
       );
       for (let flap = 0; flap < 8; flap++) {
+        // Every fourth flap resets all of the leader's connections, not only those with this follower.
         for (const id of flap % 4 === 3 ? context.others(leader) : [follower])
           context.network.reset(leader, id);
         context.network.partition([leader], [follower]);
@@ -109,6 +116,7 @@ export const NETWORK_DRILLS: readonly DrillDefinition[] = [
       const { network, ids } = context;
       const leader = await context.waitForLeader();
       context.recordInjection(`all links of replica ${leader}, the leader, are delayed by 20 to 150 ms`);
+      // With a third argument, partition() applies that condition in both directions instead of blocking the links.
       network.partition([leader], ids, { type: 'slow', delayMs: 20, jitterMs: 130 });
       await context.sleep(1_000, 2_000);
       network.heal();

@@ -1,6 +1,6 @@
 /**
- * Membership drills, in which the cluster grows and shrinks or all replicas are replaced, and the helpers that drills
- * use to change the membership.
+ * Drills (fault-injection tests on real processes under load) in which the cluster grows and shrinks, or all replicas
+ * are replaced. Also exports the helpers with which other drills change the membership.
  */
 import type { MemberChange, MembersReport } from '@kvd/protocol';
 import { messageOf } from '@kvd/bench';
@@ -9,8 +9,9 @@ import type { DrillContext } from '../drill-context.js';
 
 /** The exit status of a removed kvd. */
 const REMOVED_EXIT_STATUS = 'exit 6';
-/** Long enough for an election in between. */
+/** Timeout of a change request. Long enough for a leader election to happen during the request. */
 const REQUEST_MS = 10_000;
+/** Timeout of one request for the member list. */
 const POLL_MS = 1_000;
 /** Time for a change to complete, and for a removed replica to exit. */
 export const CHANGE_TIMEOUT_MS = 30_000;
@@ -26,10 +27,12 @@ export const MEMBERSHIP_DRILLS: readonly DrillDefinition[] = [
       while (joined.length < 2) {
         const id = await joinOne(context);
         context.recordInjection(`replica ${id} joined, and is added`);
+        // `promote`: make it a voter once it has caught up. `replaces: 0`: no member leaves in exchange.
         await changeMembers(context, { type: 'add', replicaId: id, promote: true, replaces: 0 });
         joined.push(id);
       }
       await context.sleep(200, 600);
+      // Transfer leadership to one of the new replicas, so that a leader gets removed.
       const [leaving = 0] = context.pick(1, joined);
       await changeMembers(context, { type: 'move-leader', replicaId: leaving });
       for (const id of joined) {
@@ -76,6 +79,7 @@ async function remove(context: DrillContext, id: number, successor?: number): Pr
  */
 async function joinOne(context: DrillContext): Promise<number> {
   const id = await context.cluster.join();
+  // `waiting` lists the replicas that have connected to the leader but are not members yet.
   const hasConnected = membersCondition(context, ({ waiting }) =>
     waiting.some((replica) => replica.id === id),
   );
@@ -89,6 +93,7 @@ async function joinOne(context: DrillContext): Promise<number> {
 
 /** Makes a change and waits until it is done. @throws Error when that takes too long */
 export async function changeMembers(context: DrillContext, change: MemberChange): Promise<void> {
+  // `members` is the code of `kvctl member`, which drills use in order to test it too.
   const {
     cluster,
     options: { members },
@@ -98,6 +103,7 @@ export async function changeMembers(context: DrillContext, change: MemberChange)
   // On a busy machine, the first connection of a new replica may break. The leader then reports that, and the request
   // must be retried.
   const isAccepted = (): Promise<boolean> =>
+    // `plan` would be a dry run, and `force` would allow a change that leaves no reachable quorum.
     client.request({ change, plan: false, force: false }).then(
       () => true,
       (error: unknown) => {
@@ -108,6 +114,7 @@ export async function changeMembers(context: DrillContext, change: MemberChange)
     );
   await cluster.expect(CHANGE_TIMEOUT_MS, isAccepted, () => lastStatus);
   const isDone = membersCondition(context, (report) => {
+    // 0 is passed for the previous leader's id, which is not tracked here.
     const progress = members.progressOf(change, report, 0);
     lastStatus = progress.stage;
     return progress.isDone;

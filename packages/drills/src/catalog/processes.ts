@@ -1,4 +1,10 @@
-/** Process fault drills: kill -9 of one, two or all replicas, graceful rolling restarts, and a paused leader. */
+/**
+ * Drills (fault-injection tests on real processes under load) that kill one, two or all replicas with kill -9, restart
+ * them gracefully one by one, or pause the leader.
+ *
+ * `context.sleep(a, b)` waits a random time from a to b ms, and `context.pickOne(id)` picks any replica except `id`.
+ * `mayStall` allows the cluster to be unavailable for a while.
+ */
 import { type DrillDefinition, repeatedly } from '../drill.js';
 
 /** kvd exits within 5 s of SIGTERM. The rest is a margin for a busy machine. */

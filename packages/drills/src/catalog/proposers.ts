@@ -1,4 +1,8 @@
-/** Drills that use kvd's built-in fault injection (chaos): dueling proposers, and roles that fail and are rebuilt. */
+/**
+ * Drills (fault-injection tests on real processes under load) that use the `/v1/chaos` API built into every replica.
+ * One makes two replicas campaign against each other. The other makes the acceptor inside each replica fail at random
+ * and reload from disk, while the process keeps running.
+ */
 import type { DrillDefinition } from '../drill.js';
 
 const FAIL_RATE = 0.25;
@@ -12,7 +16,7 @@ export const CHAOS_DRILLS: readonly DrillDefinition[] = [
     about: 'two of nine replicas compete for leadership repeatedly: values are still chosen',
     replicas: 9,
     async injectFaults(context) {
-      /** The counter of the highest ballot that any replica has promised. */
+      /** The highest round that any replica has promised. A ballot such as `3.1` is round 3 of replica 1. */
       const highestBallot = async (): Promise<number> =>
         Math.max(
           0,
@@ -42,6 +46,7 @@ export const CHAOS_DRILLS: readonly DrillDefinition[] = [
       const { cluster, ids } = context;
       const setAll = (settings: object): Promise<unknown> =>
         Promise.all(ids.map((id) => context.chaos(id, settings)));
+      // Counts the acceptor failures in the replicas' log output.
       const killed = (): number =>
         ids
           .map((id) => cluster.log(id))
@@ -56,6 +61,7 @@ export const CHAOS_DRILLS: readonly DrillDefinition[] = [
       const kills = killed();
       context.recordInjection(`acceptor failures stopped; ${kills} were killed`);
       context.check('acceptors were killed', kills > 0, `${kills} times`);
+      // `down` lists the Paxos roles of a replica that are currently failed.
       const restored = await cluster.waitFor(RESTORE_MS, () =>
         cluster.allSatisfy(({ down = [] }) => down.length === 0),
       );

@@ -1,6 +1,6 @@
 /**
- * Event digests: compact records of the events that a watcher or a history reader saw, and a comparison that finds
- * where two of them differ. Pure.
+ * Lets a drill (a fault-injection test) check that a watcher saw exactly the events in the cluster's history. Both
+ * sequences are recorded as compact digests, and `firstDifference` finds where they diverge. No I/O.
  */
 import type { WatchEvent } from '@kvd/client';
 import { crc32 } from 'node:zlib';
@@ -37,8 +37,8 @@ export class EventDigest {
 }
 
 /**
- * Describes the first difference between `seen` and `history` up to revision `throughRevision`, or returns null if there is
- * none. `describe` formats an event of the history as human-readable text.
+ * Describes the first difference between a watcher's events (`seen`) and `history`, up to `throughRevision`. Returns
+ * null if there is none. `describe` formats the history's event at an index as human-readable text.
  */
 export function firstDifference(
   seen: EventDigest,

@@ -1,10 +1,13 @@
 /**
- * The invariant checker for transactions and watchers. It replays the cluster's own history (`kv.history`), with all
- * keys and revisions, and checks that the bank and the counter always match the results that clients received, that no
- * operation took two revisions, and that every watcher saw exactly these events.
+ * Checks transactions and watchers at the end of a drill (a fault-injection test on a real cluster).
  *
- * The bank is a set of accounts between which clients transfer money, so its total never changes. The counter is a key
- * that clients increment (load/workload.ts). The ledger holds the results that they received (ledger.ts).
+ * During the drill, clients transfer money between the accounts of a "bank", so its total must never change. They also
+ * increment a counter key ("additions"), and scan all accounts ("audits"); see load/workload.ts. The ledger holds the
+ * results that the clients received (ledger.ts). An outcome is unknown if the client got no definite answer.
+ *
+ * The checker replays the cluster's own history (`kv.history`): call `replay()` for each revision, then `finish()`, and
+ * read `report`. It checks that the bank and the counter always match the ledger, that no operation was applied in two
+ * revisions, and that every watcher saw exactly the events of the history.
  */
 import type { Operation } from '@kvd/checker';
 import type { HistoryRevision } from '@kvd/client';
@@ -33,6 +36,7 @@ export interface DataFinding {
 interface Watcher {
   /** Its human-readable name. */
   readonly name: string;
+  /** The events that it received. */
   readonly digest: EventDigest;
   /** How often it opened a new stream. Null if its client does not report that. */
   readonly moves: number | null;
@@ -50,13 +54,17 @@ export interface DataReport {
    * revisions than all operations can account for.
    */
   readonly repeated: number;
-  /** `transfers` counts those that were applied: the acknowledged ones, plus `unknownDone` of the `unknown` ones. */
+  /**
+   * `transfers`: applied, whether acknowledged or not. `conflicts`: did nothing because a compare failed. `refused`:
+   * failed and were definitely not applied. `unknown`: got no definite answer; `unknownDone` of these turned out to be
+   * applied. `audits`: successful scans.
+   */
   readonly bank: Readonly<
     Record<'transfers' | 'conflicts' | 'refused' | 'unknown' | 'unknownDone' | 'audits', number>
   >;
   /**
-   * Of the `unknown` additions, `unknownDone` were applied and `open` remained unknown. `value` is the final value of
-   * the counter.
+   * `unknown` additions got no definite answer. Of these, `unknownDone` turned out to be applied, and `open` could not
+   * be resolved. `value` is the final value of the counter.
    */
   readonly counter: Readonly<Record<'acknowledged' | 'unknown' | 'unknownDone' | 'open' | 'value', number>>;
   readonly watchers: readonly {
@@ -70,21 +78,26 @@ export interface DataReport {
 export class DataInvariantChecker {
   private readonly findings: DataFinding[] = [];
   private isChecked = false;
+  /** The revision that was replayed last. `counter` and `balances` are the values at that revision. */
   private revision = 0;
   private counter = 0;
   private repeated = 0;
+  /** The events of the history, with which those of each watcher are compared. */
   private readonly digest = new EventDigest();
   /** A human-readable description of each event in the event digest. */
   private readonly events: string[] = [];
-  /** The revision of each operation. */
+  /** The revision that applied each operation, by operation id or idempotency key. */
   private readonly operations = new Map<string, number>();
   private readonly balances = new Map<string, number>();
+  /** The audits that read at a past revision, by that revision. */
   private readonly audits = new Map<number, AuditResult[]>();
-  /** The number of changes that were not acknowledged to any client. */
+  /** The number of transfers and additions that are in the history, but not recorded as applied in the ledger. */
   private readonly unacknowledged = { transfer: 0, add: 0 };
-  /** For each revision, its changes to the keys that the linearizability checker covers. */
+  /**
+   * For each revision, its plain puts and deletes as text, such as `put drill/3 c1.7`. Bank and counter are left out.
+   */
   private readonly keyRevisions = new Map<number, string>();
-  /** For each state of the accounts, the last revision that had it. */
+  /** For each combination of balances, as formatted by `textOf`, the last revision at which the accounts had it. */
   private readonly balancesUntil = new Map<string, number>();
 
   constructor(
@@ -94,6 +107,7 @@ export class DataInvariantChecker {
     for (const text of ledger.findings) this.addFinding('bank', text);
     for (const audit of ledger.audits) {
       const { revision, balances } = audit;
+      // An audit of the current state has revision 0. Only its total can be checked before the replay.
       if (revision > 0) this.audits.set(revision, [...(this.audits.get(revision) ?? []), audit]);
       else if (totalOf(balances) !== BANK_TOTAL || balances.size !== ACCOUNT_KEYS.length)
         this.addFinding(
@@ -141,13 +155,16 @@ export class DataInvariantChecker {
     );
   }
 
-  /** Finishes the replay after the last revision. `operations` are those that the linearizability checker covers. */
+  /**
+   * Runs the final checks after the last revision. `operations` are the clients' plain gets, puts, deletes and scans.
+   */
   finish(operations: readonly Operation[]): void {
     const { tallies, audits } = this.ledger;
     for (const [op, subject, what] of [
       ['transfer', 'bank', 'transfer'],
       ['add', 'counter', 'addition'],
     ] as const) {
+      // `done`: the transactions known to be applied, by revision. `open`: how many still have an unknown outcome.
       const { done, open } = tallies[op];
       for (const revision of done.keys())
         if (revision > this.revision)
@@ -160,7 +177,8 @@ export class DataInvariantChecker {
       );
     }
     this.compareOperations(operations);
-    // A scan at the current revision must see everything that was acknowledged before it began.
+    // A scan of the current state must see everything that was acknowledged before it began, that is, up to revision
+    // `floor`. Scans at a past revision were checked in replay().
     for (const { revision, balances, floor } of audits) {
       const until = this.balancesUntil.get(textOf(balances));
       if (revision > 0 || (until !== undefined && until >= floor)) continue;
@@ -215,6 +233,7 @@ export class DataInvariantChecker {
     };
   }
 
+  /** Reports a violation if `revisions`, a number of revisions that no operation accounts for, is positive. */
   private reportSurplus(revisions: number, subject: DataFinding['subject'], text: string): void {
     if (revisions <= 0) return;
     this.repeated += revisions;
@@ -247,6 +266,7 @@ export class DataInvariantChecker {
     if (total !== BANK_TOTAL)
       this.addFinding('bank', `after revision ${revision} the accounts hold ${total}, not ${BANK_TOTAL}`);
     if (reported === undefined) {
+      // The transaction that creates the accounts is not in the ledger.
       const isOpening = [...changes.values()].every((change) => change === INITIAL_BALANCE);
       if (!isOpening) this.unacknowledged.transfer += 1;
       return;
@@ -285,6 +305,7 @@ export class DataInvariantChecker {
    * there were operations. A surplus means that a rejected operation was applied, or that one was applied twice.
    */
   private compareOperations(operations: readonly Operation[]): void {
+    // Keep the writes that may have created a revision: not those that failed, nor deletes that found no key.
     const changes = operations
       .filter((each) => each.op === 'put' || each.op === 'delete')
       .filter((each) => each.outcome !== 'fail' && (each.op === 'put' || each.deleted !== 0));

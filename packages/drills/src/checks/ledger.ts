@@ -1,13 +1,17 @@
 /**
- * Records the results that clients received for transfers, counter increments and scans, for the invariant checker. At
- * the end it queries the cluster for unknown outcomes (`kv.outcome`), which also prevents those operations from being
- * applied later.
+ * Records the results that the clients of a drill (a fault-injection test) received for transfers between bank
+ * accounts, increments of a counter (`add`), and scans of all accounts (audits). invariant-checker.ts later compares
+ * them with the cluster's history.
+ *
+ * A transaction's outcome is unknown if its client got no definite answer. At the end, the ledger asks the cluster for
+ * these outcomes (`kv.outcome`). Asking also prevents a transaction that has not been applied from being applied later.
  */
 import type { Completion } from '@kvd/checker';
 import type { OperationName, OperationOutcome } from '@kvd/client';
 import type { Transfer, TxnCall } from '../load/workload.js';
 
 export interface OperationFailure {
+  /** `fail`: definitely not applied. `unknown`: may or may not have been applied. */
   readonly outcome: 'fail' | 'unknown';
   readonly error: string;
   /** The operation id or idempotency key under which its outcome can be queried. */
@@ -18,7 +22,7 @@ interface AppliedTxn {
   readonly revision: number;
   /** False when a compare failed and nothing was done. */
   readonly succeeded: boolean;
-  /** The result of its first addition, if that is known. */
+  /** The key's new value after the transaction's first `add` operation, if that is known. */
   readonly sum?: string | undefined;
 }
 
@@ -26,20 +30,22 @@ export type TxnCompletion = (AppliedTxn & { readonly outcome: 'ok' }) | Operatio
 
 /** The result of an audit: a scan of all bank accounts. */
 export interface AuditResult {
-  /** 0 for a scan at the current revision. */
+  /** The revision at which the scan read, or 0 if it read the current state. */
   readonly revision: number;
-  /** The highest revision that any client knew when the scan began. */
+  /** The highest revision acknowledged to any client when the scan began. A current scan must not be older. */
   readonly floor: number;
   readonly balances: ReadonlyMap<string, string>;
 }
 
 /** The transactions of one kind. */
 class TxnTally<Result> {
-  /** Those that were applied, by revision. */
+  /** The transactions that were applied, by revision. */
   readonly done = new Map<number, Result>();
-  /** The number of unknown outcomes, how many of them turned out to be applied, and how many are still unknown. */
+  /** How many ended with an unknown outcome for their client. */
   unknown = 0;
+  /** How many of the `unknown` ones turned out to be applied. */
   unknownDone = 0;
+  /** How many of the `unknown` ones are still unresolved. */
   open = 0;
 }
 
@@ -80,7 +86,10 @@ export class Ledger {
     }
   }
 
-  /** Records a scan of the accounts, or its refusal if it should have been possible. */
+  /**
+   * Records a successful scan of the accounts. Reports a violation if the scan failed with KVD_COMPACTED or
+   * KVD_FUTURE_REVISION, because drills never compact and scan only at revisions that exist.
+   */
   recordAudit(revision: number, read: Completion, floor: number): void {
     if (read.outcome === 'ok')
       this.audits.push({
@@ -98,6 +107,7 @@ export class Ledger {
       [...this.unresolved].map(async ([name, call]) => {
         const tally = this.tallies[call.op];
         const outcome = await queryOutcome(name);
+        // `never` means definitely not applied. Any other status but `applied` leaves the outcome unknown.
         if (outcome.status === 'applied' && outcome.result.type === 'txn') {
           if (this.recordApplied(call, outcome.result)) tally.unknownDone += 1;
         } else if (outcome.status !== 'never') return;
@@ -106,7 +116,7 @@ export class Ledger {
     );
   }
 
-  /** Returns false when the transaction met a conflict and did nothing. */
+  /** Records a transaction that the cluster executed. Returns false if its compare failed, so that it did nothing. */
   private recordApplied(call: TxnCall, result: AppliedTxn): boolean {
     const { revision, succeeded } = result;
     if (!succeeded) {

@@ -1,6 +1,6 @@
 /**
- * Manages the kvd processes of a drill in a scratch directory: starts, kills, pauses and stops them, and reads their
- * status. Detects unexpected exits. The processes are killed when this process exits.
+ * Manages the kvd processes of a drill (a fault-injection test) in a scratch directory: starts, kills, pauses and stops
+ * them, and reads their status. Detects unexpected exits. The processes are killed when this process exits.
  */
 import { MEMORY_SETTINGS } from '@kvd/protocol';
 import { type ChildProcess, spawn } from 'node:child_process';
@@ -26,11 +26,14 @@ export interface ReplicaState {
   /** Absent until the cluster is bootstrapped. */
   readonly clusterId?: string | null;
   readonly leader: number | null;
-  /** Its most recently promised ballot, such as `3.1`. */
+  /** Its most recently promised ballot, such as `3.1` (round 3 of replica 1). */
   readonly ballot: string;
+  /** The log slot up to which the replica knows all chosen values. */
   readonly chosenThrough: number;
   readonly appliedThrough: number;
+  /** A hash of the replica's data, for comparing replicas. */
   readonly stateHash: string;
+  /** The unique id of its data directory. It changes when the disk is lost. */
   readonly incarnation: string;
   readonly ready: boolean;
   /** The Paxos roles that fault injection (chaos) has stopped. */
@@ -42,7 +45,7 @@ export type Condition = () => boolean | Promise<boolean>;
 export class DrillCluster {
   /** The replicas that are not removed. */
   ids: readonly number[];
-  /** HOST:PORT of each replica. When a replica is replaced, this array is updated in place. */
+  /** HOST:PORT of each replica, for clients. It is updated in place, so that running clients see a replacement. */
   readonly endpoints: string[];
   /** Descriptions of the processes that exited unexpectedly. */
   readonly unexpectedExits: string[] = [];
@@ -52,6 +55,7 @@ export class DrillCluster {
   environment?: (id: number) => NodeJS.ProcessEnv;
   /** HOST:PORT of replica N is at index N - 1. */
   private readonly addresses: string[];
+  /** The value of --peers: the initial members as `ID=HOST:PORT,…`. */
   private readonly peers: string;
   private readonly children = new Map<number, ChildProcess>();
   private readonly expectedExits = new Set<ChildProcess>();
@@ -79,6 +83,7 @@ export class DrillCluster {
 
   /** Starts one more replica, which joins the others. Returns its id without waiting for it. */
   async join(): Promise<number> {
+    // push() returns the new length, which is the next replica id.
     const id = this.addresses.push(`${HOST}:${await freePorts(1)}`);
     this.start(id);
     this.ids = [...this.ids, id];
@@ -118,7 +123,8 @@ export class DrillCluster {
         : ['--join', others.join(','), '--listen', this.address(id)];
     const args = [KVD, '--id', String(id), ...peerFlags, '--data', this.dataDir(id)];
     if (dial !== '') args.push('--dial', dial);
-    // Inherited KVD_ variables are meant for other replicas. The log level is fixed because drills inspect the log.
+    // This process's KVD_ variables were not meant for the drill's replicas, so they are dropped. The log level is
+    // fixed because drills inspect the log. MEMORY_SETTINGS tunes malloc.
     const inherited = Object.fromEntries(
       Object.entries(process.env).filter(([name]) => !name.startsWith('KVD_')),
     );

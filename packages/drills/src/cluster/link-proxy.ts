@@ -3,9 +3,10 @@
  * peer. The proxy can add latency, limit bandwidth, hold traffic back like a broken cable (nothing arrives and nothing
  * is closed), or reset the connection.
  *
- * Replicas pass the addresses they use on to clients, so clients may connect here too. Only requests for /peer are
- * affected, unless the proxy was opened for all connections. It never alters, drops or reorders bytes on a connection
- * that it does not terminate.
+ * Drills (fault-injection tests) put one proxy on each link. A replica tells clients the addresses at which it reaches
+ * its peers, so clients may connect to a proxy too. Faults affect only connections between replicas, which begin with
+ * `GET /peer`, unless the proxy was opened with the scope `all`. The proxy never alters, drops or reorders bytes on a
+ * connection that stays open.
  */
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
@@ -28,7 +29,9 @@ export type LinkCondition =
 
 export const OPEN: LinkCondition = { type: 'open' };
 
-/** The counters that a proxy keeps of the faults it has injected. */
+/**
+ * Labels for the counters that a proxy keeps of the faults it has injected. A drill fails if its fault had no effect.
+ */
 export const EFFECTS = {
   held: 'chunks held',
   late: 'chunks delayed',
@@ -122,6 +125,7 @@ type Chunk = Buffer | 'end' | 'broken';
 class Pump {
   private readonly queue: { readonly chunk: Chunk; readonly dueMs: number }[] = [];
   private queuedBytes = 0;
+  /** When the most recently queued chunk may be forwarded. */
   private lastDueMs = 0;
   private timer: NodeJS.Timeout | undefined;
 

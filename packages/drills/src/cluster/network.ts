@@ -1,6 +1,7 @@
 /**
- * Controls the network links between the replicas of a drill, with one proxy per ordered pair. A replica sends only on
- * connections that it dialed, so the proxy from a to b carries exactly the messages from a to b.
+ * Controls the network links between the replicas of a drill (a fault-injection test), with one TCP proxy per ordered
+ * pair. A replica sends only on connections that it dialed, so the proxy from a to b carries exactly the messages from
+ * a to b.
  */
 import { type LinkCondition, type LinkEffect, LinkProxy, OPEN } from './link-proxy.js';
 
@@ -25,7 +26,7 @@ export class DrillNetwork {
           });
   }
 
-  /** The value of --dial for an initial member: it reaches the others through their proxies. */
+  /** The value of kvd's --dial flag (`ID=HOST:PORT,…`) that makes replica `id` reach the others through the proxies. */
   dialFlagOf(id: number): string {
     return this.links
       .filter(({ from }) => from === id)
@@ -50,7 +51,7 @@ export class DrillNetwork {
     this.link(b, a).reset();
   }
 
-  /** How often all links together have had this effect. */
+  /** How often the proxies have blocked data (`held`), delayed data (`late`) or `reset` a connection, in total. */
   count(effect: LinkEffect): number {
     return this.links.reduce((sum, { proxy }) => sum + proxy.effects[effect], 0);
   }

@@ -1,7 +1,10 @@
 /**
- * Two kinds of drill clients, so that drills test both ways of accessing a cluster. One uses @kvd/client, which finds
- * the leader and retries on its own. The other is pinned to one replica over HTTP, which shows how a paused,
- * partitioned or lagging replica responds. Neither ever reports an uncertain outcome as certain.
+ * The two kinds of clients that generate load in a drill (a fault-injection test). `FailoverClient` uses @kvd/client,
+ * which finds the leader and retries on its own. `PinnedHttpClient` talks to one replica over HTTP, which shows how a
+ * paused, partitioned or lagging replica responds.
+ *
+ * Every operation ends as `ok`, `fail` (definitely not applied) or `unknown` (may have been applied). The checkers rely
+ * on this, so neither client ever reports an uncertain outcome as certain.
  */
 import type { Completion, EntryRead } from '@kvd/checker';
 import { type Entry, type KvdClient, KvdError } from '@kvd/client';
@@ -40,6 +43,7 @@ export class FailoverClient implements DrillClient {
       }
       if (call.op === 'get') {
         const entry = await kv.get(call.key);
+        // `value` stays null if the key does not exist.
         return { outcome: 'ok', value: null, ...(entry && readOf(entry)) };
       }
       const entries = [];
@@ -56,6 +60,7 @@ export class FailoverClient implements DrillClient {
         outcome: 'ok',
         revision,
         succeeded,
+        // If the first operation was an atomic add, `sum` is the key's new value.
         sum: first?.type === 'added' ? String(first.value) : undefined,
       }),
       failureOf,
@@ -138,6 +143,7 @@ export class PinnedHttpClient implements DrillClient {
       const reply = await this.attempt(call, { 'Idempotency-Key': idempotencyKey });
       if (reply.status === 200) return parse(JSON.parse(reply.body));
       const error = errorOf(reply);
+      // A rejection is definite only on the first attempt. After that, an earlier attempt may have been applied.
       if (isFirst && NOT_APPLIED_STATUSES.includes(reply.status)) return { outcome: 'fail', error };
       if (performance.now() + RETRY_PAUSE_MS > deadlineMs)
         return { outcome: 'unknown', error, name: { idempotencyKey } };
@@ -147,11 +153,12 @@ export class PinnedHttpClient implements DrillClient {
 
   private attempt(call: HttpCall, extraHeaders: Readonly<Record<string, string>> = {}): Promise<HttpReply> {
     const headers = { ...extraHeaders, 'Kvd-Timeout-Ms': String(ATTEMPT_MS) };
+    // Wait a little longer than the replica does, so that its own timeout response can arrive.
     return request(this.addressOf(), { ...call, headers }, ATTEMPT_MS + 100);
   }
 }
 
-/** Only these statuses guarantee that an attempt had no effect. */
+/** Only these statuses guarantee that an attempt had no effect. `refused` means that the connection was refused. */
 const NOT_APPLIED_STATUSES: readonly HttpReply['status'][] = ['refused', 429, 503];
 
 /** The fields of the responses to puts, deletes and transactions. */

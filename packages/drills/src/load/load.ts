@@ -1,6 +1,11 @@
 /**
- * The load generator of a drill: runs its clients and watchers. Each client performs operations sequentially and
- * records each request and its result. The timestamps of successes show how long the cluster was unavailable.
+ * The load generator of a drill (a fault-injection test): runs its clients and watchers. Each client performs
+ * operations sequentially and records each request and its result. The timestamps of successes show how long the
+ * cluster was unavailable.
+ *
+ * There are two kinds of operations. Plain puts, gets, deletes and scans go to `recorder`, for the linearizability
+ * checker. "Data" operations go to `ledger`, for the invariant checker: transfers between bank accounts, increments of
+ * a counter (`add`), and scans of all accounts (`audit`).
  */
 import { type Completion, HistoryRecorder, type Operation } from '@kvd/checker';
 import { connect, type ConnectOptions, type HistoryRevision, type KvdClient } from '@kvd/client';
@@ -46,7 +51,7 @@ const POLL_MS = 20;
 export class LoadGenerator {
   /** Records puts, gets, deletes and scans for the checker. Transactions are in the ledger. */
   readonly recorder: HistoryRecorder;
-  /** The outcomes of all operations. */
+  /** The number of operations that succeeded, definitely failed, or ended with an unknown outcome. */
   readonly counts = { ok: 0, fail: 0, unknown: 0 };
   /** The time of each success, ascending. */
   readonly successes: number[] = [];
@@ -73,6 +78,7 @@ export class LoadGenerator {
     this.recorder = new HistoryRecorder({ now });
     this.workloads = Array.from(
       { length: clients },
+      // The multiplier is arbitrary. It gives each client a random sequence of its own.
       (_, index) => new Workload(`c${index + 1}`, clients, seededRandom(seed * 1_009 + index)),
     );
     this.lastWrites = this.workloads.map(() => Number.NEGATIVE_INFINITY);
@@ -84,17 +90,19 @@ export class LoadGenerator {
    */
   async start(): Promise<void> {
     const { endpoints } = this;
+    // The first connection becomes `checkerClient`.
     await this.connect({ name: 'judge', timeoutMs: FINAL_TIMEOUT_MS });
     const watcher = new ClientWatcher(await this.connect({ name: 'watcher' }));
     this.streams = endpoints.map((_, index) => new StreamWatcher(endpoints, index));
     this.watchers = [...this.streams, watcher];
-    // The invariant checker needs the whole history at the end.
+    // Turn compaction off (0 means no limit), because the invariant checker needs the whole history at the end.
     await this.checkerClient.setRetention({ keepRevisions: 0, keepMs: 0 });
     await this.checkerClient.transact(
       parseTxnJson(txn(ACCOUNT_KEYS.map((key) => put(key, INITIAL_BALANCE)))),
     );
     const opening = this.workloads.map(async (workload, index) => {
       const { client: name } = workload;
+      // Even clients use the client library. Odd clients use plain HTTP, and are spread over the replicas in turn.
       const client =
         index % 2 === 0
           ? new FailoverClient(await this.connect({ name, timeoutMs: OPERATION_MS }))
@@ -143,7 +151,8 @@ export class LoadGenerator {
 
   /** Reads the whole history of the cluster. @throws KvdError */
   history(): AsyncIterable<HistoryRevision> {
-    // Without an explicit start it would begin at the oldest retained revision, and never fail.
+    // Start at revision 1 explicitly, so that the read fails if anything was compacted. By default it would silently
+    // begin at the oldest retained revision.
     return this.checkerClient.history({ fromRevision: 1 });
   }
 
@@ -165,6 +174,7 @@ export class LoadGenerator {
     return checker.report;
   }
 
+  /** The client that sets up the accounts and reads the results. It generates no load. */
   private get checkerClient(): KvdClient {
     const [first] = this.connections;
     if (first === undefined) throw new Error('no client was opened');
@@ -187,6 +197,7 @@ export class LoadGenerator {
     };
     while (!this.stopping) {
       const call = nextDataCall(random, this.ledger.transferRevisions) ?? workload.next();
+      // Only plain operations have a `key` or a `prefix`.
       const completion = await ('key' in call || 'prefix' in call
         ? operate(call)
         : this.performData(client, call));
@@ -206,6 +217,7 @@ export class LoadGenerator {
   /** Runs an operation on the bank or the counter, and records the result in the ledger. */
   private async performData(client: DrillClient, call: DataCall): Promise<Completion> {
     const { ledger } = this;
+    // This operation must not see or take an older revision than one that is already acknowledged.
     const floor = ledger.highestRevision;
     if (call.op === 'audit') {
       const read = await client.perform({ op: 'scan', prefix: BANK_PREFIX }, call.revision);
@@ -216,6 +228,7 @@ export class LoadGenerator {
       call.op === 'add' ? { [COUNTER_KEY]: 1 } : { [call.from]: -call.amount, [call.to]: call.amount };
     const operations: object[] = [];
     const compares: object[] = [];
+    // Change each key by an atomic add, or else read it and write it back on condition that it is unchanged.
     for (const [key, delta] of Object.entries(changes)) {
       if (call.op === 'add' || call.how === 'add') {
         operations.push({ add: { key, delta } });

@@ -1,6 +1,7 @@
 /**
- * Watches all keys from the first revision on, for the duration of a drill. One watcher starts at each replica
- * (server-sent events) and fails over when its replica dies. One more uses @kvd/client, which handles failover itself.
+ * The watchers of a drill (a fault-injection test). Each watches all keys from the first revision on, and records the
+ * events in a digest, which is compared with the cluster's history at the end. One `StreamWatcher` starts at each
+ * replica and fails over when its replica dies. One `ClientWatcher` uses @kvd/client, which handles failover itself.
  */
 import { type KvdClient, KvdError, type Watch } from '@kvd/client';
 import { once } from 'node:events';
@@ -11,15 +12,18 @@ import { type ObservedEvent, seen, EventDigest } from '../checks/event-digest.js
 const RETRY_PAUSE_MS = 50;
 
 /**
- * Watches one replica with GET /v1/watch, as any HTTP client would. When the stream ends, it resumes at the next
- * replica after the last event id. Events without an id belong to a partially delivered revision, and are delivered
- * again.
+ * Watches one replica with GET /v1/watch (server-sent events), as any HTTP client would. When the stream ends, it
+ * resumes at the next replica, from the last event id. Only the last event of a revision has an id. So if a stream ends
+ * in the middle of a revision, the next stream delivers that revision again from its start.
  */
 export class StreamWatcher {
   readonly name: string;
   readonly digest = new EventDigest();
+  /** The error that ended the watch for good, or null. */
   failure: string | null = null;
+  /** The number of streams that were opened successfully. */
   private streams = 0;
+  /** `cut` means disconnected until resume(). */
   private state: 'on' | 'cut' | 'closed' = 'on';
   private request: http.ClientRequest | undefined;
   private readonly done: Promise<void>;
@@ -31,7 +35,7 @@ export class StreamWatcher {
     this.done = this.run(endpoints, firstIndex);
   }
 
-  /** The number of streams after the first one. */
+  /** How often the watcher has reconnected. */
   get moves(): number {
     return Math.max(0, this.streams - 1);
   }
@@ -84,7 +88,7 @@ export class StreamWatcher {
     if (response.statusCode !== 200) this.recordError(text);
   }
 
-  /** `pending` has the events after the last id. */
+  /** Handles one server-sent event. `pending` holds the events of a revision until its id shows that it is complete. */
   private onBlock(block: string, pending: ObservedEvent[]): void {
     const lines = block.split('\n');
     const field = (start: string): string =>
@@ -93,8 +97,9 @@ export class StreamWatcher {
     if (field('event: ') === 'ended') return this.recordError(data);
     const id = Number(field('id: '));
     if (id > 0) this.lastId = id;
-    // A progress mark without an event. It may come between two parts of a revision.
+    // A block without data only reports progress. It may come between two events of one revision.
     if (data === '') return;
+    // The defaults fill in the fields that a delete event lacks.
     pending.push({ value: '', createRevision: 0, version: 0, ...JSON.parse(data) });
     if (id > 0) for (const event of pending.splice(0)) this.digest.add(event);
   }
@@ -108,6 +113,7 @@ export class StreamWatcher {
 export class ClientWatcher {
   readonly name = 'the watcher of @kvd/client';
   readonly digest = new EventDigest();
+  /** The client library does not report how often it reconnected. */
   readonly moves = null;
   failure: string | null = null;
   private readonly watch: Watch;

@@ -1,5 +1,5 @@
 /**
- * Generates the operations of a drill's clients. Pure.
+ * Generates the operations that clients perform during a drill (a fault-injection test). No I/O.
  *
  * Most operations use a few keys shared by all clients, so that they contend. Every value is written only once, so that
  * a read identifies the write it observed. Some writes go to a new key that is never touched again: if such a write was
@@ -29,10 +29,13 @@ export const SHARED_KEYS: readonly string[] = Array.from(
   (_, index) => SHARED_PREFIX + index,
 );
 
-/** Chooses the operations of one of `clients` clients. */
+/**
+ * Chooses the gets, puts, deletes and scans of one client. `client` is its name, `clients` the number of all clients.
+ */
 export class Workload {
-  /** The keys that it has written once. */
+  /** The write-once keys that this client has used, such as `once/c1.7`. */
   readonly writeOnceKeys: string[] = [];
+  /** The number of puts so far, which makes each value unique. */
   private written = 0;
 
   constructor(
@@ -78,7 +81,9 @@ export interface Transfer {
   readonly from: string;
   readonly to: string;
   readonly amount: number;
-  /** 'add': two additions. 'compare': both balances are read, and written if neither has changed since. */
+  /**
+   * `add`: two atomic adds in one transaction. `compare`: read both balances, and write them if neither has changed.
+   */
   readonly how: 'add' | 'compare';
 }
 
@@ -109,6 +114,7 @@ export function nextDataCall(random: () => number, revisions: readonly number[])
   return {
     op: 'transfer',
     from: account(from),
+    // Any account other than `from`.
     to: account((from + 1 + below(ACCOUNTS - 1)) % ACCOUNTS),
     amount: 1 + below(AMOUNT_MAX),
     how: random() < HALF ? 'add' : 'compare',

@@ -8,15 +8,17 @@ import { formatSeconds } from '@kvd/bench';
 import type { LoadGenerator } from '../load/load.js';
 import type { DrillSettings, Injection } from './result.js';
 
+/** How often the clients' progress is printed when stderr is not a terminal. */
 const PLAIN_EVERY_MS = 2_000;
 
 export class LiveProgress {
   private lastSample = { ms: 0, successes: 0 };
+  /** True while the updating line is on the terminal. */
   private drawn = false;
 
   constructor(private readonly setting: DrillSettings) {}
 
-  /** Reports the current phase of the drill, apart from the load. */
+  /** Reports what the drill is doing before or after the load runs. */
   phase(what: string): void {
     this.print(`${this.setting.name}: ${what}`);
   }
@@ -25,7 +27,7 @@ export class LiveProgress {
     this.print(`${this.setting.name}  +${formatSeconds(atMs)}  ${what}`, true);
   }
 
-  /** Call it several times a second. */
+  /** Shows the throughput and the outcomes so far. Call it several times a second. */
   progress(load: LoadGenerator, nowMs: number): void {
     if (!stderr.isTTY && nowMs - this.lastSample.ms < PLAIN_EVERY_MS) return;
     const { ok, fail, unknown } = load.counts;
@@ -44,6 +46,7 @@ export class LiveProgress {
     this.drawn = false;
   }
 
+  /** A permanent line stays on the screen. Any other line is overwritten by the next one. */
   private print(text: string, isPermanent = !stderr.isTTY): void {
     this.clear();
     if (isPermanent) {

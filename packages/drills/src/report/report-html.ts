@@ -1,6 +1,7 @@
 /**
- * Formats drill results as a self-contained HTML page with no external scripts, fonts or images. All data from outside
- * this program is escaped. Pure.
+ * Formats the results of `kvctl drill run` as a self-contained HTML page with no external scripts, fonts or images. A
+ * drill injects faults into a cluster under load. The page has a summary table and, for each drill, a throughput chart,
+ * the injected faults and the results of the checks. All data from outside this program is escaped. No I/O.
  */
 import { escapeHtml, REPORT_STYLE, violationHtml } from '@kvd/checker';
 import { formatSeconds } from '@kvd/bench';
@@ -10,7 +11,9 @@ import { type DrillResult, findingsOf, type FinishedDrill } from './result.js';
 const WIDTH = 900;
 const CHART_HEIGHT = 140;
 const AXIS_HEIGHT = 18;
+/** The number of bars in a chart. */
 const BUCKETS = 150;
+/** Limits for each drill. "Violations" are those of linearizability; "findings" are all other violations. */
 const VIOLATIONS_SHOWN = 3;
 const FINDINGS_SHOWN = 20;
 
@@ -114,6 +117,7 @@ function chart(result: FinishedDrill): string {
 }
 
 function verdictTable(result: FinishedDrill): string {
+  // `report` covers the plain gets, puts, deletes and scans. `data` covers transactions and watchers.
   const { report, data, longestGap, stateHash, checks } = result;
   const { linearizability } = report;
   const rows: ReportLine[] = [
@@ -141,7 +145,7 @@ function findingList(result: FinishedDrill): string {
   return findings.length === 0 ? '' : `<h3>Other violations</h3><ul>${each('li', findings)}</ul>`;
 }
 
-/** Puts each text into an element of its own. */
+/** Escapes each text and wraps it in a `tag` element: `<td>a</td><td>b</td>`. */
 function each(tag: string, texts: readonly (string | number)[]): string {
   return texts.map((text) => `<${tag}>${escapeHtml(String(text))}</${tag}>`).join('');
 }
