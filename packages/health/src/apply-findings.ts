@@ -1,5 +1,9 @@
 /**
- * Health checks for replicas that are stuck because applying a slot fails every time (`applyFailure` in their status).
+ * Health checks for replicas that are stuck because a bug makes applying one slot (a log position, which holds a batch
+ * of commands) throw every time. `kvctl status` and the web console show the resulting alarms.
+ *
+ * A stuck replica's status JSON has `applyFailure`, with the `slot`, the failing command's `index` in the batch and its
+ * `type`, and the exception's class in `error`. Only admins also get `details`: the `message` and the `command`.
  */
 import {
   alarm,
@@ -24,9 +28,11 @@ export function checkApplyFailures(replicas: readonly ReplicaHealth[]): Finding[
   return [...new Set(stuck.map(slotOf))].map((slot) => {
     const affected = stuck.filter((replica) => slotOf(replica) === slot);
     const ids = affected.map(({ id }) => id);
+    // An alarm for replica 0 concerns the whole cluster.
     const replica = ids.length === 1 ? (ids[0] ?? 0) : 0;
     const failure = fieldsIn(affected[0]?.status ?? {}, 'applyFailure');
     const problem = `A bug in kvd, not a disk failure, stops ${formatReplicaIds(ids)} at slot ${slot}: ${failureText(failure)}.`;
+    // A witness votes but stores no keys, so it cannot supply a snapshot.
     const replicasPastSlot = replicas.filter(
       ({ status }) => stringIn(status, 'role') !== 'witness' && numberIn(status, 'appliedThrough') >= slot,
     );
@@ -60,7 +66,10 @@ export function applyErrorText(failure: StatusFields): string {
   return stripControlCharacters(stringIn(failure, 'error') + (message === '' ? '' : `: ${message}`));
 }
 
-/** Describes the command of an apply failure: `put "a/b", token "shop", operation 131072.4`. */
+/**
+ * Describes a command from the log, as in `put "a/b", token "shop", operation 131072.4`. The operation is the client's
+ * session and sequence number, and the principal is the author that the client named.
+ */
 export function loggedCommandText(command: StatusFields): string {
   const keys = [command, ...listIn(command, 'keys')].flatMap((fields) => keyText(fields, 'key'));
   const range = [...keyText(command, 'from'), ...keyText(command, 'to')].join(' to ');
@@ -78,12 +87,13 @@ export function loggedCommandText(command: StatusFields): string {
   return stripControlCharacters(parts.filter((part) => part !== '').join(', '));
 }
 
-/** Formats the key in this field, which is either text or base64. Returns an empty list if the field is absent. */
+/** Formats the key in the field `name`, or in `nameBase64` for a binary key. Returns [] if neither exists. */
 function keyText(fields: StatusFields, name: string): string[] {
   if (name in fields) return [JSON.stringify(stringIn(fields, name))];
   return `${name}Base64` in fields ? [`base64:${stringIn(fields, `${name}Base64`)}`] : [];
 }
 
+/** Formats one name or a list of names, as in `queues "mail" "sms"`. Empty if there is none. */
 function namesText(label: string, value: unknown): string {
   const names = [value ?? []].flat().map((name) => JSON.stringify(name));
   return names.length === 0 ? '' : `${label} ${names.join(' ')}`;

@@ -1,7 +1,9 @@
 /**
- * Cluster health checks. Reports a cluster's problems, most severe first, in messages that require no knowledge of
- * Paxos, each with the command that fixes it. `kvctl status` and the console show the same findings. The checks are
- * pure: the caller passes in everything that is known about the cluster.
+ * Cluster health checks. Turns the status JSON of all replicas into findings: problems described without Paxos terms,
+ * each with the command that fixes it. `kvctl status` and the web console show the same findings. No I/O.
+ *
+ * `alarm()`, `warning()` and `note()` create a finding from a replica id (0 for the whole cluster), a message and an
+ * optional command. `stringIn()`, `numberIn()` and `listIn()` read a status field, giving '', 0 or [] if it is absent.
  */
 import { isStuck, checkApplyFailures } from './apply-findings.js';
 import {
@@ -30,6 +32,7 @@ export function findings({ replicas, nowMs }: Health): Finding[] {
   const duplicates = duplicateIncarnationsIn(replicas);
   const voters = votersIn(replicas);
   const missingVoters = voters.filter((id) => !replicas.some((each) => each.id === id && canVote(each)));
+  // A local cluster is a development cluster on one machine, managed by `kvctl cluster`.
   const isLocal = replicas.some(({ status }) => status['local'] === true);
   const majority = Math.floor(voters.length / 2) + 1;
   const availableVoters = voters.length - missingVoters.length;
@@ -56,6 +59,7 @@ function checkQuorum({
   availableVoters,
   majority,
 }: ClusterHealthContext): Finding[] {
+  // Filters the voters that cannot vote now, or the given `ids`.
   const idsWhere = (predicate: (replica: ReplicaHealth) => boolean, ids = missingVoters): number[] =>
     ids.filter((id) => replicas.some((each) => each.id === id && predicate(each)));
   const hasLeader = replicas.some((replica) => isLeader(replica) || isConnectedFollower(replica));
@@ -81,6 +85,7 @@ function checkQuorum({
     ].filter(Boolean);
     const sentence = `Reads and writes are unavailable: only ${availableVoters} of ${voters.length} voting replicas ${unreachable.length < missingVoters.length ? 'can vote' : 'are running'}, and a quorum needs ${majority}. No data is lost as long as their disks are intact: ${remedies.join(', and ')}.`;
     if (isLocal && unreachable.length > 0) return [alarm(0, sentence, 'kvctl cluster up')];
+    // Enough voters are running, so freeing disk space or renewing certificates restores the quorum.
     if (voters.length - unreachable.length >= majority)
       return [alarm(0, sentence, withBadCertificate.length > 0 ? RENEW_COMMAND : '')];
     return [
@@ -91,7 +96,7 @@ function checkQuorum({
       ),
     ];
   }
-  // Stuck replicas cannot be leader, and are reported in a separate finding.
+  // A replica that is stuck on a command that it cannot apply cannot lead. `checkApplyFailures()` reports that.
   if (!hasLeader && replicas.some(isStuck)) return [];
   if (replicas.length > 0 && !hasLeader)
     return [
@@ -109,6 +114,7 @@ function checkQuorum({
   ];
 }
 
+/** The ids of the voting members, according to the first replica that reports a membership. */
 function votersIn(replicas: readonly ReplicaHealth[]): number[] {
   const members = replicas.map(({ status }) => listIn(status, 'members')).find((each) => each.length > 0);
   return (members ?? [])
@@ -130,11 +136,12 @@ function isLeader(replica: ReplicaHealth): boolean {
   return roleOf(replica) === 'leader';
 }
 
-/** True if the replica is in contact with a leader, even if no other replica is. */
+/** True if the replica follows a leader. That shows that a leader exists, even if its own status is unavailable. */
 function isConnectedFollower(replica: ReplicaHealth): boolean {
   return canVote(replica) && roleOf(replica) === 'follower' && numberIn(replica.status, 'leader') > 0;
 }
 
+/** True if the replica responded, and has neither stopped participating nor is still bootstrapping (`founding`). */
 function canVote({ error, status }: ReplicaHealth): boolean {
   return error === '' && !['stopped', 'founding'].includes(stringIn(status, 'role'));
 }
@@ -161,7 +168,7 @@ function duplicateIncarnationAlarm([id, addresses]: readonly [number, readonly s
   );
 }
 
-/** Replicas that applied the same slots must have the same state. */
+/** Replicas that have applied the log through the same slot (log position) must report the same hash of their data. */
 function checkStateHashes(replicas: readonly ReplicaHealth[]): Finding[] {
   const seen = new Map<number, { id: number; hash: string }>();
   for (const { id, status } of replicas) {
@@ -183,8 +190,8 @@ function checkStateHashes(replicas: readonly ReplicaHealth[]): Finding[] {
 }
 
 /**
- * Reports a leader that holds back the cluster version. A leader that supports a lower version than the other replicas
- * cannot detect this itself.
+ * Reports a leader on an older release. The cluster version (the feature set that all members support) cannot rise
+ * until that leader is upgraded, and the leader cannot detect this itself.
  */
 function checkClusterVersion(replicas: readonly ReplicaHealth[]): Finding[] {
   const leader = replicas.find(isLeader);
@@ -192,6 +199,7 @@ function checkClusterVersion(replicas: readonly ReplicaHealth[]): Finding[] {
   // In a status, `ownLevel` is the highest cluster version that the replica supports, and `level` the current one.
   const supportedClusterVersionOf = ({ status }: ReplicaHealth): number => numberIn(status, 'ownLevel');
   const ownValue = supportedClusterVersionOf(leader);
+  // 0 means that the leader's status lacks the field.
   if (ownValue === 0 || !replicas.some((each) => supportedClusterVersionOf(each) > ownValue)) return [];
   const sentence = `Replica ${leader.id}, the leader, runs an older release than other replicas. The cluster version stays at ${numberIn(leader.status, 'level')} until it is upgraded, too.`;
   return [note(leader.id, sentence)];

@@ -14,6 +14,7 @@ export interface Finding {
   readonly command: string;
 }
 
+/** Makes the constructor for one severity, which is called as in `alarm(replicaId, message, command)`. */
 const finding =
   (severity: Severity) =>
   (replica: number, sentence: string, command = ''): Finding => ({ severity, replica, sentence, command });
@@ -21,6 +22,7 @@ export const alarm = finding('alarm');
 export const warning = finding('warning');
 export const note = finding('note');
 
+/** An unvalidated JSON object from a replica's HTTP API. */
 export type StatusFields = Readonly<Record<string, unknown>>;
 
 /** The information collected about one replica. */
@@ -31,14 +33,15 @@ export interface ReplicaHealth {
   readonly error: string;
   /** The replica's response to `GET /v1/status`. Empty if it did not respond. */
   readonly status: StatusFields;
-  /** From `GET /v1/live`. Absent if it was not requested. */
+  /** Measurements such as free disk space and disk latency, from `GET /v1/live`. Absent if they were not requested. */
   readonly load?: StatusFields | null;
-  /** The state of the replica's process in a local development cluster. Absent if unknown. */
+  /** The process state in a local development cluster, where `cut-off` means partitioned. Absent if unknown. */
   readonly process?: 'running' | 'stopped' | 'paused' | 'cut-off' | undefined;
   /** What the leader reports about this replica. */
   readonly note?: string;
 }
 
+/** The input of the health checks. */
 export interface Health {
   readonly replicas: readonly ReplicaHealth[];
   readonly nowMs: number;

@@ -1,4 +1,10 @@
-/** Health checks for a single replica: reachability, replication lag, disk, throttled tokens, clock skew and TLS. */
+/**
+ * Health checks for a single replica: reachability, replication lag, disk, throttled tokens, clock skew and TLS.
+ *
+ * findings.ts calls `checkReplica()` for each replica. The checks read the replica's status JSON with `stringIn()` and
+ * the like, which give '' or 0 for an absent field. `alarm()`, `warning()` and `note()` create a finding from the
+ * replica id, a message, and optionally the command that fixes the problem.
+ */
 import { isStuck } from './apply-findings.js';
 import {
   alarm,
@@ -16,9 +22,9 @@ import {
   warning,
 } from './health.js';
 
-/** A few slots are always in flight. A replica that lags by more than this is catching up. */
+/** A few slots (log positions) are always in flight. A replica that lags by more than this is catching up. */
 const LAG_SLOTS_MAX = 100;
-/** The reserve file, which is released when the disk is full, is 80 MiB. */
+/** Well above the 80 MiB that a replica reserves in a file, and releases when its disk is full. */
 const FREE_BYTES_ALARM = 512 * 1024 * 1024;
 const FREE_BYTES_WARNING = 4 * 1024 * 1024 * 1024;
 const SLOW_SYNC_MS = 200;
@@ -26,6 +32,7 @@ const CLOCK_WARNING_MS = 5_000;
 const DAY_MS = 86_400_000;
 const EXPIRY_WARNING_DAYS = 30;
 const EXPIRY_ALARM_DAYS = 3;
+/** The expiry dates in the `tls` object of a status, and what a message calls each certificate. */
 const EXPIRY_FIELD_LABELS = { certExpires: 'certificate', caExpires: 'CA' };
 export const RENEW_COMMAND = 'kvctl cert renew --dir tls';
 
@@ -44,6 +51,7 @@ export interface ClusterHealthContext extends Health {
 
 export function* checkReplica(replica: ReplicaHealth, cluster: ClusterHealthContext): Iterable<Finding> {
   if (replica.error !== '') return yield unreachableFinding(replica, cluster);
+  // A replica that is stuck on a command that it cannot apply gets its own alarm (apply-findings.ts).
   if (!isStuck(replica)) yield* checkProgress(replica, cluster);
   yield* checkDisk(replica, cluster);
   yield* checkThrottledTokens(replica);
@@ -67,8 +75,9 @@ function unreachableFinding(
   { isLocal, voters, availableVoters, majority }: ClusterHealthContext,
 ): Finding {
   const { id, address, error, process = '', note: leaderNote = '' } = replica;
+  // The id is 0 if only the address is known.
   const name = id === 0 ? address : `Replica ${id}`;
-  // The replica responds, but only with the reason why it cannot report its status yet.
+  // KVD_UNAVAILABLE: the replica did respond, with the reason why it cannot report its status yet.
   const [, starting] = /^KVD_UNAVAILABLE: (.*)$/.exec(error) ?? [];
   if (starting !== undefined) return warning(id, `${name}: ${starting}.`);
   if (hasBadCertificate(replica))
@@ -85,7 +94,7 @@ function unreachableFinding(
       `kvctl cluster restart ${id}`,
     );
   const sentence = `${name} is not responding at ${address} (${error}). Restart it on its machine.`;
-  // A membership change requires a majority.
+  // Without a majority, do not suggest a replacement: that membership change could not be committed.
   if (voters.length > 0 && availableVoters < majority) return warning(id, sentence + leaderSuffix);
   return warning(
     id,
@@ -94,13 +103,16 @@ function unreachableFinding(
   );
 }
 
+/** Reports a replica that has stopped participating, is not ready, or is behind the others. */
 function* checkProgress(
   { id, status, note: leaderNote = '' }: ReplicaHealth,
   { replicas }: Health,
 ): Iterable<Finding> {
   const isStopped = stringIn(status, 'role') === 'stopped';
   const ownReason = stringIn(status, 'reason');
+  // Prefer the leader's explanation, unless the replica has stopped and gives its own.
   const reason = leaderNote === '' || (isStopped && ownReason !== '') ? ownReason : leaderNote;
+  // `down` lists the replica's Paxos roles that fault injection has killed.
   const { down, ready } = status;
   if (isStopped) yield alarm(id, `Replica ${id} is not participating: ${reason}.`);
   else if (reason !== '') yield (ready === false ? warning : note)(id, `Replica ${id}: ${reason}.`);
@@ -137,7 +149,7 @@ export function mebibytes(bytes: number): string {
   return `${Math.floor(bytes / 1024 ** 2)} MiB`;
 }
 
-/** Reports the tokens that fair scheduling is throttling (`heldBack` in the status). */
+/** Reports the auth tokens, among the replica's `busiest`, that fair scheduling is throttling (`heldBack`). */
 function* checkThrottledTokens({ id, status }: ReplicaHealth): Iterable<Finding> {
   for (const usage of listIn(status, 'busiest').filter(({ heldBack }) => heldBack === true))
     yield note(
@@ -157,6 +169,7 @@ function* checkDisk(replica: ReplicaHealth, { availableVoters }: ClusterHealthCo
       `The disk of replica ${id} is full: ${mebibytes(numberIn(status, 'roomLeftBytes'))} are left, and it is using its reserved space. Free up disk space, ${consequence}.`,
     );
   }
+  // `repairs` lists the corruption that the replica found and repaired at startup, oldest first.
   const repair = listIn(status, 'repairs').at(-1);
   if (repair !== undefined) {
     const date = new Date(numberIn(repair, 'atMs')).toISOString().slice(0, 10);
@@ -165,6 +178,7 @@ function* checkDisk(replica: ReplicaHealth, { availableVoters }: ClusterHealthCo
       `Replica ${id} found its ${stringIn(repair, 'part')} corrupted on ${date}, and repaired it: ${stringIn(repair, 'reason')}. Its disk may fail soon, so check it. To clear this warning, delete the file repairs in its data directory.`,
     );
   }
+  // `load` has the disk measurements, if the caller fetched them. Free space 0 means unknown.
   if (!load) return;
   const free = numberIn(load, 'diskFreeBytes');
   if (free > 0 && free < FREE_BYTES_WARNING && !isDiskFull(replica))
@@ -198,14 +212,13 @@ function checkClockSkew({ id, status }: ReplicaHealth): Finding[] {
   return [warning(id, sentence)];
 }
 
-/**
- * Describes how far back the history reaches, based on a replica's status. Empty if the status does not include this.
- */
+/** Describes how far back the replica retains old revisions. Empty if its status does not say. */
 export function historySentence(status: ReplicaHealth['status']): string {
   if (status['compactRevision'] === undefined) return '';
   const compactRevision = numberIn(status, 'compactRevision');
   const history = fieldsIn(status, 'history');
-  // In the status, `programs` means the system keyspace.
+  // The system keyspace (`programs` in the status) is the keys below kvd/, which hold queues, journals and locks. Its
+  // history may be compacted further than that of other keys.
   const [ms, systemCompactRevision] = [numberIn(history, 'ms'), numberIn(history, 'programsCompactRevision')];
   const age = ms > 0 ? `, ${formatDuration(ms)} or more ago` : '';
   const systemSentence =
@@ -229,6 +242,7 @@ function* checkTls({ id, status }: ReplicaHealth, { nowMs }: Health): Iterable<F
   if (problem !== '') yield alarm(id, `The certificate of replica ${id}: ${problem}.`, RENEW_COMMAND);
   for (const [field, name] of Object.entries(EXPIRY_FIELD_LABELS)) {
     const days = Math.floor((Date.parse(stringIn(tls, field)) - nowMs) / DAY_MS);
+    // Without TLS there is no date, so `days` is NaN and nothing is reported.
     if (days < EXPIRY_WARNING_DAYS)
       yield (days < EXPIRY_ALARM_DAYS ? alarm : warning)(
         id,

@@ -17,7 +17,7 @@ export const ETCD_VERSION = '3.6.0';
 
 type HeaderDraft = DraftOf<typeof ResponseHeader>;
 
-/** The leader's term is looked up this often. */
+/** How long the cluster id, member id and term of a response header are cached. */
 const CACHE_TTL_MS = 100;
 
 /**
@@ -41,11 +41,12 @@ export function leaseNumberOf(id: Int64): LeaseId {
   return typeof id === 'bigint' ? leaseNumber(id) : id;
 }
 
-/** The lease id of an entry or a lease, as the client sees it. */
+/** The lease id that an etcd client sees. `lease` is kvd's 53-bit number, and `leaseId`, if present, the full id. */
 export function leaseIdOf({ lease, leaseId }: { readonly lease: LeaseId; readonly leaseId?: bigint }): Int64 {
   return leaseId ?? lease;
 }
 
+/** The Raft term to report for a ballot, which is written COUNTER.REPLICA: 7 for '7.2'. 0 if there is no ballot. */
 export function termOf(ballot: string): number {
   return Number.parseInt(ballot, 10) || 0;
 }

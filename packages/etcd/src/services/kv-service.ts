@@ -1,4 +1,10 @@
-/** etcd's KV service: Range, RangeStream, Put, DeleteRange, Txn and Compact. */
+/**
+ * etcd's KV service (Range, RangeStream, Put, DeleteRange, Txn and Compact), implemented with kvd's own commands.
+ *
+ * `caller` is the client that sent the request. The last argument of `mutate()` and `sendIdempotent()` is the type of
+ * result that the command must return. Revisions in the etcd API are one higher than kvd's: `kvdRevision()` converts a
+ * request's, and `caller.headers.at()` builds a response header from a kvd revision.
+ */
 import { rangeOfKey, type Revision } from '@kvd/protocol';
 import {
   DeleteRangeRequest,
@@ -34,6 +40,7 @@ import { kvdRevision, leaseNumberOf } from './id-mapping.js';
 import { serverStream, unary } from './method.js';
 import { status } from './status.js';
 
+/** Each method has a gRPC name, a JSON gateway path (unless it streams), request and response types, and a handler. */
 export const KV = [
   unary('etcdserverpb.KV/Range', '/v3/kv/range', RangeRequest, RangeResponse, range),
   serverStream(
@@ -56,6 +63,7 @@ export const KV = [
   unary(
     'etcdserverpb.KV/Compact',
     '/v3/kv/compaction',
+    // CompactionRequest. 1 is the protobuf field number.
     define({ revision: safeInteger(1) }),
     HeaderOnlyResponse,
     async (caller, { revision }) => ({
@@ -65,13 +73,17 @@ export const KV = [
 ];
 
 /**
- * Unlike kvd, etcd rejects a revision that is already compacted. Its clients rely on that to learn which of them
- * compacted first. Returns the current revision.
+ * Compacts the history, and returns the current revision. kvd's own command accepts a revision that is already
+ * compacted, but etcd rejects it. etcd's clients rely on that error to learn that another client compacted first.
  */
 async function compact(caller: Caller, revision: Revision): Promise<Revision> {
   const command = { type: 'compact', revision } as const;
+  // A guarded command has a precondition that is checked atomically when the command is applied. Here it fails with
+  // "compacted" if `revision` is already compacted.
   if (revision > 0 && supportsGuardedCommands(caller))
     return (await mutate(caller, guarded(command, { historyFrom: revision }), 'applied')).revision;
+  // The cluster version is too old for guards, or the revision is 0, which a guard cannot express. Check by reading
+  // first. The key does not matter, and every token may read SMALLEST_KEY.
   const bounds = await readRevisionBounds(caller, SMALLEST_KEY);
   if (revision > bounds.revision) throw status('futureRevision');
   if (revision > bounds.compactRevision) await sendIdempotent(caller, command, 'done');
@@ -82,18 +94,23 @@ async function compact(caller: Caller, revision: Revision): Promise<Revision> {
 
 export async function put(caller: Caller, request: PutRequest): Promise<DraftOf<typeof PutResponse>> {
   checkPut(request);
+  // `ignore_value` and `ignore_lease` depend on the existing key, so such a put runs as an etcd transaction.
   if (preservesValueOrLease(request)) {
     const success = [{ ...RequestOp.defaults(), request_put: request }];
     const { header, responses } = await txn(caller, { compare: [], success, failure: [] });
     return { header, prev_kv: responses?.[0]?.response_put?.prev_kv };
   }
   const { key, value, lease } = request;
+  // Check the read permission first: after the write, it is too late to reject the request.
   if (request.prev_kv) await checkReadable(caller, [rangeOfKey(key)]);
+  // Lease 0 means none. A put with a lease is sent as a transaction without conditions.
   const { revision } = await (lease === 0
     ? mutate(caller, { type: 'put', key, value }, 'put')
     : transact(caller, { compares: [] }, [{ type: 'put', key, value, lease: leaseNumberOf(lease) }]));
   const header = caller.headers.at(revision);
   if (!request.prev_kv) return { header };
+  // Read the previous value from the history. If that fails, `readAfterChange()` reports a timeout, because other
+  // errors would imply that nothing was written.
   const { entry } = await readAfterChange(readKey(caller, key, revision - 1));
   return { header, prev_kv: entry && keyValue(entry) };
 }

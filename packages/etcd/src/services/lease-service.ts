@@ -1,4 +1,10 @@
-/** etcd's Lease service (etcdserverpb/rpc.proto). TTLs are in seconds in this API. */
+/**
+ * etcd's Lease service (etcdserverpb/rpc.proto). TTLs are in seconds in this API.
+ *
+ * In the message definitions, the number in `int64(2)` is the protobuf field number. The last argument of `mutate()`,
+ * `sendIdempotent()` and `read()` is the expected type of the result. etcd's lease ids have up to 63 bits and kvd's 53:
+ * `leaseNumberOf()` converts to kvd's, and `leaseIdOf()` back.
+ */
 import { type Lease, type LeaseId, LEASE_TTL_MS_MAX, rangeOfKey } from '@kvd/protocol';
 import { bool, define, type Int64, int64, repeatedBytes, messages, safeInteger } from '../codec/message.js';
 import { checkReadable, read } from '../kv/reads.js';
@@ -13,6 +19,7 @@ const SECOND_MS = 1_000;
 /** etcd's minimum lease TTL. */
 const TTL_SECONDS_MIN = 2;
 
+/** The fields that the responses of LeaseGrant, LeaseKeepAlive and LeaseTimeToLive share. */
 const LEASE = { ID: int64(2), TTL: safeInteger(3) };
 const LeaseResponse = response(LEASE);
 
@@ -25,6 +32,7 @@ export const LEASES = [
     async (caller, { ID, TTL }) => {
       const ttlMs = Math.max(TTL, TTL_SECONDS_MIN) * SECOND_MS;
       if (ttlMs > LEASE_TTL_MS_MAX) throw status('leaseTtlTooLarge');
+      // ID 0 asks the server to choose an id.
       const explicitId = ID === 0 ? {} : { id: BigInt(ID) };
       const { lease, revision } = await mutateAtRevision(caller, {
         type: 'lease-grant',
@@ -55,10 +63,11 @@ export const LEASES = [
     ById,
     LeaseResponse,
     (caller, responses) => {
+      // Renewals run concurrently. This promise chain sends their responses one after the other.
       let previousResponse = Promise.resolve();
       return {
         onMessage({ ID }) {
-          // Take the header now: by a later revision, the lease may have expired.
+          // Build the header before the renewal. A later revision might be one at which the lease has already expired.
           const header = caller.headers.now();
           const renewal = renew(caller, ID);
           previousResponse = previousResponse.then(async () => {
@@ -79,6 +88,7 @@ export const LEASES = [
     async (caller, { ID, keys: wantsKeys }) => {
       // For id 0, kvd would return all leases.
       const [lease] = ID > 0 ? await leasesFrom(caller, leaseNumberOf(ID), 0) : [];
+      // TTL -1 is etcd's "no such lease". The full id is compared because two long ids can share one kvd number.
       if (lease === undefined || leaseIdOf(lease) !== ID) return { ID, TTL: -1 };
       const keys = wantsKeys ? lease.keys : [];
       await checkReadable(caller, keys.map(rangeOfKey));
@@ -107,8 +117,8 @@ export const LEASES = [
 ];
 
 /**
- * Renews a lease. Returns its new TTL in seconds, or the error if that is unknown. A lease that no longer exists has
- * TTL 0, which is not an error.
+ * Renews a lease. Returns its new TTL in seconds, or 0 if the lease no longer exists, as etcd does. Any other failure
+ * is returned, not thrown, so that the caller can report it in request order.
  */
 async function renew(caller: Caller, id: Int64): Promise<number | StatusError> {
   try {
@@ -123,6 +133,7 @@ async function renew(caller: Caller, id: Int64): Promise<number | StatusError> {
   }
 }
 
+/** Reads the one lease `lease`. If `lease` is 0, reads a page of all leases, starting after the lease `after`. */
 async function leasesFrom(caller: Caller, lease: LeaseId, after: LeaseId): Promise<readonly Lease[]> {
   return (await read(caller, { type: 'leases', consistency: 'linearizable', lease, after }, 'leases')).leases;
 }

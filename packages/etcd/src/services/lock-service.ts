@@ -5,6 +5,9 @@
  * The key layout is that of etcd's client libraries, so locks taken through either exclude each other: each contender
  * puts a key NAME/LEASE, and the key that was created first holds the lock. A contender waits until all keys created
  * before its own are gone.
+ *
+ * The contenders for one name, ordered by create revision, are called its queue. An election works like a lock whose
+ * holder is the leader. In message definitions, the number in `bytes(1)` is the protobuf field number.
  */
 import { type Entry, prefixEnd, rangeOfKey, type Revision, type TxnOperation } from '@kvd/protocol';
 import type { WatchSink } from '@kvd/replica';
@@ -31,9 +34,12 @@ import { asStatus, CODE, status, StatusError } from './status.js';
 /** The lease TTL for a contender that specifies no lease, as in etcd. */
 const LEASE_MS = 60_000;
 const SLASH = Buffer.from('/');
+/** The delay before the contenders are read again after the replica has ended a watch. */
 const RETRY_MS = 100;
+/** Watch ids are per sink (receiver of watch messages). Each sink here has one watch, so any id will do. */
 const WATCH_ID = 1;
 
+/** The request fields that Lock and Campaign share. */
 const LOCK = { name: bytes(1), lease: int64(2) };
 const LeaderKey = define({ name: bytes(1), key: bytes(2), rev: safeInteger(3), lease: int64(4) });
 const LeaderRequest = define({ name: bytes(1) });
@@ -127,6 +133,7 @@ export const LOCKS = [
   ),
 ];
 
+/** A client that holds a lock or waits for it, identified by its key and that key's create revision. */
 interface Contender {
   readonly key: Buffer;
   readonly createRevision: Revision;
@@ -146,8 +153,8 @@ function contendersRangeOf(name: Uint8Array): KeyRange {
 }
 
 /**
- * Joins the wait queue with a new key, or finds the key with which this lease joined earlier. Also returns the
- * revision.
+ * Puts the contender's key NAME/LEASE, or reuses the key if this lease has joined before. Grants a lease if
+ * `requestedLease` is 0. The returned `revision` is that of the last transaction that succeeded here.
  */
 async function joinQueue(
   caller: Caller,
@@ -169,15 +176,17 @@ async function joinQueue(
     [{ type: 'put', key, value, lease: leaseNumberOf(lease) }],
     [{ type: 'get', key }],
   );
+  // The transaction put the key if it was absent, and otherwise read it.
   const existing = result?.type === 'entry' ? result.entry : null;
   const contender = { key, createRevision: existing?.createRevision ?? revision, lease, revision };
   if (existing === null || Buffer.compare(existing.value, value) === 0) return contender;
+  // The same lease campaigns again with a different value, so update the value.
   return { ...contender, revision: (await proclaim(caller, contender, value)) ?? revision };
 }
 
 /**
- * Executes an operation only if the contender's key still has its create revision, and so has not passed to another
- * contender.
+ * Executes an operation only if the contender's key still has its create revision, that is, if the key has not been
+ * deleted or created anew since.
  */
 function ifKeyUnchanged(
   caller: Caller,
@@ -192,7 +201,7 @@ function ifKeyUnchanged(
 /** Updates the value of a contender. Returns the revision, or null if the contender is no longer in the queue. */
 async function proclaim(caller: Caller, contender: Contender, value: Uint8Array): Promise<Revision | null> {
   const { key, createRevision, lease } = contender;
-  // The condition would hold for a key that is absent.
+  // An absent key has create revision 0, so the comparison would succeed and the put would create the key.
   if (createRevision === 0) return null;
   const result = await ifKeyUnchanged(caller, contender, {
     type: 'put',
@@ -215,6 +224,7 @@ async function waitUntilHolder(caller: Caller, name: Uint8Array, contender: Cont
   for (;;) {
     const [entries, revision] = await contenders(caller, name);
     const ownEntry = entries.find(({ key }) => contender.key.equals(key));
+    // The key is gone, usually because its lease has expired.
     if (ownEntry?.createRevision !== contender.createRevision) throw status('sessionExpired');
     const predecessor = entries.findLast(({ createRevision }) => createRevision < contender.createRevision);
     if (caller.isDisconnected()) {
@@ -226,7 +236,7 @@ async function waitUntilHolder(caller: Caller, name: Uint8Array, contender: Cont
   }
 }
 
-/** Sends the leader, then each later leader and each value that they announce. */
+/** Streams the current leader's key, and then the leader's key again whenever the leader or its value changes. */
 async function observe(
   caller: Caller,
   name: Uint8Array,
@@ -256,6 +266,7 @@ function nextChange(
 ): Promise<void> {
   return new Promise((resolve) => {
     let isSettled = false;
+    // Unregisters the disconnect callback, once there is one.
     let unwatch = (): void => undefined;
     const end = (waitMs: number): void => {
       isSettled = true;
@@ -265,10 +276,11 @@ function nextChange(
     };
     const sink: WatchSink = {
       token,
+      // No events are forwarded to the client, so this sink is never a slow reader.
       bufferedBytes: 0,
       staysWithoutLeader: true,
       notify: (_, { type }) => {
-        // Wait before retrying, because a watch that ended would end again immediately.
+        // If the replica ended the watch, pause first: a new watch would probably end at once, too.
         if (type === 'events' || type === 'ended') end(type === 'ended' ? RETRY_MS : 0);
       },
     };
@@ -277,6 +289,7 @@ function nextChange(
     ports.replica.watch(sink, WATCH_ID, request);
     // The client may wait a long time and through many changes, so the callback has to be unregistered each time.
     unwatch = onDisconnect(() => end(0));
+    // `end()` may already have run synchronously, before `unwatch` was assigned.
     if (isSettled) unwatch();
   });
 }

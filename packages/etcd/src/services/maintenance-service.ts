@@ -1,6 +1,9 @@
 /**
- * etcd's Maintenance service (etcdserverpb/rpc.proto). The maintenance that etcd needs for its own files is automatic
- * in kvd, so little is left for these calls to do.
+ * etcd's Maintenance service (etcdserverpb/rpc.proto): status, leadership transfer, alarms and hashes. kvd reclaims
+ * disk space and clears alarms automatically, so Defragment and alarm changes only check that the caller is an admin.
+ *
+ * `caller.ports` gives access to the local replica. In message definitions, the number in `string(2)` is the protobuf
+ * field number.
  */
 import { crc32 } from 'node:zlib';
 import type { Revision } from '@kvd/protocol';
@@ -24,6 +27,7 @@ import { ETCD_VERSION, etcdRevision, kvdRevision, termOf } from './id-mapping.js
 import { type Method, unary } from './method.js';
 import { CODE, status, StatusError } from './status.js';
 
+/** The value of GET in the `action` enum of an Alarm request. */
 const GET_ALARMS = 0;
 /** The alarm types. Requesting NONE lists all alarms. */
 const ALARMS = ['NONE', 'NOSPACE', 'CORRUPT'];
@@ -55,7 +59,7 @@ export const HashKVResponse = response({
 export const MAINTENANCE = [
   unary('etcdserverpb.Maintenance/Status', '/v3/maintenance/status', Empty, StatusResponse, ({ ports }) => {
     const { id, leader, ballot, chosenThrough, appliedThrough, members, ready } = ports.replica.status();
-    // etcdctl divides by it.
+    // Never report 0, because etcdctl divides by the size.
     const dbSize = Math.max(1, ports.diskBytes());
     return {
       version: ETCD_VERSION,
@@ -65,6 +69,7 @@ export const MAINTENANCE = [
       dbSizeQuota: dbSize + ports.diskFreeBytes(),
       leader,
       raftTerm: termOf(ballot),
+      // A slot is kvd's log index. These are the last slot known to be chosen (committed), and the last one applied.
       raftIndex: chosenThrough,
       raftAppliedIndex: appliedThrough,
       isLearner: members.find((member) => member.id === id)?.role === 'learner',
@@ -127,6 +132,7 @@ export const MAINTENANCE = [
         requested === 0 ? null : kvdRevision(requested),
       );
       return {
+        // Revision 0 means the current one. A null header is filled in with the current revision.
         header: requested === 0 ? caller.headers.at(revision) : null,
         hash: crc32(hash),
         compact_revision: compactRevision === 0 ? NEVER_COMPACTED : etcdRevision(compactRevision),
@@ -158,12 +164,15 @@ async function hashKeys(caller: Caller, revision: Revision | null): Promise<Keys
   const { ports } = caller;
   await checkAdmin(caller);
   const { role, revision: appliedRevision } = ports.replica.status();
+  // A witness is a member that votes but stores no keys.
   if (role === 'witness')
     throw new StatusError(CODE.failedPrecondition, 'a witness has no keys to hash: use another member');
+  // The callback says whether the hash is still wanted. Hashing is abandoned once it returns false.
   if (revision === null) return ports.hashKeys(null, () => true);
   // A follower may not have applied the revision yet.
   if (revision > appliedRevision) await catchUp(caller);
   const deadlineMs = performance.now() + caller.timeoutMs;
+  // Hashing an older revision shares the concurrency limit of large responses.
   return withLargeResponsePermit(caller, () =>
     ports.hashKeys(revision, () => !caller.isDisconnected() && performance.now() < deadlineMs),
   );

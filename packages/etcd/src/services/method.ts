@@ -26,9 +26,11 @@ export interface StreamListener<Request> {
 
 /** What all kinds of methods have in common. The messages are untyped, because a server does not inspect them. */
 interface MethodDescriptor {
+  /** The gRPC name, such as `etcdserverpb.KV/Range`. */
   readonly name: string;
   /** Its path in the JSON gateway, or empty if it has none. */
   readonly path: string;
+  /** The codecs of the request and the response. The type parameters are the decoded type and the type to encode. */
   readonly request: Message<unknown, unknown>;
   readonly response: Message<unknown, unknown>;
   /** True if unauthenticated clients may call it when authentication is enabled. */
@@ -65,6 +67,7 @@ export function unary<Request, Response>(
   return { kind: 'unary', name, path, request, response, handle };
 }
 
+/** Defines a bidirectional streaming call. `open` runs once per call, and returns the listener for its requests. */
 export function stream<Request, Response>(
   name: string,
   path: string,
@@ -88,6 +91,7 @@ export function serverStream<Request, Response>(
   return { kind: 'server-stream', name, path: '', request, response, handle };
 }
 
+/** Marks a method whose calls may wait for other clients, as for a lock. */
 export function blocking(method: Method): Method {
   return { ...method, isBlocking: true };
 }

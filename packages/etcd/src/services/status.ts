@@ -34,6 +34,7 @@ export class StatusError extends Error {
   }
 }
 
+/** etcd's errors, each with its gRPC code and its message without the prefix "etcdserver: ". */
 const STATUSES = {
   emptyKey: [CODE.invalidArgument, 'key is not provided'],
   keyNotFound: [CODE.invalidArgument, 'key not found'],
@@ -83,6 +84,7 @@ const STATUSES = {
 
 export type StatusName = keyof typeof STATUSES;
 
+/** Creates one of etcd's errors. `refusal` is kvd's own explanation if access was denied. */
 export function status(name: StatusName, refusal: string | null = null): StatusError {
   const [code, text] = STATUSES[name];
   return new StatusError(code, `etcdserver: ${text}`, refusal);
@@ -106,20 +108,23 @@ const STATUS_BY_ERROR_CODE: Partial<Readonly<Record<ErrorCode, StatusName>>> = {
   KVD_STORAGE: 'unhealthy',
   KVD_STATE_DIVERGED: 'unhealthy',
   KVD_TIMEOUT: 'timedOut',
+  // After these three errors the write may have been applied. In etcd, a timeout is the error that says so.
   KVD_OUTCOME_UNKNOWN: 'timedOut',
   KVD_SESSION_EXPIRED: 'timedOut',
   KVD_SEQUENCE_FORGOTTEN: 'timedOut',
   KVD_LEASE_NOT_FOUND: 'leaseNotFound',
   KVD_LEASE_EXISTS: 'leaseExists',
+  // The cluster version is too old for the request.
   KVD_LEVEL_TOO_LOW: 'notCapable',
   KVD_FORBIDDEN: 'permissionDenied',
   KVD_UNAUTHENTICATED: 'invalidToken',
+  // A membership change was rejected.
   KVD_MEMBERS_REFUSED: 'notEnoughMembers',
 };
 
 /**
- * `token` is the token that the client presented. It matters because etcd's clients log in when the error says that
- * they presented none.
+ * Converts a kvd error to etcd's form. `token` is the auth token that the client presented. An unauthenticated client
+ * without a token gets "user name is empty", because that error makes etcd's clients log in.
  */
 export function statusOf({ code, message }: Pick<KvdError, 'code' | 'message'>, token: TokenId): StatusError {
   if (isOverQuota({ code, message })) return new StatusError(CODE.resourceExhausted, message, message);

@@ -1,7 +1,7 @@
 /**
- * Reconstructs the events of the compact revision, the last one that was compacted. kvd starts watches only after it,
- * but etcd allows a watch to start at that revision, and its locks and elections do so. The result is either exactly
- * the original events or nothing, in which case the watch is rejected as compacted.
+ * Reconstructs the events of the compact revision, for watch.ts. After a compaction at revision 100, kvd can start a
+ * watch only at 101. etcd also allows 100, and its lock and election clients rely on that. This file supplies the
+ * events of revision 100: either exactly the original ones, or a "compacted" error.
  */
 import type { Entry, KvEvent, Revision } from '@kvd/protocol';
 import type { WatchCreateRequest } from '../codec/kv-messages.js';
@@ -21,10 +21,12 @@ export async function replayCompactRevision(
 ): Promise<readonly KvEvent[]> {
   const range = rangeOf(request);
   await checkReadable(caller, [range]);
+  // Ask the replica which keys the revision changed. Null means that it no longer has the whole list.
   const all =
     (await caller.ports.keyChangesAt({ ...range, revision })) ??
     (await inferChanges(caller, request, revision));
   const changes = all.filter(({ type }) => !request.filters.includes(EVENT[type]));
+  // The values from before the compact revision are gone.
   if (request.prev_kv && changes.some(({ hadPrevious }) => hadPrevious)) throw status('compacted');
   const events: KvEvent[] = [];
   for (const { type, key } of changes) {
@@ -35,8 +37,9 @@ export async function replayCompactRevision(
 }
 
 /**
- * For a single key that exists after the revision, the entry itself shows whether the revision changed it.
- * @throws StatusError
+ * The fallback if the list of changes is gone. It works only for a watch of one key that exists at `revision`: that
+ * key's `modRevision` shows whether the revision wrote it.
+ * @throws StatusError "compacted" in all other cases
  */
 async function inferChanges(
   caller: Caller,

@@ -1,13 +1,14 @@
 /**
- * etcd's Watch service, which multiplexes any number of watches on one stream. Together they are a single client of the
- * replica, which delivers events in order and without gaps (watch-hub.ts in packages/replica).
+ * etcd's Watch service, which multiplexes any number of watches on one gRPC stream. This file manages the stream, and
+ * `EtcdWatch` (watch.ts) each watch. The stream subscribes to the local replica as one `WatchSink`, and the replica
+ * calls `notify()` with the events of each watch, in order and without gaps (watch-hub.ts in packages/replica).
  *
- *     client -> create_request, cancel_request, progress_request
- *     server -> created, then events and progress, finally canceled
+ * The client sends create_request, cancel_request and progress_request. For each watch, the server sends `created`,
+ * then events and progress notifications, and finally `canceled`.
  *
  * If the replica cannot continue, the whole stream ends as unavailable. etcd's clients then resume on another member,
- * from the revision after the last one that they saw. Losing the leader ends only the streams that require one
- * (interceptor.ts).
+ * from the revision after the last one that they saw. Losing the leader ends only the streams whose client asked for
+ * that with etcd's require-leader option (interceptor.ts).
  */
 import type { TokenId, WatchMessage as KvdMessage, WatchRequest as KvdRequest } from '@kvd/protocol';
 import type { WatchSink } from '@kvd/replica';
@@ -36,9 +37,10 @@ class EtcdWatchStream implements StreamListener<WatchRequest>, WatchSink {
   readonly #caller: Caller;
   /** The watches by the ids that the client gave them. */
   readonly #watches = new Map<number, EtcdWatch>();
-  /** The watches by the internal ids used with the replica. */
+  /** The watches by their ids at the replica. A watch gets a new internal id each time it subscribes again. */
   readonly #byInternalId = new Map<number, EtcdWatch>();
   #lastInternalId = 0;
+  /** The next client-visible id to try, for a create_request that leaves the id to the server (`watch_id` 0). */
   #nextId = 0;
   #isClosed = false;
   /** The timer that runs while a progress request is pending and one of the watches is behind. */
@@ -67,15 +69,18 @@ class EtcdWatchStream implements StreamListener<WatchRequest>, WatchSink {
 
   notify(internalId: number, message: KvdMessage): void {
     const isForbidden = message.type === 'ended' && message.code === 'KVD_FORBIDDEN';
+    // Report the denied access. `true`: the client is authenticated, but lacks the permission.
     if (isForbidden)
       this.#caller.ports.onRefused(this.#caller.remoteAddress, `/${WATCH}`, message.message, true);
     this.#byInternalId.get(internalId)?.onMessage(message);
   }
 
   #create(request: WatchCreateRequest): void {
+    // An empty key stands for the smallest key, a single zero byte.
     const normalized = request.key.length === 0 ? { ...request, key: SMALLEST_KEY } : request;
     const refusal = this.#rejectionOf(normalized);
     if (refusal !== null) {
+      // etcd rejects a watch with one response that is both `created` and `canceled`.
       this.#respond({
         revision: null,
         watch_id: NO_WATCH,
@@ -98,6 +103,8 @@ class EtcdWatchStream implements StreamListener<WatchRequest>, WatchSink {
       close: () => this.#forget(id, watch),
     });
     this.#watches.set(id, watch);
+    // Without a start revision, the watch starts now. `begin(0)` has the leader determine the current revision. If
+    // there is no leader (id 0), this replica's own revision is used.
     if (request.start_revision !== 0) watch.begin(Math.max(1, kvdRevision(request.start_revision)));
     else if (this.#caller.ports.replica.status().leader !== 0) watch.begin(0);
     else watch.beginAtLocalRevision();
@@ -128,6 +135,7 @@ class EtcdWatchStream implements StreamListener<WatchRequest>, WatchSink {
     this.#caller.ports.replica.watch(this, watch.internalId, request);
   }
 
+  /** Sends a response whose header has `revision`, or this replica's current revision if that is null. */
   #respond({ revision, ...body }: WatchResponseBody): void {
     if (this.#isClosed) return;
     const { headers } = this.#caller;
@@ -149,8 +157,8 @@ class EtcdWatchStream implements StreamListener<WatchRequest>, WatchSink {
   }
 
   /**
-   * Sends a progress notification for all watches of the stream, as soon as none of them is behind or starts in the
-   * future.
+   * Answers a progress_request with one revision through which every watch of the stream has received all its events.
+   * Waits while any watch is behind, or has a start revision that is still in the future.
    */
   #sendProgress(): void {
     const watches = [...this.#watches.values()];

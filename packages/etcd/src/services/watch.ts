@@ -1,6 +1,9 @@
 /**
- * One watch on a watch stream. It translates the replica's watch messages into the responses that etcd's clients
- * expect.
+ * One watch on an etcd watch stream (watch-service.ts). It translates the local replica's messages into etcd's
+ * responses. The replica sends `created`, then `events` and `progress`, and finally `ended` with an error code. It may
+ * split a large revision over several `events` messages, setting `more` on all but the last.
+ *
+ * Revisions here are kvd's, which are one lower than etcd's. Only the snake_case fields hold etcd revisions.
  */
 import type { KvEvent, Revision, WatchMessage } from '@kvd/protocol';
 import type { DraftOf } from '../codec/message.js';
@@ -37,7 +40,9 @@ export class EtcdWatch {
   readonly #request: WatchCreateRequest;
   readonly #caller: Caller;
   readonly #owner: WatchOwner;
+  /** The first revision that the latest subscription asked for. 0 means from now on. */
   #fromRevision: Revision = 0;
+  /** True once the `created` response has been sent to the client. */
   #isCreated = false;
   /** True while the watch is registered with the replica. */
   #isOpen = false;
@@ -62,8 +67,8 @@ export class EtcdWatch {
   }
 
   /**
-   * True if the client requested revision 1. In etcd that is the empty store, which counts as compacted as soon as
-   * anything is.
+   * True if the client asked to start at etcd's revision 1, the empty store. etcd treats that revision as compacted
+   * after any compaction, so such a watch is rejected rather than replayed.
    */
   get #startsAtRevisionOne(): boolean {
     return this.#request.start_revision === 1 && this.#fromRevision === 1;
@@ -77,6 +82,7 @@ export class EtcdWatch {
     return this.#fromRevision <= revision + 1;
   }
 
+  /** Subscribes to the replica's events from `fromRevision` on. 0 means from now on. */
   begin(fromRevision: Revision): void {
     this.#fromRevision = fromRevision;
     this.#owner.open(fromRevision);
@@ -107,7 +113,10 @@ export class EtcdWatch {
     }
   }
 
-  /** A watch without a start revision begins after the revision of this response. Clients resume it from there. */
+  /**
+   * Sends `created`, at most once. For a watch without a start revision, `revision` must be the one after which the
+   * watch begins, because clients resume from there. Null puts the current revision in the header.
+   */
   #sendCreated(revision: Revision | null): void {
     if (this.#isCreated) return;
     this.#isCreated = true;
@@ -124,8 +133,10 @@ export class EtcdWatch {
     if (!more || fragment) this.#flush(more);
   }
 
+  /** Sends the buffered events. `more` marks the response as a fragment: more events of the revision may follow. */
   #flush(more: boolean): void {
-    // Clients put fragments together until the last one, which may be empty after the filters.
+    // Skip empty responses, except the one that ends a series of fragments. The client waits for that last fragment
+    // even if the filters removed all its events.
     if (this.#bufferedEvents.length === 0 && (more || !this.#isFragmenting)) return;
     const events = this.#bufferedEvents;
     this.#bufferedEvents = [];
@@ -134,8 +145,8 @@ export class EtcdWatch {
   }
 
   /**
-   * The rest of a revision may not concern this watch. In that case only this message signals that the revision is
-   * complete.
+   * The replica has sent all events up to `revision`. If the rest of a split revision had no events for this watch,
+   * only this message shows that the revision is complete. `behind` means that the client reads too slowly.
    */
   #onProgress({ revision, behind }: WatchMessageOf<'progress'>): void {
     if (this.#bufferedEvents.length > 0 || this.#isFragmenting) {
@@ -149,10 +160,13 @@ export class EtcdWatch {
 
   #onEnded(ending: WatchMessageOf<'ended'>): void {
     const { code, resumeRevision } = ending;
+    // True if the replica rejected the subscription outright, without ever sending `created`.
     const isFirst = !this.#isOpen;
     this.#isOpen = false;
     switch (code) {
       case 'KVD_COMPACTED':
+        // `resumeRevision` is the first revision after the compact revision. So this tests for a watch that starts
+        // exactly at the compact revision, which etcd allows and kvd does not.
         if (isFirst && resumeRevision === this.#fromRevision + 1 && !this.#startsAtRevisionOne)
           return void this.#beginWithCompacted();
         return this.#sendCompacted(resumeRevision - 1);
@@ -179,8 +193,9 @@ export class EtcdWatch {
       this.begin(revision + 1);
     } catch (error) {
       if (this.#isCanceled) return;
-      // Clients retry at the reported revision, so it has to be the next one: this one would be rejected again.
+      // Clients retry at the reported revision. Report `revision + 1`, because `revision` would be rejected again.
       if (isStatus(error, 'compacted')) this.#sendCompacted(revision + 1);
+      // `refusal` is set if access was denied.
       else if (error instanceof StatusError && error.refusal !== null) this.#sendCanceled(error.message);
       else this.#owner.abortStream();
     }
@@ -203,6 +218,7 @@ export class EtcdWatch {
     this.#end();
     const body = { revision: null, canceled: true, cancel_reason } as const;
     if (this.#isCreated) this.#owner.respond({ ...body, watch_id: this.#id });
+    // etcd rejects a watch that was never created with a single response, whose watch id is -1.
     else this.#owner.respond({ ...body, watch_id: -1, created: true });
   }
 }

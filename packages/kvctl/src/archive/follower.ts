@@ -1,9 +1,11 @@
 /**
- * Continuous archiving for point-in-time recovery: streams the log from a replica, fails over to another when needed,
- * and takes new base snapshots. All state is in the archive directory, so the process can be killed at any time.
+ * The main loop of `kvctl archive run`, which archives a cluster continuously for point-in-time recovery. It follows
+ * the log of one replica (it is not a Paxos follower), fails over to another when needed, and takes base snapshots. All
+ * state is in the archive directory, so the process can be killed at any time.
  *
- * A base snapshot is a full backup from which the archived log is replayed. A recovery window is a range of the log
- * without gaps, together with its base snapshots. A gap starts a new window.
+ * A base snapshot is a full backup on which the archived log is replayed. A slot is a position in the log. If the
+ * replicas truncate slots before they are archived, the archive has a gap. A recovery window is a range of the log
+ * without gaps, together with its base snapshots, so each gap starts a new window.
  */
 import { KvdError } from '@kvd/client';
 import type { JsonFields } from '@kvd/protocol';
@@ -46,6 +48,7 @@ const BASE_POLL_MS = 100;
 
 const RELEASE_TOO_OLD = 'the replica runs a kvd release older than 0.3.0, which does not support archiving';
 
+/** Prints an event for the operator: its name and `fields` in JSON output, or else `message`. */
 export type ReportArchiveEvent = (event: string, fields: JsonFields, message: string) => Promise<void>;
 
 export interface FollowerOptions extends ClusterAccess {
@@ -66,7 +69,9 @@ export class ArchiveFollower {
   #isTakingBase = false;
   /** The earliest time for the next attempt to take a base snapshot. */
   #nextBaseMs = 0;
+  /** The cluster that the archive belongs to. Empty for a new archive, until a replica has responded. */
   #clusterId: string;
+  /** The last reason reported by a `waiting` event, so that it is not repeated every second. */
   #lastWaitReason = '';
   /** True if the `following` event has been reported since the last failure. */
   #isFollowing = false;
@@ -95,7 +100,7 @@ export class ArchiveFollower {
     this.#base = lastWindow?.bases.at(-1) ?? null;
   }
 
-  /** Reads the current state of the archive. The caller must hold the lock. */
+  /** Reads the current state of the archive. The caller must hold the archive directory's lock. */
   static async open(
     recovery: RecoveryModule,
     directory: ArchiveDirectory,
@@ -117,6 +122,7 @@ export class ArchiveFollower {
   get metrics(): ArchiveMetrics {
     const { progress } = this.#log;
     const last = this.#base;
+    // The newest time that can be restored: the time up to which the log is complete, or else that of the snapshot.
     const newestMs = last === null ? this.#withoutBaseSinceMs : (progress?.completeMs ?? last.wallMs);
     return {
       behindMs: Math.max(0, Date.now() - newestMs),
@@ -138,6 +144,8 @@ export class ArchiveFollower {
       if (selection.type === 'nobody') await this.#wait(selection.reason);
       else {
         await this.#checkCluster(selection.source);
+        // `cut`: every reachable replica has truncated the next slot. Wait a while for the unreachable ones
+        // (`missing`), then accept a gap.
         if (selection.type === 'cut') {
           this.#truncatedSinceMs ??= performance.now();
           if (selection.missing.length > 0 && performance.now() - this.#truncatedSinceMs < GAP_TIMEOUT_MS) {
@@ -156,6 +164,7 @@ export class ArchiveFollower {
     await this.#log.flush();
   }
 
+  /** Binds a new archive to the source's cluster, and rejects a source from any other cluster. */
   async #checkCluster({ address, clusterId }: Source): Promise<void> {
     if (this.#clusterId === '') {
       await this.#directory.initialize(clusterId);
@@ -172,6 +181,7 @@ export class ArchiveFollower {
    */
   async #recordGap(silent: readonly string[]): Promise<void> {
     const { nextSlot } = this.#log;
+    // Continue from whichever slot the next replica offers.
     this.#log.nextSlot = null;
     this.#gaps += 1;
     this.#withoutBaseSinceMs = Date.now();
@@ -187,11 +197,13 @@ export class ArchiveFollower {
   /** Streams the log of a replica until the stream ends or the replica appears to be partitioned. */
   async #follow(source: Source): Promise<void> {
     const { timeoutMs, tls, signal } = this.#options;
+    // Aborts the stream at the idle timeout.
     const silent = new AbortController();
     const onIdleTimeout = (): void =>
       silent.abort(new Error(`no contact with the other replicas for ${IDLE_TIMEOUT_MS} ms`));
     const timer = setTimeout(onIdleTimeout, IDLE_TIMEOUT_MS);
     const { nextSlot } = this.#log;
+    // `reader` names this archive. Replicas retain the entries that a named archive has not received yet.
     const target = `/v1/log?reader=${await this.#directory.name()}${nextSlot === null ? '' : `&from=${nextSlot}`}`;
     const options = { timeoutMs, tls, signal: AbortSignal.any([signal, silent.signal]) };
     const decoder = new this.#recovery.LogDecoder();
@@ -201,6 +213,7 @@ export class ArchiveFollower {
         timer.refresh();
         for (const read of decoder.push(bytes)) {
           await this.#log.consume(read);
+          // `origin` is the stream's header, with the replica's kvd version. `complete` is a heartbeat.
           if (read.item.type === 'origin') version = read.item.version;
           if (read.item.type === 'complete') await this.#onComplete(source, version);
         }
@@ -240,11 +253,13 @@ export class ArchiveFollower {
       this.#maintenance = this.#maintain();
   }
 
+  /** Deletes expired files and merges small ones. Also detects that files already written have disappeared. */
   async #maintain(): Promise<void> {
     const { keepMs, report } = this.#options;
     try {
       const { savedThrough } = this.#log;
       const slot = await this.#recovery.maintainArchive(this.#directory, keepMs);
+      // `slot` is the last slot found on disk, and `savedThrough` the last one that this process wrote.
       if (slot < savedThrough && this.#base !== null) {
         this.#forgetBase();
         await report(
@@ -264,6 +279,7 @@ export class ArchiveFollower {
     this.#maintenance = null;
   }
 
+  /** Causes a new base snapshot to be taken at the next heartbeat. */
   #forgetBase(): void {
     this.#base = null;
     this.#nextBaseMs = 0;
@@ -289,6 +305,7 @@ export class ArchiveFollower {
       const name = recovery.baseName(slot);
       await file.commit(name);
       this.#base = await recovery.readBase(this.#directory, { name, slot });
+      // The size of the log is counted from the latest base snapshot.
       log.bytes = 0;
       const { revision, bytes } = this.#base;
       await report(

@@ -1,4 +1,10 @@
-/** Buffers chosen log entries and writes them to the archive as a log segment every few seconds. */
+/**
+ * Writes the log that `kvctl archive run` streams from a replica (follower.ts) to the archive directory. Entries are
+ * buffered and written every few seconds as a segment, a file of consecutive slots (log positions).
+ *
+ * The stream also carries state hashes, which let a restore verify that replaying the log gave the replicas' state. A
+ * restore replays the log on a base snapshot, which is a full backup.
+ */
 import type {
   ArchiveDirectory,
   ArchiveProgress,
@@ -21,11 +27,13 @@ export class LogWriter {
   firstSlot: number;
   /** The last slot written to the archive's disk. */
   savedThrough = 0;
-  /** Everything chosen up to this point is on the archive's disk. */
+  /** The time, revision and slot up to which the archive on disk is complete. Null if that was never recorded. */
   progress: ArchiveProgress | null;
   /** Size of the log since the last base snapshot, in bytes. */
   bytes: number;
+  /** The buffered entries. Null until the stream's header has arrived. */
   #segment: SegmentBuilder | null = null;
+  /** When the first buffered entry arrived. */
   #segmentSinceMs = 0;
   /** True if the state hash after the last entry is known. */
   #hasStateHash = false;
@@ -33,6 +41,7 @@ export class LogWriter {
    * The wall-clock time up to which the log is known to be complete, from the last `complete` item. 0 before the first.
    */
   #completeMs = 0;
+  /** The revision in the last `state` item. */
   #revision = 0;
 
   constructor(
@@ -84,6 +93,7 @@ export class LogWriter {
         if (performance.now() - this.#segmentSinceMs >= SEGMENT_INTERVAL_MS) await this.flush();
         return;
       case 'complete':
+        // The heartbeat says that everything chosen until `agoMs` ago has been sent.
         this.#completeMs = Date.now() - item.agoMs;
         if (this.#segment?.isEmpty === true) await this.#recordProgress();
         else if (

@@ -1,4 +1,4 @@
-/** Serves the archive's Prometheus metrics at GET /metrics on a dedicated port. */
+/** Serves the Prometheus metrics of `kvctl archive run` at GET /metrics, on the address given with --metrics. */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { fsErrorReason, usage } from '../errors.js';
@@ -6,10 +6,13 @@ import { fsErrorReason, usage } from '../errors.js';
 export interface ArchiveMetrics {
   /** Archive lag: the age of the newest point in time that can be restored. */
   readonly behindMs: number;
+  /** The last revision in the archive. */
   readonly revision: number;
-  /** Gaps since the start of this process. */
+  /** How often, since this process started, the replicas truncated log entries before they were archived. */
   readonly gaps: number;
-  /** Wall-clock time of the last base snapshot, or 0 if there is none. */
+  /**
+   * Wall-clock time of the last base snapshot (the full backup on which the log is replayed), or 0 if there is none.
+   */
   readonly baseMs: number;
 }
 

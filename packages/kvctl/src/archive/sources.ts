@@ -1,4 +1,8 @@
-/** Selects the replica from which an archive streams the log, following leader and membership changes. */
+/**
+ * Selects the replica from which `kvctl archive run` streams the log. The archive needs a particular slot (log
+ * position) next, but replicas truncate their logs, so not every replica may still have it. The choice is based on a
+ * status report from each replica, in which `chosenThrough` is the last slot that it knows to be committed.
+ */
 import {
   fetchReplicaReports,
   numberOf,
@@ -24,13 +28,14 @@ export type SourceSelection =
 
 /** A replica that failed is ranked last for this long. */
 const FAILURE_PENALTY_MS = 30_000;
-/** Tolerated lag: a few slots are always in flight. */
+/** A replica counts as lagging only if it is more than this many slots behind the most advanced one. */
 const LAG_TOLERANCE_SLOTS = 1_000;
 
 export class SourceSelector {
   readonly #options: ClusterAccess;
   /** The last known members. They are contacted when none of the endpoints responds. */
   #members: readonly string[] = [];
+  /** When streaming from each address last failed. */
   readonly #failedMs = new Map<string, number>();
 
   constructor(options: ClusterAccess) {
@@ -42,8 +47,9 @@ export class SourceSelector {
   }
 
   /**
-   * Prefers followers, to keep load off the leader. `slot` is the first slot needed, or null for any. Replicas of a
-   * cluster other than `clusterId` are ignored as long as one replica of that cluster responds; '' matches any cluster.
+   * Selects a replica, preferring followers to keep load off the leader. `slot` is the first slot needed, or null for
+   * any. `clusterId` is the archive's cluster, or '' for any. A replica of another cluster is returned only if none of
+   * the right cluster is usable, so that the caller can report the mismatch.
    */
   async find(slot: number | null, clusterId: string): Promise<SourceSelection> {
     const { endpoints, timeoutMs, tls } = this.#options;
@@ -58,7 +64,8 @@ export class SourceSelector {
     const newest = Math.max(0, ...sameCluster.map((report) => numberOf(report, 'chosenThrough')));
     const rankOf = (report: ReplicaReport): number => this.#rank(report, newest);
     const usable = (sameCluster.length > 0 ? sameCluster : withState).sort((a, b) => rankOf(a) - rankOf(b));
-    // A removed or lagging replica may not have truncated the slot only because it never had it.
+    // A removed or lagging replica may seem to retain the slot only because its log never got that far. So require that
+    // it has the slot, or is as advanced as any replica.
     const reaches = (report: ReplicaReport): boolean =>
       slot === null || numberOf(report, 'chosenThrough') >= Math.min(slot, newest);
     const withSlot = usable.filter(
@@ -83,13 +90,14 @@ export class SourceSelector {
 }
 
 /**
- * The first slot that the replica can send: the start of its archive spool (`logKeptFrom`), or else the slot after the
- * point where its log is truncated (`cutThrough`).
+ * The first slot that the replica can send. If it retains truncated entries for an archive, they start at
+ * `logKeptFrom`. Otherwise that field reads as 0, and the log starts after the last truncated slot, `cutThrough`.
  */
 function firstSlotOf(report: ReplicaReport): number {
   return numberOf(report, 'logKeptFrom') || numberOf(report, 'cutThrough') + 1;
 }
 
+/** Roles that cannot be a source: a witness votes but stores no keys, and `founding` means still bootstrapping. */
 const WITHOUT_STATE: ReadonlySet<string> = new Set(['witness', 'founding', 'stopped']);
 
 function hasState(report: ReplicaReport): boolean {

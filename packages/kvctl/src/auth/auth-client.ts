@@ -44,7 +44,8 @@ export function fetchAuthStatus(access: ClusterAccess, list = false, token = '')
 }
 
 /**
- * Resets the secret of the `admin` token through the data directory of a replica that runs on this machine.
+ * Resets the secret of the `admin` token. Writes a request file into the data directory of a replica that runs on this
+ * machine, and waits for the replica to answer in the same file. `id` is the hash of the new secret.
  * @throws CliError usage, refused, unavailable
  */
 export async function recoverAdmin(dataDirectory: string, id: TokenId, timeoutMs: number): Promise<void> {
@@ -52,7 +53,7 @@ export async function recoverAdmin(dataDirectory: string, id: TokenId, timeoutMs
   try {
     const { uid, gid } = statSync(path.join(dataDirectory, 'identity.json'));
     writeFileSync(file, JSON.stringify({ id } satisfies AdminRecoveryRequest), { mode: 0o600 });
-    // kvd may run as a user other than root.
+    // If kvctl runs as root, give the file to the owner of the data directory, so that kvd can read and write it.
     if (process.getuid?.() === 0) chownSync(file, uid, gid);
   } catch (error) {
     throw usage(`${dataDirectory} is not the data directory of a replica: ${fsErrorReason(error)}`);
@@ -60,6 +61,7 @@ export async function recoverAdmin(dataDirectory: string, id: TokenId, timeoutMs
   // kvd writes its response into the file. An incomplete response parses as having no fields.
   const readResponse = (): Partial<AdminRecoveryResponse> => fieldsIn(readFileSync(file, 'utf8'));
   await pollUntil(timeoutMs, () => readResponse().refused !== undefined);
+  // `refused` is absent until kvd responds, empty on success, and otherwise the reason for the rejection.
   const reason = readResponse().refused;
   rmSync(file, { force: true });
   if (reason === undefined)

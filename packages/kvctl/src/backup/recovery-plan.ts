@@ -1,10 +1,16 @@
 /**
- * Formats a disaster recovery plan: the surviving replicas, what is proven chosen, what may be lost, and what is kept.
- * Programs depend on the JSON fields, so add new ones but never change existing ones. Pure.
+ * Formats the plan of `kvctl recover` as text and as JSON. After a cluster has lost its majority, the plan examines the
+ * data directories that are left (the survivors), and says which writes a new cluster would keep and which may be lost.
+ * Scripts depend on the JSON fields, so add new ones but never change existing ones. No I/O.
  *
- * In a plan, `unseen` refers to values that may have been chosen but that no survivor has, and `outOfReach` to slots
- * that are known to be chosen but are missing from the recovered state. `RecoveryPlan` in @kvd/recovery documents all
- * fields.
+ * A slot is a position in the Paxos log. `RecoveryPlan` in @kvd/recovery documents all fields. The main ones:
+ * - `knownThrough`: the last slot that a survivor knows to be chosen.
+ * - `provenThrough`: the last slot that the survivors' logs, taken together, prove to be chosen.
+ * - `unseen`: slots in which the lost replicas may have chosen a value that no survivor has.
+ * - `outOfReach`: slots that are known to be chosen, but are missing from the recovered state.
+ * - `recovered`: the state (keys and other applied data) with which the new cluster would start.
+ * - `salvaged`: set if every state is damaged, so that only the readable keys of one are kept.
+ * - `skipped`: commands left out because applying them fails, or at the operator's request.
  */
 import { bytesField, type JsonFields, operationId } from '@kvd/protocol';
 import type { DescribedCommand, PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from '@kvd/recovery';
@@ -58,6 +64,7 @@ export function possibleLossText(plan: RecoveryPlan): string[] {
         `Every acknowledged write up to revision ${plan.safeThroughRevision} is kept; the last batch that is known to be chosen is from ${timeOf(plan.knownWallMs) ?? 'an unknown time'}.`,
       );
   }
+  // `acknowledged` means that a client may have been told that the slot's writes succeeded.
   const dropped = slots.filter(({ kept, value, acknowledged }) => !kept && value !== null && acknowledged);
   if (dropped.length > 0)
     lines.push(
@@ -66,7 +73,7 @@ export function possibleLossText(plan: RecoveryPlan): string[] {
   return lines;
 }
 
-/** An intact state is preferred to a damaged one, even if it is older. Explains how to salvage the damaged one. */
+/** Recovery prefers an intact state to a damaged one, even a newer one. These hints say how to override that. */
 function salvageHints({ directories, recovered }: RecoveryPlan): string[] {
   if (recovered === null) return [];
   return directories
@@ -133,6 +140,7 @@ function directoriesTable({ directories }: RecoveryPlan): string {
   return tableOf(head, rows).toString();
 }
 
+/** Lists each directory's incarnation (its unique identity) and any damage to its log or state. */
 function damageLines({ directories }: RecoveryPlan): string[] {
   return directories.flatMap(({ directory, incarnation, logDamage, stateDamage, stateMended }) =>
     [
@@ -163,6 +171,7 @@ function chosenText({ knownThrough, provenThrough, knownWallMs, startFrom }: Rec
   return `known chosen through slot ${knownThrough}${time}${remainder}${suffix}`;
 }
 
+/** A table of the slots after `knownThrough`. A slot's `verdict` says whether it is, may be, or is not chosen. */
 function slotsTable({ slots }: RecoveryPlan): string[] {
   if (slots.length === 0) return ['no survivor has accepted anything above that slot'];
   const head = ['slot', 'verdict', 'kept', 'another value', 'ballot', 'held by', 'revisions', 'time', 'what'];
@@ -181,6 +190,7 @@ function slotCells(planned: PlannedSlot): string[] {
     unseen ? 'POSSIBLE' : 'no',
     ballot ?? '-',
     ballot === null ? '-' : `${holders.join(',') || 'no voter'} (quorum ${quorum})`,
+    // `revisions` is [before the slot, after the slot]. They are equal if the slot changed no key.
     revisions === null ? '-' : revisions[0] === revisions[1] ? 'none' : `${revisions[0] + 1}-${revisions[1]}`,
     timeOf(value?.wallMs) ?? '',
     contents,
@@ -190,6 +200,7 @@ function slotCells(planned: PlannedSlot): string[] {
 function commandsText(commands: readonly DescribedCommand[]): string {
   const shown = commands.slice(0, COMMANDS_SHOWN).map((command) => {
     const { type, session, sequence, keys } = command;
+    // A client's write is identified by its session and sequence number. Sequence 0 means that it has none.
     const operation = sequence === 0 ? '' : ` [${operationId(session, sequence)}]`;
     return `${type} ${keys.map(printable).join(' ')}${operation}`;
   });
@@ -214,6 +225,7 @@ export function planJson(plan: RecoveryPlan): JsonFields {
   const { clusterId, alpha, nothingLost, voters, knownThrough, provenThrough, startFrom, recovered } = plan;
   return {
     cluster: clusterId,
+    // The number of slots after which a membership change takes effect.
     alpha,
     nothingLost,
     directories: plan.directories.map(directoryJson),

@@ -1,8 +1,9 @@
 /**
- * Parses `kvctl recover --skip` and formats the commands that a recovery skips. Pure.
+ * Parses `kvctl recover --skip` and formats the commands that a recovery skips. No I/O.
  *
- * A command whose apply fails stops every replica, so recovery has to leave it out. It is named SLOT:INDEX, by its
- * position in the slot's batch. SLOT:clock names the advance of the cluster clock in that slot.
+ * If a bug makes applying a command throw, every replica stops at it, so recovery has to leave it out. Each slot (log
+ * position) holds a batch of commands, and a command is named SLOT:INDEX, such as 812:3. SLOT:clock names the step in
+ * which the slot advances the cluster's replicated clock. `--skip failing` skips everything that fails.
  */
 import { applyErrorText, loggedCommandText } from '@kvd/health';
 import type { JsonFields } from '@kvd/protocol';
@@ -23,7 +24,10 @@ export function parseSkip(text: string): SkipRequest {
   return { slot: Number(slot), part: part === 'clock' ? part : Number(part) };
 }
 
-/** The options that skip all of these, with a leading space. Empty if there is nothing to skip. */
+/**
+ * The --skip options for these commands, with a leading space. Empty if there is nothing to skip. If many commands
+ * fail, one `--skip failing` replaces their names. Commands that do not fail are always named.
+ */
 export function skipOptions(skipped: readonly SkippedCommand[]): string {
   const isLong = skipped.filter(({ failure }) => failure !== null).length > SKIPPED_SHOWN;
   const named = skipped.filter(({ failure }) => !isLong || failure === null).map(nameOf);
@@ -40,6 +44,7 @@ export function skippedText(skipped: readonly SkippedCommand[]): string[] {
   });
   if (skipped.length > SKIPPED_SHOWN)
     lines.push(`… and ${skipped.length - SKIPPED_SHOWN} more; -o json lists all`);
+  // The leader itself proposes these two commands, to run queue timers and to expire leases.
   if (skipped.some(({ command }) => command?.type === 'tend-queues' || command?.type === 'expire-leases'))
     lines.push(
       'The leader proposed such a command by itself, and the next leader will do so again unless --delete-key removes the key that causes it.',

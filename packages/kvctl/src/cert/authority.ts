@@ -32,8 +32,8 @@ const CA_DAYS = 3_650;
  */
 const CA_RENEWAL_MS = 730 * DAY_MS;
 /**
- * Replica and CA certificates are backdated to tolerate clock skew. Client certificates are not, because one dated
- * before the revocation of its name is rejected.
+ * Replica and CA certificates are backdated to tolerate clock skew. Client certificates are not: kvd revokes a client
+ * by rejecting its certificates dated before the revocation, which could include a backdated new one.
  */
 const BACKDATED_MS = 3_600_000;
 
@@ -43,6 +43,7 @@ const CURVES: Readonly<Record<string, string>> = {
   secp521r1: 'P-521',
 };
 
+/** A distinguished name: parsed from a certificate, or written as in `[{ CN: ['host'] }]`. */
 type Subject = Name | { readonly [field: string]: string[] }[];
 
 interface Signer {
@@ -68,6 +69,7 @@ export class CertificateAuthority {
     const id = createHash('sha256').update(spkiOf(publicKey)).digest('hex').slice(0, 8);
     const subject = [{ CN: [`kvd CA ${id}`] }];
     const extensions = [
+      // Arguments: is a CA; may have no intermediate CAs below it; the extension is critical.
       new BasicConstraintsExtension(true, 0, true),
       new KeyUsagesExtension(KeyUsageFlags.keyCertSign | KeyUsageFlags.cRLSign, true),
     ];
@@ -162,6 +164,7 @@ export class CertificateAuthority {
       subject: [{ CN: [commonName.slice(0, 64)] }],
       publicKey,
       extensions: [
+        // Not a CA. The final `true`, here and below, marks the extension as critical.
         new BasicConstraintsExtension(false, undefined, true),
         new KeyUsagesExtension(KeyUsageFlags.digitalSignature, true),
         new ExtendedKeyUsageExtension(usages),
@@ -172,6 +175,7 @@ export class CertificateAuthority {
     });
   }
 
+  /** Signs a copy of `old` with new dates. The key identifiers are dropped, because `sign()` computes them anew. */
   #resign(
     old: X509Certificate,
     publicKey: KeyObject,

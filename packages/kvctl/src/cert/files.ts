@@ -23,6 +23,7 @@ export class CertificateFiles {
 
   /** Creates a CA. Reuses the key if a crash left one behind. */
   async createAuthority(nowMs: number): Promise<CertificateAuthority> {
+    // `false`, here and below: do not overwrite an existing file.
     const key = this.readKey(CA) ?? (await this.createKey(CA, false));
     const authority = await (await loadAuthority()).CertificateAuthority.create(key, nowMs);
     await this.createCertificate(CA, authority.certificate, false);
@@ -109,6 +110,7 @@ export class CertificateFiles {
   async replaceCertificate(name: string, certificate: X509Certificate): Promise<void> {
     const file = this.certificateFile(name);
     const text = read(file);
+    // If the file contains no certificate, replace all of it.
     const [old = text] = certificatesIn(text);
     const renewed = text.replace(old, () => certificate.toString().trimEnd());
     await this.#write(file, renewed, true, CERTIFICATE_MODE);

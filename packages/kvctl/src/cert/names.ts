@@ -1,4 +1,4 @@
-/** Parses the subjects of certificates: replica hosts and client names. Pure. */
+/** Validates and normalizes the host names and client names for which kvctl issues certificates. No I/O. */
 import { isIP, isIPv6 } from 'node:net';
 import { domainToASCII } from 'node:url';
 import { usage } from '../errors.js';
@@ -13,7 +13,7 @@ export interface Host {
 
 const HOST_LENGTH_MAX = 253;
 const LABEL = /^[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$/;
-/** Limited by the common name of a certificate (RFC 5280, ub-common-name). */
+/** A valid client name. It becomes the certificate's common name, which has at most 64 characters (RFC 5280). */
 const CLIENT = /^[a-z0-9_][a-z0-9._@+-]{0,63}$/i;
 /** The wildcard (unspecified) addresses. */
 const WILDCARD_ADDRESSES = ['0.0.0.0', '::'];
@@ -34,6 +34,7 @@ export function parseHost(option: string, text: string): Host {
   if (/:\d+$/.test(typed)) throw invalid('has a port; a certificate is for all ports of a host');
   const name = domainToASCII(typed);
   const labels = name.split('.');
+  // Also reject a numeric last label (a mistyped IP address), and characters that are special in a path or URL.
   const isName =
     name.length <= HOST_LENGTH_MAX &&
     labels.every((label) => LABEL.test(label)) &&

@@ -1,6 +1,8 @@
 /**
- * Table-driven command definitions. Each command is one row with its usage string, options and handler. Help, parsing,
- * completion and argument types are derived from the row. commands.ts lists all rows.
+ * The types and helpers with which kvctl's commands are defined, and their registration with yargs. A command is one
+ * row of a table. The row's key is its usage string (`words`), such as `queue add <name> <data>`, and the row holds its
+ * options and handler. Help, parsing, completion and argument types are derived from the row. commands.ts lists all
+ * rows. An operand is a positional argument. A group is the commands with one first word, such as `queue`.
  */
 import type { Arguments, Argv } from 'yargs';
 import type { Context, GlobalArgs } from '../context.js';
@@ -20,8 +22,8 @@ export type Args<K extends OptionKinds> = {
 };
 
 /**
- * Extra inputs of a command handler. `shell` is injected because it depends on all commands, so no row may import it.
- * `kvdFlags` are the words after -- in `kvctl cluster up`.
+ * Extra inputs of a command handler. `shell` runs the interactive `kvctl shell`. It is injected because it imports all
+ * commands, so importing it from a row would be a cycle. `kvdFlags` are the words after -- in `kvctl cluster up`.
  */
 export interface CommandExtras {
   readonly shell: (context: Context) => Promise<ExitCode>;
@@ -31,11 +33,11 @@ export interface CommandExtras {
 interface CommandRow<K extends OptionKinds, A = Args<K>> {
   /** The one-line description in --help. */
   readonly summary: string;
-  /** The global options that have an effect, in any form of the command. */
+  /** The global options, such as --endpoints, that can have an effect on this command. */
   readonly globalOptions: readonly GlobalOption[];
   /**
-   * For commands where the effective options depend on the operands: returns the form that was typed and the global
-   * options it uses.
+   * For a command whose arguments decide which global options have an effect. Returns the words that name the typed
+   * variant in an error message, and the global options that this variant uses.
    */
   readonly form?: (args: A) => readonly [string, readonly GlobalOption[]];
   /** The options, and the operands that appear in the usage string. */
@@ -51,7 +53,7 @@ interface CommandRow<K extends OptionKinds, A = Args<K>> {
 /** A row with its argument types erased. */
 export type AnyCommandRow = CommandRow<OptionKinds, object>;
 
-/** Runs a command of kvctl from its words. */
+/** Runs a kvctl command line, as `kvctl shell` does. `inherited` are default options, which `words` override. */
 export type RunCommand = (
   words: readonly string[],
   contextOf: (args: GlobalArgs) => Context,
@@ -82,6 +84,7 @@ export function lazy<M, F extends keyof M>(load: () => Promise<M>, name: F) {
 /** The words of a command without its operands: `queue add`. */
 export const commandName = (words: string): string => words.replace(/ [<[].*/, '');
 
+/** Called with the row that yargs matched and the parsed arguments. */
 export type RunRow = (row: AnyCommandRow, args: Arguments<GlobalArgs>) => Promise<void>;
 
 /**
@@ -95,6 +98,7 @@ export function defineRows(
 ): void {
   const define = (to: Argv<GlobalArgs>, words: string, row: AnyCommandRow): void => {
     to.command(
+      // '$0' is yargs' alias for the default command.
       row.isDefault ? [words, '$0'] : words,
       row.summary,
       (y) => {
@@ -113,6 +117,7 @@ export function defineRows(
   for (const [words, row] of Object.entries(rows)) {
     const [group = ''] = words.split(' ', 1);
     const summary = groups[group];
+    // A command outside any group is registered directly. A group is registered whole, when its first row is reached.
     if (summary === undefined) define(cli, words, row);
     if (summary === undefined || definedGroups.has(group)) continue;
     definedGroups.add(group);
@@ -128,6 +133,7 @@ export function defineRows(
   }
 }
 
+/** True if the usage string contains `name` as `<name>`, `[name]`, `<name..>` or `[name..]`. */
 const isOperand = (words: string, name: string): boolean =>
   new RegExp(`[<[]${name}(\\.\\.)?[>\\]]`).test(words);
 

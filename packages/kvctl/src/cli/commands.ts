@@ -31,6 +31,7 @@ import { TEST_COMMANDS } from './define/test-commands.js';
 import { oneOf } from './option-kinds.js';
 import { type AnyCommandRow, command, commandName, type CommandRows } from './command-table.js';
 
+/** Each key is a usage string, such as `put <key> <value>`. Each value, a row, has the help, options and handler. */
 export const COMMANDS: CommandRows = {
   ...KEY_COMMANDS,
   ...WATCH_COMMANDS,
@@ -99,7 +100,10 @@ export const GROUPS: Readonly<Record<string, string>> = {
   recover: 'rebuild a cluster that lost its majority',
 };
 
-/** Commands by name. A default command is also listed under its group: `kvctl chaos` is `kvctl chaos show`. */
+/**
+ * Usage string (`words`) and row by command name. A default command is also listed under its group's name, because
+ * `kvctl chaos` runs `kvctl chaos show`.
+ */
 const ROWS: ReadonlyMap<string, readonly [words: string, row: AnyCommandRow]> = new Map(
   Object.entries(COMMANDS).flatMap(([words, row]) =>
     [commandName(words), ...(row.isDefault ? [words.split(' ', 1)[0] ?? ''] : [])].map((name) => [

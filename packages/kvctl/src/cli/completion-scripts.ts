@@ -1,6 +1,7 @@
 /**
- * Tab completion scripts for the user's shell. They invoke the kvctl named on the command line, as in `bin/kvctl get
- * gr`, so it need not be on the PATH. No space is appended after a key that ends with a slash.
+ * The tab completion scripts that `kvctl completion` prints. A script asks kvctl itself for the completions. It runs
+ * the program as the user typed it, such as `bin/kvctl`, so kvctl need not be on the PATH. No space is appended after a
+ * key that ends with a slash, so that the user can go on typing it.
  */
 const bash = `# To install tab completion for kvctl: kvctl completion bash >> ~/.bashrc
 # It gets the completions from kvctl --get-yargs-completions WORD….

@@ -1,6 +1,7 @@
 /**
- * Tab completion. Keys are completed the way a shell completes file names, both in `kvctl shell` and in the user's own
- * shell. `kvctl shell` also completes operations and commands.
+ * Tab completion. Keys are completed the way a shell completes file names, one slash-separated part at a time, both in
+ * the interactive `kvctl shell` and in the user's own shell. `kvctl shell` also completes the first words of a line:
+ * script statements such as GET and PUT (called operations), and kvctl subcommands such as `member list`.
  */
 import type { KvdClient, ScanOptions } from '@kvd/client';
 import { prefixEnd } from '@kvd/protocol';
@@ -18,6 +19,7 @@ const KEY_COMMAND_NAMES = 'get put del delete scan count cas add watch log blame
 );
 /** Options whose value is a key or a prefix. */
 const KEY_OPTIONS = ['--prefix', '--key', '--from', '--to'];
+/** Matches the options that take the next word as a value that is not a key. */
 const VALUE_OPTION =
   /^(-[eo]|--(endpoints|output|timeout|consistency|principal|reason|limit|last|revision|from-revision|if-unchanged-since|lease|if-revision))$/;
 
@@ -27,17 +29,19 @@ export function isBeforeKey(words: readonly string[]): boolean {
   if (!KEY_COMMAND_NAMES.includes(command.toLowerCase())) return false;
   if (KEY_OPTIONS.includes(rest.at(-1) ?? '')) return true;
   if (VALUE_OPTION.test(rest.at(-1) ?? '')) return false;
+  // The key is the first operand, so all words so far must be options or their values.
   return rest.every((word, index) => word.startsWith('-') || VALUE_OPTION.test(rest[index - 1] ?? ''));
 }
 
 /**
- * Returns the keys that start with `typed`, each truncated after the next slash, because a million keys may share that
- * prefix. Keys are formatted in `encoding`. Keys with control characters cannot be typed and are omitted.
+ * Returns the keys that start with `typed`, each cut off after the next slash: for `ap`, a million keys below `app/`
+ * give the one completion `app/`. Keys are formatted in `encoding`. Keys with control characters cannot be typed and
+ * are omitted.
  *
  * @throws CliError usage if `typed` is not valid in `encoding`
  */
 export async function completeKeys(client: KvdClient, typed: string, encoding: Encoding): Promise<string[]> {
-  // In base64 the first characters depend on the bytes that follow.
+  // The base64 form of a prefix is not always a prefix of the key's base64 form.
   if (encoding === 'base64') return [];
   const prefix = parseBytes(typed, encoding);
   const found: string[] = [];
@@ -48,6 +52,7 @@ export async function completeKeys(client: KvdClient, typed: string, encoding: E
     for await (const { keyBytes } of client.scan(options)) {
       const slash = keyBytes.indexOf(SLASH, prefix.length);
       const part = slash < 0 ? keyBytes : keyBytes.subarray(0, slash + 1);
+      // Each scan reads one key. The next starts just after that key, or after all keys that begin with `part`.
       from = slash < 0 ? Buffer.concat([keyBytes, Buffer.of(0)]) : prefixEnd(part);
       const word = Buffer.from(part).toString(encoding === 'hex' ? 'hex' : 'utf8');
       if (encoding === 'hex' || (isUtf8(part) && !/\p{Cc}/u.test(word))) found.push(word);
@@ -58,6 +63,7 @@ export async function completeKeys(client: KvdClient, typed: string, encoding: E
 
 /** Operation names, in upper case as in scripts. */
 export const OPERATION_NAMES = [...OPERATIONS.keys(), 'DEL'];
+/** Words that `kvctl shell` accepts besides script statements and kvctl subcommands. */
 const BUILTIN_NAMES = ['COUNT', 'STATUS', 'HELP', 'EXIT', 'QUIT'];
 /** Commands that only make sense outside of the shell. */
 export const NOT_IN_SHELL = ['shell', 'completion'];
@@ -79,6 +85,7 @@ export async function completeLine(
     const names = COMMAND_NAMES.filter((name) => name.startsWith(`${group}${typed}`));
     if (names.length > 0) return [names.map((name) => name.slice(group.length)), typed];
   }
+  // Unquote the last word. If its quote is still open, close it by appending its first character.
   const [word = ''] = wordsOf(typed) ?? wordsOf(`${typed}${typed.charAt(0)}`) ?? [];
   if (!isBeforeKey(words)) return [[], typed];
   const keys = await completeKeys(client, word, encoding);
@@ -95,7 +102,7 @@ function wordsOf(text: string): string[] | null {
   }
 }
 
-/** Quotes a key in the style that `typed` uses. The quote is left open if more may follow. */
+/** Quotes a key in the style that `typed` uses. The quote is left open if the key ends in `/`. */
 function quotedLike(typed: string, key: string): string {
   const isComplete = !key.endsWith('/');
   if (typed.startsWith('"')) return `"${key.replaceAll(/["\\$`]/g, '\\$&')}${isComplete ? '"' : ''}`;
@@ -103,7 +110,7 @@ function quotedLike(typed: string, key: string): string {
   return key.replaceAll(/[\s'"\\]|^[#{[$]/g, '\\$&');
 }
 
-/** Returns the names that begin with `typed`, in the same case. */
+/** Returns the possible first words that begin with `typed`. Statements are in lower case if `typed` is. */
 function namesStartingWith(typed: string): string[] {
   const commands = COMMAND_NAMES.map((name) => name.split(' ')[0] ?? '').filter(
     (name) => !NOT_IN_SHELL.includes(name),

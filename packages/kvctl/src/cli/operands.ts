@@ -1,6 +1,10 @@
 /**
- * Separates options from operands (keys, values, files, and the program to run). yargs treats every word that begins
- * with a dash as an option, so such operands are escaped before parsing. Pure.
+ * Separates options from operands (positional arguments: keys, values, files) before yargs parses a command line. yargs
+ * treats every word that begins with a dash as an option, so an operand such as -5 is escaped with a leading NUL
+ * character before parsing, and restored afterward. No I/O.
+ *
+ * Some commands run a child program, as in `kvctl lock NAME -- make -j4`. All words after the -- are packed into one
+ * escaped word, which yargs sees as the single operand `[program]`.
  */
 import type { Arguments } from 'yargs';
 import { usage } from '../errors.js';
@@ -25,6 +29,7 @@ const WITH_VALUE = [
 /** How many operands a command takes before the program that it runs; undefined when it runs none. */
 function operandsBeforeProgram(command: string): number | undefined {
   const [words = ''] = commandNamed(command) ?? [];
+  // `words` is the usage string, in which each operand begins with < or [.
   return words.endsWith(' [program]') ? (words.match(/[<[]/g)?.length ?? 0) - 1 : undefined;
 }
 
@@ -38,12 +43,13 @@ const SEVERAL_LETTERS = /^-[^-=][^=]/;
 /** True for a command that changes nothing, even when it fails. */
 export function isReadOnlyCommand(argv: readonly string[]): boolean {
   const { globalOptions = [] } = commandNamed(commandOf(argv).words.join(' '))?.[1] ?? {};
+  // Commands that read accept --consistency. Commands that write accept --principal, the author of the change.
   return globalOptions.includes('consistency') && !globalOptions.includes('principal');
 }
 
 /**
- * Splits off the words after -- of `kvctl cluster up`, which are flags for kvd. They are undefined without a
- * --, and for other commands.
+ * Splits `kvctl cluster up … -- FLAGS` into kvctl's own words and the flags for the kvd server. `flags` is undefined
+ * for other commands, or if there is no --.
  */
 export function splitFlags(
   argv: readonly string[],
@@ -96,6 +102,7 @@ function rejectMissingSeparator(
     kind.yargs('').type === 'boolean' ? [] : [`--${option}`],
   );
   const valued = [...WITH_VALUE, ...commandOptions];
+  // The positions of the operands: words after the command that are neither an option nor an option's value.
   const operands = words.flatMap((word, index) =>
     index < end || word.startsWith('-') || valued.includes(words[index - 1] ?? '') ? [] : [index],
   );
@@ -132,12 +139,14 @@ export function extractProgram(args: Arguments): void {
     throw usage(
       `unexpected argument '${unescapeMessage(args['program'])}'; the program to run must follow --`,
     );
+  // As in `kvctl lock -- make`, where the packed program has landed in the operand called `name`.
   if (name === 'name') throw usage('the name is missing before --');
   const words = name === undefined ? [] : String(args[name]).slice(PROGRAM.length).split(ESCAPE);
   if (name !== undefined) delete args[name];
   args['program'] = words;
 }
 
+/** The operands to which yargs may have assigned the packed program. */
 const POSITIONALS = ['key', 'name', 'value', 'program'];
 
 /** Restores the arguments as they were typed. */

@@ -1,14 +1,16 @@
-/** The types of command-line options and operands, and their parsers. */
+/**
+ * Building blocks for declaring the options and operands (positional arguments) of a kvctl command. For example,
+ * `options: { limit: number('at most this many', 1, 100) }` gives yargs the help text and the validation of --limit,
+ * and gives the handler a typed `limit`. `describe` is always the help text. Invalid input throws a usage error.
+ */
 import { LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, parseLease, parseTime } from '@kvd/protocol';
 import { statSync } from 'node:fs';
 import type { Options } from 'yargs';
 import { usage } from '../errors.js';
 
-/**
- * How an option or operand is parsed and described. The command receives a `T`. `name` is the typed form, such as
- * --limit.
- */
+/** How an option or operand is parsed and described. The command's handler receives a `T`. */
 export interface OptionKind<T> {
+  /** Returns the yargs definition. `name` is the option as the user types it, such as --limit, for error messages. */
   readonly yargs: (name: string) => Options;
   /** True if repeated values accumulate. Otherwise the last one wins. */
   readonly isList?: true;
@@ -138,7 +140,7 @@ export const timeOption = (
   return { yargs: (name) => ({ ...yargs(name), conflicts: conflictingOption }) };
 };
 
-/** The --scratch option of the commands that read an archive. */
+/** The --scratch option: where commands that read a point-in-time recovery archive put their temporary files. */
 export const scratch = read(
   'working directory for restoring the archived state [the temporary directory]',
   parseScratchDirectory,

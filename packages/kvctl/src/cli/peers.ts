@@ -1,4 +1,7 @@
-/** Parses the options of commands that create a new cluster. Members use the syntax of kvd --peers. */
+/**
+ * Parses the options of commands that create a new cluster from saved data. --peers has the syntax of kvd --peers:
+ * `1=a:7000,2=b:7000,3=c:7000/witness`, where a witness is a member that votes but stores no keys.
+ */
 import { ADDRESS_BYTES_MAX, MEMBERS_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
 import type { BootstrapMember } from '@kvd/recovery';
 import { usage } from '../errors.js';
@@ -34,6 +37,7 @@ function parseMember(part: string): BootstrapMember {
     replicaId < 1 ||
     replicaId > REPLICA_ID_MAX ||
     !isPort ||
+    // 6 bytes are left for the colon and the port.
     Buffer.byteLength(host) > ADDRESS_BYTES_MAX - 6
   )
     throw usage(`--peers: '${part}' is not ID=HOST:PORT`);

@@ -1,4 +1,10 @@
-/** Parses the kvctl command line and runs the command. The commands are listed in commands.ts. */
+/**
+ * Parses the kvctl command line and runs the command. The commands are listed in commands.ts.
+ *
+ * Operands (positional arguments) that begin with a dash are escaped before yargs sees them, and restored before the
+ * handler runs (operands.ts). A `row` is the definition of one command. The `Context` gives its handler the global
+ * options, a client and the output.
+ */
 import yargs, { type Arguments, type Argv } from 'yargs';
 import { Context, type GlobalArgs, withHint } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
@@ -59,11 +65,13 @@ export async function runCli(
       throw withHint(error, context);
     }
   });
+  // With a parse callback, yargs hands over the text of --help or --version instead of printing it.
   let help = '';
   const args = await cli.parseAsync([...inherited, ...words], {}, (_error, _args, output) => {
     help = output;
   });
   if (help === '') return exitCode;
+  // `kvctl put k --help` must fail: a script may have meant --help as the value, and would take exit 0 for success.
   const refusal = helpAmongOperandsError(args._.map(String));
   if (refusal !== null) {
     if (args['help'] === true && args.output !== 'json') process.stderr.write(`${help}\n\n`);
@@ -75,9 +83,10 @@ export async function runCli(
 
 /** Prints the completions of the last word: keys from the cluster, or else the suggestions of yargs. */
 async function complete(argv: readonly string[], contextOf: ContextFactory): Promise<ExitCode> {
+  // Skip the completion flag and the program name.
   const words = argv.slice(2);
   const keys = await keysFor(words, contextOf).catch(() => []);
-  // yargs would treat bare dashes as an operand or the separator. Here they begin an option.
+  // yargs would take a last word of - or -- for an operand or the separator. Append _ so that it completes options.
   const completionArgs = argv.with(-1, argv.at(-1)?.replace(/^--?$/, '$&_') ?? '');
   if (keys.length > 0) process.stdout.write(`${keys.join('\n')}\n`);
   else await makeCli(words, async () => undefined).parseAsync(completionArgs);
@@ -148,6 +157,7 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
           : unknownOption(
               unknown,
               name,
+              // Do not suggest the camelCase aliases that yargs adds.
               known.filter((each) => !/[A-Z]/.test(each)),
             ),
       );
@@ -156,7 +166,10 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
   return cli;
 }
 
-/** Where the parser has collected all values, keeps only the last one of each argument that is not a list. */
+/**
+ * If a command has a repeatable option, yargs turns every repeated option into an array. For the options that are not
+ * repeatable, this keeps only the last value.
+ */
 function keepLast(args: Arguments, { options = {} }: AnyCommandRow): void {
   for (const [name, value] of Object.entries(args)) {
     const kind = options[toKebabCase(name)];

@@ -1,9 +1,11 @@
 /**
- * Converts yargs usage errors into kvctl's own messages, and rejects global options that would have no effect.
+ * Converts yargs usage errors into kvctl's own messages, and rejects global options that would have no effect. No I/O.
  *
  * An option that changes the meaning of a command, such as --reason, is rejected where it has no effect, because the
- * user expects one. A setting, such as --endpoints, is accepted with any command, because an alias or script may add it
- * everywhere. --output applies to every command, since it also sets the format of errors. Pure.
+ * user would wrongly rely on it. A setting, such as --endpoints, is accepted with any command, because an alias or
+ * script may add it everywhere. --output applies to every command, since it also sets the format of errors.
+ *
+ * An operand is a positional argument. A group is the commands with one first word, such as `member`.
  */
 import { closestName } from '@kvd/protocol';
 import type { Arguments } from 'yargs';
@@ -49,6 +51,7 @@ export function unknownOption(word: string, command: string, known: readonly str
   const isCommand = COMMAND_NAMES.includes(command);
   const dashes = /^-[a-z]{3,}$/i.test(word) ? '; long options have two dashes' : '';
   const help = `unknown option ${shown}${dashes}; kvctl ${isCommand ? `${command} ` : ''}--help lists them`;
+  // Accepting --hex is the sign that a command takes keys or values, which may begin with a dash.
   if (!isCommand || !globalOptionsOf(command).includes('hex')) return help;
   const example = command === 'put' ? 'put k' : command;
   return `${help}; a key or value that begins with a dash must follow --: kvctl ${example} -- ${shown}`;
@@ -71,9 +74,9 @@ function unknownCommand(words: readonly string[]): string {
 }
 
 /**
- * The message for --help or --version among the keys and values of a command. Exiting with 0 would make a script whose
- * value happens to be --help assume that its command succeeded. Returns null if the command takes neither keys nor
- * values, since only help can be meant then.
+ * Returns the error for a command line such as `kvctl put k --help`. A script may have meant --help as the value, and
+ * would take exit code 0 for success. Returns null, meaning that help may be shown, if there are no operands or the
+ * command takes no keys or values (it does not accept --hex).
  */
 export function helpAmongOperandsError(words: readonly string[]): string | null {
   const command = words.slice(0, commandLength(words)).join(' ');
@@ -86,7 +89,7 @@ export function commandLength(words: readonly string[]): number {
   return (words[0] ?? '') in GROUPS ? 2 : 1;
 }
 
-/** `words` are the command and its operands. */
+/** Rewrites the yargs error `message`, recognized by its English text. `words` are the command and its operands. */
 export function usageMessage(message: string, words: readonly string[]): string {
   const command = words.slice(0, commandLength(words)).join(' ');
   const [, count] = /^Not enough non-option arguments: got (\d+)/.exec(message) ?? [];
@@ -134,6 +137,7 @@ const UNUSED_OPTION_REASONS: Readonly<Record<GlobalOption, string>> = {
   base64: 'takes no keys or values',
 };
 
+/** The global options that a command accepts even if it does not use them. */
 const SETTINGS: readonly GlobalOption[] = ['endpoints', ...TLS_OPTIONS, 'timeout', 'principal'];
 
 /**
@@ -144,7 +148,7 @@ export function mayBeUnused(name: GlobalOption, command: string): boolean {
   return SETTINGS.includes(name) && !(name === 'endpoints' && command.startsWith('cluster'));
 }
 
-/** The options that a command uses in any of its forms. A group uses those of its commands, an unknown command all. */
+/** The global options that a command can use. For a group, those of all its commands. For an unknown command, all. */
 export function globalOptionsOf(command: string): readonly GlobalOption[] {
   const rows = Object.entries(COMMANDS).filter(([words]) =>
     `${commandName(words)} `.startsWith(`${command} `),
@@ -171,6 +175,7 @@ export function globalOptionsIn(words: readonly string[]): readonly GlobalOption
  */
 export function rejectUnusedOptions(words: readonly string[], args: Arguments, row: AnyCommandRow): void {
   const command = args._.join(' ');
+  // For some commands the arguments decide which options apply. `form` then names the variant that was typed.
   const [form, used] = row.form?.(args) ?? ['', row.globalOptions];
   const unused = globalOptionsIn(words).find((name) => !used.includes(name) && !mayBeUnused(name, command));
   if (unused === undefined) return;

@@ -1,6 +1,6 @@
 /**
- * Fault injection for a local cluster: finds a replica and injects or clears a fault. Used by `kvctl cluster` and the
- * console.
+ * Fault injection for a local cluster (kvd processes on this machine that kvctl manages): finds a replica and injects
+ * or clears a fault. Used by `kvctl cluster` and the web console.
  */
 import type { JsonFields } from '@kvd/protocol';
 import { refused, unavailable, usage } from '../errors.js';
@@ -12,7 +12,7 @@ import type { LocalCluster, ReplicaProcess } from './local-cluster.js';
 
 const TIMEOUT_MS = 5_000;
 
-/** An election usually takes less than a second. */
+/** How long to wait for a leader. An election usually takes less than a second. */
 const ELECTION_MS = 10_000;
 
 export type ReplicaSelector = number | 'leader';
@@ -47,7 +47,10 @@ export async function findReplica(
   return leader;
 }
 
-/** Applies `action` to a replica. `role` and `ms` are used by the actions that need them. */
+/**
+ * Applies `action` to a replica. `cut-off` partitions it from the others, and `wipe` deletes its data. `kill-role` and
+ * `restore-role` stop and restart only the Paxos role named by `role`. `slow-disk` adds a disk delay of `ms`.
+ */
 export async function applyFaultAction(
   cluster: LocalCluster,
   id: number,

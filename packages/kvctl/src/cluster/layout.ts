@@ -1,6 +1,7 @@
 /**
- * Reads and writes cluster.json, which lists the processes of a local cluster. It is written when the cluster is
- * created and when a process is added. Membership itself is recorded in the cluster's log.
+ * Reads and writes cluster.json, the layout of a local cluster (kvd processes on this machine that `kvctl cluster`
+ * manages): which processes exist, and their ports and flags. The file is written when the cluster is created and when
+ * a process is added. The Paxos membership is separate: it is recorded in the replicated log.
  */
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
@@ -10,6 +11,7 @@ import { makeDirectory } from '../io/files.js';
 /** A replica that was added after the cluster was created. */
 export interface JoinedReplica {
   readonly id: number;
+  /** True for a member that votes but stores no keys. */
   readonly witness: boolean;
 }
 
@@ -17,7 +19,7 @@ export interface Layout {
   readonly version: 1;
   /** The number of initial members. Their ids begin at 1. */
   readonly replicas: number;
-  /** In the order in which they were added. */
+  /** The replicas that were added later, in that order. */
   readonly joined: readonly JoinedReplica[];
   /** The port of replica 1. Replica N uses this port plus N - 1. */
   readonly port: number;
@@ -41,6 +43,7 @@ const ETCD_PORT = 2379;
  * @throws CliError usage
  */
 export function etcdPortOf(option: unknown): number | undefined {
+  // No --etcd gives undefined. --etcd without a port, which is parsed as true, gives the default port.
   if (option === undefined || option === true) return option && ETCD_PORT;
   const port = Number(option);
   if (Number.isSafeInteger(port) && port >= 1 && port + REPLICAS_MAX <= 65_535) return port;

@@ -1,6 +1,6 @@
 /**
- * Live display of the cluster while `npm start` runs. On a terminal it is a table redrawn in place; otherwise it is one
- * line per event (a replica exits or returns, the leader changes).
+ * Shows the local development cluster while `npm start` runs it. On a terminal the display is a table redrawn in place;
+ * otherwise it is one line per event (a replica exits or returns, the leader changes).
  */
 import { stripVTControlCharacters } from 'node:util';
 import { statusTable } from '../commands/status.js';
@@ -8,12 +8,13 @@ import { asTyped, clusterCommand, dataDir } from '../paths.js';
 import { leaderOf, type ReplicaReport } from '../replicas.js';
 import type { ReplicaProcess } from './local-cluster.js';
 
+/** One poll of the cluster: the state of each process, and the status that each replica reported. */
 export interface ClusterSnapshot {
   readonly processes: readonly ReplicaProcess[];
   readonly reports: readonly ReplicaReport[];
 }
 
-/** Describes the differences between two snapshots, one per line. Pure. */
+/** Describes what changed between two polls, one line per change. `dir` is the cluster's directory. No I/O. */
 export function describeChanges(before: ClusterSnapshot, now: ClusterSnapshot, dir = dataDir): string[] {
   const lines: string[] = [];
   for (const replica of now.processes) {
@@ -45,6 +46,7 @@ export class LiveView {
     const lines = this.last === null ? [] : describeChanges(this.last, now, this.dir);
     this.last = now;
     if (this.stdout.isTTY) this.draw(lines, now);
+    // `asTyped()` rewrites "kvctl" in a message to the path that the user has to type.
     else for (const line of lines) this.stdout.write(`${asTyped(line)}\n`);
   }
 
@@ -70,6 +72,7 @@ export class LiveView {
   }
 
   private erase(): void {
+    // Move the cursor up over the table, and clear the screen from there down.
     if (this.drawnLines > 0) this.stdout.write(`\u001b[${this.drawnLines}A\u001b[0J`);
     this.drawnLines = 0;
   }

@@ -7,6 +7,10 @@
  *     DIR/replica-N.pid    its pid file, while it runs
  *     DIR/replica-N.cut    the same, while it is partitioned from the others
  *     DIR/replica-N.log    its stdout and stderr
+ *
+ * A local cluster runs on this machine, for `kvctl cluster` and `npm start`. Its layout says which replicas exist, with
+ * their ports and flags. Initial members bootstrap the cluster with --peers; `joined` replicas were added later, with
+ * --join. A witness is a member that votes but stores no keys.
  */
 import type { TlsDialler } from '@kvd/client';
 import { type JsonFields, MEMORY_SETTINGS } from '@kvd/protocol';
@@ -46,13 +50,17 @@ export interface ReadyWait {
 
 type Signal = 'SIGKILL' | 'SIGSTOP' | 'SIGCONT' | 'SIGTERM';
 
-/** A killed process holds its port until its last thread has exited, and that thread may still be writing to disk. */
+/**
+ * How long to wait for a port to become free. A killed process holds its port until its last thread has exited, and
+ * that thread may still be writing to disk.
+ */
 const PORT_FREE_MS = 3_000;
 /** How long a responding replica is given to catch up and to regain its vote. */
 const CATCH_UP_MS = 5_000;
 const POLL_MS = 50;
+/** The timeout of one status request. */
 const PROBE_MS = 1_000;
-/** A replica usually learns from the next heartbeat that authentication is enabled. */
+/** How long to wait for a replica to learn that authentication is enabled. The next heartbeat usually tells it. */
 const AUTH_ENABLED_TIMEOUT_MS = 15_000;
 /** kvd exits within 5 s of SIGTERM. This leaves a margin for a busy machine. */
 const STOP_MS = 10_000;
@@ -76,6 +84,7 @@ const EXIT_MEANINGS: Readonly<Record<number, string>> = {
 };
 
 export class LocalCluster {
+  /** The processes that this kvctl spawned. Only their exit codes can be known. */
   private readonly children = new Map<number, ChildProcess>();
 
   constructor(
@@ -114,7 +123,7 @@ export class LocalCluster {
     if (!isDone) throw unavailable(`replica ${id} does not require authentication yet`);
   }
 
-  /** The replicas that may run. One that was removed from the cluster would exit immediately. */
+  /** The ids of all replicas, running or not, except those removed from the membership, which would exit at once. */
   get ids(): number[] {
     const all = [...this.initialMembers, ...this.layout.joined.map(({ id }) => id)];
     return all.filter((id) => !this.isRemoved(id));
@@ -124,6 +133,7 @@ export class LocalCluster {
     return Array.from({ length: this.layout.replicas }, (_, index) => index + 1);
   }
 
+  /** kvd leaves the file `removed` in its data directory when it is removed from the membership. */
   private isRemoved(id: number): boolean {
     return existsSync(path.join(this.pathOf(id), 'removed'));
   }
@@ -168,6 +178,7 @@ export class LocalCluster {
     return this.ids.map((id) => this.processOf(id));
   }
 
+  /** The ids of the replicas whose process is in one of these states. */
   idsOf(...states: readonly ReplicaProcess['state'][]): number[] {
     return this.ids.filter((id) => states.includes(this.processOf(id).state));
   }
@@ -217,8 +228,9 @@ export class LocalCluster {
   }
 
   /**
-   * Resolves when the replica serves requests.
-   * @throws CliError if it exits or times out
+   * Resolves when the replica serves requests. Also resolves if a joining replica has found the cluster, if a
+   * responding replica has had CATCH_UP_MS to catch up, or if `signal` aborts.
+   * @throws CliError if the replica exits or the wait times out
    */
   async waitReady(
     id: number,
@@ -233,16 +245,18 @@ export class LocalCluster {
       try {
         const response = await this.httpGet(id, '/readyz');
         const { role, clusterId, starting, ready } = await this.status(id);
-        // Until a replica has the initial membership (its role is `founding` until then), the cluster cannot tolerate
-        // the loss of any member.
+        // The role `founding` means that the replica is still bootstrapping. Until it has the initial membership, the
+        // cluster cannot tolerate the loss of any member, so keep waiting.
         if (response.status === 200 && role !== 'founding') return;
-        // It responds, but is lagging or has no vote. With --readmit manual, that may need an operator.
+        // The status says `ready`, but /readyz fails: the replica is lagging or has no vote. Wait only for a limited
+        // time, because with --readmit manual, a replica that lost its disk regains its vote only through an operator.
         if (ready === true && role !== 'founding')
           catchUpDeadlineMs = Math.min(catchUpDeadlineMs, performance.now() + CATCH_UP_MS);
         if (performance.now() > catchUpDeadlineMs) return;
         // A joining replica serves no requests until it is a member, and a witness has no state to query.
         const knowsCluster = (role === 'learner' || role === 'witness') && clusterId !== '';
         if (knowsCluster && this.joinedOf(id) !== undefined) return;
+        // Restart the timeout while the replica is starting up or, below, still refuses connections.
         if (!includesStartup && starting === true) deadlineMs = performance.now() + timeoutMs;
         reason = response.status === 200 ? 'the cluster is being bootstrapped' : response.body.trim();
       } catch (error) {
@@ -332,6 +346,7 @@ export class LocalCluster {
     try {
       const child = spawn(process.execPath, [kvdBin, ...flags], {
         detached: true,
+        // MEMORY_SETTINGS tune malloc. The user's environment overrides them.
         env: { ...MEMORY_SETTINGS, ...process.env, [LOCAL_CLUSTER]: this.dir },
         stdio: ['ignore', log, log],
       });
@@ -411,6 +426,7 @@ export class LocalCluster {
 /** kvd options that apply only when a cluster is bootstrapped. A joining replica rejects or ignores them. */
 const BOOTSTRAP_OPTIONS = ['--accept-quorum', '--alpha'];
 
+/** Removes those options with their values, whether written `--alpha=N` or `--alpha N`. */
 function withoutBootstrapOptions(flags: readonly string[]): string[] {
   return flags.filter(
     (flag, index) =>

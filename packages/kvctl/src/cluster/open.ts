@@ -1,4 +1,8 @@
-/** Opens the local cluster in a directory, either to start it or as it is. */
+/**
+ * Opens a local cluster: kvd processes on this machine that kvctl manages in one directory. The cluster's layout (the
+ * number of replicas, their ports and flags) is stored there in cluster.json. `openForStart()` may create or change the
+ * layout; `openExisting()` only reads it.
+ */
 import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { defined } from '../context.js';
@@ -21,6 +25,7 @@ export function openForStart(dir: string, requested: LayoutOptions): LocalCluste
   // changed, and those that are not given keep their values.
   const existing = before?.hasData() ? found : null;
   const layout = decideLayout(full, existing, { ...found, ...defined(requested) });
+  // While any replica runs, the port and TLS cannot change. Flags and etcd ports can if some replica is stopped.
   if (before !== null && existing !== null && !before.isDown) {
     const running = before.idsOf('running', 'paused', 'cut-off');
     const areAllUp = running.length === before.ids.length;
@@ -47,6 +52,7 @@ export function openExisting(dir: string): LocalCluster {
   if (layout === null)
     throw refused(`there is no cluster in ${full}: start one with: ${clusterCommand('up', dir)}`);
   const cluster = new LocalCluster(full, layout);
+  // If the cluster requires authentication, use its stored admin token.
   cluster.secrets?.useToken();
   return cluster;
 }

@@ -1,6 +1,6 @@
 /**
- * Reads and writes pid files. Each also records the start time of the process, to guard against pid reuse. Never sends
- * a signal.
+ * Reads and writes the pid files of a local development cluster. Each file also records the start time of the process,
+ * so that an unrelated process that reuses the pid is not mistaken for it. Never sends a signal.
  */
 import { execFileSync } from 'node:child_process';
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
@@ -30,6 +30,7 @@ export function readProcessFile(file: string): RunningProcess | null {
     const { pid, startTime } = parseObject(readFileSync(file, 'utf8'));
     if (typeof pid !== 'number' || !Number.isSafeInteger(pid) || pid <= 1) return null;
     const found = lookUp(pid);
+    // State T means stopped by a signal such as SIGSTOP.
     return found !== null && found.startTime === startTime
       ? { pid, state: found.state === 'T' ? 'paused' : 'running' }
       : null;
@@ -62,6 +63,7 @@ function lookUp(pid: number): { state: string; startTime: string } | null {
   return state === 'Z' ? null : { state, startTime };
 }
 
+/** Returns the state letter and the start time from /proc/PID/stat. Both are undefined if the process is gone. */
 function lookUpInProc(pid: number): (string | undefined)[] {
   const fields = statOf(pid);
   return [fields[0], fields[19]];

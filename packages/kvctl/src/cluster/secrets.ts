@@ -4,6 +4,8 @@
  *     DIR/secrets/ca.pem, ca.key                    its CA
  *     DIR/secrets/127.0.0.1.pem, 127.0.0.1.key      the certificate shared by all replicas
  *     DIR/secrets/admin.token                       an admin token
+ *
+ * A secure local cluster is a development cluster on this machine that kvctl starts with --secure: TLS and tokens.
  */
 import { type TlsDialler, tlsFor } from '@kvd/client';
 import { tokenIdOf } from '@kvd/protocol';
@@ -17,6 +19,7 @@ import { getToken, loadTokenFrom } from '../auth/current-token.js';
 import { fetchAuthStatus, changeAuth, newToken, recoverAdmin } from '../auth/auth-client.js';
 import { HOST } from './layout.js';
 
+/** The validity of the replicas' certificate. */
 const DAYS = 365;
 const TIMEOUT_MS = 15_000;
 
@@ -54,6 +57,7 @@ export class Secrets {
     const nowMs = Date.now();
     const authority = await this.#files.createAuthority(nowMs);
     const key = this.#files.readKey(HOST) ?? (await this.#files.createKey(HOST, false));
+    // The first argument of `parseHost()` only names an option for error messages.
     const altNames = [parseHost('--also', 'localhost')];
     const host = parseHost('--hosts', HOST);
     const certificate = await authority.issueForHost(host, altNames, createPublicKey(key), {
@@ -68,13 +72,19 @@ export class Secrets {
     if (getToken() === '' && existsSync(this.tokenFile)) loadTokenFrom(this.tokenFile);
   }
 
-  /** Enables authentication if it is disabled. The token file is written first, so that the token cannot be lost. */
+  /**
+   * Enables authentication if it is disabled. The token file is written first, so that the token cannot be lost. If
+   * authentication is on but the cluster does not know this process's token, resets the admin token through a replica's
+   * `dataDirectory`.
+   */
   async enableAuth(endpoints: readonly string[], dataDirectory: string): Promise<void> {
     if (!existsSync(this.tokenFile)) writeFileSync(this.tokenFile, `${newToken()}\n`, { mode: 0o600 });
     this.useToken();
     const access = { endpoints, timeoutMs: TIMEOUT_MS, tls: this.tls };
     const { enabled, name } = await fetchAuthStatus(access);
+    // `name` is present if the cluster recognized the token.
     if (enabled === true && name !== undefined) return;
+    // The cluster stores only the token's hash, which is its id.
     const id = tokenIdOf(readFileSync(this.tokenFile, 'utf8').trim());
     if (enabled === true) await recoverAdmin(dataDirectory, id, TIMEOUT_MS);
     else await changeAuth(access, { enable: { name: 'admin', id } });

@@ -1,4 +1,12 @@
-/** `kvctl archive`: continuous archiving of a cluster, and point-in-time recovery into a new cluster. */
+/**
+ * `kvctl archive`: continuous archiving of a cluster, and point-in-time recovery into a new cluster.
+ *
+ * An archive is a directory of base snapshots (full backups) and segments (files with consecutive slots, or positions,
+ * of the replicated log). A restore replays the log on a base snapshot. If replicas truncated slots before they were
+ * archived, the archive has a gap. A recovery window is a stretch between gaps that can be restored.
+ *
+ * Each command is keyed by its usage string. `withRecoveryModule()` imports @kvd/recovery on demand.
+ */
 import type { ArchiveReport } from '@kvd/recovery';
 import { parseMetricsAddress, serveMetrics } from '../archive/metrics-port.js';
 import { withRecoveryModule } from '../backup/with-recovery.js';
@@ -16,6 +24,7 @@ import { StopHandler } from '../stop.js';
 
 const directory = text('the archive directory');
 
+/** Parses --keep into ms. Seconds are not accepted as a unit. */
 function parseRetention(input: string): number {
   if (parseDurationMs(input) > 0 && !input.endsWith('s')) return parseDurationMs(input);
   throw usage(`--keep: expected a duration such as 30d, 12h or 90m, got '${input}'`);
@@ -39,6 +48,7 @@ export const ARCHIVE_COMMANDS: CommandRows = {
         await archiveDirectory.clusterId();
         await archiveDirectory.create();
         const unlock = await recovery.lockArchive(archivePath);
+        // Its signal aborts when kvctl is told to stop, as by Ctrl-C.
         const stop = new StopHandler(context.stop);
         let closeMetrics: (() => void) | undefined;
         try {
@@ -104,6 +114,7 @@ export const ARCHIVE_COMMANDS: CommandRows = {
     },
     run: (context, { at: atMs, revision, ...args }) =>
       withRecoveryModule(async (recovery) => {
+        // Throws on an operating system on which replicas cannot run.
         requireReplicaPlatform();
         const elapsed = stopwatch();
         const restored = await withProgress('reading', 'keys', (onProgress) =>
@@ -114,6 +125,8 @@ export const ARCHIVE_COMMANDS: CommandRows = {
           ),
         );
         try {
+          // `comparedThrough` is the last slot at which the replayed state was verified against the replicas' state
+          // hash. `changedMs` is when the restored revision was created.
           const { clusterId, state, comparedThrough, changedMs } = restored;
           const { appliedThrough: slot, revision: oldRevision } = state;
           const cluster = await recovery.bootstrapFromRestoredState(
@@ -146,7 +159,10 @@ export const ARCHIVE_COMMANDS: CommandRows = {
   }),
 };
 
-/** Exits with 1 when something is damaged or missing. */
+/**
+ * Prints what can be restored. Returns exit code 1 if a file is damaged, there is a gap, or nothing can be restored. A
+ * window's `completeMs` is the time up to which it has every change.
+ */
 async function printArchiveReport(
   { out }: Context,
   { clusterId, windows, segments, bytes, damagedFiles }: ArchiveReport,
@@ -161,7 +177,8 @@ async function printArchiveReport(
     bytes,
   };
   const gaps = windows
-    // The log after the last gap is unusable until there is a base snapshot.
+    // A gap follows every window but the last. One follows the last, too, if there are later segments that do not
+    // connect to it: they become a window only once they have a base snapshot.
     .filter(
       (recoveryWindow) =>
         recoveryWindow !== last || segments.some(({ first }) => first > recoveryWindow.lastSlot + 1),

@@ -1,4 +1,7 @@
-/** The global options of kvctl. Each row of the command table declares which of them it uses. */
+/**
+ * The global options of kvctl, such as --endpoints. Each command declares which of them it uses, and its --help shows
+ * only those. Brackets at the end of a description give the default or the environment variable.
+ */
 import type { Argv, Options } from 'yargs';
 import { DEFAULT_ENDPOINT, DEFAULT_TIMEOUT_MS, type GlobalArgs } from '../../context.js';
 import { number } from '../option-kinds.js';
@@ -17,16 +20,15 @@ export const VALUE_OPTIONS = [
   'principal',
   'reason',
 ] as const;
+/** The options that a command may or may not use. --output and --token-file apply to all, so they are not listed. */
 export const GLOBAL_OPTIONS = [...VALUE_OPTIONS, ...ENCODING_OPTIONS] as const;
 export type GlobalOption = (typeof GLOBAL_OPTIONS)[number];
 
-/**
- * The option sets of commands that connect to replicas, that read, and that write, followed by the same sets for
- * commands that take keys.
- */
+/** Sets for commands to declare. Every command that connects to replicas uses this one. */
 export const CONNECTION_OPTIONS: readonly GlobalOption[] = ['endpoints', ...TLS_OPTIONS, 'timeout'];
 export const READ_OPTIONS: readonly GlobalOption[] = [...CONNECTION_OPTIONS, 'consistency'];
 export const WRITE_OPTIONS: readonly GlobalOption[] = [...CONNECTION_OPTIONS, 'principal', 'reason'];
+/** The KEY_ sets add --hex and --base64, for commands that take keys or values. */
 export const KEY_CONNECTION_OPTIONS: readonly GlobalOption[] = [...CONNECTION_OPTIONS, ...ENCODING_OPTIONS];
 export const KEY_READ_OPTIONS: readonly GlobalOption[] = [...READ_OPTIONS, ...ENCODING_OPTIONS];
 export const KEY_WRITE_OPTIONS: readonly GlobalOption[] = [...WRITE_OPTIONS, ...ENCODING_OPTIONS];
@@ -41,7 +43,7 @@ const stringOption = (describe: string, fallback?: string): Options => ({
   describe,
 });
 
-/** A function, because the environment may change before the command line is parsed. */
+/** The yargs definitions. A function, so that environment variables are read when the command line is parsed. */
 const options = (): Readonly<Record<GlobalOption | 'output' | 'token-file', Options>> => ({
   endpoints: {
     ...stringOption(

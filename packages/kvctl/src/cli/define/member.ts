@@ -1,4 +1,8 @@
-/** Defines the `kvctl member` commands, and parses their operands into a membership change. */
+/**
+ * Defines the `kvctl member` commands, and parses their operands (positional arguments) into a `MemberChange`, the
+ * request that is sent to the cluster. `kvctl member plan CHANGE…` previews a change with the same operands. The
+ * handlers are in commands/members.ts, which is imported only when one of them runs.
+ */
 import { MEMBERS_MAX, type MemberChange } from '@kvd/protocol';
 import { usage } from '../../errors.js';
 import { flag, optionalText, secondsAsMs, parseInteger } from '../option-kinds.js';
@@ -36,6 +40,7 @@ const CHANGE_NAMES = Object.keys(MEMBER_CHANGES) as ChangeName[];
 
 const learner = flag('keep it a learner (only with add)');
 const force = flag('apply the change even if no quorum will be reachable; unsafe changes are still rejected');
+/** --wait SECONDS, parsed into ms. yargs passes `false` for --no-wait, which becomes 0. */
 const wait: OptionKind<number> = {
   yargs: () => ({
     default: DEFAULT_WAIT_SECONDS,
@@ -44,6 +49,7 @@ const wait: OptionKind<number> = {
   }),
 };
 
+/** Builds the command definition (help, options and handler) of one change, such as `member add <id>`. */
 function changeRow(name: ChangeName): AnyCommandRow {
   const operands = MEMBER_CHANGES[name].operands.match(/\w+/g) ?? [];
   return command({
@@ -52,6 +58,7 @@ function changeRow(name: ChangeName): AnyCommandRow {
     options: { force, wait, ...(name === 'add' && { learner }) },
     epilogue: DETAILS[name] ?? '',
     run: async (context, args) => {
+      // yargs stores each operand under its name. Collect those that were given, in order.
       const typed = operands.flatMap((operand) => (Reflect.get(args, operand) as string | undefined) ?? []);
       const change = parseChange([name, ...typed], Reflect.get(args, 'learner') === true);
       return (await members()).memberChange(context, change, { force: args.force, waitMs: args.wait });
@@ -98,6 +105,7 @@ export function parseChange(words: readonly string[], isLearner: boolean): Membe
   const [name, ...rest] = words;
   const change = changeOf(name ?? '', rest, isLearner);
   if (isLearner && change.type !== 'add') throw usage('--learner can only be used with add');
+  // `replace` is sent as an `add` whose `replaces` is the old replica's id. In a plain `add`, that field is 0.
   if (isLearner && change.type === 'add' && change.replaces !== 0)
     throw usage('--learner can only be used with add: a replacement votes like the replica that it replaces');
   return change;
@@ -110,6 +118,7 @@ function changeOf(name: string, words: readonly string[], isLearner: boolean): M
     throw usage(`${name} takes ${MEMBER_CHANGES[name as ChangeName].operands}`);
   switch (name as ChangeName) {
     case 'add':
+      // A replica always joins as a learner. `promote` makes it a voter once it has caught up.
       return { type: 'add', replicaId: replica(0), promote: !isLearner, replaces: 0 };
     case 'replace': {
       const [old, successor] = [replica(0), replica(1)];
@@ -121,12 +130,15 @@ function changeOf(name: string, words: readonly string[], isLearner: boolean): M
     case 'promote':
     case 'demote':
     case 'readmit':
+      // The cast only satisfies the compiler: these four changes have the same fields.
       return { type: name as 'remove', replicaId: replica(0) };
     case 'quorum': {
       const size = words[0] === 'majority' ? 0 : parseInteger('size', words[0], 0, MEMBERS_MAX);
+      // The size of the Paxos phase-2 quorum. 0 means a majority.
       return { type: 'accept-quorum', size };
     }
     case 'move-leader':
+      // Replica 0 lets the cluster pick the new leader.
       return { type: 'move-leader', replicaId: words.length === 0 ? 0 : replica(0) };
   }
 }
@@ -139,5 +151,6 @@ function operandCountsOf(name: string): [least: number, most: number] {
   if (!CHANGE_NAMES.includes(name as ChangeName))
     throw usage(`unknown change '${name}': expected one of ${CHANGE_NAMES.join(', ')}`);
   const { operands } = MEMBER_CHANGES[name as ChangeName];
+  // Required operands are written <id>, optional ones [id].
   return [operands.match(/</g)?.length ?? 0, operands.split(' ').length];
 }

@@ -1,4 +1,10 @@
-/** Defines the `kvctl queue` commands, which add, process, inspect and schedule jobs. */
+/**
+ * Defines the `kvctl queue` commands, which add, process, inspect and schedule jobs.
+ *
+ * Each command is keyed by its usage string. Its `options` describe both options and positional arguments, using the
+ * parsers of option-kinds.ts, as in `number(help, min, max)`. Brackets at the end of a help text give the default.
+ * `lazy(queue, 'queueAdd')` imports commands/queue.ts when the command runs, and calls its `queueAdd()`.
+ */
 import { JOB_PRIORITY_MAX, LISTED_STATES } from '@kvd/protocol';
 import { usage } from '../../errors.js';
 import {
@@ -36,7 +42,7 @@ const jobOptions = {
   attempts: number('maximum number of attempts [3]', 1, ATTEMPTS_MAX),
   backoff: seconds('seconds before the first retry; doubles with each retry [1]'),
   priority: read('jobs with a higher priority run first; may be negative [0]', (typed, option) => {
-    // A word that begins with a dash arrives escaped, to hide it from the parser (operands.ts).
+    // operands.ts prefixes a word such as -5 with NUL, so that yargs does not take it for an option.
     const input = typed.replace('\0', '');
     if (/^-?\d+$/.test(input) && Math.abs(Number(input)) <= JOB_PRIORITY_MAX) return Number(input);
     throw usage(`${option}: '${input}' is not an integer from -${JOB_PRIORITY_MAX} to ${JOB_PRIORITY_MAX}`);
@@ -45,6 +51,7 @@ const jobOptions = {
   keep: seconds('retain the id and the result of the finished job for this many seconds [0]'),
 };
 
+/** The required argument of `queue limit`. `none` is parsed as null, which removes the limit. */
 const rate = parsedOr('JOBS/SECONDS, such as 10/1, or none', undefined, (input) => {
   if (input === 'none') return null;
   const [, jobs, time = ''] = /^(.+)\/(.+)$/.exec(input) ?? [];

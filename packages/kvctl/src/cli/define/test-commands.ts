@@ -1,5 +1,10 @@
 /**
- * Defines the commands that test a cluster: fault-injection drills, benchmarks, and the checker for recorded histories.
+ * Defines the commands that test a cluster. `kvctl drill` injects faults into a test cluster and checks it, `kvctl
+ * bench` measures performance, and `kvctl check` looks for consistency violations in a recorded history of requests.
+ *
+ * Each command is keyed by its usage string. Its `options` use the parsers of option-kinds.ts: `number(help, min,
+ * max)`, `integerOr(help, default, min, max)`, `read(help, parse)` and `parsedOr(help, default, parse)`. Brackets at
+ * the end of a help text give the default. `lazy(load, name)` imports the handler only when the command runs.
  */
 import { FORMATS } from '@kvd/checker/formats';
 import { VALUE_BYTES_MAX } from '@kvd/protocol';
@@ -33,6 +38,7 @@ const WATCHERS_MAX = 100_000;
 const drills = () => import('../../commands/drill.js');
 
 const report = optionalText('write an HTML page to this file');
+/** Returns a parser that converts seconds to ms, and checks that the result is within these limits. */
 const seconds =
   (minMs: number, maxMs: number) =>
   (input: string, name: string): number =>
