@@ -1,6 +1,10 @@
 /**
- * Mutations. An unconditional put or delete is sent as a standalone command, which is the fast path. A conditional one
- * is sent as a transaction.
+ * Implements the client's write methods: put, delete, deleteRange, add and transactions. It validates the arguments and
+ * passes the request to `Caller`, which sends it to the cluster.
+ *
+ * A plain put or delete is sent as a standalone command, which is the fast path. A write with a condition, or a put
+ * with a lease option, is sent as a transaction. The `note` of a write is what the change history records about it,
+ * such as the `reason` option.
  */
 import {
   checkKey,
@@ -41,8 +45,7 @@ export type KeyOrPrefix = Bytes | { readonly prefix: Bytes };
 
 const CONDITIONS = ['ifUnchanged', 'ifAbsent', 'ifRevision'];
 /**
- * A deletion leaves no key to attach to a lease, so it accepts the lease options and may share its options object with
- * a put.
+ * Options of a put that a delete accepts and ignores, so that an application can pass the same options object to both.
  */
 const LEASE_OPTIONS = ['lease', 'keepLease'];
 
@@ -80,6 +83,7 @@ export class Writes {
     checkOptions(checkObject('options', deleteOptions), LEASE_OPTIONS);
     // A reason or timeout given in the same object as the bounds also applies.
     const options = { ...(range as DeleteRangeOptions), ...deleteOptions };
+    // With `inParts`, the range is deleted by several requests instead of atomically. `onPart` reports the progress.
     const { inParts, onPart = () => {} } = options;
     if (typeof onPart !== 'function') throw badRequest('onPart: expected a function');
     const note = noteOf(options);
@@ -89,6 +93,7 @@ export class Writes {
     return deleteInParts(this.reads, { range: fullRange, options, deleteAtOnce, onPart });
   }
 
+  // Atomically adds `delta` to the counter stored in `key`, and returns the new value.
   async add(key: Bytes, delta: number | bigint, options: MutationOptions | undefined): Promise<AddResult> {
     const parts = { compares: [], success: [op.add(key, delta)], failure: [] };
     const { revision, results } = await this.caller.trace('add', key, () => this.transact(parts, options));
@@ -98,8 +103,13 @@ export class Writes {
     return { revision, value: result.value };
   }
 
+  /**
+   * Sends a transaction: `success` runs if all conditions hold, otherwise `failure`. `compares` are conditions on
+   * single keys, and `ranges` are conditions on key ranges.
+   */
   readonly transact: Transact = async (parts, options) => {
     const names = ['compares', 'ranges', 'success', 'failure', 'type', 'origin'];
+    // The first argument begins the error message for a field that is not in `names`.
     checkFields('a transaction has no field', checkObject('transaction', parts), names);
     const { compares = [], ranges = [], success = [], failure = [] } = parts as Partial<TxnParts>;
     return this.caller.mutate({ type: 'txn', compares, ranges, success, failure }, asTxn, options);
@@ -136,6 +146,9 @@ export async function deleteInTransaction(
   return { revision, deleted: result?.type === 'deleted' ? result.deleted : 0 };
 }
 
+/**
+ * Runs `operation` in a transaction guarded by the conditions in `options`. Throws KVD_CONDITION_FALSE if one fails.
+ */
 async function applyConditionally(
   transact: Transact,
   key: Bytes,
@@ -145,6 +158,7 @@ async function applyConditionally(
   checkOptions(checkObject('options', options), [...CONDITIONS, ...LEASE_OPTIONS]);
   const { ifUnchanged, ifAbsent, ifRevision } = options;
   const compares: Compare[] = [];
+  // `ifUnchanged` is the result of an earlier read. An explicit undefined is a condition too: the key must be absent.
   if ('ifUnchanged' in options) compares.push(compare.unchanged(key, ifUnchanged));
   if (checkFlag('ifAbsent', ifAbsent)) compares.push(compare.absent(key));
   if (ifRevision !== undefined)
@@ -152,6 +166,7 @@ async function applyConditionally(
   const result = await transact({ compares, success: [operation], failure: [] }, commonOptionsOf(options));
   if (result.succeeded) return result;
   const revision = ifUnchanged?.modRevision ?? ifRevision;
+  // Without a revision, or with revision 0, the condition was that the key does not exist.
   const message = revision ? `the key was not last changed by revision ${revision}` : 'the key exists';
   throw new KvdError('KVD_CONDITION_FALSE', message);
 }

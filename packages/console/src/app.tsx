@@ -1,4 +1,4 @@
-/** The console's application shell: the header, the login form, and the view selected by the URL. */
+/** The root component of the console, kvd's web UI: the header, the login form, and the view selected by the URL. */
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { ClusterView } from './cluster/cluster-view.js';
@@ -25,6 +25,7 @@ interface View {
   readonly Component: () => preact.JSX.Element;
 }
 
+/** The views in navigation order. The first is shown if the URL names none of them. */
 const VIEWS: readonly [View, ...View[]] = [
   { name: 'cluster', title: 'Cluster', needsAdmin: false, Component: ClusterView },
   { name: 'protocol', title: 'Protocol', needsAdmin: true, Component: ProtocolView },
@@ -35,6 +36,7 @@ const VIEWS: readonly [View, ...View[]] = [
 
 export function App() {
   const current = session.value;
+  // `asking`: the replica has not yet said whether a token is needed.
   if (current.phase === 'asking') return <p class="connecting">Connecting…</p>;
   if (current.phase === 'token-needed') return <LogIn refusal={current.loginError} />;
   return <Shell problem={current.problem} />;
@@ -43,6 +45,7 @@ export function App() {
 /** The page after login. `problem` is the error message if the token's permissions could not be read. */
 function Shell({ problem }: { readonly problem: string }) {
   const admin = isAdmin.value;
+  // Monitors the cluster while the tab is visible. Restarts when `admin` changes, since an admin sees all replicas.
   useAbortableEffect((signal) => whileVisible(signal, followCluster), [admin]);
   const permittedViews = VIEWS.filter(({ needsAdmin }) => admin || !needsAdmin);
   const view = VIEWS.find(({ name }) => name === route.value.view) ?? VIEWS[0];
@@ -70,7 +73,9 @@ function Shell({ problem }: { readonly problem: string }) {
   );
 }
 
+/** The navigation bar. `now` is the name of the open view. Logging in with an empty token logs out. */
 function Header({ views, now: current }: { readonly views: readonly View[]; readonly now: string }) {
+  // The badge counts warnings and alarms. A `note` is only informational.
   const problemCount = problems.value.filter(({ severity }) => severity !== 'note').length;
   const isAlarm = problems.value.some(({ severity }) => severity === 'alarm');
   return (

@@ -1,4 +1,8 @@
-/** Notices shown on every view: the data is stale, or now comes from a different replica. */
+/**
+ * Banners shown above every view of the web console: the data is stale, or now comes from a different replica. The page
+ * sends its requests to one replica, the endpoint. At first that is the replica that served the page (`servedBy`). If
+ * the endpoint stops responding, the page fails over to another replica.
+ */
 import { endpointUrl, reachability } from './api/call.js';
 import { Command } from './ui/command.js';
 import type { ChildrenProps } from './ui/text.js';
@@ -38,9 +42,7 @@ export function Notices() {
   );
 }
 
-/**
- * Without a quorum, data may be stale. Explains that the page shows one replica's local state, and suggests a remedy.
- */
+/** Warns that the endpoint has no quorum and serves its local state. Adds the most severe problem and its remedy. */
 function StaleDataNotice() {
   const alarm = problems.value.find(({ severity }) => severity === 'alarm');
   return (
@@ -57,12 +59,13 @@ function StaleDataNotice() {
 }
 
 /**
- * Reports a failover to another replica. If the browser has not cached the page, it links to that replica for
- * reloading.
+ * Reports that the page has failed over. Unless the service worker has cached the page, a reload would fail, so the
+ * notice also links to the same view on the new endpoint.
  */
 function FailoverNotice() {
   const isOriginReachable = replicas.value.get(servedBy.value)?.silent === false;
   const { view, query } = route.value;
+  // An empty URL means that the endpoint is still the replica that served the page.
   if (endpointUrl.value === '' || isOriginReachable) return null;
   return (
     <p class="failover-notice" role="status">

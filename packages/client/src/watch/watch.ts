@@ -1,6 +1,8 @@
 /**
- * The watch object of the public API: buffers unread events and records how the watch ended. watch-subscription.ts
- * pushes events into it, and is notified when the buffer has drained.
+ * The `Watch` object that `kv.watch()` returns. It buffers the events that the application has not read yet, and
+ * records how the watch ended. It does no networking: its subscription (watch-subscription.ts) receives events from a
+ * replica and pushes them in. The subscription stops fetching while the buffer is full, and is notified when it has
+ * drained.
  */
 import { checkNoOptions, Fifo, KvdError } from '@kvd/protocol';
 import type { WatchDelivery } from './watch-position.js';
@@ -32,15 +34,15 @@ export interface WatchCallbacks {
   onClosed(): void;
 }
 
-/** What is delivered, and how much may be buffered. The batch that exceeds a limit is still accepted. */
+/** The limits of the buffer, in events and in bytes of memory. The batch that exceeds a limit is still accepted. */
 export interface WatchBounds {
   readonly events: number;
   readonly bytes: number;
-  /** True if progress notifications are delivered as empty batches. */
+  /** True if progress notifications (the revision has advanced, with no events) are delivered as empty batches. */
   readonly progress: boolean;
 }
 
-/** Memory for an event, besides its keys and values. */
+/** The estimated memory overhead of one event or batch, not counting keys and values. */
 const EVENT_BYTES = 200;
 
 /**
@@ -65,11 +67,14 @@ export class Watch implements AsyncIterable<WatchEvent> {
   /** Whether the application has accessed `started`. */
   private isStartedAccessed = false;
   private readonly buffered = new Fifo<{ readonly batch: WatchBatch; readonly bytes: number }>();
+  /** `events` and `bytes` are the totals of the batches in `buffered`. */
   private events = 0;
   private bytes = 0;
   private isEnded = false;
   private error: KvdError | null = null;
+  /** The open iterators over this watch. */
   private readonly readers = new Set<WatchReader<unknown>>();
+  /** Settles `startedPromise`. Null once that promise is settled. */
   private settleStarted: { resolve(revision: number): void; reject(error: KvdError): void } | null = null;
 
   /** @internal */
@@ -109,8 +114,9 @@ export class Watch implements AsyncIterable<WatchEvent> {
     });
   }
 
-  /** Iterates over events as they were received together, with the revision of the batch before. */
+  /** Iterates over batches: the events that a replica sent together. */
   batches(): AsyncIterableIterator<WatchBatch> {
+    // Throws if a JavaScript caller passes options, which would otherwise be silently ignored.
     checkNoOptions('batches', arguments[0]);
     return this.reader(() => this.takeBatch());
   }
@@ -126,7 +132,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
     return this.events >= this.bounds.events || this.bytes >= this.bounds.bytes;
   }
 
-  /** @internal */
+  /** @internal Called when a replica starts serving the watch. Events follow from the revision after `revision`. */
   begin(revision: number): void {
     this.settleStarted?.resolve(revision);
     this.settleStarted = null;
@@ -143,12 +149,15 @@ export class Watch implements AsyncIterable<WatchEvent> {
     this.deliver();
   }
 
-  /** @internal Ends the watch at the application's request: through its signal, or by closing the client. */
+  /**
+   * @internal Ends the watch at the application's request: through its signal, or by closing the client. The loop
+   * throws `error` only if the application has accessed `started`.
+   */
   endByApplication(error: KvdError): void {
     this.end(this.isStartedAccessed ? error : null);
   }
 
-  /** @internal `error` null: the loop ends without an error. */
+  /** @internal Ends the watch. After the buffered events the loop throws `error`, or ends normally if it is null. */
   end(error: KvdError | null): void {
     if (this.isEnded) return;
     this.isEnded = true;
@@ -169,6 +178,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
     return next.batch;
   }
 
+  /** Creates an iterator. `take` returns the next buffered item, or undefined if the buffer is empty. */
   private reader<T>(take: () => T | undefined): WatchReader<T> {
     const reader: WatchReader<T> = new WatchReader({
       take,
@@ -187,7 +197,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
   }
 }
 
-/** About how much memory an event takes. */
+/** Estimates the memory of an event, including the key's previous entry if the event carries one. */
 function bytesOf({ key, value, previous }: WatchEvent): number {
   const before =
     previous === undefined ? 0 : EVENT_BYTES + previous.keyBytes.length * 2 + previous.value.length;

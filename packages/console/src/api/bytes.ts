@@ -22,7 +22,10 @@ export function toArray(bytes: Bytes): Uint8Array<ArrayBuffer> {
   return Uint8Array.from(bytes, (char) => char.charCodeAt(0));
 }
 
-/** Reads a field of a response: either text, or base64 under `nameBase64`. */
+/**
+ * Reads a key or value from a JSON response. The HTTP API sends UTF-8 as text (`{"key": "a"}`), and other bytes as
+ * base64 in a field with a suffix (`{"keyBase64": "/w=="}`). Returns an empty string if both fields are absent.
+ */
 export function readBytesField(fields: object, name: string): Bytes {
   const text: unknown = Reflect.get(fields, name);
   if (typeof text === 'string') return bytesOf(text);

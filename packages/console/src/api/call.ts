@@ -1,9 +1,13 @@
-/** The console's HTTP client. It sends requests to the current endpoint (one replica), with this tab's token. */
+/**
+ * The HTTP client of the console, kvd's web UI. Every request goes to the current endpoint, which is one replica, and
+ * carries the auth token of this browser tab. state/cluster.ts monitors the endpoint and switches to another replica.
+ * The exported settings are Preact signals (`state()`), so views render again when they change.
+ */
 import { signal as state } from '@preact/signals';
 import { persistedSignal } from '../ui/persisted-signal.js';
 import { bytesOf } from './bytes.js';
 
-/** The token of this tab. It is gone when the tab is closed. */
+/** The auth token, or an empty string. `true` stores it for this tab only, so it is gone when the tab is closed. */
 export const token = persistedSignal('kvd-token', true);
 /**
  * The author name that the change history records for changes made in the console. If authentication is enabled, the
@@ -13,7 +17,7 @@ export const author = persistedSignal('kvd-author');
 
 /** The URL of the replica that receives this page's requests. Empty means the replica that served the page. */
 export const endpointUrl = state('');
-/** True while that replica has no quorum. It can then only report its local state. */
+/** True while the current endpoint cannot reach a quorum. It can then only serve its local, possibly stale, state. */
 export const hasNoQuorum = state(false);
 
 /**
@@ -36,9 +40,10 @@ export function switchEndpoint(url: string): void {
 }
 
 export const STATUS_PATH = '/v1/status';
+/** The endpoints of the HTTP API that accept `consistency=stale`. */
 const READ_PATHS = /^\/v1\/(kv|folders|history|search|leases|journals|auth|queues|schedules)\b/;
 
-/** While there is no quorum, reads are sent as stale reads, which need none. */
+/** Returns the path to request. While there is no quorum, reads become stale reads, which need no quorum. */
 function pathOf(path: string, method: string): string {
   if (!hasNoQuorum.peek() || method !== 'GET' || !READ_PATHS.test(path)) return path;
   return `${path}${path.includes('?') ? '&' : '?'}consistency=stale`;
@@ -65,6 +70,7 @@ export interface CallOptions {
   readonly withoutToken?: boolean;
 }
 
+/** The error message for each value of `reachability`. */
 const UNREACHABLE_MESSAGES = {
   open: '',
   silent: 'the replica that this page is connected to is not responding',

@@ -1,5 +1,6 @@
-/** The types of a replica's HTTP responses, as described in docs/HTTP.md. */
+/** The JSON responses of a replica that the web console reads. docs/HTTP.md describes them in full. */
 
+/** A replica that belongs to the cluster. A witness votes, but stores no keys. */
 export interface Member {
   readonly id: number;
   readonly address: string;
@@ -12,22 +13,27 @@ export interface ReplicaStatus {
   readonly id: number;
   readonly role: string;
   readonly ready: boolean;
+  /** The id of the leader, or 0 if none is known. */
   readonly leader: number;
   readonly reason?: string;
   readonly clusterId?: string;
   readonly address?: string;
   readonly ballot?: string;
+  /** The log slot through which all values are known to be chosen (the commit index, in Raft's terms). */
   readonly chosenThrough?: number;
+  /** The last log slot that was applied to the state machine. */
   readonly appliedThrough?: number;
   readonly revision?: number;
   /** The Paxos roles of this replica that were killed by fault injection. */
   readonly down?: readonly string[];
   readonly members?: readonly Member[];
+  /** True if authentication is enabled. */
   readonly needsToken?: boolean;
   /** True for a local test cluster, into which the console may inject faults. */
   readonly local?: boolean;
   readonly version?: string;
   readonly uptimeMs?: number;
+  /** The number of open watches. */
   readonly watches?: number;
 
   readonly tls?: { readonly certExpires: string; readonly caExpires: string; readonly problem: string };
@@ -46,12 +52,13 @@ export interface ReplicaLoad {
 
 export interface Leadership {
   readonly leader: number;
+  /** When the leader was elected, in ms since the epoch. */
   readonly since: number;
   /** Why the leader campaigned. Only the leader itself reports this. */
   readonly why: string;
 }
 
-/** The event `replica` of `GET /v1/live`. */
+/** The latest report about one replica: a server-sent event of type `replica` in the stream `GET /v1/live`. */
 export interface ReplicaEvent {
   readonly id: number;
   /** True if the replica has stopped reporting to its peers. */
@@ -61,7 +68,7 @@ export interface ReplicaEvent {
   readonly leadership?: Leadership | null;
 }
 
-/** `GET /v1/auth` */
+/** `GET /v1/auth`: whether authentication is enabled, and the name and permissions of the caller's token. */
 export interface AuthInfo {
   readonly enabled: boolean;
   readonly name?: string;

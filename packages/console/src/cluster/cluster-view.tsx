@@ -1,4 +1,11 @@
-/** The Cluster view: current problems, which replica leads and why, and the health of each replica. */
+/**
+ * The Cluster view: current problems, which replica leads and why, and the health of each replica. It is the start page
+ * of kvd's web console, and renders the live state that state/cluster.ts maintains.
+ *
+ * The page is connected to one replica, the endpoint, and learns about the other replicas through it. A replica is
+ * `silent` if it has stopped reporting to its peers. A local test cluster runs on one machine, and lets the console
+ * stop, pause and partition its replicas.
+ */
 import type { Member } from '../api/types.js';
 import { FaultButtons } from '../faults/fault-buttons.js';
 import { MetricsView } from '../metrics/metrics-view.js';
@@ -56,6 +63,7 @@ export function ClusterView() {
 
 /** The state of the cluster at a glance. */
 function Summary() {
+  // `problems` is sorted most severe first: `alarm`, `warning`, then `note`, which is only informational.
   const worst = problems.value.find(({ severity }) => severity !== 'note')?.severity;
   const isStale = connection.value === 'lost';
   const title = { alarm: 'Needs immediate attention', warning: 'Available, with warnings' };
@@ -109,7 +117,7 @@ function PartitionHint() {
 function Leader() {
   const current = leadership.value;
   if (current === null) {
-    // The time of the election is available only with an admin token.
+    // `leadership`, which has the time of the election, needs an admin token. Fall back to the endpoint's status.
     const leader = replicas.value.get(endpointId.value)?.lastEvent.status?.leader ?? 0;
     return <>{leader === 0 ? 'There is currently no leader.' : `Replica ${leader} is the leader.`}</>;
   }
@@ -125,6 +133,7 @@ function Leader() {
   );
 }
 
+/** Lists the problems that the health checks found, each with a suggested command if there is one. */
 function Findings() {
   if (problems.value.length === 0) return null;
   return (
@@ -160,6 +169,7 @@ function OtherReplicas() {
   );
 }
 
+/** Tooltips, by the role in a replica's status. `founding` is the API's word for bootstrapping. */
 const ROLE_DESCRIPTIONS: Readonly<Record<string, string>> = {
   leader: 'Orders all writes and replicates them to the other replicas.',
   follower:
@@ -171,7 +181,10 @@ const ROLE_DESCRIPTIONS: Readonly<Record<string, string>> = {
   stopped: 'Is not participating in the cluster.',
 };
 
-/** Labels for an unresponsive replica. On a local test cluster, the console knows the cause. */
+/**
+ * Labels for a silent replica, by the state of its process. That state is known only on a local test cluster; elsewhere
+ * the process is assumed to be `running`.
+ */
 const UNREACHABLE_LABELS = {
   running: 'unreachable',
   stopped: 'not running',
@@ -258,6 +271,7 @@ function Stat({ name, help, children }: { readonly name: string; readonly help: 
   );
 }
 
+/** Formats how many log slots a replica has yet to apply, up to the highest slot that any replica knows is chosen. */
 function formatLag(appliedThrough: number): string {
   const all = [...replicas.value.values()].map(({ lastEvent }) => lastEvent.status?.chosenThrough ?? 0);
   const lag = Math.max(0, Math.max(...all) - appliedThrough);

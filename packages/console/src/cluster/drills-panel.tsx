@@ -1,4 +1,8 @@
-/** The panel that runs drills (fault-injection tests). It is available only on local test clusters. */
+/**
+ * The console's panel for running drills. A drill starts a separate cluster, injects faults under load, and checks the
+ * responses that clients received. The panel appears only on a local test cluster (one that runs on a single machine
+ * and allows fault injection), whose replicas run the drill and stream its progress.
+ */
 import { useSignal } from '@preact/signals';
 import { jsonLines } from '../api/streams.js';
 import { localCluster } from '../state/local.js';
@@ -53,8 +57,7 @@ export function DrillsPanel() {
           onSelect={(index) => (selectedIndex.value = index)}
         />
         {isBusy.value ? (
-          // Two buttons with keys. If one button changed its meaning, a double click would start and stop the
-          // drill.
+          // Distinct keys make these two separate DOM elements. Otherwise a double click on Run would also hit Stop.
           <Button key="stop" onClick={stop}>
             Stop
           </Button>

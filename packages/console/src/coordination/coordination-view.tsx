@@ -1,6 +1,7 @@
 /**
- * The Coordination view: locks, elections, leases, watchers, members and tokens, each with the kvctl command that
- * changes it.
+ * The Coordination view of kvd's web console. It has one read-only panel for each of: locks, elections, semaphores, job
+ * queues, journals (append-only logs), groups (of live clients), leases, watchers, cluster members and auth tokens.
+ * Each panel suggests a command for kvctl, the CLI. coordination.ts fetches the data.
  */
 import { readBytesField, escapeForDisplay } from '../api/bytes.js';
 import { Command } from '../ui/command.js';
@@ -25,6 +26,7 @@ import { Groups, Journals } from './journals-and-groups.js';
 const LEASES_SHOWN = 100;
 const HOLDERS_SHOWN = 5;
 
+/** Shows the overview, or the jobs of one queue if the URL names a `queue` and optionally a job `state`. */
 export function CoordinationView() {
   const [queue, state] = ['queue', 'state'].map((name) => route.value.query.get(name));
   return queue ? <QueueView key={`${queue}/${state}`} name={queue} state={state} /> : <Overview />;
@@ -80,8 +82,9 @@ interface ContendedResourcesProps {
   readonly title: string;
   readonly help: string;
   readonly all: readonly ContendedResource[];
+  /** The phrase after the name of a single holder, such as "holds it". */
   readonly holder: string;
-  /** The plural of `holder`, which is the phrase after the holder's name, such as "holds it". */
+  /** The phrase after the names of several holders, such as "share it". Defaults to `holder`. */
   readonly holders?: string;
   readonly command: string;
 }
@@ -90,6 +93,10 @@ function waiting(count: number): string {
   return `${plural(count, 'other')} waiting`;
 }
 
+/**
+ * The panel for locks, elections or semaphores. Each resource has a `queue` of clients: the first `holderCount` hold it
+ * and the rest wait. A client is shown by the value of its key, and loses its place when its lease is revoked.
+ */
 function ContendedResources({
   title,
   help,
@@ -147,6 +154,7 @@ function Leases({ all }: { readonly all: readonly LeaseInfo[] }) {
   );
 }
 
+/** The number of open watches on each replica. Replicas that have stopped reporting (`silent`) are left out. */
 function Watchers() {
   const all = [...replicas.value.values()].filter(({ silent }) => !silent);
   return (
@@ -165,6 +173,7 @@ function Watchers() {
   );
 }
 
+/** The members of the cluster, followed by the replicas that are `waiting` to join it. */
 function Members({
   all,
   waiting,
@@ -172,6 +181,7 @@ function Members({
   readonly all: readonly MemberSummary[];
   readonly waiting: CoordinationState['waiting'];
 }) {
+  // `all` is empty while there is no quorum. The members in the connected replica's status are shown instead.
   const knownMembers = members.value.map((member) => ({ ...member, leader: false, note: '' }));
   return (
     <Panel
@@ -236,6 +246,7 @@ function Tokens({
 /** A token's storage usage, next to its quotas and rate limits. */
 function QuotaUsage({ used, maxKeys, maxBytes, rate, rateBytes }: TokenInfo) {
   if (used === undefined) return null;
+  // The fraction used of the key quota or the byte quota, whichever is fuller.
   const quotaUsage = Math.max(maxKeys ? used.keys / maxKeys : 0, maxBytes ? used.bytes / maxBytes : 0);
   const parts = [
     maxKeys ? `${count(used.keys)} of ${plural(maxKeys, 'key')}` : plural(used.keys, 'key'),
@@ -253,6 +264,7 @@ function QuotaUsage({ used, maxKeys, maxBytes, rate, rateBytes }: TokenInfo) {
 
 const ACCESS_VERBS = { read: 'read', write: 'read and write', 'write-only': 'write (but not read)' } as const;
 
+/** Describes a token's permissions. `grants` apply to key prefixes, and `ranges` to other key ranges. */
 function describePermissions({ admin, grants, ranges }: TokenInfo): string {
   if (admin) return 'admin (all permissions)';
   const all = [

@@ -1,6 +1,9 @@
 /**
  * Fetches the data of the Coordination view: the coordination primitives that applications use (locks, elections,
  * semaphores, leases), the members, and the tokens with their permissions.
+ *
+ * Locks, elections and semaphores have no endpoint of their own. They are read from their keys: each client that holds
+ * or waits for one (a contender) has a key such as `kvd/lock/NAME/LEASE`, attached to its lease.
  */
 import { type Bytes, readBytesField } from '../api/bytes.js';
 import { callJson, hasNoQuorum } from '../api/call.js';
@@ -11,10 +14,12 @@ import { readSystemResources, type SystemResources } from './system-keyspace.js'
 
 /** A client that holds a lock or leads an election, or is waiting to. */
 export interface Contender {
+  /** The value of the contender's key, which the view shows as the client's name. */
   readonly value: Bytes;
   readonly lease: string;
 }
 
+/** A lock, election or semaphore. */
 export interface ContendedResource extends Occupancy {
   readonly name: Bytes;
   /** The holders, followed by the waiters in queue order. */
@@ -43,8 +48,10 @@ export interface TokenInfo {
   readonly created: string;
   /** When the token expires. Absent if it never does. */
   readonly ends?: string;
+  /** Rate limits: `rate` in requests per second, and `rateBytes` in bytes per second. */
   readonly rate?: number;
   readonly rateBytes?: number;
+  /** Storage quotas. `used` is the current usage. */
   readonly maxKeys?: number;
   readonly maxBytes?: number;
   readonly used?: { readonly keys: number; readonly bytes: number };
@@ -61,6 +68,7 @@ export interface CoordinationState extends SystemResources {
   readonly auth: AuthInfo & { readonly tokens: readonly TokenInfo[] };
 }
 
+/** The maximum number of keys read for each kind of resource. */
 const SHOWN_MAX = 1_000;
 
 export async function readCoordination(signal: AbortSignal): Promise<CoordinationState> {
@@ -90,12 +98,12 @@ interface ContenderEntry extends Contender {
 }
 
 /**
- * The suffix of the marker key stored next to the key of a contender that requests a lock in shared mode
+ * A contender that wants a lock in shared mode writes a second key as a marker: its own key plus this suffix
  * (packages/client/src/ownership/wait-queue.ts).
  */
 const SHARED_SUFFIX = '-shared';
 
-/** Reads the contenders. Each has a key `PREFIX NAME / LEASE`, and the oldest keys belong to the holders. */
+/** Reads the keys `<prefix><name>/<lease>` and groups them by name. The oldest keys of a name belong to the holders. */
 async function readContendedResources(prefix: Bytes, signal: AbortSignal): Promise<ContendedResource[]> {
   const entries = await readAllLines<{ readonly createRevision: number; readonly lease?: string }>(
     `/v1/kv?prefix=${prefix}&limit=${SHOWN_MAX}`,

@@ -1,6 +1,7 @@
 /**
- * Determines which contenders in a wait queue hold a lock or semaphore, by the same rule as
- * packages/client/src/ownership/wait-queue.ts. Pure functions.
+ * Tells the console which clients hold a lock or semaphore. Each client that holds or waits for one (a contender) has a
+ * key, and the keys form a queue in order of creation. The rule is the same as in
+ * packages/client/src/ownership/wait-queue.ts. No I/O.
  */
 
 export interface Occupancy {
@@ -10,15 +11,19 @@ export interface Occupancy {
   readonly capacity: number;
 }
 
-/** Returns the maximum number of concurrent holders of the lock or semaphore, according to the key of one contender. */
+/**
+ * Returns how many concurrent holders a contender allows: any number for a shared lock, N for a semaphore, whose keys
+ * end in `-N`, and otherwise 1.
+ */
 export function capacityOf(key: string, isShared: boolean): number {
   if (isShared) return Number.POSITIVE_INFINITY;
   return Number(/-(\d+)$/.exec(key.slice(key.lastIndexOf('/')))?.[1] ?? 1);
 }
 
 /**
- * A contender is a holder if the number of contenders ahead of it is less than its own capacity and the capacity of
- * each of them.
+ * Counts the holders, given each contender's capacity in queue order. A contender is a holder if the number of
+ * contenders ahead of it is less than its own capacity and the capacity of each of them. For example, two readers, a
+ * writer and another reader, [Infinity, Infinity, 1, Infinity], give two holders.
  */
 export function occupancyOf(capacities: readonly number[]): Occupancy {
   let capacity = Number.POSITIVE_INFINITY;

@@ -1,4 +1,4 @@
-/** The panels that list journals and membership groups. */
+/** Two panels of the console's Coordination view: journals (append-only logs) and groups (sets of live clients). */
 import { escapeForDisplay } from '../api/bytes.js';
 import { count, plural } from '../ui/format.js';
 import { Panel } from './panel.js';

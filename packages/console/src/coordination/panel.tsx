@@ -1,6 +1,6 @@
 /**
- * A panel of the Coordination view, with a description, a list of instances and the command that creates one. Also the
- * polling hook that keeps the panels current.
+ * Shared parts of the console's Coordination view. `Panel` lists the resources of one kind, such as all locks, with a
+ * description and an example kvctl command. `usePolling()` keeps the data current.
  */
 import { useSignal } from '@preact/signals';
 import { type ComponentChildren, toChildArray } from 'preact';
@@ -14,7 +14,7 @@ const REFRESH_MS = 2_000;
 
 /**
  * Polls while the page is visible, and immediately when one of `inputs` changes. The result is null until the first
- * read completes.
+ * read completes. `problem` is the error message of the last read, or an empty string.
  */
 export function usePolling<T>(
   read: (signal: AbortSignal) => Promise<T>,

@@ -1,4 +1,7 @@
-/** Counts the jobs of a queue by state. */
+/**
+ * Counts the jobs of a queue by state, for the console. A queue is stored as keys below `kvd/queue/NAME/`, so the
+ * number of waiting jobs, for example, is the number of keys below `kvd/queue/NAME/ready/`.
+ */
 import { type Bytes, percentEncode } from '../api/bytes.js';
 import { callJson } from '../api/call.js';
 
@@ -30,6 +33,7 @@ export async function readQueue(name: Bytes, signal: AbortSignal): Promise<Queue
   return {
     name,
     counts: Object.fromEntries(await Promise.all(counts)),
+    // The key `kvd/queue/NAME/paused` exists while the queue is paused.
     isPaused: (await countKeys('paused')) > 0,
   };
 }

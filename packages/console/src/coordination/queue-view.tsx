@@ -1,6 +1,7 @@
 /**
- * Job queue views: a summary row for each queue, and the detail page of one queue with its jobs by state and its
- * schedules.
+ * The job queue pages of kvd's web console. `Queues` is the overview panel, with a row for each queue. `QueueView` is
+ * the page of one queue: its schedules (which add jobs repeatedly), its jobs in one state, and buttons to retry,
+ * delete, pause and resume.
  */
 import { useSignal } from '@preact/signals';
 import { type Bytes, bytesOf, percentEncode, escapeForDisplay } from '../api/bytes.js';
@@ -20,12 +21,14 @@ const COLLAPSED_LENGTH = 80;
 interface JobInfo {
   readonly id: string;
   readonly data?: unknown;
+  /** The number of attempts made so far. `attempts` is the maximum. */
   readonly attempt: number;
   readonly attempts?: number;
   readonly progress?: unknown;
   readonly result?: unknown;
   readonly error?: unknown;
   readonly addedMs?: number;
+  /** When the job started or, for a delayed job, when it is due. */
   readonly startMs?: number;
   readonly endMs?: number;
 }
@@ -42,9 +45,11 @@ interface Schedule {
 /** Reads JSON lines. Numbers that JavaScript would round are preserved exactly, if the browser supports that. */
 async function readLinesLosslessly<T>(path: string, signal: AbortSignal): Promise<T[]> {
   const { rawJSON } = JSON as { readonly rawJSON?: (text: string) => unknown };
+  // A JSON.parse reviver. `source` is the number's original text, which JSON.rawJSON keeps for JSON.stringify.
   const preserveNumbers = (_: string, value: unknown, { source = '' } = {}): unknown =>
     rawJSON && typeof value === 'number' && String(value) !== source ? rawJSON(source) : value;
   const lines = await (await call(path, { signal })).text();
+  // Turns the lines into one JSON array: every newline but the last becomes a comma.
   return JSON.parse(`[${lines.replace(/\n(?=.)/g, ',')}]`, preserveNumbers);
 }
 
@@ -82,10 +87,12 @@ export function QueueView({
   const state = JOB_STATES.find((each) => each === requestedState) ?? 'waiting';
   const path = `/v1/queues/${percentEncode(name)}`;
   const limit = useSignal(JOBS_SHOWN);
+  // Incremented after each button action, to make usePolling() read again at once.
   const changes = useSignal(0);
   const actionError = useSignal('');
   const { result, problem } = usePolling(
     async (signal) => {
+      // The schedules arrive as a single line that holds an array.
       const [queue, jobs, [schedules = []]] = await Promise.all([
         readQueue(name, signal),
         readLinesLosslessly<JobInfo>(`${path}?state=${state}&limit=${limit.value}`, signal),
@@ -96,7 +103,10 @@ export function QueueView({
     [limit.value, changes.value],
   );
 
-  /** A button that sends a request. Deletions cannot be undone, so they ask for confirmation first. */
+  /**
+   * A button that sends a request. Deletions cannot be undone, so they ask for confirmation first. `text` is the
+   * caption, and `label` the longer text for screen readers and the confirmation.
+   */
   const button = (text: string, label: string, method: 'POST' | 'DELETE', url: string) => {
     const send = async (): Promise<void> => {
       if (method === 'DELETE' && !confirm(`${label}?`)) return;

@@ -1,10 +1,14 @@
-/** Reads the data structures that are stored in the system keyspace (kvd/): journals, queues and groups. */
+/**
+ * Lists journals (append-only logs), job queues and groups (sets of live clients) for the console. All are stored as
+ * ordinary keys in the system keyspace, the keys below `kvd/`.
+ */
 import { type Bytes, readBytesField } from '../api/bytes.js';
 import { readAllLines } from '../api/streams.js';
 import { type QueueSummary, readQueue } from './queue-counts.js';
 
 export interface JournalSummary {
   readonly name: string;
+  /** The number of the journal's last entry. */
   readonly last: number;
 }
 
@@ -32,7 +36,8 @@ export async function readSystemResources(signal: AbortSignal): Promise<SystemRe
     readAllLines<object>(`/v1/folders?prefix=${QUEUES}&limit=${SHOWN_MAX}`, options),
     readAllLines<object>(`/v1/kv?prefix=${GROUPS}&limit=${MEMBERS_MAX}`, options),
   ]);
-  // Manually written keys can produce lines that are not folders, and folders that are not valid queue names.
+  // `/v1/folders` lists the direct children of a prefix, here one `kvd/queue/NAME/` for each queue. Keys written by
+  // hand can add children that are not folders, or are not valid queue names. Skip those.
   const names = queues
     .map((line) => readBytesField(line, 'folder').slice(QUEUES.length, -1))
     .filter((name) => name.length > 0 && name.length <= QUEUE_NAME_BYTES_MAX);
@@ -43,6 +48,7 @@ export async function readSystemResources(signal: AbortSignal): Promise<SystemRe
   };
 }
 
+/** Each member of a group has one key below `kvd/group/NAME/`. Collects the values of those keys by group name. */
 function groupsOf(entries: readonly object[]): GroupSummary[] {
   const byName = new Map<Bytes, Bytes[]>();
   for (const entry of entries) {

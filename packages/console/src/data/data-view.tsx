@@ -1,8 +1,11 @@
 /**
- * The Data view, a key browser: folders on one side, and the selected key or the folder's history on the other.
+ * The Data view of kvd's web console, a key browser: the contents of a folder on one side, and a side panel on the
+ * other. A folder is a key prefix, normally ending in `/`. The user's auth token may permit reading only some prefixes
+ * and key ranges, so the view shows only those.
  *
- * A folder is a key prefix, normally ending in `/`. The URL holds the view's state: `at` is the folder, `key` the
- * selected key, `was` a past revision to view, `show` the side panel, and `find` the search text.
+ * The URL holds the view's state: `at` is the folder, `key` the selected key, `was` a past revision to view, `show` the
+ * side panel (`key`, `history`, `deleted`, `new` or `find`), and `find` the search text. In this file, revision 0 means
+ * the current state.
  */
 import { useSignal } from '@preact/signals';
 import { useEffect, useMemo, useRef } from 'preact/hooks';
@@ -38,6 +41,7 @@ export function DataView() {
   if (rootPrefixes.length + readableRanges.value.length === 0)
     return <EmptyState>Your token has no read permission for any key.</EmptyState>;
   const key = query.get('key');
+  // The token may read the key but not list its folder: show the key alone.
   if (key !== undefined && mayReadKey(key) && (folder === undefined || !mayBrowse(folder)))
     return (
       <section class="side-panel" aria-label="Details">
@@ -147,7 +151,9 @@ function ReadableRoots({ prefixes, denied }: ReadableRootsProps) {
   );
 }
 
+/** The list of a folder's keys and subfolders, kept current by watches. */
 function Folder({ folder, revision, selectedKey }: Omit<FolderRowsProps, 'list' | 'filter'>) {
+  // The key ranges within the folder that the token may read. Each needs its own watch.
   const spans = useMemo(() => readableIn(folder), []);
   const filter = useSignal('');
   const prefix = folder + bytesOf(filter.value);
@@ -156,17 +162,21 @@ function Folder({ folder, revision, selectedKey }: Omit<FolderRowsProps, 'list' 
     [prefix],
   );
   const isWatched = revision === 0 && spans.length <= WATCHES_MAX;
+  // Set by watchChanges() while changes arrive too fast to show one by one.
   const isThrottled = useSignal(false);
   const isStale = hasNoQuorum.value;
   const endpoint = endpointUrl.value;
   const isReachable = reachability.value === 'open';
+  // Load the list, and again after a switch to another replica or when the quorum is lost or regained.
   useEffect(() => void list.reload(), [isStale, endpoint, list]);
   useEffect(() => {
+    // Retry a failed load once the replica responds again.
     if (isReachable && list.problem.peek() !== '') void list.reload();
   }, [isReachable]);
   useEffect(() => {
     const unsubscribe = onChanges((change) => {
       if (revision > 0) return;
+      // Null means that changes may have been missed.
       if (change === null) void list.reload();
       else if (change.key.startsWith(prefix)) void list.onChange(change.key, change.exists, change.revision);
     });
@@ -208,6 +218,7 @@ function Folder({ folder, revision, selectedKey }: Omit<FolderRowsProps, 'list' 
 function Breadcrumbs({ folder }: { readonly folder: Bytes }) {
   const start = readablePrefixes.value.find((prefix) => folder.startsWith(prefix)) ?? '';
   const rest = folder.slice(start.length);
+  // Splits after each slash: `a/b/c` becomes `a/`, `b/`, `c`.
   const parts = rest.match(/[^/]*\/|[^/]+$/g) ?? [];
   return (
     <nav class="breadcrumbs" aria-label="Breadcrumbs">

@@ -14,7 +14,10 @@ const CONTEXT_LINES = 3;
 /** For a change with more lines than this, only the beginning and the end are shown. */
 const CHANGED_LINES_MAX = 2_000;
 
-/** A line diff of two values. */
+/**
+ * A line diff of two values. Null means that the key did not exist. If a value is binary or the diff times out, only
+ * the sizes are shown.
+ */
 export function DiffView({ before, after }: { readonly before: Bytes | null; readonly after: Bytes | null }) {
   const changes = useMemo(() => {
     const [old, current] = [linesOf(before), linesOf(after)];

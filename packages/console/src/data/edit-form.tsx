@@ -1,6 +1,8 @@
 /**
- * The form for editing a key. It shows a diff before saving, and uses a conditional write so that it overwrites only
- * the version that the user saw.
+ * The web console's form for creating, editing or deleting a key. It has two steps: the user edits the value, then
+ * reviews a diff and saves. The write is conditional, so it overwrites only the version on which the edit was based. If
+ * another client changes the key in the meantime, the form offers a three-way merge. Unsaved text is kept as a draft,
+ * which is restored when the user returns to the key.
  */
 import { useSignal } from '@preact/signals';
 import { applyPatch, structuredPatch } from 'diff';
@@ -19,8 +21,9 @@ import { NoteFields } from './note-fields.js';
 import { EDITOR_PART_LENGTH, ValueEditor } from './value-editor.js';
 
 interface EditFormProps {
+  /** The key being edited. */
   readonly name: Bytes;
-  /** The key as it is now. */
+  /** The key's latest known value and revision, or null if the key does not exist. */
   readonly entry: Entry | null;
   readonly onDone: () => void;
   /** Called when the key has changed on the server and the page does not reflect that yet. */
@@ -32,9 +35,11 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
   /** The version of the key that the user saw. Only this version may be overwritten. */
   const baseEntry = useSignal(draft === undefined ? entry : draft.baseEntry);
   const stored = baseEntry.value === null ? '' : (textOf(baseEntry.value.value) ?? '');
+  // The text as first shown in the editor (JSON is pretty-printed), and `toStored`, which converts edited text back.
   const original = useMemo(() => toEditable(stored), [stored]);
   const text = useSignal(draft?.text ?? original.text);
   const reason = useSignal(draft?.reason ?? '');
+  // The callback turns an error into the message to show. A conflict needs none: `isOutdated` reports it below.
   const { errorMessage, rerun } = useAsyncTask((error) => {
     if (!isApiError(error, 'KVD_CONDITION_FALSE')) return errorMessageOf(error);
     onConflict();
@@ -46,11 +51,13 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
   const isBinary = baseEntry.value !== null && !isText(baseEntry.value.value);
   const isOutdated = entry?.modRevision !== baseEntry.value?.modRevision;
   const precondition = baseEntry.value === null ? 'if_absent' : `if_revision=${baseEntry.value.modRevision}`;
-  // Both are slow for a large value, so they are computed only in the review step, not while the user types.
+  // Encoding and checking a large value is slow, so `edited` and `syntaxError` are computed only in the review step.
   const edited = isReviewing.value ? bytesOf(original.toStored(text.value)) : '';
   const value = isBinary ? (file.value ?? baseEntry.value?.value ?? '') : edited;
   const syntaxError = isReviewing.value ? jsonSyntaxError(stored, text.value) : '';
+  // After a conflict, the text that the other client wrote.
   const theirs = isOutdated && !isBinary ? toEditable(textOf(entry?.value ?? '') ?? '').text : '';
+  // Applies the user's edits to the other client's text. The empty strings are the patch's file names and headers.
   const merge = (): void => {
     const patch = structuredPatch('', '', original.text, text.value, '', '', { context: 1 });
     const merged = applyPatch(theirs, patch);

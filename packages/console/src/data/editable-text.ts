@@ -16,6 +16,7 @@ export interface Editable {
 }
 
 export function toEditable(stored: string): Editable {
+  // `formatted` is non-null only for JSON that is stored on one line.
   const formatted = stored.trimEnd().includes('\n') ? null : prettyPrint(stored);
   if (formatted === null && stored.includes('\r\n') && !NON_CRLF_LINE_END.test(stored))
     return {

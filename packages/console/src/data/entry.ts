@@ -1,4 +1,4 @@
-/** Reads one key (`GET /v1/kv`). */
+/** Reads one key for the console's key browser (`GET /v1/kv`). */
 import { type Bytes, readBytesField, percentEncode } from '../api/bytes.js';
 import { readAllLines } from '../api/streams.js';
 
@@ -11,7 +11,9 @@ export interface Entry {
 }
 
 /**
- * Returns null if the key does not exist. It uses a single-key scan, for which a missing key is not an error.
+ * Reads a key at `revision` (0: the current state). Returns null if the key does not exist. The request scans the range
+ * that holds only this key, because a scan does not report a missing key as an error.
+ *
  * @throws ApiError
  */
 export async function readEntry(key: Bytes, revision: number, signal: AbortSignal): Promise<Entry | null> {

@@ -1,6 +1,10 @@
 /**
- * The keys and subfolders of a folder (a key prefix, with `/` as the separator), loaded page by page and updated as
- * changes arrive.
+ * The model behind the list in the console's key browser. A folder is a key prefix, with `/` as the separator: the keys
+ * `app/a` and `app/db/x` give the folder `app/` two rows, the key `app/a` and the subfolder `app/db/`.
+ *
+ * `FolderList` loads the sorted rows page by page from `GET /v1/folders`, and its owner passes it the changes that a
+ * watch reports. The user's token may permit reading only some key ranges of the folder, called spans. They are read
+ * one after another.
  */
 import { signal } from '@preact/signals';
 import { type Bytes, readBytesField, percentEncode } from '../api/bytes.js';
@@ -13,6 +17,7 @@ export interface FolderRow {
   /** A whole key, or the prefix of a folder. */
   readonly name: Bytes;
   readonly isFolder: boolean;
+  /** The revision of the key's last change. 0 for a subfolder that has not changed since it was listed. */
   readonly revision: number;
   /** The time, in ms, of the last change that arrived while the folder was open, or 0 if there was none. */
   readonly changedAt: number;
@@ -20,6 +25,7 @@ export interface FolderRow {
 
 const FIRST_PAGE_SIZE = 200;
 const PAGE_SIZE = 1_000;
+/** The maximum number of rows that reload() requests at once. */
 const RELOADED_MAX = 5_000;
 
 export class FolderList {
@@ -73,9 +79,13 @@ export class FolderList {
     await this.loadMore();
   }
 
-  /** Returns false if nothing was loaded. */
+  /**
+   * Loads the page that begins at `from`. An empty `from` starts over and replaces all rows. Returns false if the
+   * request failed or was aborted.
+   */
   async #load(from: Bytes): Promise<boolean> {
     try {
+      // The size of the first page. On a reload, it covers the rows that were already loaded.
       const first = Math.min(Math.max(FIRST_PAGE_SIZE, this.rows.length), RELOADED_MAX);
       if (from === '') this.#spanIndex = 0;
       const lines = await this.#fetchPage(from, from === '' ? first : PAGE_SIZE);
@@ -89,7 +99,7 @@ export class FolderList {
           : readBytesField(continuation, 'next');
       for (const line of lines) {
         const row = rowOf(line);
-        // A folder may be in several spans.
+        // A subfolder that overlaps several spans is returned once for each span. List it only once.
         if (line !== continuation && row.name !== this.rows.at(-1)?.name) this.rows.push(row);
       }
       this.isComplete.value = this.#next === null;
@@ -103,7 +113,7 @@ export class FolderList {
 
   #fetchPage(from: Bytes, limit: number): Promise<object[]> {
     const { from: start = '', to = '' } = this.spans[this.#spanIndex] ?? {};
-    // A replica of an older release does not accept the `to` parameter.
+    // Send `to` only if the span ends before the folder does, because a replica of an older release rejects it.
     const end = to === spanOf(this.prefix).to ? '' : `&to=${percentEncode(to)}`;
     const at = `&from=${percentEncode(from === '' ? start : from)}${end}`;
 
@@ -118,6 +128,7 @@ export class FolderList {
     const name = isFolder ? key.slice(0, slash + 1) : key;
     // This row was not loaded yet, and will come with the next page.
     if (this.#next !== null && this.#next !== '' && name >= this.#next) return;
+    // A subfolder disappears only when its last key is deleted.
     const stillExists = exists || (isFolder && (await hasKeys(name)));
     const index = this.#indexOf(name);
     const isListed = this.rows[index]?.name === name;

@@ -1,6 +1,9 @@
 /**
- * The rows of a folder, as a virtualized list. Only the visible rows are in the DOM, so a million rows scroll as fast
- * as ten.
+ * The scrolling list of keys and subfolders in the console's key browser, with a filter field above it. A folder is a
+ * key prefix, and `FolderList` loads its rows page by page. The list is virtualized: only the visible rows are in the
+ * DOM, so a million rows scroll as fast as ten.
+ *
+ * In links, `at` is the folder to open, `key` the selected key, and `was` a past revision to view.
  */
 import { type Signal, useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
@@ -17,9 +20,11 @@ import type { FolderList } from './folder-listing.js';
 import { type FolderRow, hasKeys } from './folder-listing.js';
 
 const ROW_HEIGHT = 32;
+/** How many extra rows are rendered above and below the visible ones. */
 const OVERSCAN_ROWS = 12;
 /** The next page is requested when this many rows are left. */
 const PREFETCH_ROWS = 400;
+/** How long a row stays highlighted after its key has changed. */
 const HIGHLIGHT_MS = 3_000;
 const DEBOUNCE_MS = 300;
 
@@ -29,6 +34,7 @@ export interface FolderRowsProps {
   readonly filter: Signal<string>;
   readonly folder: Bytes;
   readonly selectedKey: Bytes;
+  /** The past revision being viewed, or 0 for the current state. */
   readonly revision: number;
 }
 
@@ -46,13 +52,14 @@ export function FolderRows({ list, filter, folder, selectedKey, revision: viewed
     observer.observe(box);
     return () => observer.disconnect();
   }, []);
-  // Opening a folder removes the old rows, and the focus is lost with them.
+  // Reading `version` also subscribes this component, so it renders again when the rows change.
   const isLoaded = list.version.value > 0;
   useEffect(() => {
+    // Opening a folder removes the old rows, and the keyboard focus with them. Move the focus to the first new row.
     const isFocusLost = document.activeElement === document.body && hasNavigated.value;
     if (isLoaded && isFocusLost) (container.current?.querySelector('a') ?? container.current)?.focus();
   }, [isLoaded]);
-  // Reading `version` subscribes this component, so it renders again when the rows change.
+  // An incomplete list without rows is still loading.
   const isEmpty = isLoaded && list.isComplete.value && list.rows.length === 0;
   const first = Math.max(0, Math.floor(top.value / ROW_HEIGHT) - OVERSCAN_ROWS);
   const last = Math.ceil((top.value + height.value) / ROW_HEIGHT) + OVERSCAN_ROWS;
@@ -123,8 +130,8 @@ export function FolderRows({ list, filter, folder, selectedKey, revision: viewed
 }
 
 /**
- * Fetches the kind and size of the visible values, by key. Each costs the replica a read, so the request is debounced
- * until scrolling stops.
+ * Returns a label with the kind and size of the value for each visible key. Each value costs the replica a read, so the
+ * request is debounced until scrolling stops.
  */
 function useDetails(
   { prefix, revision, version }: FolderList,
@@ -137,6 +144,7 @@ function useDetails(
     async (signal) => {
       await sleep(DEBOUNCE_MS);
       if (from === undefined || signal.aborted) return;
+      // `to` is exclusive. Appending a zero byte makes the range include `last`.
       const path = `/v1/folders?details&prefix=${percentEncode(prefix)}&from=${percentEncode(from)}&to=${percentEncode(`${last}\0`)}`;
       // The list is still correct without the details: a replica of an older release does not provide them, and a token
       // may lack permission for some keys.
@@ -164,6 +172,7 @@ function KeyFilter({ folder: at, revision, filter }: Omit<FolderRowsProps, 'list
   const jump = async (): Promise<void> => {
     const typed = bytesOf(filter.value);
     const was = revisionQueryOf(revision);
+    // The text is relative to the open folder, unless it matches no key there but does match as a full key prefix.
     const isAbsolute =
       at !== '' && !(await hasKeys(at + typed, revision)) && (await hasKeys(typed, revision));
     const isKey = isAbsolute && (await readEntry(typed, revision, new AbortController().signal)) !== null;

@@ -1,5 +1,7 @@
 /**
- * The change history of a key or folder: who changed what, when and why, with controls to restore an earlier revision.
+ * The change history of a key or folder (a key prefix) in kvd's web console. For each retained revision, the cluster
+ * records the time, the author (`principal`), an optional reason, and the keys that changed (`events`). This file lists
+ * the revisions newest first, filters them in the browser, and offers to restore keys to an earlier revision.
  */
 import { historySentence } from '@kvd/health';
 import { type Signal, useSignal } from '@preact/signals';
@@ -58,17 +60,22 @@ interface HistoryListProps {
   readonly range: KeySelector;
   /** Changes whenever there may be new revisions. */
   readonly version?: number;
-  /** The initial filter. */
+  /** The filter to start with. If one is given, the filter form is hidden. */
   readonly initialFilter?: HistoryCriteria;
 }
 
+/** The list of revisions that changed keys in `range`. The view of a single key uses it too. */
 export function HistoryList({ range, version = 0, initialFilter = NO_FILTER }: HistoryListProps) {
+  // The loaded revisions that match the filter. Null until the first read completes.
   const found = useSignal<readonly HistoryRevision[] | null>(null);
   /** The revision at which to continue reading, or 0 if there is nothing older. */
   const next = useSignal(0);
   const criteria = useSignal(initialFilter);
+  // Incremented after each restore, to reload the list.
   const restoreCount = useSignal(0);
   const { isBusy, errorMessage, rerun } = useAsyncTask();
+  // Reads backward from revision `from` (0: the latest) and appends the matches to `loaded`, until the list has
+  // `targetCount` revisions, the history ends, or SCANNED_REVISIONS_MAX revisions have been scanned.
   const read = (from: number, loaded: readonly HistoryRevision[], targetCount: number): void =>
     rerun(async (signal) => {
       const filter = criteria.peek();
@@ -77,6 +84,7 @@ export function HistoryList({ range, version = 0, initialFilter = NO_FILTER }: H
       for (let scanned = 0; scanned < SCANNED_REVISIONS_MAX; scanned += PAGE_SIZE) {
         const part = await readHistory(range, position, PAGE_SIZE, signal);
         all = [...all, ...part.filter((entry) => matchesFilter(entry, filter))];
+        // Undefined if the page is not full, which means that the history ends here.
         const oldest = part[PAGE_SIZE - 1];
         position = oldest === undefined || oldest.atMs < filter.fromMs ? 0 : oldest.revision - 1;
         if (position === 0 || all.length >= targetCount) break;
@@ -134,12 +142,14 @@ interface RevisionProps {
   readonly onRestored: () => void;
 }
 
+/** One revision: its author and reason, a diff for each changed key, and a button to undo it. */
 function Revision({ entry, range, onRestored }: RevisionProps) {
   const { revision, atMs, principal, reason, events } = entry;
   const isRestoring = useSignal(false);
   const { by, name } = range;
   const isKey = by === 'key';
   const keys = events.map(({ key }) => key);
+  // The choices that the restore form offers: just the key, or any folder that contains all the changed keys.
   const ranges = isKey ? [range] : enclosingRanges(keys, name);
   return (
     <li>
@@ -184,6 +194,7 @@ const ACTIONS: readonly KeyAction[] = ['created', 'changed', 'deleted'];
 function HistoryFilter({ criteria }: { readonly criteria: Signal<HistoryCriteria> }) {
   const updateCriteria = (part: Partial<HistoryCriteria>): void => {
     const next = { ...criteria.peek(), ...part };
+    // Other code compares with NO_FILTER by identity, so use that very object when every field has its default.
     const isUnfiltered = Object.entries(NO_FILTER).every(
       ([name, value]) => Reflect.get(next, name) === value,
     );

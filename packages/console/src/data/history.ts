@@ -1,9 +1,12 @@
-/** Reads the change history of a key or folder, newest first (`GET /v1/history`). */
+/**
+ * Reads and filters the change history of a key or folder (a key prefix) for the console, newest first (`GET
+ * /v1/history`). For each revision, the history has the time, the author, a reason, and the changed keys.
+ */
 import { type Bytes, readBytesField, percentEncode } from '../api/bytes.js';
 import { isApiError } from '../api/call.js';
 import { readAllLines } from '../api/streams.js';
 
-/** One key, or all with a prefix. */
+/** Selects the single key `name`, or all keys with the prefix `name`. */
 export interface KeySelector {
   readonly by: 'key' | 'prefix';
   readonly name: Bytes;
@@ -20,6 +23,7 @@ export interface KeyEvent {
 export interface HistoryRevision {
   readonly revision: number;
   readonly atMs: number;
+  /** The author of the change, or an empty string if unknown. */
   readonly principal: string;
   readonly reason: string;
   readonly events: readonly KeyEvent[];
@@ -61,12 +65,14 @@ export function matchesFilter(
 }
 
 /**
- * Returns the ranges that can be restored to undo a revision, smallest first: the keys that it changed, then each
- * enclosing folder up to the open one. Other keys in a folder may have been changed since.
+ * Returns the ranges that the user can restore to undo a revision that changed `keys`, smallest first: the key itself
+ * if there is only one, then each folder that contains all the keys, up to the open folder `prefix`. For `a/b/x` in the
+ * folder `a/`, these are `a/b/x`, `a/b/` and `a/`. Restoring a folder also undoes later changes to its other keys.
  */
 export function enclosingRanges(keys: readonly Bytes[], prefix: Bytes): KeySelector[] {
   const [first = prefix, ...others] = keys;
   const ranges: KeySelector[] = others.length === 0 ? [{ by: 'key', name: first }] : [];
+  // The length of the longest common prefix of the keys.
   let length = first.length;
   for (const key of others) while (!key.startsWith(first.slice(0, length))) length -= 1;
   for (let end = length; end > prefix.length; end -= 1)
@@ -74,6 +80,7 @@ export function enclosingRanges(keys: readonly Bytes[], prefix: Bytes): KeySelec
   return [...ranges, { by: 'prefix', name: prefix }];
 }
 
+/** One JSON line of the response. */
 interface HistoryLine {
   readonly revision: number;
   readonly time: string;
@@ -82,7 +89,7 @@ interface HistoryLine {
   readonly events: readonly (object & { readonly type: string; readonly previous?: object })[];
 }
 
-/** @param from the newest revision to read; 0: the latest */
+/** Reads up to `limit` lines of history, backward from revision `from`. A `from` of 0 means the latest revision. */
 export async function readHistory(
   range: KeySelector,
   from: number,
@@ -115,7 +122,7 @@ async function fetchHistoryLines(query: string, limit: number, signal: AbortSign
   try {
     return await readAllLines<HistoryLine>(`/v1/history?${query}&reverse&limit=${limit}`, { signal });
   } catch (error) {
-    // A replica of an older release can only return the oldest first.
+    // A replica of an older release rejects `reverse` with status 400. Read everything, oldest first, and reverse it.
     if (!isApiError(error, 400)) throw error;
     const all = await readAllLines<HistoryLine>(`/v1/history?${query}`, { signal });
     return all.slice(-limit).reverse();

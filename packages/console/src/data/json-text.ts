@@ -11,7 +11,7 @@ export interface JsonToken {
   readonly text: string;
 }
 
-/** Indentation grows with the square of the depth: 40 KB of brackets would become 800 MB. */
+/** Deeper JSON is not formatted. Total indentation is quadratic in the depth: 40 KB of brackets would become 800 MB. */
 const DEPTH_MAX = 64;
 const TOKEN_PATTERN = /"(?:[^"\\]|\\.)*"|-?\d[\d.eE+-]*|true|false|null|[{}[\],:]/g;
 
@@ -54,6 +54,7 @@ export function tokenizeJson(text: string): readonly JsonToken[] | null {
     const [before = '', next = ''] = [parts[i - 1], parts[i + 1]];
     if (part.startsWith('"')) return { kind: next === ':' ? 'name' : 'text', text: part };
     if (/\w/.test(part)) return { kind: /^[tfn]/.test(part) ? 'word' : 'number', text: part };
+    // Punctuation. Break the line after `{`, `[` and `,` and before `}` and `]`, but keep `{}` and `[]` on one line.
     let text = part === ':' ? ': ' : part;
     if ('{['.includes(part)) depth += 1;
     if ('}]'.includes(part)) {

@@ -1,4 +1,4 @@
-/** The detail view of one key: its value, the edit form, and its history. */
+/** The side panel for one key in the key browser of kvd's web console: its value, the edit form, and its history. */
 import { useSignal } from '@preact/signals';
 import { useEffect, useMemo } from 'preact/hooks';
 import { type Bytes, hexOf, isText, escapeForDisplay, textOf, toArray } from '../api/bytes.js';
@@ -17,6 +17,7 @@ import { onChanges } from './watch-prefix.js';
 import { HistoryList } from './history-view.js';
 import { tokenizeJson } from './json-text.js';
 
+/** Shows the key `name` at `revision`. Revision 0 means the current state, which is editable and updates live. */
 export function KeyView({
   name,
   revision,
@@ -29,7 +30,9 @@ export function KeyView({
   // Undefined while loading; null if the key does not exist.
   const entry = useSignal<Entry | null | undefined>(undefined);
   const { errorMessage, rerun } = useAsyncTask();
+  // Incremented to read the key and its history again. Unrelated to the key's own `version`.
   const version = useSignal(0);
+  // Reopen the editor if the user left an unsaved draft of this key.
   const isEditing = useSignal(revision === 0 && draftOf(name) !== undefined);
   useEffect(() => {
     rerun(async (signal) => {
@@ -39,6 +42,7 @@ export function KeyView({
   useEffect(
     () =>
       onChanges((change) => {
+        // The open folder's watch reports the changes. Null means that changes may have been missed.
         if ((change === null || change.key === name) && revision === 0) reload();
       }),
     [],
@@ -93,7 +97,7 @@ export function KeyView({
   );
 }
 
-/** Quotes the name for a shell. */
+/** Formats a key as an argument of kvctl: quoted for the shell, or in hex if it is not printable text. */
 function quoteKey(name: Bytes): string {
   const text = textOf(name);
   if (text === null || text !== escapeForDisplay(name)) return `--hex ${hexOf(name)}`;
@@ -119,7 +123,9 @@ function LongName({ name }: { readonly name: Bytes }) {
 
 /** The number of characters shown until the user expands a value. More would make the page slow. */
 const SHOWN_MAX = 100_000;
+/** The number of bytes shown of a binary value. */
 const HEX_SHOWN_MAX = 4_096;
+/** Bytes per line of the hex dump. */
 const HEX_LINE = 16;
 
 /** Shows a value: JSON pretty-printed, other text verbatim, and binary data as hex. */
@@ -159,6 +165,7 @@ function ValueView({ value }: { readonly value: Bytes }) {
   );
 }
 
+/** Shows a text value. JSON is highlighted, with a button that switches to the raw text. */
 function Text({ text }: { readonly text: string }) {
   const json = useMemo(() => (text.length > SHOWN_MAX ? null : tokenizeJson(text)), [text]);
   const isRaw = useSignal(false);
@@ -181,6 +188,7 @@ function Text({ text }: { readonly text: string }) {
   );
 }
 
+/** Formats a hex dump: offset, hex bytes and ASCII. A full line of 16 bytes has 47 characters of hex. */
 function hexLines(value: Bytes): string {
   const shown = value.slice(0, HEX_SHOWN_MAX);
   const lines: string[] = [];

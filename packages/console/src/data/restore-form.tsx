@@ -1,4 +1,8 @@
-/** The form that restores keys to an earlier revision (`POST /v1/restore`). */
+/**
+ * The console's form that restores a key or a folder (a key prefix) to its state at an earlier revision, by writing the
+ * old values again. It calls `POST /v1/restore` twice: first as a dry run (`plan: true`) to preview the changes, then,
+ * when the user confirms, to apply them. Each response is JSON lines: the affected keys, and totals.
+ */
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { bytesField, readBytesField, bytesOf, escapeForDisplay } from '../api/bytes.js';
@@ -29,9 +33,7 @@ interface RestoreFormProps {
   readonly onDone: () => void;
 }
 
-/**
- * Restores a key or folder to an earlier revision. It previews the changes first, then applies them in one transaction.
- */
+/** The restore is one transaction if it fits. Otherwise the form warns the user and allows several (`parts: true`). */
 export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
   const selectedIndex = useSignal(0);
   const { by, name } = ranges[selectedIndex.value] as KeySelector;
@@ -67,7 +69,8 @@ export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
   const changes = (plan.value ?? []).filter((line) => 'key' in line || 'keyBase64' in line);
   const needsSeveralTransactions = isTooLarge.value || changes.length > TXN_KEYS_MAX;
   const restore = async (): Promise<void> => {
-    // Restores what was shown, and only if nothing has changed since.
+    // The dry run returns `ifUnchangedSince`. Sending it back makes the restore fail if the keys have changed since the
+    // preview.
     const { ifUnchangedSince } = plan.value?.find((line) => 'ifUnchangedSince' in line) ?? {};
     const lines = await readAllLines<object>('/v1/restore', {
       method: 'POST',
@@ -132,6 +135,7 @@ function operationOf(line: object): string {
   return type === 'delete' ? 'delete' : 'put';
 }
 
+/** The "and N other keys" line below a truncated list. Renders nothing unless `count` is positive. */
 export function OtherKeys({ count }: { readonly count: number }) {
   return count > 0 && <HelpText>and {plural(count, 'other key')}</HelpText>;
 }

@@ -1,4 +1,8 @@
-/** Searches keys and values for words in any order (`GET /v1/search`). The hits appear as they are found. */
+/**
+ * The search panel of the console's key browser. It finds the keys in a folder (a key prefix) whose name or value
+ * contains the given words, in any order. The replica scans the keys (`GET /v1/search`), and hits appear as they are
+ * found.
+ */
 import { useSignal } from '@preact/signals';
 import { useLayoutEffect } from 'preact/hooks';
 import {
@@ -26,19 +30,23 @@ interface Hit {
 /** After this many hits, the search pauses until the user continues it. */
 const HITS_PER_PAGE = 100;
 
+/**
+ * `text` is the submitted search, taken from the URL. Submitting the form changes the URL, which starts a new search.
+ */
 export function SearchView({ folder, text, closeHref }: FolderPanelProps & { readonly text: Bytes }) {
   const typed = useSignal(textOf(text) ?? '');
   const hits = useSignal<readonly Hit[]>([]);
   /** The key at which the next request continues, or null if the whole range has been scanned. */
   const next = useSignal<Bytes | null>('');
 
+  // How many keys the replica has examined so far.
   const scanned = useSignal(0);
   const { isBusy, errorMessage, run, stop } = useAsyncTask((error) =>
     isApiError(error, 404) ? 'The version of this replica does not support search.' : errorMessageOf(error),
   );
   /**
-   * Sends one search request. It ends after a bounded amount of work, with or without a hit. Its line with the field
-   * `more` then says where to continue.
+   * Sends one search request. The replica stops after a bounded amount of work, even without a hit. If keys remain, it
+   * sends a line with the field `more`, in which `next` is the key to continue at and `keys` the number examined.
    */
   const fetchHits = async (from: Bytes, limit: number, signal: AbortSignal): Promise<void> => {
     const path = `/v1/search?text=${percentEncode(text)}&words&prefix=${percentEncode(folder)}&ignore_case&limit=${limit}&from=${percentEncode(from)}`;
@@ -51,6 +59,7 @@ export function SearchView({ folder, text, closeHref }: FolderPanelProps & { rea
       }
       const key = readBytesField(line, 'key');
       hits.value = [...hits.value, { key, excerpt: readBytesField(line, 'excerpt') }];
+      // If the user stops the search now, it can continue just after this key.
       next.value = `${key}\0`;
     }
     next.value = nextKey;

@@ -1,4 +1,4 @@
-/** The text area in which a value is edited. */
+/** The text area in which a console user edits the value of a key. */
 import { type Signal, useSignal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
 
@@ -7,11 +7,13 @@ export const EDITOR_PART_LENGTH = 40_000;
 
 /** The text editor. A long text is edited one part at a time. */
 export function ValueEditor({ text }: { readonly text: Signal<string> }) {
+  // Splits the text into parts. Each part runs on to the end of its last line, by at most 1,000 more characters.
   const parts = useMemo(
     () => text.peek().match(new RegExp(`[^]{1,${EDITOR_PART_LENGTH}}.{0,1000}\\n?`, 'gu')) ?? [''],
     [],
   );
   const partIndex = useSignal(0);
+  // The index of the first part that contains `query`, or 0 if none does.
   const find = (query: string): number =>
     Math.max(
       0,

@@ -1,4 +1,7 @@
-/** Watches a prefix for changes while it is displayed (`GET /v1/watch`). */
+/**
+ * Keeps the console's key browser live. `watchChanges()` watches the key ranges of the open folder (a key prefix)
+ * through `GET /v1/watch`. Every change is passed to the components that subscribed with `onChanges()`.
+ */
 import type { Signal } from '@preact/signals';
 import { type Bytes, readBytesField, percentEncode } from '../api/bytes.js';
 import { isAborted } from '../api/call.js';
@@ -33,13 +36,14 @@ export function onChanges(listener: Listener): () => void {
 export const WATCHES_MAX = 3;
 
 /**
- * Watches a key range and notifies the listeners, until `stop` is aborted. `isThrottled` is set while there are too
- * many changes to show individually. The watch resumes after a pause.
+ * Watches a key range while the page is visible, and notifies the listeners, until `stop` is aborted. If changes exceed
+ * EVENTS_PER_SECOND_MAX, the watch is closed, `isThrottled` is set, and a new watch opens after a pause.
  */
 export function watchChanges(span: KeySpan, stop: AbortSignal, isThrottled: Signal<boolean>): Promise<void> {
   let isFirst = true;
   const onOpen = (): void => {
     isThrottled.value = false;
+    // A reopened watch starts at the present, so the listeners may have missed changes.
     if (!isFirst) for (const listener of listeners) listener(null);
     isFirst = false;
   };
@@ -75,6 +79,7 @@ async function watch(
       );
     } catch (error) {
       if (signal.aborted) return;
+      // Aborted through `attempt`, because there were too many events.
       if (isAborted(error)) {
         isThrottled.value = true;
         await sleep(THROTTLE_PAUSE_MS);

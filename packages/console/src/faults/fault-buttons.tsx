@@ -1,4 +1,8 @@
-/** Buttons that inject faults into a replica. They are available only on local test clusters. */
+/**
+ * The console's buttons that inject faults into one replica: kill, pause or isolate it, wipe or slow down its disk, or
+ * disable one of its Paxos roles. They appear only on a local test cluster, which runs on one machine and accepts fault
+ * requests such as `{ do: 'kill', replica: 2 }`.
+ */
 import { signal, useSignal } from '@preact/signals';
 import { isApiError, errorMessageOf } from '../api/call.js';
 import { Button } from '../ui/controls.js';
@@ -25,6 +29,7 @@ const FAULTS: Readonly<Record<string, readonly FaultButton[]>> = {
   'cut-off': [['reconnect', 'Reconnect', 'Heal the partition']],
 };
 
+/** The Paxos roles that can be killed separately, each with its tooltip. */
 const ROLES: readonly (readonly [string, string])[] = [
   ['proposer', 'The Paxos role that leads. Without it, the replica cannot propose values.'],
   ['acceptor', 'The Paxos role that votes. Without it, the replica accepts no values.'],
@@ -37,15 +42,17 @@ const SLOW_MS = 500;
 /** The replicas whose disks this page has slowed down. */
 const slowDiskIds = signal<ReadonlySet<number>>(new Set());
 
+/** Sends a fault request for this replica. `onEnd` runs when the request ends, whether or not it succeeded. */
 type InjectFault = (request: object, onEnd?: () => void) => void;
 
 export function FaultButtons({ id }: { readonly id: number }) {
-  // If the page's own endpoint was killed, there is no response.
+  // Status 0 means no response. That is expected if the fault killed the replica that this page talks to.
   const { isBusy, errorMessage, run } = useAsyncTask((error) =>
     isApiError(error, 0) ? '' : errorMessageOf(error),
   );
   const isConfirmingWipe = useSignal(false);
   const state = processStateOf(id);
+  // The state of the process is known only on a local test cluster.
   if (state === undefined) return null;
   const inject: InjectFault = (request, onEnd) => {
     isConfirmingWipe.value = false;
@@ -87,10 +94,11 @@ export function FaultButtons({ id }: { readonly id: number }) {
 }
 
 /**
- * The warning shown before a disk is wiped. A value stored on only a minority of disks looks the same whether or not it
- * was chosen, so it may be lost.
+ * The warning shown before the disk of replica `id` is wiped. Recovery needs a majority of the voters with their data
+ * intact, because a minority cannot tell whether a value that it holds was chosen.
  */
 function wipeWarning(id: number): string {
+  // The other voters that are still reporting (not `silent`) and currently vote.
   const intactVoters = voters.value.filter((voter) => {
     const other = replicas.value.get(voter.id);
     return voter.id !== id && other?.silent === false && other.lastEvent.status?.role !== 'learner';
@@ -102,6 +110,7 @@ function wipeWarning(id: number): string {
 
 /** Injects faults into one Paxos role of a replica, or into its disk. */
 function ComponentFaults({ id, inject }: { readonly id: number; readonly inject: InjectFault }) {
+  // The Paxos roles that have been killed on this replica.
   const down = replicas.value.get(id)?.lastEvent.status?.down ?? [];
   const isSlow = slowDiskIds.value.has(id);
   const toggleSlowDisk = (): void =>

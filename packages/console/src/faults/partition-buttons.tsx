@@ -1,6 +1,6 @@
 /**
- * Buttons that inject network partitions into a local test cluster, by link or by group, and the list of active
- * partitions.
+ * The console's buttons that partition the network of a local test cluster (one that runs on a single machine and
+ * allows fault injection), and the notice that lists the active partitions.
  */
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
@@ -16,12 +16,14 @@ const POLL_MS = 1_000;
 /** Buttons that cut any network link, or isolate any group of replicas. */
 export function PartitionButtons({ ids }: { readonly ids: readonly number[] }) {
   const { isBusy, errorMessage, run } = useAsyncTask();
+  // The ids of the replicas whose checkboxes are checked.
   const group = useSignal<readonly number[]>([]);
   const selected = group.value.filter((id) => ids.includes(id));
   const others = ids.filter((id) => !selected.includes(id));
   const toggle = (id: number): void => {
     group.value = selected.includes(id) ? selected.filter((other) => other !== id) : [...selected, id];
   };
+  // A button that cuts every link between the groups of replicas in `sides`.
   const button = (title: string, sides: PartitionGroups) => (
     <Button
       key={title}

@@ -1,4 +1,4 @@
-/** Injects network partitions into a local test cluster. The replicas heal them automatically. */
+/** Partitions the network of a local test cluster for the console's fault buttons. A partition heals after 30 s. */
 import { endpointId, members, switchToMember } from '../state/cluster.js';
 import { injectFault } from '../state/local.js';
 
@@ -8,7 +8,8 @@ export type PartitionGroups = readonly (readonly number[])[];
 /** @throws ApiError */
 export async function injectPartition(sides: PartitionGroups): Promise<void> {
   await injectFault({ do: 'cut', sides });
-  // Switch to the replica that can reach the most peers, since it shows best what happens next.
+  // Connect the page to the replica that can still reach the most peers, since that replica knows the most about what
+  // happens next.
   const reachableCount = (a: number): number =>
     members.value.filter(({ id }) => !areSeparated(a, id, sides)).length;
   const [best] = members.value.toSorted((a, b) => reachableCount(b.id) - reachableCount(a.id));

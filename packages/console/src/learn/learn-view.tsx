@@ -1,7 +1,9 @@
 /**
- * The Learn view: a list of Paxos lessons, or the lesson selected by the URL.
+ * The Learn view of kvd's web console: a list of Paxos lessons, or the lesson that the URL's `scenario` names.
  *
- * A lesson is a recorded simulator run, shown as a sequence of moments: narrated snapshots of the cluster (lesson.ts).
+ * A lesson is a recorded run of kvd's simulator, shown as a slide show. Each slide is a `Moment` (lesson.ts): a
+ * snapshot of the cluster, a `sentence` about what happened, the Paxos rule behind it (`why`), and sometimes a
+ * multiple-choice question that the next moment answers.
  */
 import { useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect } from 'preact/hooks';
@@ -69,11 +71,12 @@ interface LessonViewProps {
   readonly next: Lesson | undefined;
 }
 
-/** One lesson: what happens, why, and a question before the answer; below it the disks and the messages. */
+/** Plays one lesson: the narration and question of the current moment, and below them the disks and messages. */
 function LessonView({ lesson: { name, title, about, moments }, next }: LessonViewProps) {
   /** The user's answers, by the index of the moment that posed the question. */
   const answers = useSignal<Readonly<Record<number, number>>>({});
-  // Autoplay allows time to read each moment, and pauses at unanswered questions.
+  // Autoplay (`true`) from moment 0. The callback returns how long to stay on a moment: long enough to read it, or null
+  // to wait at an unanswered question.
   const player = usePlayer(0, moments.length - 1, true, (index) => {
     const { sentence, why, question } = moments[index] as Moment;
     return question !== null && !(index in answers.value)
@@ -88,6 +91,7 @@ function LessonView({ lesson: { name, title, about, moments }, next }: LessonVie
     answers.value = { ...answers.value, [at]: choice };
     player.position.value += 1;
   };
+  // A button that skips to the next moment that has the flag `mark`.
   const jump = (label: string, mark: 'isElection' | 'isFault') => {
     const index = moments.findIndex((moment, i) => i > at && moment[mark]);
     return (
@@ -141,6 +145,7 @@ function LessonView({ lesson: { name, title, about, moments }, next }: LessonVie
   );
 }
 
+/** Reveals the answer to the previous moment's question. `choice` is undefined if the user skipped the question. */
 function AnswerFeedback({
   question,
   choice,
@@ -148,6 +153,7 @@ function AnswerFeedback({
   readonly question: Question;
   readonly choice: number | undefined;
 }) {
+  // `right` is the index of the correct answer, and `fails[i]` explains why answer i is wrong.
   const { answers, right, fails } = question;
   const [kind, label] =
     choice === undefined

@@ -1,6 +1,6 @@
 /**
- * The lessons recorded by the simulator (packages/sim/src/lessons). They are loaded lazily, when the Learn view is
- * opened.
+ * The types and the loader of the Paxos lessons in the console's Learn view. A lesson is a narrated run of kvd's
+ * simulator (packages/sim/src/lessons), stored in lessons.json. That file is loaded only when the view is opened.
  */
 import { signal } from '@preact/signals';
 
@@ -9,12 +9,14 @@ export interface Lesson {
   readonly title: string;
   /** A one-line summary. */
   readonly about: string;
+  /** The random seed of the simulator run. */
   readonly seed: number;
   readonly moments: readonly Moment[];
 }
 
 /** One step of a lesson: a narrated snapshot of the cluster. The field names are those of lessons.json. */
 export interface Moment {
+  /** What happened in this moment. */
   readonly sentence: string;
   /** The general Paxos rule that explains this moment. */
   readonly why: string;
@@ -23,11 +25,10 @@ export interface Moment {
   readonly isFault: boolean;
   readonly isElection: boolean;
   readonly replicas: readonly LessonReplica[];
-  /**
-   * The values that a majority has had on disk in each slot. More than one value means that an invariant was violated.
-   */
+  /** For each slot, the values that a majority has ever had on disk. Two values in one slot are a safety violation. */
   readonly chosen: readonly { readonly slot: number; readonly values: readonly string[] }[];
   readonly messages: readonly LessonMessage[];
+  /** Each client's write: the value, the replica it asked, and the response (empty while it waits). */
   readonly clients: readonly { readonly value: string; readonly replica: number; readonly answer: string }[];
 }
 
@@ -42,7 +43,9 @@ export interface Question {
 
 export interface LessonReplica {
   readonly id: number;
+  /** A key of STATE_LABELS in moment-view.tsx, such as `leads` or `follows`. */
   readonly state: string;
+  /** The highest ballot promised, such as `2.3` (round 2, replica 3). Empty if there is none. */
   readonly promised: string;
   /** The replicas that it is partitioned from. */
   readonly cutFrom: readonly number[];
@@ -60,9 +63,11 @@ export interface LogEntry {
 export interface LessonMessage {
   readonly from: number;
   readonly to: readonly number[];
+  /** The receivers that never got the message. */
   readonly lost: readonly number[];
   /** The receivers to which the message is still in flight. */
   readonly underWay: readonly number[];
+  /** The message type, such as `prepare`. */
   readonly message: string;
   readonly ballot: string;
   readonly slot: number;

@@ -1,4 +1,7 @@
-/** Reproduces a lesson's fault on a local test cluster. */
+/**
+ * The panel below a Paxos lesson in the console. A lesson replays a simulated fault; this panel injects the same fault
+ * into the real cluster. It appears only on a local test cluster, which allows fault injection.
+ */
 import { ActivePartitions } from '../faults/partition-buttons.js';
 import { type PartitionGroups, injectPartition } from '../faults/partitions.js';
 import { leadership, members } from '../state/cluster.js';
@@ -32,6 +35,7 @@ export function LiveDemoPanel({ lesson }: { readonly lesson: string }) {
   );
 }
 
+/** By lesson name, why the lesson has no button. */
 const UNAVAILABLE_REASONS: Readonly<Record<string, string>> = {
   'lost-promise':
     'This cannot be reproduced here, because the replicas of this cluster do not have that bug.',
@@ -54,6 +58,7 @@ function liveDemos(): Readonly<Record<string, LiveDemo>> {
   const leader = leadership.value?.leader ?? 0;
   const others = ids.filter((id) => id !== leader);
   const [first = 0] = others;
+  // Every demo needs a leader and at least one other replica. Id 0 means none.
   if (leader === 0 || first === 0) return {};
   const partitionDemo = (title: string, sides: PartitionGroups): LiveDemo => ({
     title,

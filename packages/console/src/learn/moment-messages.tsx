@@ -5,6 +5,7 @@
 import { Arrows, LaneNames } from '../ui/lanes.js';
 import type { LessonMessage, Moment } from './lesson.js';
 
+/** The caption of each message type. Lessons record a no-op as the value `empty`. */
 const MESSAGE_TEXTS: Readonly<Record<string, (message: LessonMessage) => string>> = {
   prepare: ({ ballot }) => `“Prepare: promise ballot ${ballot}, and report what you have accepted.”`,
   promise: ({ ballot }) => `“I promise ${ballot}, and this is what I have accepted.”`,
@@ -45,7 +46,7 @@ export function Messages({ messages, replicas }: Moment) {
   );
 }
 
-/** What a client has received, by the value that the simulator recorded. */
+/** Captions by a client's `answer`, which is empty until the client gets a response. */
 const RESPONSE_TEXTS: Readonly<Record<string, string>> = {
   '': 'is waiting for a response.',
   done: 'received an acknowledgment.',
@@ -70,7 +71,7 @@ export function Clients({ clients }: Moment) {
 
 const COLORS: ReadonlySet<string> = new Set(['blue', 'green', 'orange']);
 
-/** A dot in the color that a value names, which makes the value easy to follow. Other entries have none. */
+/** Clients in lessons write color names as values. This draws a dot of that color, or nothing for other values. */
 export function Dot({ value }: { readonly value: string }) {
   return COLORS.has(value) ? <i class={`dot of-${value}`} aria-hidden="true" /> : null;
 }

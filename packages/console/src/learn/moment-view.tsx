@@ -1,6 +1,7 @@
 /**
- * Renders one step (moment) of a Paxos lesson: the promise and the log on each disk, the messages, and the responses to
- * clients.
+ * Renders one step of a Paxos lesson in the console's Learn view. A lesson is a recorded simulator run, and each step
+ * is a snapshot of the cluster called a `Moment`. It shows the promise and the log on each replica's disk, the
+ * messages, and the responses to clients. The playground, an interactive simulator page, reuses the table of disks.
  */
 import { Term } from '../ui/text.js';
 import type { LessonReplica, LogEntry, Moment } from './lesson.js';
@@ -19,6 +20,7 @@ export const STATE_LABELS: Readonly<Record<string, string>> = {
 
 interface MomentProps {
   readonly now: Moment;
+  /** The previous step, if any. What has changed since then is highlighted. */
   readonly before: Moment | undefined;
 }
 
@@ -38,6 +40,10 @@ interface DisksProps {
   readonly title?: string;
 }
 
+/**
+ * A table with a row for each replica and a column for each log slot. `chosen` lists the values that a majority has
+ * accepted in each slot. More than one is a safety violation, which a lesson can cause on purpose.
+ */
 export function DisksView({ now: { replicas, chosen }, before, title }: DisksProps) {
   return (
     <section aria-label={title ?? 'Disks'}>
@@ -110,6 +116,7 @@ function DiskRow({ replica: { id, state, cutFrom, promised, log }, slots, before
   );
 }
 
+/** One log entry. `ballot` is empty if the replica only learned the value. `isKnown`: it knows the value is chosen. */
 function LogEntryCell({ value, ballot, isKnown }: LogEntry) {
   return (
     <>

@@ -1,4 +1,7 @@
-/** A time series chart, drawn with uPlot. */
+/**
+ * A time series chart for the console's metrics, drawn with uPlot. Incidents, such as an election or an unreachable
+ * replica, are drawn behind the lines.
+ */
 import { useSignal } from '@preact/signals';
 import { useEffect, useRef } from 'preact/hooks';
 import UPlot from 'uplot';
@@ -17,6 +20,7 @@ interface ChartProps {
 }
 
 const HEIGHT = 150;
+/** The kinds of incident that mark an election. They are usually brief, so they are drawn in a stronger color. */
 const INSTANT_INCIDENTS = ['no-leader', 'new-leader'];
 
 /** A chart of the last hour, with elections as vertical lines and faults as shaded areas. */
@@ -36,7 +40,8 @@ export function Chart({ title, timesMs, series, incidents, format }: ChartProps)
   }, []);
   useEffect(() => {
     if (container.current === null || legend.current === null || width.value === 0) return undefined;
-    // A canvas cannot use the page's CSS colors directly.
+    // A canvas cannot use CSS classes, so read the colors from the legend's `<i>` marks: one for each line, and a last
+    // one for faults.
     const colors = [...legend.current.querySelectorAll('i')].map((mark) => getComputedStyle(mark).color);
     const muted = getComputedStyle(legend.current).color;
     const fault = colors.at(-1) ?? muted;
@@ -54,7 +59,7 @@ export function Chart({ title, timesMs, series, incidents, format }: ChartProps)
             stroke: muted,
             size: 28,
             space: 84,
-            // The labels are whole minutes.
+            // Ticks fall on whole minutes (uPlot counts in seconds), so `values` strips the seconds from the labels.
             incrs: [1, 2, 5, 10, 20].map((minutes) => minutes * 60),
             grid: { show: false },
             ticks: { show: false },
@@ -110,12 +115,14 @@ function valueText(value: number | null | undefined, format: (value: number) => 
 
 function drawIncidents(chart: UPlot, incidents: readonly Incident[], color: string): void {
   const { ctx, bbox } = chart;
+  // The canvas position of a time, clamped to the plot area.
   const x = (ms: number): number =>
     Math.min(Math.max(chart.valToPos(ms / 1_000, 'x', true), bbox.left), bbox.left + bbox.width);
   ctx.save();
   ctx.fillStyle = color;
   for (const { what, at, until } of incidents) {
     const isInstant = INSTANT_INCIDENTS.includes(what);
+    // `until` is null while the incident is ongoing.
     const [from, to] = [x(at), x(until ?? Date.now())];
     if (to <= bbox.left) continue;
     ctx.globalAlpha = isInstant ? 0.8 : 0.14;

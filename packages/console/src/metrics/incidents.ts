@@ -1,4 +1,9 @@
-/** Merges the incidents that each replica observed, and describes them in sentences. Pure functions. */
+/**
+ * Builds the console's list of past incidents, such as a lost leader or a full disk. Each replica reports the incidents
+ * that it observed, so one incident is often reported several times, and a partitioned replica wrongly blames its
+ * peers. This file drops the reports that other replicas contradict, merges duplicates, and describes each incident in
+ * a sentence. No I/O.
+ */
 import { formatDuration, formatLatency } from '../ui/format.js';
 
 export interface Incident {
@@ -12,7 +17,7 @@ export interface Incident {
   readonly at: number;
   /** When it ended, or null if it is ongoing. */
   readonly until: number | null;
-  /** The leader after the incident, and in `why` the reason for its campaign. */
+  /** `leader` is the leader after the incident, and `why` is the reason for which that leader campaigned. */
   readonly leader?: number;
   readonly why?: string;
   /** For `apart`: the replica that lost contact with `replica`, in both directions. */
@@ -20,6 +25,7 @@ export interface Incident {
 }
 
 interface ReportedIncident extends Incident {
+  /** The replica that observed the incident. */
   readonly reporter: number;
 }
 
@@ -60,8 +66,9 @@ export function mergeIncidents(
 }
 
 /**
- * Weighs one replica's report against the others. A partitioned replica sees all its peers as silent and no leader, so
- * the reports of the others take precedence.
+ * Checks one report against the other replicas' reports, because a partitioned replica sees no leader and all its peers
+ * as silent. `contradicting` is the number of replicas that were running and did not see the incident. Returns the
+ * report, nothing if it is rejected, or an `apart` incident if only one link seems to have failed.
  */
 function corroborate(
   incident: ReportedIncident,
@@ -76,6 +83,7 @@ function corroborate(
   if (what !== 'silent') return [incident];
   const countUnreachableReports = (id: number): number =>
     all.filter((each) => each.what === 'silent' && each.replica === id && overlap(each, incident)).length;
+  // If the reporter was reported unreachable more often than the replica that it blames, the reporter was cut off.
   if (countUnreachableReports(reporter) > countUnreachableReports(replica)) return [];
   if (confirming > contradicting) return [incident];
   return [
@@ -83,7 +91,10 @@ function corroborate(
   ];
 }
 
-/** True if this replica was running throughout and did not observe the incident. */
+/**
+ * True if replica `id` was already running and did not observe the incident. A replica cannot contradict an incident
+ * about itself. Seeing a new leader counts as having observed that there was no leader.
+ */
 function contradicts(id: number, incident: ReportedIncident, all: readonly ReportedIncident[]): boolean {
   const ownReports = all.filter(({ reporter }) => reporter === id);
   const wasRunning = ownReports.every(
@@ -101,7 +112,7 @@ function contradicts(id: number, incident: ReportedIncident, all: readonly Repor
 
 function mergeReports(a: Incident, b: Incident): Incident {
   const until = a.until === null || b.until === null ? null : Math.max(a.until, b.until);
-  // Only the leader has the reason for its campaign.
+  // Only the new leader knows why it campaigned, so prefer the report that has `why`.
   return { ...a, ...(b.why ? b : {}), at: Math.min(a.at, b.at), until };
 }
 

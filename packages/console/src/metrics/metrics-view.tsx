@@ -1,4 +1,8 @@
-/** Metrics of the last hour: request rate, latency, disk usage and incidents. */
+/**
+ * The "last hour" section of the console's Cluster view: charts of request rate and latency, disk usage, and a list of
+ * incidents such as elections and unreachable replicas. It polls `GET /v1/hour`, which returns the metrics that each
+ * replica has recorded.
+ */
 import { useSignal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
 import { callJson, isApiError } from '../api/call.js';
@@ -18,7 +22,7 @@ const INCIDENTS_SHOWN = 8;
 
 interface HourResponse {
   readonly replicas: readonly ReplicaMetrics[];
-  /** The metrics of replicas from before they crashed or restarted, as retained by the other replicas. */
+  /** Request samples that replicas lost by crashing or restarting, from the copies that their peers kept. */
   readonly lostRows?: ReplicaMetrics['rows'];
 }
 
@@ -42,6 +46,7 @@ export function MetricsView() {
   const incidents = useMemo(() => mergeIncidents(all ?? []), [all]);
   if (all === null) return null;
   const missing = members.value.filter(({ id }) => !all.some((replica) => replica.id === id));
+  // The start of a replica is listed as an incident, but is not marked in the charts.
   const faults = incidents.filter(({ what }) => what !== 'started');
   return (
     <section class="metrics" aria-label="The last hour">

@@ -1,5 +1,7 @@
 /**
- * Aggregates the last hour of metrics from all replicas (`GET /v1/hour`) into chart series. Pure functions.
+ * Computes the data for the console's charts from `GET /v1/hour`, in which each replica reports its last hour as rows,
+ * one for each fixed interval. The rows of all replicas are added up into request rates and latency percentiles. This
+ * file also forecasts when a disk will be full. No I/O.
  */
 import type { Incident } from './incidents.js';
 
@@ -20,6 +22,7 @@ export interface ReplicaMetrics {
     readonly times: readonly number[];
   }[];
   readonly disk: { readonly freeBytes: number; readonly totalBytes: number } | null;
+  /** Past samples of the free disk space, for the forecast. */
   readonly freeBytes: readonly (readonly [atMs: number, bytes: number])[];
   readonly problems: readonly Incident[];
 }
@@ -27,6 +30,7 @@ export interface ReplicaMetrics {
 /** A time series. A sample is null if there is no data or there were no requests. */
 export type TimeSeries = readonly (number | null)[];
 
+/** Parallel arrays: sample times (`at`), writes (`changes`), reads and failures per second, and latencies in ms. */
 export interface RequestSeries {
   readonly at: readonly number[];
   readonly changes: TimeSeries;
@@ -41,8 +45,8 @@ const HOUR_MS = 3_600_000;
 const SHOWN_MIN_MS = 120_000;
 
 /**
- * `lostRows` holds the request metrics of replicas from before they crashed or restarted, as retained by the other
- * replicas.
+ * Adds up the rows of all replicas by time. `lostRows` are rows that replicas lost by crashing or restarting, from the
+ * copies that their peers kept.
  */
 export function requestSeriesOf(
   replicas: readonly ReplicaMetrics[],
@@ -57,11 +61,13 @@ export function requestSeriesOf(
   for (const row of [...lostRows, ...replicas.flatMap(({ rows }) => rows)])
     byTime.set(row.at, [...(byTime.get(row.at) ?? []), row]);
   const oldest = Math.min(...byTime.keys());
+  // The number of samples: enough to cover all rows, but at least SHOWN_MIN_MS and at most an hour.
   const length = Math.min(HOUR_MS, Math.max(SHOWN_MIN_MS, newest - oldest + spanMs)) / spanMs;
   const at = Array.from({ length }, (_, i) => newest - (length - 1 - i) * spanMs);
   const rows = at.map((time) => byTime.get(time) ?? []);
   const rate = (field: 'changes' | 'reads' | 'failed'): TimeSeries =>
     rows.map((all) => (all.length === 0 ? null : (sum(all.map((row) => row[field] ?? 0)) * 1_000) / spanMs));
+  // The combined histogram of each interval. The extra element is the bucket for latencies above the last bound.
   const times = rows.map((all) => [...boundsMs, 0].map((_, i) => sum(all.map((row) => row.times[i] ?? 0))));
   return {
     at,
@@ -85,6 +91,7 @@ export function percentile(
   let left = sum(counts) * fraction;
   if (left === 0) return null;
   for (const [i, count] of counts.entries()) {
+    // Interpolates within the bucket. The last bucket has no upper bound, so it yields its lower bound.
     const [from = 0, to = from] = [boundsMs[i - 1], boundsMs[i]];
     if (left <= count) return from + ((to - from) * left) / count;
     left -= count;
@@ -92,7 +99,7 @@ export function percentile(
   return boundsMs.at(-1) ?? null;
 }
 
-/** With fewer samples, every new file would look like a trend. */
+/** With fewer samples, one new file on the disk would look like steady growth. */
 const TREND_SAMPLES_MIN = 6;
 const YEAR_MS = 365 * 86_400_000;
 

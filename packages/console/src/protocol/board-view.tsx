@@ -1,6 +1,10 @@
 /**
- * Renders the protocol board: a column for each slot and election, a row for each replica, and the details of the
- * selected column.
+ * Renders the protocol board, the table in the web console that shows Paxos at work. It has a row for each replica and
+ * a column for each log slot and each election. Details of the selected column appear below the table.
+ *
+ * A slot's cell shows the stage that the replica has reached (accepted, durable on disk, chosen, applied) and how long
+ * after the proposal. An election's cell shows whether the replica campaigned or promised. The data is a `Board`
+ * (board.ts), built from the live cluster or from a recorded simulator run (a trace). Replica id 0 means none.
  */
 import { type Signal, useSignal } from '@preact/signals';
 import { useLayoutEffect, useRef } from 'preact/hooks';
@@ -24,7 +28,7 @@ import { STAGE_HELP, STAGE_LABELS, describeValue } from './step-text.js';
 
 export interface BoardViewProps {
   readonly board: Board;
-  /** The column whose details are shown; empty: the latest slot. */
+  /** The column whose details are shown, named as by nameOf(). Empty selects the latest slot. */
   readonly selected: Signal<string>;
   /** The replica that acts at the current position of a trace, or 0 for none. */
   readonly active?: number;
@@ -39,6 +43,7 @@ function nameOf(column: Column): string {
 }
 
 export function BoardView({ board, selected, active = 0, voters = 0, version }: BoardViewProps) {
+  // Slots that only keep client sessions and leases alive are hidden by default, as they would crowd out the rest.
   const showsKeepAlives = useSignal(false);
   const keepAlives = board.columns.filter(isKeepAlive).length;
   const columns = showsKeepAlives.value
@@ -52,6 +57,7 @@ export function BoardView({ board, selected, active = 0, voters = 0, version }: 
   const leader = rows.find((row) => row.leader === row.id && !row.stopped)?.id ?? 0;
   const selectedColumn = columns.find((column) => nameOf(column) === selected.value) ?? latest;
   const scroller = useRef<HTMLDivElement>(null);
+  // Keep scrolling to the newest column, unless the user has scrolled more than 40 pixels away from the end.
   const wasAtEnd = useRef(true);
   useLayoutEffect(() => {
     if (scroller.current !== null && wasAtEnd.current)
@@ -143,6 +149,7 @@ function moveByKey(event: KeyboardEvent): void {
   button.click();
 }
 
+/** The caption of a column, such as `put greeting` or `ballot 2.3`. */
 function summaryOf(column: Column): string {
   if (column.type === 'election') return nameOf(column);
   return column.value === 'noop'
@@ -150,6 +157,7 @@ function summaryOf(column: Column): string {
     : (column.commandSummaries[0] ?? describeValue(column.value, column.commands));
 }
 
+/** The caption of a row. `down` holds the Paxos roles killed by fault injection, shown as in `no acceptor`. */
 function stateOf({ id, leader, stopped, down }: BoardRow): string {
   if (down.size > 0) return `no ${[...down].join(', ')}`;
   return stopped ? 'unreachable' : leader === id ? 'leader' : '';
@@ -161,6 +169,7 @@ interface SlotCellProps {
   readonly id: number;
 }
 
+/** One replica's progress in one slot. `cell` maps each stage that it has reached to the time, in ms. */
 function SlotCell({ board, column, id }: SlotCellProps) {
   const cell = column.cells.get(id);
   if (board.isUnreported(column, id))
@@ -194,6 +203,7 @@ function SlotCell({ board, column, id }: SlotCellProps) {
   );
 }
 
+/** Labels by election phase. `probing` is Raft's pre-vote, and `preparing` is phase 1 of Paxos. */
 const CANDIDATE_LABELS = {
   probing: 'probing',
   preparing: 'campaigning',
@@ -282,6 +292,7 @@ interface SlotTimesProps {
 /** Shows when each replica reached each stage of one slot, on a shared timeline. */
 function SlotTimes({ board, column, rows }: SlotTimesProps) {
   const { slot, at, leader, ballot, value, commands, commandSummaries, revision, cells } = column;
+  // The time of the last event. At least 0.1 ms after the start, so that offsetPercent() never divides by zero.
   const end = Math.max(at + 0.1, ...[...cells.values()].flatMap((cell) => Object.values(cell)));
   const offsetPercent = (time: number): string => `${(Math.max(0, time - at) / (end - at)) * 100}%`;
   return (

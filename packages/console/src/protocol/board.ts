@@ -1,8 +1,11 @@
 /**
- * The model of the protocol board, the table in the Protocol view. It is built from the steps (protocol events, see
- * step.ts) that the replicas report. It has a row for each replica, and a column for each slot and each election,
- * recording what each replica did there. The live view and the trace player share this model. Steps arrive in causal
- * order, but some may be missing.
+ * The model of the protocol board, the table in the web console that shows Paxos at work. It has a row for each
+ * replica, and a column for each log slot and each election. A slot's cell records when the replica reached each stage:
+ * accepted, durable (on disk), chosen and applied.
+ *
+ * The board is built from steps: protocol events such as "replica 2 accepted slot 7" (step.ts), reported by the live
+ * cluster or read from a simulator trace. Steps arrive in causal order, but some may be missing. A ballot is written
+ * `round.replica`: `2.3` is round 2, led by replica 3.
  */
 import { type Stage, STAGES, type Step } from './step.js';
 import { describeCommand, KEEP_ALIVE_LABELS } from './step-text.js';
@@ -15,11 +18,13 @@ export class SlotColumn {
   ballot = '';
   /** The replica that proposed the value; 0: not seen. */
   leader = 0;
+  // The kind of value: `batch` (of client commands), `configuration` or `noop`. `commands` is the batch's size.
   value = '';
   commands = 0;
   /** Summaries of its first commands, such as `put greeting`. */
   commandSummaries: string[] = [];
   revision: number | null = null;
+  /** By replica id. */
   readonly cells = new Map<number, Cell>();
 
   /**
@@ -40,7 +45,7 @@ export class ElectionColumn {
   /** `probing`: the candidate is only checking whether the others would support it (Raft: pre-vote). */
   phase: 'probing' | 'preparing' | 'won' | 'lost' = 'probing';
   wonAt: number | null = null;
-  /** When each promise was on disk. */
+  /** By replica id, the time at which that replica's promise was on disk. */
   readonly promises = new Map<number, number>();
 
   constructor(
@@ -66,7 +71,9 @@ export class BoardRow {
   constructor(readonly id: number) {}
 }
 
-/** True if the slot contains only client keep-alives. Such slots would crowd out the others. */
+/**
+ * True if the slot only maintains client sessions and leases. Views hide such slots, which would crowd out the rest.
+ */
 export function isKeepAlive(column: Column): boolean {
   return (
     column.type === 'slot' &&
@@ -84,7 +91,7 @@ export class Board {
   readonly #columnsMax: number;
   readonly #slots = new Map<number, SlotColumn>();
   readonly #elections = new Map<string, ElectionColumn>();
-  /** A summary of each request, by request name. */
+  /** A summary of each recent request, such as `put greeting`, by the request id with which proposals refer to it. */
   readonly #requests = new Map<string, string>();
 
   /** @param columnsMax the maximum number of columns retained */
@@ -98,6 +105,7 @@ export class Board {
     return [...this.#slots.values(), ...this.#elections.values()].sort((a, b) => a.sortKey - b.sortKey);
   }
 
+  // Returns the row of a replica, and creates it if needed.
   row(id: number): BoardRow {
     const found = this.rows.get(id) ?? new BoardRow(id);
     this.rows.set(id, found);
@@ -114,7 +122,7 @@ export class Board {
     this.#evict();
   }
 
-  /** Backfills stage times from before the page was opened. Steps that the page received live take precedence. */
+  /** Adds stage times from before the page was opened. Times that the page received live take precedence. */
   backfillCell(slot: number, replica: number, cell: Cell): void {
     const column = this.#slots.get(slot);
     column?.cells.set(replica, { ...cell, ...column.cells.get(replica) });
@@ -139,6 +147,7 @@ export class Board {
     const cell = column.cells.get(id);
     if (cell?.applied !== undefined) return false;
     if ((this.rows.get(id)?.appliedThrough ?? 0) > column.slot) return true;
+    // The remaining cases apply only to the ballot's leader, and only if it has not reported the slot as chosen.
     if (Number(column.ballot.split('.')[1]) !== id || cell?.chosen !== undefined) return false;
     const isChosen = [...column.cells.values()].some(({ chosen }) => chosen !== undefined);
     return isChosen || (cell === undefined && column.leader !== id);
@@ -177,7 +186,7 @@ export class Board {
     const stage = STAGES.find((name) => name === type);
     if (stage === undefined) return;
     const cell = { ...column.cells.get(replica), [stage]: at };
-    // The value was accepted again at a higher ballot, so what is on disk is the old value.
+    // An accept after the disk write is a new accept at a higher ballot, and its value is not on disk yet.
     if (stage === 'accepted' && at > (cell.durable ?? at)) delete cell.durable;
     if (stage === 'accepted') column.ballot = ballot;
     column.cells.set(replica, cell);
@@ -211,7 +220,7 @@ export class Board {
     if (this.#requests.size > REQUESTS_MAX && oldest !== undefined) this.#requests.delete(oldest);
   }
 
-  /** Drops a column if there are too many. */
+  /** If there are too many columns, drops the oldest. Keep-alive columns go first while they exceed their own limit. */
   #evict(): void {
     if (this.#slots.size + this.#elections.size <= this.#columnsMax) return;
     const all = this.columns;

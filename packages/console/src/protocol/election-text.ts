@@ -1,18 +1,16 @@
-/** Describes the course of an election in sentences. Pure function. */
+/** Describes a leader election in sentences for the console: who promised, and whether the candidate won. No I/O. */
 import { formatTime, formatLatency } from '../ui/format.js';
 import type { ElectionColumn } from './board.js';
 
-/**
- * `voters` is the number of voting replicas; the board may show others too. `leader` is the current leader, if known.
- */
+/** `voters` is the number of voting replicas. `leader` is the id of the current leader, or 0 if none is known. */
 export function describeElection(
   { candidate, at, wonAt, phase, promises }: ElectionColumn,
   voters: number,
   leader = 0,
 ): string {
   const others = [...promises.keys()].filter((id) => id !== candidate).sort((a, b) => a - b);
-  // The candidate won, so it had more promises than were observed. Replicas lose their reported steps when they
-  // restart.
+  // A winner had a majority of promises, even if fewer were reported: a replica forgets its past protocol events when
+  // it restarts.
   const promised =
     wonAt !== null && others.length + 1 <= voters / 2
       ? 'A majority promised; which replicas they were is no longer known.'

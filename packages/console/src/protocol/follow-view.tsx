@@ -1,4 +1,8 @@
-/** Traces one client request through the replicas, and replays it in slow motion after it has happened. */
+/**
+ * The console panel that follows one client request through the cluster. It listens to the steps that the replicas
+ * report (protocol events such as "received", "proposed" and "applied"), waits for a matching request, and replays that
+ * request's steps in slow motion. Each step is an arrow between lanes: one for the client and one for each replica.
+ */
 import { useSignal } from '@preact/signals';
 import { useEffect, useLayoutEffect, useRef } from 'preact/hooks';
 import { Button } from '../ui/controls.js';
@@ -13,13 +17,13 @@ import { startsClientRequest, isTraceComplete, type TracedStep, traceRequest } f
 
 const STEP_MS = 1_100;
 const STEPS_MAX = 4_000;
-/** Under load, not every request is reported. After this time, any other request is shown instead. */
+/** How long to wait for a request on `requestKey` before following any request. Under load, some are not reported. */
 const KEY_MATCH_TIMEOUT_MS = 3_000;
 /** How long a request is followed before giving up: a replica may be down, or its disk may hang. */
 const TRACE_TIMEOUT_MS = 60_000;
 
 interface RequestTraceViewProps {
-  /** The replicas, for the lanes. */
+  /** The ids of the replicas. */
   readonly ids: readonly number[];
   /** The key of the request to follow; empty: any. */
   readonly requestKey: string;
@@ -31,7 +35,9 @@ export function RequestTraceView({ ids, requestKey, onClose }: RequestTraceViewP
   // Subscribe before the first paint, because the request may have been sent at the moment this view was opened.
   useLayoutEffect(() => {
     const steps: Step[] = [];
+    // From this time on, a request for any key matches.
     const anyFromMs = performance.now() + (requestKey === '' ? 0 : KEY_MATCH_TIMEOUT_MS);
+    // The id of the request being followed. Empty until one matches.
     let request = '';
     const stop = onSteps((received) => {
       steps.push(...received);
@@ -76,11 +82,12 @@ function Timeline({
   readonly tracedSteps: readonly TracedStep[];
   readonly ids: readonly number[];
 }) {
+  // The position is the number of steps shown. It starts at 1, with autoplay on.
   const player = usePlayer(1, tracedSteps.length, true, () => STEP_MS);
   const list = useRef<HTMLOListElement>(null);
   const at = player.position.value;
   const before = useRef(tracedSteps);
-  // Steps that are reported late are inserted at their place, while the view stays at the same step.
+  // A step that is reported late is inserted in time order. Adjust the position to stay on the same current step.
   useLayoutEffect(() => {
     const shown = before.current[player.position.value - 1]?.step;
     before.current = tracedSteps;
@@ -91,6 +98,7 @@ function Timeline({
     const position = list.current;
     if (position !== null) position.scrollTop = position.scrollHeight;
   }, [at]);
+  // Lane 0 is the client.
   const lanes = [0, ...ids];
   const startMs = tracedSteps[0]?.step.at ?? 0;
   return (

@@ -1,6 +1,7 @@
 /**
- * The protocol board (board.ts) of the live cluster: the table of log slots and elections by replica. It keeps updating
- * while other views are open, so that no election is missed.
+ * Keeps the console's protocol board up to date. The board (board.ts) is a table of log slots and elections by replica,
+ * built from the protocol events (steps) that the replicas stream. The subscriptions start when this module is
+ * imported, and continue while other views are open, so that no election is missed.
  */
 import { effect, signal } from '@preact/signals';
 import { connection, replicas } from '../state/cluster.js';
@@ -19,6 +20,7 @@ export const version = signal(0);
 /** While this is true, the display is frozen. Steps that arrive in the meantime are buffered and applied afterward. */
 export const isFrozen = signal(false);
 
+/** The id of the pending animation frame, or 0. It limits rendering to once per frame. */
 let frame = 0;
 const scheduleRender = (): void => {
   frame ||= requestAnimationFrame(() => {
@@ -64,5 +66,6 @@ effect(() => {
 });
 
 effect(() => {
+  // After each connection, load the recent slots that the stream did not deliver.
   if (connection.value === 'open' && isAdmin.value) void backfill(board).then(scheduleRender);
 });

@@ -1,4 +1,7 @@
-/** Playback controls for a list of steps: forward and backward, single-stepping or autoplay. */
+/**
+ * Playback controls for the console's lessons and protocol traces: back, next, autoplay and a slider. The player holds
+ * only a position. The caller decides what to show there.
+ */
 import { type Signal, useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { Button } from '../ui/controls.js';
@@ -8,13 +11,16 @@ export interface Player {
   readonly position: Signal<number>;
   readonly last: number;
   readonly playing: Signal<boolean>;
-  /** True if the player generates further steps beyond the last one. */
+  /** True if stepping past `last` produces new steps, as in a running simulation, so playback has no end. */
   readonly isOpenEnded?: boolean;
   /** Jumps to a position and pauses there. */
   readonly seek: (position: number) => void;
 }
 
-/** @param dwellMs how long autoplay stays at a position, or null to wait until the user advances it */
+/**
+ * Creates a player that starts at position `first`. `dwellMs` returns how long autoplay stays at a position, or null to
+ * wait until the user advances.
+ */
 export function usePlayer(
   first: number,
   last: number,
@@ -81,6 +87,7 @@ export function directionOf({ key }: KeyboardEvent): number | undefined {
   return { ArrowLeft: -1, ArrowRight: 1 }[key];
 }
 
+/** The full control bar: `StepButtons`, plus jumps to both ends, a slider and arrow keys. */
 export function PlayerButtons({ player }: { readonly player: Player }) {
   const { position, last, seek } = player;
   const onKey = (event: KeyboardEvent): void => {

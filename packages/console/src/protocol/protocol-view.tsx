@@ -1,4 +1,8 @@
-/** The Protocol view: visualizes what each replica does with each change, either live or from a simulator trace. */
+/**
+ * The Protocol view of kvd's web console, which shows Paxos at work. Its data are steps: protocol events such as
+ * "replica 2 accepted slot 7". By default it shows the live cluster, as a table of log slots by replica (the board).
+ * The user can instead open a `Trace`, a file with the steps of a simulator run, and replay it.
+ */
 import { useSignal } from '@preact/signals';
 import { call, errorMessageOf } from '../api/call.js';
 import { FaultButtons } from '../faults/fault-buttons.js';
@@ -54,15 +58,19 @@ export function ProtocolView() {
   );
 }
 
+/** The live board, with buttons to follow ("trace") a single request, freeze the display, and inject faults. */
 function LiveView() {
   const ids = members.value.map(({ id }) => id);
 
+  // The board column whose details are shown. Empty selects the latest slot.
   const selected = useSignal('');
-  /** Counts the followed requests, so that each gets a fresh view. 0 if none is being followed. */
+  /** Incremented for each followed request and used as a Preact key, to reset the panel. 0 closes the panel. */
   const traceCount = useSignal(0);
   const isDiagramOpen = useSignal(false);
+  // The key whose next request is followed. Empty means any key.
   const requestKey = useSignal('');
   const { errorMessage, run } = useAsyncTask();
+  // Sends a demonstration request, and follows it.
   const request = (method: 'PUT' | 'GET'): void => {
     traceCount.value += 1;
     requestKey.value = DEMO_KEY;

@@ -1,15 +1,16 @@
 /**
- * Reconstructs the path of one request through the replicas: selects the steps that belong to it and puts them in
- * order.
+ * Reconstructs the path of one client request through the replicas, for the console to replay. The input is all steps
+ * (protocol events, see step.ts) that the replicas reported. The output is the steps of that request, in time order,
+ * each with the arrow to draw.
  *
- * A step is a protocol event that a replica reports (step.ts). A request has a name that identifies it in steps, and
- * gets a new name (`as`) when it is forwarded to the leader.
+ * Steps refer to a request by an id, called its name. A `forwarded` step gives the request a second name (`as`), which
+ * the leader uses. The leader's `proposed` step ties that name to a log slot, and all steps of that slot count too.
  */
 import type { Step } from './step.js';
 
 export interface TracedStep {
   readonly step: Step;
-  /** The replica that sends, or 0 for the client. */
+  /** The sender and, in `to`, the receivers of the step's arrow. 0 is the client. An empty `to` means no arrow. */
   readonly from: number;
   readonly to: readonly number[];
 }
@@ -34,7 +35,7 @@ export function traceRequest(
 ): TracedStep[] {
   const names = new Set([request]);
   const slots = new Set<number>();
-  // A step that is reported very late may link in further steps, so repeat until nothing is added.
+  // Collect the request's names and slots. Steps can be out of order, so repeat until a pass adds nothing.
   for (let size = -1; size !== names.size + slots.size; ) {
     size = names.size + slots.size;
     for (const step of steps) {
@@ -61,6 +62,7 @@ export function traceRequest(
     .map((step) => ({ step, ...endpointsOf(step, leader, ids) }));
 }
 
+/** Infers the message that a step implies. A read in phase `asked` is the leader asking a quorum to confirm it. */
 function endpointsOf(step: Step, leader: number, ids: readonly number[]): Omit<TracedStep, 'step'> {
   const { type, replica = 0, from, to = 0 } = step;
   const others = ids.filter((id) => id !== replica);
@@ -70,14 +72,15 @@ function endpointsOf(step: Step, leader: number, ids: readonly number[]): Omit<T
     return { from: replica, to: others };
   if (type === 'durable' && replica !== leader && leader !== 0) return { from: replica, to: [leader] };
   if (type !== 'answered') return { from: replica, to: [] };
-  // The name of a request forwarded by another replica begins with that replica's id.
+  // A request's name begins with the id of the replica that it came from. If that is the responding replica itself, the
+  // response goes to the client.
   const origin = Number(step.request?.split(':')[0]);
   return { from: replica, to: [origin === replica ? 0 : origin] };
 }
 
 /**
- * True if every replica that received the request has responded, and each of `members` has the change on disk. Replicas
- * report their steps at different times.
+ * True if no more steps are expected: every replica that received the request has responded and, for a write, each of
+ * `members` has stored and applied it.
  */
 export function isTraceComplete(tracedSteps: readonly TracedStep[], members: readonly number[]): boolean {
   const requestNames = (type: string, field: 'request' | 'as'): string[] =>

@@ -1,6 +1,10 @@
 /**
- * A sequence diagram of a run: replicas as lifelines, messages as arrows, and marks for what was written and chosen. It
- * can be saved as SVG.
+ * Draws Paxos activity as a sequence diagram for the web console: replicas as lifelines, messages as arrows, and marks
+ * for what was written and chosen. The diagram can be saved as SVG.
+ *
+ * The input is a list of steps (protocol events, see step.ts), from the live cluster or the simulator. Only the
+ * simulator reports steps of type `message`. Such a step is sent at `at` and delivered at `arrives`, which is null if
+ * the message was lost.
  */
 import { useRef } from 'preact/hooks';
 import type { Step } from './step.js';
@@ -21,9 +25,13 @@ const NOTES: Readonly<Record<string, (step: Step) => string>> = {
   stopped: () => 'is down ✕',
 };
 
-/** A live cluster does not report messages, so this infers the ones that its steps imply. */
+/**
+ * A live cluster does not report messages, so this infers them. For example, `proposed` at replica 1 and `accepted` at
+ * replica 2, for the same slot and ballot, imply an accept message from 1 to 2.
+ */
 function inferMessages(steps: readonly Step[]): Step[] {
   return steps.flatMap((step) => {
+    // Makes a message to this step's replica from each step at another replica that caused this step.
     const arrow = (message: string, isCause: (each: Step) => boolean): Step[] =>
       steps
         .filter((each) => each.replica !== step.replica && isCause(each))
@@ -61,6 +69,7 @@ function selectVisibleSteps(all: readonly Step[]): Step[] {
     .filter(({ type, message, from, to, slot, ballot, arrives }) => {
       if (type !== 'message') return type in NOTES;
       const name = [message, from, to, slot, ballot].join();
+      // Keep every delivered message, but only the first lost copy of each. `add()` returns the set, which is truthy.
       return arrives !== null || (!sent.has(name) && sent.add(name));
     })
     .sort((a, b) => a.at - b.at)
@@ -76,7 +85,7 @@ export function SequenceDiagram({
 }) {
   const svg = useRef<SVGSVGElement>(null);
   const visibleSteps = selectVisibleSteps(steps);
-  // One row per event, not to scale: a gap of an hour takes no more space than a microsecond.
+  // Each mark, send and arrival (`isEnd`) gets one row, in time order. The time axis is not to scale.
   const arrivals = visibleSteps.flatMap((step) =>
     typeof step.arrives === 'number' ? { at: step.arrives, step, isEnd: true } : [],
   );
@@ -100,6 +109,7 @@ export function SequenceDiagram({
         </text>
       );
     const hasArrived = typeof arrives === 'number';
+    // The arrow of a lost message stops short of its receiver.
     const [endX, endY] = hasArrived
       ? [x(to), y(step, true)]
       : [x(from) + 0.8 * (x(to) - x(from)), y(step) + ROW_HEIGHT];

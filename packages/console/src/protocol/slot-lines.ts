@@ -1,4 +1,8 @@
-/** Reads the lines of `GET /v1/slots` into the protocol board (board.ts), the table of log slots by replica. */
+/**
+ * Adds past log slots to the console's protocol board (board.ts), the table of slots by replica. `GET /v1/slots`
+ * returns one JSON line for each slot. The board is normally built from live protocol events, so this file makes up the
+ * `received` and `proposed` events that it would have seen.
+ */
 import { STAGES } from './step.js';
 import type { Board } from './board.js';
 import { type Cell } from './board.js';
@@ -11,7 +15,7 @@ export interface SlotLine {
   readonly commands: readonly { readonly kind: string; readonly key?: string }[];
   readonly bytes: number;
   readonly revision: number;
-  /** For each replica, the times at which it reached the stages of this slot. */
+  /** For each replica, when it reached each stage of this slot: `proposed`, `accepted`, `durable` and so on. */
   readonly replicas: readonly (Readonly<Record<string, number | null>> & { readonly id: number })[];
 }
 
@@ -27,7 +31,9 @@ export function applySlotLine(
   const leader = replicas.find(({ proposed }) => typeof proposed === 'number');
   const at = leader?.['proposed'] ?? first;
   if (!Number.isFinite(at)) return;
+  // Skip the proposal if the board already has it.
   if (!board.slot(slot)?.leader) {
+    // The board takes a slot's caption from the requests that it has seen, so register the first few under made-up ids.
     const requests = commands.slice(0, 5).map(({ kind, key }, i) => {
       const request = `slot ${slot}: ${i}`;
       board.apply({ type: 'received', at: 0, request, kind, key: key ?? null });

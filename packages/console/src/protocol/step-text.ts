@@ -1,6 +1,10 @@
-/** Descriptions of protocol steps (step.ts), written for readers who are not familiar with Paxos. */
+/**
+ * The console's labels and sentences for steps: the protocol events that replicas report, such as "replica 2 accepted
+ * slot 7" (step.ts). They are written for users who are not familiar with Paxos.
+ */
 import type { Step, Stage } from './step.js';
 
+/** Labels for the stages through which a log slot passes on each replica. */
 export const STAGE_LABELS: Readonly<Record<Stage, string>> = {
   accepted: 'accepted',
   durable: 'on disk',
@@ -21,6 +25,7 @@ const VALUES: Readonly<Record<string, string>> = {
   noop: 'a no-op',
 };
 
+/** Describes a slot's value by its kind. `commands` is the number of commands in a batch, or 0 if unknown. */
 export function describeValue(value: string, commands: number): string {
   if (value === 'batch' || value === '')
     return commands === 1 ? '1 change' : `${commands || ''} changes`.trim();
@@ -51,7 +56,7 @@ export function describeCommand(kind: string, key?: string | null): string {
   return typeof key === 'string' ? `${kind} ${key}` : (KINDS[kind] ?? kind.replaceAll('-', ' '));
 }
 
-/** Descriptions of messages. Messages not listed here are shown by name (WIRE.md). */
+/** Descriptions of the messages between replicas, which WIRE.md specifies. Other messages are shown by name. */
 const MESSAGES: Readonly<Record<string, string>> = {
   probe: 'probes whether it could win an election (pre-vote)',
   'probe-answer': 'responds to the probe',

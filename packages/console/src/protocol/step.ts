@@ -7,10 +7,13 @@
 
 export interface Step {
   readonly type: string;
+  /** The time of the event, in ms. */
   readonly at: number;
   readonly replica?: number;
   readonly slot?: number;
+  /** Written `round.replica`, such as `2.3`. */
   readonly ballot?: string;
+  /** For a proposal: the kind of value. `commands` and `bytes` give its size. */
   readonly value?: 'batch' | 'configuration' | 'noop';
   readonly commands?: number;
   readonly bytes?: number;
@@ -18,6 +21,7 @@ export interface Step {
   readonly requests?: readonly string[];
   /** The name that identifies a request across steps. */
   readonly request?: string;
+  /** For a request: its operation, such as `put`. */
   readonly kind?: string;
   readonly key?: string | null;
 
@@ -33,15 +37,16 @@ export interface Step {
   readonly leader?: number;
   /** For an election: why the replica campaigned. */
   readonly why?: string;
+  /** For `role-killed` and `role-restored`: the Paxos role affected by fault injection. */
   readonly role?: string;
   /** On the leader's step: the other replicas that had voted. */
   readonly votes?: readonly number[];
   /** True if the cause of this step has not been reported: the report is late, or was lost. */
   readonly untold?: true;
-  /** For messages in a trace. `arrives` is null when the message was lost. */
+  /** For a message in a simulator trace: its type. `arrives` is the time of delivery, or null if it was lost. */
   readonly message?: string;
   readonly arrives?: number | null;
-  /** For the verdict at the end of a trace. `rule` is null when all rules held. */
+  /** For the verdict that ends a trace: the violated safety rule, or null if all rules held. */
   readonly rule?: string | null;
   readonly text?: string;
 }

@@ -1,6 +1,7 @@
 /**
- * The player for simulator traces: shows the protocol board (board.ts) as it was at each step, forward and backward, up
- * to the point where an invariant was violated.
+ * Replays a trace in the browser. A trace is the list of protocol events (steps) of one simulator run. The user moves
+ * forward and backward, and sees the cluster as it was at that step: the latest steps in words, a table of log slots by
+ * replica (the board), and a sequence diagram. If the run violated a safety rule, a button jumps to that step.
  */
 import { useComputed, useSignal } from '@preact/signals';
 import { Button } from '../ui/controls.js';
@@ -14,6 +15,7 @@ import { boardAt, type Trace } from './trace.js';
 const STEP_MS = 350;
 /** How many steps before the present one are listed. */
 const LISTED_STEPS = 12;
+/** How many of the latest steps are passed to the sequence diagram. */
 const DIAGRAM_STEPS = 200;
 
 interface TraceProps {
@@ -25,7 +27,9 @@ interface TraceProps {
 
 export function TraceView({ trace, closeLabel = 'Back to the live cluster', onClose }: TraceProps) {
   const { steps, violationPosition } = trace;
+  // The position is the number of steps played so far. It starts at 0, with autoplay off.
   const player = usePlayer(0, steps.length, false, () => STEP_MS);
+  // The board column whose details are shown. Empty selects the latest slot.
   const selected = useSignal('');
   const { position } = player;
   const board = useComputed(() => boardAt(trace, position.value));

@@ -1,4 +1,7 @@
-/** Parses a trace written by `kvd-sim --trace-file`: JSON lines, the first of which is a header. */
+/**
+ * Parses a trace, the record of a simulator run that `kvd-sim --trace-file` writes, so that the console can replay it.
+ * The file is JSON lines: a header, then one protocol event (step) on each line.
+ */
 import { Board } from './board.js';
 import type { Step } from './step.js';
 
@@ -8,7 +11,7 @@ export interface Trace {
   readonly scenario: string;
   readonly replicas: readonly number[];
   readonly steps: readonly Step[];
-  /** The position at which an invariant violation was detected, or null if there was none. */
+  /** The number of steps up to and including the verdict that reports a violated safety rule. Null if there is none. */
   readonly violationPosition: number | null;
 }
 
@@ -25,6 +28,7 @@ export function readTrace(text: string, name: string): Trace {
     throw new Error(`line ${i + 1} is not a JSON object`);
   });
   const header = parsed[0] as Partial<Trace & { readonly trace: number }> | undefined;
+  // A header is marked by `"trace": 1`.
   if (header?.trace !== 1 || !Array.isArray(header.replicas))
     throw new Error('the first line is not a kvd-sim trace header');
   const steps = parsed.slice(1) as Step[];
@@ -39,7 +43,7 @@ export function readTrace(text: string, name: string): Trace {
   };
 }
 
-/** The board after the first `count` steps. */
+/** Builds the board (the table of log slots by replica) from the first `count` steps, keeping at most 40 columns. */
 export function boardAt({ replicas, steps }: Trace, count: number): Board {
   const board = new Board(replicas, 40);
   for (const step of steps.slice(0, count)) board.apply(step);

@@ -28,6 +28,6 @@ export async function registerServiceWorker(): Promise<void> {
     await navigator.serviceWorker.ready;
     isPageCached.value = true;
   } catch {
-    // Without it, the page links to the other replicas.
+    // The page works without a service worker. After a failover it then offers a link to another replica for reloading.
   }
 }

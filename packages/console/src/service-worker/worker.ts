@@ -1,6 +1,7 @@
 /**
- * The console's service worker. It caches the page's files and serves them while their replica is unreachable. Browsers
- * allow service workers only for addresses with TLS and on localhost.
+ * The service worker of kvd's web console. It caches the page and its files, so that the page can be reloaded while the
+ * replica that served it is down. The page then connects to another replica. Browsers allow service workers only on
+ * localhost and on addresses with TLS.
  */
 
 /** The files of this release. The build fills them in. */
@@ -34,6 +35,7 @@ const PAGE = '/';
 const ASSET_PATH = '/console/';
 /** Other applications may have used this origin, and may have caches of their own. */
 const CACHE_PREFIX = 'kvd ';
+/** The name lists the files, so a release with different files gets a new cache. */
 const CACHE_NAME = `${CACHE_PREFIX}${FILES.join(' ')}`;
 /** A replica that has not sent the page within this time is paused, or its machine is down. */
 const NETWORK_TIMEOUT_MS = 1_500;
@@ -75,6 +77,7 @@ async function fileFor(request: Request): Promise<Response> {
   return (await cachedResponse(request)) ?? fetch(request);
 }
 
+/** Serves the HTML page from the network, or from the cache if the replica fails or is too slow. */
 async function pageFor(event: WorkerFetchEvent): Promise<Response> {
   const cached = await cachedResponse(PAGE);
   const fromNetwork = fetch(event.request);
@@ -88,8 +91,9 @@ async function pageFor(event: WorkerFetchEvent): Promise<Response> {
 }
 
 /**
- * Refreshes the cached response, which may list different members than before. If another application has taken over
- * the address, this worker unregisters itself.
+ * Compares a fresh page with the cached one. If the HTML is the same, stores the fresh response, which updates the
+ * cached headers. If the HTML no longer refers to the console's files, another application has taken over the address,
+ * and this worker removes itself.
  */
 async function revalidate(page: Response, cached: Response): Promise<void> {
   if (!page.ok) return;

@@ -1,6 +1,10 @@
 /**
- * The console's view of the cluster state. With an admin token it receives all changes from the `GET /v1/live` event
- * stream. With any other token it periodically polls the current endpoint for its status.
+ * The web console's live picture of the cluster, as Preact signals that the views read. followCluster() keeps it
+ * current.
+ *
+ * The page talks to one replica at a time, the endpoint. With an admin token, the endpoint streams the state of all
+ * replicas and their protocol events (steps) through `GET /v1/live`. With any other token, the page polls the
+ * endpoint's status. If the endpoint stops responding or loses its quorum, the page fails over to another replica.
  */
 import { type Finding, findings, type ReplicaHealth } from '@kvd/health';
 import { computed, effect, signal } from '@preact/signals';
@@ -51,6 +55,7 @@ export const connection = signal<'opening' | 'open' | 'lost'>('opening');
 export const servedBy = signal(0);
 /** The id of the current endpoint: the replica that receives the page's requests. */
 export const endpointId = signal(0);
+/** The time of the latest replica event. It stands still while no replica responds. */
 export const nowMs = signal(Date.now());
 
 /**
@@ -67,6 +72,7 @@ export const isStreamingSteps = computed(
     members.value.every(({ id }) => replicas.value.has(id)),
 );
 
+/** The cluster's members: the longest list that any replica has reported. */
 export const members = computed<readonly Member[]>(() => {
   const lists = [...replicas.value.values()].map(({ lastEvent }) => lastEvent.status?.members ?? []);
   return lists.sort((a, b) => b.length - a.length)[0] ?? [];
@@ -94,6 +100,7 @@ export const leadership = computed<Leadership | null>(() => {
 export const problems = computed<readonly Finding[]>(() => {
   if (!isClusterKnown.value) return [];
   const id = endpointId.value;
+  // On a local test cluster, the console knows that fault injection has isolated this replica.
   if (processStateOf(id) === 'cut-off')
     return [
       {
@@ -114,7 +121,7 @@ effect(() => {
 
 let noQuorumSinceMs = 0;
 effect(() => {
-  // A page that has just been opened does not wait for an election to finish.
+  // Reads count as stale only after ELECTION_MS without a quorum. On a newly opened page, 0 skips that grace period.
   if (hasNoQuorum.value) noQuorumSinceMs = connection.peek() === 'opening' ? 0 : Date.now();
 });
 
@@ -131,6 +138,7 @@ async function failOverToQuorum(): Promise<void> {
     await sleep(RETRY_MS);
     const others = otherMembers.peek().filter(({ role }) => role !== 'witness');
     if (document.hidden || !isDataStale.peek() || others.length === 0) continue;
+    // `true`: accept only a replica that has a leader.
     if (await failOverTo(others, currentClusterId(), true)) return;
     await sleep(LEADER_SEARCH_MS);
   }
@@ -164,6 +172,7 @@ function onReplicaEvent(event: ReplicaEvent): void {
   });
   if (old !== undefined && old.silent !== event.silent && localCluster.value !== null)
     void refreshLocalCluster();
+  // The leader's member list is authoritative: forget replicas that are no longer in it.
   const ids = new Set((event.status?.members ?? []).map(({ id }) => id));
   if (event.status?.role === 'leader' && ids.size > 0)
     for (const id of all.keys()) if (!ids.has(id)) all.delete(id);
@@ -180,13 +189,14 @@ export async function followCluster(signal: AbortSignal): Promise<void> {
     try {
       const status = await readStatus(true, signal);
       applyStatus(status);
-      // No replica had responded before, so start the session again.
+      // If the token's permissions could not be read earlier, try again now that a replica responds.
       if (hasSessionError()) await startSession();
       if (status.local === true && isAdmin.value) void refreshLocalCluster();
       if (isAdmin.value) await listen(signal);
       else await poll(signal);
       if (signal.aborted) return;
-      // The replica closed the stream. The next server to respond at that address may be a different one.
+      // The replica closed the stream. A different cluster may respond at that address next, so `silent` blocks all
+      // requests but the status until the cluster has been identified again.
       reachability.value = 'silent';
     } catch (error) {
       if (signal.aborted) return;
@@ -201,7 +211,10 @@ export async function followCluster(signal: AbortSignal): Promise<void> {
   }
 }
 
-/** Fails over from the unresponsive replica to another one. */
+/**
+ * Switches to another member that responds, preferring those with data to witnesses, which vote but store no keys. If
+ * no member list has been received yet, uses the one that the browser saved earlier. Returns false if none responds.
+ */
 async function failOver(): Promise<boolean> {
   const known = members.value.length === 0 ? (savedMembership()?.members ?? []) : members.value;
   const others = known.filter(({ id }) => id !== endpointId.value);
@@ -225,6 +238,7 @@ function applyStatus(status: ReplicaStatus): void {
     if (!(replicas.value.has(member.id) && member.connected)) onReplicaEvent(memberEventOf(status, member));
 }
 
+/** Reads the `/v1/live` stream until it ends. Throws if no event arrives for UNREACHABLE_AFTER_MS. */
 async function listen(signal: AbortSignal): Promise<void> {
   const silence = new AbortController();
   const startSilenceTimer = (): number => setTimeout(() => silence.abort(), UNREACHABLE_AFTER_MS);
@@ -247,6 +261,9 @@ async function listen(signal: AbortSignal): Promise<void> {
   }
 }
 
+/**
+ * The substitute for listen() without an admin token. The state of every member is derived from the endpoint's status.
+ */
 async function poll(signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
     const status = await readStatus(true, signal);
