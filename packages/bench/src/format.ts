@@ -1,4 +1,4 @@
-/** Human-readable formatting of numbers, durations and errors for drills and benchmarks. */
+/** Formats numbers, durations and errors for the output of benchmarks and drills (fault tests of a real cluster). */
 
 /** As in `1,200`. */
 export function formatNumber(value: number): string {

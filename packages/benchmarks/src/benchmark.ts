@@ -1,4 +1,9 @@
-/** What a benchmark consists of, and how its command-line options are declared, parsed and documented. */
+/**
+ * The interface of a benchmark that `npm run bench -- NAME [options]` runs: a table of command-line options, and a
+ * `run` function. Also the helpers that declare options, parse them and print them for --help. For example, `options: {
+ * warmUp: numberOption('seconds', 2, 0) }` declares `--warm-up` with default 2 and minimum 0, and `run` receives `{
+ * warmUp: 2 }`.
+ */
 import { parseArgs } from 'node:util';
 import { messageOf } from './harness/errors.js';
 import type { Sandbox } from './harness/sandbox.js';
@@ -7,6 +12,7 @@ export class UsageError extends Error {}
 
 interface Option<T> {
   readonly help: string;
+  /** The default, as it would be typed on the command line. It goes through `parse` like any other value. */
   readonly defaultText: string;
   readonly short?: string;
   /** @throws UsageError */
@@ -20,11 +26,14 @@ export interface Benchmark<Values = Record<string, unknown>> {
   readonly options: OptionTable<Values>;
   /** Printed by --help, after the options. */
   readonly notes?: string;
-  /** Prints results to stdout and progress to stderr. Rejects if the benchmark failed. */
+  /**
+   * Prints results to stdout and progress to stderr. Rejects if the benchmark failed. `sandbox` provides a temporary
+   * directory, free ports and child processes, and cleans them up afterward.
+   */
   run(options: Values, sandbox: Sandbox): Promise<void>;
 }
 
-/** Infers the types of the values that `run` receives from the options. */
+/** Returns its argument. It exists so that TypeScript infers the type of `run`'s options from the option table. */
 export function defineBenchmark<Values>(benchmark: Benchmark<Values>): Benchmark {
   return benchmark as Benchmark;
 }

@@ -1,6 +1,10 @@
 /**
  * Entry point of the history checker: runs all checks on a history and combines them into one verdict. It is
  * deterministic: the same history and options always produce the same report.
+ *
+ * A history records the operations that clients ran against a key-value store, with their times and responses, as in
+ * Jepsen. It may also contain final reads: the value of each key on each replica after the run. One check searches for
+ * a linearization. The other three need no search, and report anomalies called findings.
  */
 import { withFinalReads } from './history/final-reads.js';
 import type { Finding, Findings } from './findings/finding.js';
@@ -17,19 +21,17 @@ import { checkRevisions } from './findings/revisions.js';
 export interface HistoryReport {
   /** `violated`: not linearizable, or there is a finding. `undecided`: the search reached its limits. */
   readonly verdict: 'ok' | 'violated' | 'undecided';
+  /** The number of operations. The next three fields split it by outcome. */
   readonly operations: number;
   readonly acknowledged: number;
   readonly failed: number;
   readonly unknown: number;
   /**
-   * The linearizability result for the operations and final reads. `withFinalReads()` assigns the indices of the final
-   * reads.
+   * The result of the search. The search treats final reads as extra gets, so an operation index in this result may
+   * refer to a get that `withFinalReads()` appended to the history.
    */
   readonly linearizability: Linearizability;
-  /**
-   * Acknowledged writes that the final reads or key versions show to be lost. `count` may exceed the length of the
-   * list.
-   */
+  /** Acknowledged writes that the final reads or key versions show to be lost. */
   readonly lost: FindingList;
   /** Mutations that were applied more than once. */
   readonly repeated: FindingList;
@@ -37,6 +39,7 @@ export interface HistoryReport {
   readonly revisions: FindingList;
 }
 
+/** `count` is the number of all findings. `list` is capped, so it may be shorter. */
 export interface FindingList {
   readonly count: number;
   readonly list: readonly Finding[];
@@ -51,7 +54,8 @@ export function checkHistory(history: History, options: CheckOptions = {}): Hist
   const counts = { ok: 0, fail: 0, unknown: 0 };
   for (const operation of history.operations) counts[operation.outcome]++;
   const lost = checkLostWrites(history);
-  // Keys with a lost write are left out, because the finding explains the loss better than a search could.
+  // The search ignores the final reads of keys with a lost write: the finding already explains the loss, and better
+  // than a search could.
   const linearizability = checkLinearizability(withFinalReads(history, lost.keys), options);
   const [repeated, revisions] = [checkRepeated(history), checkRevisions(history)];
   const { verdict } = linearizability;

@@ -1,4 +1,11 @@
-/** One benchmark run: loads its keys, warms up, measures, and removes the keys. */
+/**
+ * One run of `kvctl bench`, the load generator for a running cluster. The command calls `loadKeys()` to write the
+ * initial keys, `measure()` to warm up and then measure, and `removeKeys()` to clean up.
+ *
+ * The load comes from concurrent worker loops, each with one operation in flight. A pacer tells each worker when to
+ * start its next operation: at once (closed loop, `rate` is null), or at a fixed rate (open loop). The meter records
+ * latencies and throughput.
+ */
 import type { KvdClient } from '@kvd/client';
 import { randomBytes } from 'node:crypto';
 import { setImmediate, setTimeout } from 'node:timers/promises';
@@ -14,9 +21,10 @@ import { ValueGenerator } from './values.js';
 import { whenAborted, Watchers } from './watchers.js';
 import { type BenchSettings, operationChooser } from './workloads.js';
 
+/** Limits on the puts that are in flight while the initial keys are written: their number, and their total size. */
 const LOADING_IN_FLIGHT_MAX = 1_024;
 const LOADING_BYTES_MAX = 16 * 1024 * 1024;
-/** Time for the timer thread to start. */
+/** An open loop begins this much later, so that the thread of its high-resolution timer (`Metronome`) can start. */
 const TIMER_STARTUP_MS = 100;
 /** After an interruption, in-flight operations get only this long to finish. */
 const DRAIN_AFTER_STOP_MS = 1_000;
@@ -37,6 +45,7 @@ export class Bench {
   ) {
     // Each run has its own prefix, so that it disturbs no other run and no keys under bench/.
     this.keys = new BenchKeys(`bench/${randomBytes(4).toString('hex')}/`, settings.keys);
+    // The values get a random sequence of their own, apart from the one that chooses operations and keys.
     this.values = new ValueGenerator(seededRandom(settings.seed + 1), settings.valueBytes);
   }
 
@@ -48,6 +57,7 @@ export class Bench {
     const failures: unknown[] = [];
     progress.begin({ name: 'loading', total: keys.loaded, done: () => loaded });
     await this.runWorkers(
+      // The + 1 avoids a division by zero when values are empty.
       Math.min(LOADING_IN_FLIGHT_MAX, Math.ceil(LOADING_BYTES_MAX / (values.bytes + 1))),
       async (client) => {
         while (next < keys.loaded && failures.length === 0 && !stop.aborted)
@@ -61,7 +71,11 @@ export class Bench {
     if (failures.length > 0) throw failures[0];
   }
 
-  /** `timeoutMs` is the time for watchers to start, and to catch up at the end. */
+  /**
+   * Runs the warm-up and the measurement. Latencies and throughput go into `meter`; the result holds the other figures.
+   * The `watch` workload also opens watches on the keys. `timeoutMs` limits the wait for those watches to start, and
+   * again the wait for their last events.
+   */
   async measure(timeoutMs: number): Promise<BenchOutcome> {
     const { settings, clients, keys, values, meter, progress, stop } = this;
     const { workload, rate, count } = settings;
@@ -72,6 +86,8 @@ export class Bench {
     const operations = makeOperations(workload, keys, values, random, watchers);
     const next = operationChooser(workload.mix, random);
 
+    // The warm-up runs from `beginMs` to `measureMs`, and the measurement from there to `endMs`. `endMs` is Infinity if
+    // only the number of operations (`count`) limits the run.
     const beginMs = now() + (rate === null ? 0 : TIMER_STARTUP_MS);
     const measureMs = beginMs + settings.warmUpMs;
     const endMs = measureMs + settings.durationMs;
@@ -89,6 +105,7 @@ export class Bench {
       failures: () => meter.failures,
     });
 
+    // The number of workers still running. After an interruption, each of them stands for one unfinished operation.
     let unfinished = settings.inFlight;
     const workers = this.runWorkers(unfinished, async (client) => {
       for (;;) {
@@ -98,6 +115,7 @@ export class Bench {
         const kind = next();
         try {
           const result = await operations[kind](client, startMs);
+          // The last argument says whether the key was found: an operation resolves with undefined if it was not.
           meter.recordSuccess(kind, startMs, now(), result !== undefined);
         } catch (error) {
           meter.recordFailure(kind, startMs, error);
@@ -120,6 +138,7 @@ export class Bench {
       await Promise.race([workers, interrupted]);
       meter.close(now());
       const { user, system } = process.cpuUsage(cpuBefore);
+      // In cores: CPU time (converted from µs) divided by elapsed time.
       const clientCpu = (user + system) / 1000 / (now() - cpuStartMs);
       await watchers.drainAndClose(AbortSignal.any([stop, AbortSignal.timeout(timeoutMs)]));
       return { skipped: pacer.skipped, unfinished, watchersBehind: watchers.laggingCount, clientCpu };
@@ -142,7 +161,8 @@ export class Bench {
           to: keys.name(Math.min(keys.end, from + DELETE_BATCH_KEYS)),
         });
       if (settings.workload.mix.append === undefined) return;
-      // The journal is emptied but not deleted, because all runs share it.
+      // The `append` workload writes to a journal (kvd's append-only list of records). The journal is emptied but not
+      // deleted, because all runs share it.
       const journal = client.journal(JOURNAL);
       const { first, last } = await journal.bounds();
       if (first <= last) await journal.trim({ before: last + 1 });

@@ -1,12 +1,16 @@
 /**
  * The key space of a benchmark run: key names, which keys exist, and the distribution from which operations choose
  * them.
+ *
+ * Keys are numbered from 0: key 42 is named `PREFIX0000000042`. The first `loaded` keys are written before the
+ * measurement. Workloads with inserts add keys with higher numbers while they run.
  */
 import { scatteredZipfian, Zipfian } from './zipfian.js';
 
 /** Enough digits that names sort like numbers, even with all keys that a run inserts. */
 const DIGITS = 10;
 
+/** As in YCSB. `zipfian`: a few keys are far more popular than the rest. `latest`: the newest keys are. */
 export type Distribution = 'uniform' | 'zipfian' | 'latest';
 
 export class BenchKeys {

@@ -1,8 +1,10 @@
 /**
- * Collects latency and throughput measurements. Latencies go into histograms with three significant figures
- * (HdrHistogram, which is part of Node.js). They are recorded for every operation that started, or was due to start,
- * within the measurement window, so that a slow operation at the end is included. Throughput counts the operations that
- * succeeded within the window.
+ * Collects the latencies and throughput of a `kvctl bench` run, for each kind of operation (put, get, …). Only the
+ * measurement window counts: the time from the end of the warm-up to the end of the run.
+ *
+ * Throughput counts the operations that succeeded within the window. Latency is recorded for every operation that
+ * started, or was due to start, within the window, so that a slow operation at the end is included. Latencies go into
+ * histograms with three significant figures (HdrHistogram, which is part of Node.js).
  */
 import { KvdError } from '@kvd/client';
 import { createHistogram, type RecordableHistogram } from 'node:perf_hooks';
@@ -30,6 +32,7 @@ export interface OperationStats {
   readonly errors: Readonly<Record<string, number>>;
 }
 
+/** The measurements of one kind of operation. */
 class Series {
   readonly latencies = newHistogram();
   readonly errors = new Map<string, number>();
@@ -38,10 +41,11 @@ class Series {
 }
 
 export class Meter {
-  /** The number of all operations so far, also outside of the window. */
+  /** Operations finished so far, successful or not, inside or outside the window. For the progress bar. */
   completed = 0;
   failures = 0;
   private readonly series = new Map<OperationKind, Series>();
+  /** The start and the end of the window. Infinity until they are known. */
   private openedMs = Number.POSITIVE_INFINITY;
   private closedMs = Number.POSITIVE_INFINITY;
 
@@ -51,6 +55,7 @@ export class Meter {
     this.closedMs = endMs;
   }
 
+  /** Ends the window at `nowMs`, unless it has already ended. Closing it before its start leaves it empty. */
   close(nowMs: number): void {
     this.closedMs = Math.max(this.openedMs, Math.min(this.closedMs, nowMs));
   }
@@ -65,6 +70,7 @@ export class Meter {
     return OPERATION_KINDS.filter((kind) => this.series.has(kind));
   }
 
+  /** `found` is false if the operation ran without an error but its key did not exist. */
   recordSuccess(kind: OperationKind, startMs: number, endMs: number, found = true): void {
     this.completed++;
     if (endMs < this.openedMs) return;
@@ -76,7 +82,7 @@ export class Meter {
   }
 
   recordFailure(kind: OperationKind, startMs: number, error: unknown): void {
-    // Any other error is a bug of kvctl.
+    // Requests fail only with KvdError. Any other error is a bug in kvctl, and must not be counted as a failed request.
     if (!(error instanceof KvdError)) throw error;
     this.completed++;
     this.failures++;

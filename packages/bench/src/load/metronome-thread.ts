@@ -1,6 +1,7 @@
 /**
- * The worker thread of metronome.ts. It sleeps until the next tick and posts it, unless the main thread has not yet
- * handled the previous one.
+ * The worker thread of the load generator's high-resolution timer (metronome.ts). It sleeps until the next tick and
+ * posts a message, unless the main thread has not yet handled the previous tick. The threads share two flags in
+ * `state`: the main thread sets `STOPPED` to end this thread, and clears `TICK_IN_FLIGHT` when it receives a tick.
  */
 import { parentPort, workerData } from 'node:worker_threads';
 import { hrtimeMs, type MetronomeOptions, STOPPED, TICK_IN_FLIGHT } from './metronome.js';

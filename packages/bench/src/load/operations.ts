@@ -1,6 +1,6 @@
 /**
- * Runs each kind of operation with @kvd/client. It adds no promises to the client's own, because they would
- * be measured, too.
+ * The operations that `kvctl bench` measures (put, get, scan, …), each as a function that calls @kvd/client. Where
+ * possible a function returns the client's own promise, because the cost of an extra promise would be measured too.
  */
 import { compare, type KvdClient, op } from '@kvd/client';
 import { type BenchKeys, keyChooser } from './keys.js';
@@ -8,14 +8,14 @@ import type { ValueGenerator } from './values.js';
 import type { Watchers } from './watchers.js';
 import type { ClientOperationKind, Workload } from './workloads.js';
 
-/** The journal that the workload `append` writes to. */
+/** The name of the journal (kvd's append-only list of records) that the `append` workload writes to. */
 export const JOURNAL = 'bench';
 /** As in YCSB, a scan reads 1 to 100 entries; each number is equally likely. */
 const SCAN_ENTRIES_MAX = 100;
 
 /**
- * Resolves with undefined when a key is missing that should exist. `startMs` is when the operation began, or
- * should have.
+ * Runs one operation. Resolves with undefined if a key that should exist is missing, and with any other value
+ * otherwise. `startMs` is when the operation began or, in a run at a fixed rate, when it was due.
  */
 type Operation = (client: KvdClient, startMs: number) => Promise<unknown>;
 
@@ -54,6 +54,7 @@ export function makeOperations(
       return client.put(keys.name(number), values.next()).finally(() => keys.finishInsert(number));
     },
     scan: async (client) => {
+      // The empty loop reads the whole scan. `last` stays undefined if the scan finds no entry.
       let last: unknown;
       for await (last of client.scan({
         prefix: keys.prefix,

@@ -1,6 +1,7 @@
 /**
- * Closed-loop and open-loop pacing: decides when operations start. Each worker loop requests the start time of
- * its next operation, and stops when it gets null. The clock is injected.
+ * Decides when the operations of a `kvctl bench` run start: back to back (closed loop) or at a fixed rate (open loop).
+ * The load comes from concurrent workers, each an async loop with one operation in flight. A worker calls
+ * `nextStartMs()` before each operation, and stops when it gets null. All times are on the injected clock `now`.
  */
 
 export interface RunSchedule {
@@ -8,7 +9,7 @@ export interface RunSchedule {
   readonly beginMs: number;
   /** When the measurement begins. */
   readonly measureMs: number;
-  /** When the last operations begin. Infinity: only `count` ends the run. */
+  /** No operation begins from this time on. Infinity: only `count` ends the run. */
   readonly endMs: number;
   /** The number of operations after the warm-up. Infinity: only time ends the run. */
   readonly count: number;
@@ -55,13 +56,14 @@ export class ClosedLoop implements Pacer {
  */
 export class OpenLoop implements Pacer {
   readonly intervalMs: number;
-  /** The number of the next operation. */
+  /** The index of the next operation to hand out. Operation i is due at `beginMs + i * intervalMs`. */
   private next = 0;
   /** Operations left after the warm-up. */
   private remaining: number;
   private started = 0;
   /** No operation is due from then on. */
   private endMs: number;
+  /** Workers that wait for their operation to become due, earliest first. */
   private readonly idleWorkers: {
     readonly dueMs: number;
     readonly wake: (startMs: number | null) => void;
@@ -95,7 +97,7 @@ export class OpenLoop implements Pacer {
     });
   }
 
-  /** Wakes the idle workers whose operations are due. */
+  /** Wakes the idle workers whose operations are due. The caller must call this from a timer. */
   tick(): void {
     const nowMs = this.now();
     let due = 0;
@@ -115,7 +117,7 @@ export class OpenLoop implements Pacer {
 
   get skipped(): number {
     const untilMs = Math.min(this.endMs, this.now());
-    // Rounding may make the sum slightly too large.
+    // Subtract 1e-6 so that a floating-point error just above a whole number does not count as one more operation.
     const due = Math.ceil((untilMs - this.bounds.beginMs) / this.intervalMs - 1e-6);
     return Math.max(0, due - this.started);
   }

@@ -1,4 +1,10 @@
-/** Formats the result of a benchmark run as JSON and as text. Pure. */
+/**
+ * Formats the result of a `kvctl bench` run as JSON and as text. No I/O.
+ *
+ * The figures come from the `Meter`, which keeps latency and throughput for each kind of operation (put, get, …). The
+ * `watch` workload has an extra kind, `event`: the time from the start of a put until a watcher receives its event. A
+ * run is either an open loop, which starts `rate` operations per second, or a closed loop (`rate` is null).
+ */
 import Table from 'cli-table3';
 import { formatNumber, formatSeconds } from '../format.js';
 import type { OperationStats, Meter } from './meter.js';
@@ -10,15 +16,16 @@ export interface BenchTarget {
   readonly reachable: number;
   /** Null when no leader was known. */
   readonly leader: number | null;
-  /** The different versions of the replicas that responded. */
+  /** The distinct kvd versions among the replicas that responded. */
   readonly versions: readonly string[];
 }
 
 /** Metadata about a run, in addition to its measurements. */
 export interface BenchRunInfo extends BenchOutcome {
   readonly target: BenchTarget;
+  /** The consistency of the run's reads: linearizable or stale. */
   readonly consistency: string;
-  /** The prefix of its keys. */
+  /** The prefix of all keys that the run wrote. */
   readonly prefix: string;
   readonly interrupted: boolean;
 }
@@ -38,7 +45,10 @@ export interface BenchOutcome {
   readonly clientCpu: number;
 }
 
-/** JavaScript runs on one core. Garbage collection and compilation may use more. */
+/**
+ * Above this many cores, the report warns that the client may have been the bottleneck. JavaScript runs on one core,
+ * although garbage collection and compilation may use more.
+ */
 const BUSY_CPU = 0.9;
 
 /** Formats the result as one JSON object. The top-level figures cover all operations, or for `watch`, its events. */
@@ -125,6 +135,7 @@ function statsTable(meter: Meter): string {
   });
   const { kinds } = meter;
   for (const kind of kinds) table.push(row(kind, meter.stats([kind])));
+  // No total for `watch`: puts and the events that they cause cannot be added up.
   if (kinds.length > 1 && !kinds.includes('event')) table.push(row('all', meter.stats()));
   return table.toString();
 }
@@ -142,7 +153,7 @@ function row(name: string, stats: OperationStats): string[] {
   ];
 }
 
-/** In `watch` the puts only cause the events that are measured. */
+/** The kinds that the top-level figures cover. In `watch` that is only the events; the puts exist to cause them. */
 function primaryKinds(meter: Meter): readonly OperationKind[] {
   return meter.kinds.includes('event') ? ['event'] : meter.kinds;
 }

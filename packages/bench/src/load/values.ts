@@ -12,6 +12,7 @@ export class ValueGenerator {
     private readonly random: () => number,
     readonly bytes: number,
   ) {
+    // (n + 3) >>> 2 is the number of 4-byte words that hold n bytes.
     const words = new Uint32Array((POOL_BYTES + bytes + 3) >>> 2);
     for (let i = 0; i < words.length; i++) words[i] = random() * 2 ** 32;
     this.pool = new Uint8Array(words.buffer);

@@ -1,4 +1,7 @@
-/** Watches all keys of a run. Each event is measured from the start of its put, which the value contains. */
+/**
+ * The watchers of the `watch` workload of `kvctl bench`. Each watches all keys of the run. Every put carries its start
+ * time in its value, so a watcher can record the latency from the start of the put to the arrival of the event.
+ */
 import type { KvdClient, Watch } from '@kvd/client';
 import { once } from 'node:events';
 import { RunSetupError } from '../setup-error.js';
@@ -9,7 +12,9 @@ export class Watchers {
   /** The last revision that each watcher has seen. */
   private readonly seenRevisions: number[] = [];
   private watches: readonly Watch[] = [];
+  /** The highest revision of any acknowledged put. A watcher that has seen it has caught up. */
   private acknowledgedRevision = 0;
+  /** Makes `drainAndClose()` check again, after a watcher has received events. */
   private wake: () => void = () => undefined;
 
   constructor(private readonly meter: Meter) {}
@@ -37,6 +42,7 @@ export class Watchers {
       Promise.all(opened),
       whenAborted(AbortSignal.any([stop, AbortSignal.timeout(timeoutMs)])),
     ]);
+    // `all` is undefined if the timeout or `stop` won the race.
     if (all === undefined && !stop.aborted)
       throw new RunSetupError(`not all watches started within ${timeoutMs} ms`);
   }

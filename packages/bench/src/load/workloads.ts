@@ -1,11 +1,15 @@
 /**
- * Defines the workloads: the share of each operation, and how keys are chosen. ycsb-a to ycsb-f are the core
- * workloads of YCSB (Cooper et al., Benchmarking Cloud Serving Systems with YCSB, SoCC 2010, table 2, and its
- * parameter files).
+ * The workloads and settings of `kvctl bench`. A workload defines the share of each operation, and how keys are chosen.
+ * `ycsb-a` to `ycsb-f` are the core workloads of YCSB (Cooper et al., Benchmarking Cloud Serving Systems with YCSB,
+ * SoCC 2010, table 2, and its parameter files).
  */
 import type { Distribution } from './keys.js';
 
-/** An `event` is a watch event delivered to a watcher. All other kinds are operations that a client runs. */
+/**
+ * An `event` is a watch event delivered to a watcher. All other kinds are operations that a client runs.
+ * `put` overwrites an existing key, `insert` puts a new key, and `append` adds a record to a journal (kvd's append-only
+ * list of records).
+ */
 export const OPERATION_KINDS = [
   'put',
   'get',
@@ -75,13 +79,13 @@ const WORKLOADS = {
 export type WorkloadName = keyof typeof WORKLOADS;
 export const WORKLOAD_NAMES = Object.keys(WORKLOADS) as readonly WorkloadName[];
 
-/** `reads` is the share of gets in `mixed`. */
+/** `reads` is the share of gets, from 0 to 1, for the `mixed` workload. Undefined keeps the workload's own mix. */
 export function workloadOf(name: WorkloadName, reads: number | undefined): Workload {
   const workload = { name, ...WORKLOADS[name] };
   return reads === undefined ? workload : { ...workload, mix: { get: reads, put: 1 - reads } };
 }
 
-/** Returns a function that chooses the next operation. */
+/** Returns a function that picks a kind of operation at random, each with the probability that `mix` gives it. */
 export function operationChooser(mix: Workload['mix'], random: () => number): () => ClientOperationKind {
   const kinds = OPERATION_KINDS.filter(
     (kind): kind is ClientOperationKind => kind !== 'event' && (mix[kind] ?? 0) > 0,
@@ -105,17 +109,19 @@ export interface BenchSettings {
   /** The rate of an open loop, in operations per second. Null: a closed loop. */
   readonly rate: number | null;
   readonly connections: number;
-  /** The total across all connections. */
+  /** The number of concurrent operations, across all connections. */
   readonly inFlight: number;
+  /** The number of keys that are written before the measurement. */
   readonly keys: number;
   readonly valueBytes: number;
   readonly warmUpMs: number;
-  /** Infinity: only the count ends the run. */
+  /** How long to measure. Infinity: only `count` ends the run. */
   readonly durationMs: number;
-  /** Infinity: only time ends the run. */
+  /** How many operations to measure. Infinity: only `durationMs` ends the run. */
   readonly count: number;
   readonly seed: number;
   /** 0 for workloads without watchers. */
   readonly watchers: number;
+  /** Whether to leave the run's keys in the cluster afterward. */
   readonly keep: boolean;
 }

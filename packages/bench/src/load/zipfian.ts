@@ -1,17 +1,20 @@
 /**
- * A Zipfian generator: draws numbers from 0 up, where rank r has a probability of 1 / (r + 1)^theta / zeta(n).
+ * A Zipfian random generator, with which `kvctl bench` makes a few keys far more popular than the rest. It draws a rank
+ * r from 0 to n - 1 with probability 1 / (r + 1)^theta / zeta(n), where zeta(n) is the sum that makes the probabilities
+ * add up to 1. Ranks 0 and 1 have exactly that probability, higher ranks approximately.
  *
- * The algorithm takes constant time per number, and is from Gray et al., Quickly Generating Billion-Record Synthetic
- * Databases, SIGMOD 1994, section 3.2. Theta and the scattering are those of YCSB (Cooper et al., Benchmarking Cloud
- * Serving Systems with YCSB, SoCC 2010). Ranks 0 and 1 have exactly that probability, higher ranks approximately.
+ * The algorithm takes constant time per number. It is from Gray et al., Quickly Generating Billion-Record Synthetic
+ * Databases, SIGMOD 1994, section 3.2, as are the names alpha, eta and zeta. Theta, and the scattering of ranks over
+ * the keys by a hash, are those of YCSB (Cooper et al., Benchmarking Cloud Serving Systems with YCSB, SoCC 2010).
  */
 
 /** The skew of the distribution, as in YCSB. */
 export const THETA = 0.99;
 
 /**
- * YCSB draws from this many ranks and folds them onto the keys, so that the same keys are popular however many there
- * are. The sum over so many terms takes a minute, so `SCATTERED_ZETA` is precomputed.
+ * YCSB draws from this many ranks and maps each rank to a key by hashing, so that the popularity of the top keys does
+ * not depend on the number of keys. Computing zeta for so many ranks takes a minute, so `SCATTERED_ZETA` is
+ * precomputed.
  */
 const SCATTERED_RANKS = 1e10;
 const SCATTERED_ZETA = 26.46902820178302;
@@ -19,10 +22,11 @@ const SCATTERED_ZETA = 26.46902820178302;
 export class Zipfian {
   private readonly alpha: number;
   private readonly zetaOfTwo: number;
+  /** The combined weight of ranks 0 and 1. A draw from 1 up to this bound gives rank 1. */
   private readonly boundOfOne: number;
   private eta: number;
 
-  /** `zeta` is the sum for `ranks`, if the caller knows it. */
+  /** `ranks` is n, the number of ranks. Pass `zeta` if zeta(n) is already known, to save computing it. */
   constructor(
     private readonly random: () => number,
     private ranks: number,
@@ -47,7 +51,7 @@ export class Zipfian {
     );
   }
 
-  /** Adds ranks. The cost depends only on the new ones. */
+  /** Raises the number of ranks to `ranks`. The cost is proportional to the number of ranks added. */
   grow(ranks: number): void {
     if (ranks <= this.ranks) return;
     this.zeta += zetaBetween(this.ranks, ranks, this.theta);

@@ -1,4 +1,8 @@
-/** Runs the members of one system on loopback, and reads their CPU time and memory from /proc (Linux only). */
+/**
+ * Starts a local cluster of the system that a benchmark measures (kvd, etcd, ZooKeeper, …), with one child process per
+ * member on 127.0.0.1, and reads the members' CPU time and memory from /proc (Linux only). A `System` says how to start
+ * and probe a member. The `Sandbox` owns the processes, ports and temporary files.
+ */
 import type { ChildProcess } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { messageOf } from './errors.js';
@@ -7,7 +11,7 @@ import type { Member, System } from './system.js';
 import { waitFor } from './wait.js';
 
 const START_POLL_MS = 100;
-/** Shorter, because the duration of a restart is a result. */
+/** Shorter than `START_POLL_MS`, because the duration of a restart is measured and reported. */
 const RESTART_POLL_MS = 5;
 const STOP_TIMEOUT_MS = 20_000;
 /** The index of `utime` among the fields of /proc/PID/stat that follow the name. `stime` is the next one. */
@@ -59,7 +63,8 @@ export class Cluster {
   /** Starts these members, and waits until all members serve requests and there is a leader. */
   async start(members: readonly Member[]): Promise<void> {
     for (const member of members) this.spawn(member);
-    // Concurrently, so that a member that exits is reported, and not the others that wait for it.
+    // Wait for all members concurrently. If one crashes, the error then names that member, and not another member that
+    // timed out waiting for it.
     await Promise.all(this.members.map((member) => this.waitUntilReady(member, START_POLL_MS)));
     await this.leader();
   }
@@ -123,6 +128,7 @@ export class Cluster {
 
   private cpuUs(member: Member): number {
     const stat = this.readProcFile(member, 'stat');
+    // The process name is in parentheses and may contain spaces, so split only what follows it.
     const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
     return (Number(fields[UTIME_FIELD]) + Number(fields[UTIME_FIELD + 1])) * US_PER_CLOCK_TICK;
   }

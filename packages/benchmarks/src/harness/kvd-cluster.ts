@@ -1,4 +1,4 @@
-/** A local kvd cluster with a client in this process. */
+/** For benchmarks of kvd alone: starts three local replicas with a client in this process, and measures CPU time. */
 import { connect, type KvdClient } from '@kvd/client';
 import { type Cluster, withCluster } from './cluster.js';
 import { kvd } from './kvd-system.js';
@@ -30,7 +30,7 @@ export interface CpuSample {
   readonly totalUs: number;
 }
 
-/** Runs a closed loop, and measures the CPU time of each process. */
+/** Keeps `inFlight` calls of `operation` running for `seconds`, and measures the CPU time of each process. */
 export async function measureCpu(
   cluster: Cluster,
   inFlight: number,

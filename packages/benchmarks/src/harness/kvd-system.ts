@@ -28,6 +28,7 @@ export const kvd: System = {
       id: String(member.id),
       data: path.join(member.directory, 'data'),
       peers: members.map(({ id, address }) => `${id}=${address}`).join(','),
+      // The address on which kvd serves its etcd-compatible API.
       etcd: `127.0.0.1:${member.ports.extra}`,
       'log-level': 'error',
     };

@@ -23,8 +23,9 @@ export async function closedLoop(
 }
 
 /**
- * Compares two synchronous functions, and returns the median CPU time per call of each, in µs. They run in alternation,
- * so that other load on the machine affects both alike. An extra first round warms them up.
+ * Compares kvd's own implementation of a task (such as a codec) with a third-party library's. Returns the median CPU
+ * time per call of each, in µs. Both functions are synchronous. They run in alternation, so that other load on the
+ * machine affects both alike. An extra first round warms them up.
  */
 export function compareCpuTime(
   functions: { readonly kvd: () => unknown; readonly library: () => unknown },

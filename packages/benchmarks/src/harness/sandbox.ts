@@ -1,5 +1,6 @@
 /**
- * Owns the temporary directory, the child processes and the ports of a benchmark run, and cleans up however it ends.
+ * Owns the temporary directory, the child processes and the ports of a benchmark run. It kills the processes and
+ * removes the directory whether the run finishes, fails or is interrupted. It provides no security isolation.
  */
 import { type ChildProcess, execFile, fork, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -8,7 +9,10 @@ import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 
-/** Below the ephemeral port range, so that no outgoing connection takes the port of a member that is down. */
+/**
+ * The ports for servers. They lie below the ephemeral port range, so that no outgoing connection takes the port of a
+ * server that is being restarted.
+ */
 const PORT_MIN = 20_000;
 const PORT_MAX = 30_000;
 const LOG_FILE = 'output.log';
@@ -26,7 +30,7 @@ export class Sandbox {
   private nextPort = PORT_MIN + Math.floor(Math.random() * 5_000);
 
   constructor() {
-    // Also covers uncaught errors.
+    // The exit event also fires after an uncaught error, when `close()` is never called.
     process.once('exit', () => this.killAndRemove());
   }
 
@@ -94,7 +98,7 @@ export class Sandbox {
 
   private track(child: ChildProcess): ChildProcess {
     this.children.add(child);
-    // The process was about to start when the run was interrupted.
+    // The run was interrupted, and the sandbox closed, just before this child started. Do not leave it running.
     if (this.isClosed) child.kill('SIGKILL');
     child.once('exit', () => this.children.delete(child));
     child.once('error', () => this.children.delete(child));

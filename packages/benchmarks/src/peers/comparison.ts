@@ -42,6 +42,7 @@ export class Comparison {
     try {
       await withCluster(this.sandbox, system, measure);
     } catch (error) {
+      // A closed sandbox means that the whole run was interrupted, so do not go on to the next measurement.
       if (this.sandbox.isClosed) throw error;
       this.failures.push({ what, reason: messageOf(error) });
       console.error(`failed: ${what}: ${messageOf(error)}`);

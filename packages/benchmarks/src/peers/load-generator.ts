@@ -1,4 +1,8 @@
-/** Generates load from a child process, so that V8 optimizes each client library without having seen any other. */
+/**
+ * The load generator of the `peers` benchmark, which compares kvd with etcd, Redis and other systems. The load comes
+ * from a child process (load-process.ts); this file starts that process and sends it commands over IPC. Each system
+ * gets a new process, so that V8's optimization of one client library is not affected by another library.
+ */
 import type { ChildProcess } from 'node:child_process';
 import type { Cluster } from '../harness/cluster.js';
 import { killAndWait } from '../harness/sandbox.js';
@@ -60,7 +64,7 @@ export class LoadGenerator {
     });
   }
 
-  /** Puts, and the kinds of get that the system supports. */
+  /** The supported operations on keys: `put`, `get` (linearizable) and `stale` (a get that any member may serve). */
   get keyValueOperations(): OperationKind[] {
     return this.supported.filter((kind) => kind !== 'append' && kind !== 'job');
   }
@@ -77,6 +81,7 @@ export class LoadGenerator {
       await this.measure({ ...DEFAULT_DATASET, kind, inFlight: WARM_UP_IN_FLIGHT }, seconds / kinds.length);
   }
 
+  /** Runs a command in the child process, and returns its result. Rejects if it fails or times out. */
   async call<Name extends LoadCommandName>(
     name: Name,
     options: Parameters<LoadCommands[Name]>[0],

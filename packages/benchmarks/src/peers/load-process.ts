@@ -1,4 +1,11 @@
-/** The child process of a `LoadGenerator`. Its argument is the name of the system, whose client library it loads. */
+/**
+ * The process that generates load in the `peers` benchmark, which compares kvd with other systems. Its argument names
+ * the system, whose client library it loads. The parent (`LoadGenerator`) sends it commands over IPC: connect, preload,
+ * measure, failover and close.
+ *
+ * The operations are `put`, `get` (linearizable), `stale` (a get that any member may serve), `append` (to one ordered
+ * log) and `job` (add a job to a queue and wait until it is completed). Not every system supports all of them.
+ */
 import { randomBytes } from 'node:crypto';
 import { createHistogram } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers/promises';
@@ -24,6 +31,7 @@ const CLIENTS: Readonly<Record<SystemName, () => Promise<{ readonly connect: Con
   redis: () => import('./clients/redis.js'),
 };
 
+/** Runs one operation. `sequence` selects its key (modulo the number of keys) and its value. */
 type Operation = (sequence: number) => Promise<unknown>;
 
 const systemName = process.argv[2] as SystemName;
@@ -37,6 +45,7 @@ const commands: LoadCommands = {
     return (['put', 'append', 'job', 'get', 'stale'] as const).filter((kind) => client[kind] !== undefined);
   },
 
+  /** Writes the keys numbered `from` to `keys` - 1, in batches if the client supports that. */
   async preload({ from = 0, keys, valueBytes }) {
     const { batchPut, create = client.put } = client;
     const batchSize = batchPut?.keysMax ?? 1;
@@ -57,6 +66,7 @@ const commands: LoadCommands = {
     await Promise.all(Array.from({ length: Math.ceil(PRELOAD_IN_FLIGHT / batchSize) }, worker));
   },
 
+  /** Keeps `inFlight` operations running for `seconds`. The rate counts only those that succeed within that time. */
   async measure({ kind, inFlight, seconds, ...dataset }) {
     const operation = operationOf(kind, dataset);
     const stride = strideOf(dataset.keys);
@@ -95,6 +105,10 @@ const commands: LoadCommands = {
     };
   },
 
+  /**
+   * Starts puts at a fixed interval, and kills the leader, whose process is `pid`. Returns the ms from the kill to the
+   * first acknowledgment of a put that started after the kill.
+   */
   async failover({ pid, ...dataset }) {
     const put = operationOf('put', dataset);
     const acknowledged: { readonly startMs: number; readonly endMs: number }[] = [];
@@ -147,11 +161,15 @@ function keyOf(number: number): string {
 }
 
 function valueOf(sequence: number, bytes: number): Buffer {
+  // Multiplying by a prime spreads consecutive values over the pool.
   const offset = ((sequence % VALUE_POOL.length) * 4_099) % (VALUE_POOL.length - bytes);
   return VALUE_POOL.subarray(offset, offset + bytes);
 }
 
-/** A large step that is coprime to `keys`, so that even a short measurement covers the key range evenly. */
+/**
+ * The step from one operation's key number to the next. It is coprime to `keys`, so every key is visited. It is near
+ * `keys` times 0.618 (the golden ratio), so even a short measurement covers the key range evenly.
+ */
 function strideOf(keys: number): number {
   const gcd = (a: number, b: number): number => (b === 0 ? a : gcd(b, a % b));
   let stride = Math.max(1, Math.floor(keys * 0.618));

@@ -1,6 +1,12 @@
-/** The IPC messages between a `LoadGenerator` and its child process (load-process.ts). */
+/**
+ * The IPC messages between a `LoadGenerator` and the child process that sends requests to the system under test
+ * (load-process.ts). Both belong to the `peers` benchmark, which compares kvd with other systems.
+ */
 
-/** `get` is linearizable. `stale` is a get that any member serves from its own state. */
+/**
+ * `get` is linearizable. `stale` is a get that any member serves from its own state.
+ * `append` adds a record to one ordered log. `job` adds a job to a queue and waits until a worker has completed it.
+ */
 export type OperationKind = 'put' | 'append' | 'job' | 'get' | 'stale';
 
 export interface Dataset {
@@ -20,7 +26,7 @@ export interface Measurement {
   readonly p50Ms: number;
   readonly p99Ms: number;
   readonly maxMs: number;
-  /** Near 1, the client may have been the bottleneck. */
+  /** The CPU cores that the load process used. Near 1, the client may have been the bottleneck. */
   readonly clientCores: number;
   /** The number of failed operations, by error message. */
   readonly errors: Readonly<Record<string, number>>;

@@ -1,4 +1,7 @@
-/** The settings of the `peers` benchmark, after --only and --without have been resolved. */
+/**
+ * The settings of the `peers` benchmark, which compares kvd with other systems. `systems` and `parts` are what remains
+ * after the flags --only and --without have been applied.
+ */
 import type { SystemName } from '../harness/system.js';
 
 /** The parts of the benchmark, with their descriptions for --help. */
@@ -23,7 +26,9 @@ export interface PeersOptions {
   readonly seconds: number;
   /** In seconds. */
   readonly warmUp: number;
+  /** How many times the `kill` part kills each system's leader. */
   readonly kills: number;
+  /** The number of keys in the `size` part. */
   readonly keys: number;
   readonly systems: readonly SystemName[];
   readonly parts: readonly Part[];

@@ -1,4 +1,9 @@
-/** Compares kvd with etcd, ZooKeeper, NATS and Redis on this machine. The method is described in BENCHMARKS.md. */
+/**
+ * The `peers` benchmark: compares kvd with etcd, ZooKeeper, NATS and Redis on this machine. ("Peers" means comparable
+ * systems, not replicas.) The benchmark consists of parts, such as `put` (throughput) or `kill` (failover time), which
+ * --only and --without select by name. Each part starts its own clusters and records its results in a shared
+ * `Comparison`, from which the report is printed. The method is described in BENCHMARKS.md.
+ */
 import { choiceOption, defineBenchmark, integerOption, listOption, numberOption } from '../benchmark.js';
 import { messageOf } from '../harness/errors.js';
 import { kvd } from '../harness/kvd-system.js';
@@ -46,6 +51,7 @@ export const benchmark = defineBenchmark({
   ].join('\n'),
 
   async run({ only, without, output, ...numbers }, sandbox) {
+    // --only mixes names of systems and of parts. If it contains none of `names`, all of `names` are selected.
     const select = <Name extends string>(names: readonly Name[]): Name[] => {
       const named = names.filter((name) => only.includes(name));
       return (named.length > 0 ? named : names).filter((name) => !without.includes(name));
@@ -64,6 +70,7 @@ export const benchmark = defineBenchmark({
       }),
     );
 
+    // Runs whichever of the parts put, append, job, get, stale and values are selected.
     await measureThroughput(comparison);
     if (options.parts.includes('neutral')) await measureWithCClients(comparison);
     if (options.parts.includes('replicas')) await measureClusterSizes(comparison);
@@ -96,11 +103,13 @@ async function availableSystems(comparison: Comparison): Promise<System[]> {
     else installed.push(system);
   }
   const others = installed.filter((system) => system !== kvd);
+  // kvd needs no third-party client library. Nor does the `neutral` part, whose load generators are C programs.
   if (others.length === 0 || options.parts.every((part) => part === 'neutral')) return installed;
   try {
     await installThirdParty(sandbox);
     return installed;
   } catch (error) {
+    // A closed sandbox means that the run was interrupted.
     if (sandbox.isClosed) throw error;
     for (const { name } of others) comparison.skip(name, `cannot install its client: ${messageOf(error)}`);
     return installed.filter((system) => system === kvd);

@@ -1,4 +1,7 @@
-/** The report of the `peers` benchmark: its JSON shape, and its Markdown form. */
+/**
+ * The report of the `peers` benchmark, which compares kvd with other systems: its JSON shape, and its Markdown form.
+ * Each table has one row per system, followed by rows such as `kvd / etcd` with the ratio of the two results.
+ */
 import { formatMachine, type Machine } from '../harness/machine.js';
 import { formatNumber, markdownTable } from '../harness/table.js';
 import type { Omission } from './comparison.js';
@@ -12,6 +15,7 @@ export interface PeersReport {
     readonly name: string;
     readonly version: string | undefined;
     readonly client: string;
+    /** Says which writes the system syncs to disk. */
     readonly synced: string;
     readonly members: number;
   }[];

@@ -1,4 +1,8 @@
-/** Collects samples by table, column and system, and computes their medians and the ratios of kvd to each system. */
+/**
+ * Collects the results of the `peers` benchmark, which compares kvd with other systems. A sample is one measurement,
+ * labeled with its cell in the report: a table ("Puts per second"), a column ("64" in flight) and a system ("etcd"),
+ * which is the row. This file computes the median of each cell, and the ratio of kvd to each other system.
+ */
 import { median } from '../harness/statistics.js';
 
 /** The system that the others are compared with. */
@@ -58,7 +62,7 @@ function columnOf(name: string, samples: readonly LabeledSample[]): ResultColumn
   const baseline = systems[BASELINE];
   const ratios: Record<string, Sample> = {};
   for (const [system, other] of Object.entries(systems)) {
-    // Rows such as 'kvd (wrk)' are kvd under another load generator.
+    // Rows such as 'kvd (wrk)' are kvd itself under another load generator, so they get no ratio.
     if (baseline !== undefined && !system.startsWith(BASELINE)) ratios[system] = ratioOf(baseline, other);
   }
   return { name, systems, ratios };

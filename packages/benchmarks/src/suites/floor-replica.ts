@@ -1,7 +1,13 @@
 /**
- * A replica process of the `floor` benchmark (floor.ts): minimal replication with a fixed leader, as a baseline for
- * kvd. Its arguments are a directory and, for the leader, the ports of the followers. It sends its own port to its
- * parent when it is ready.
+ * A replica process of the `floor` benchmark (floor.ts), which measures the least that a replicated put can cost, as a
+ * baseline for kvd. There are three replicas, a fixed leader, and no handling of failures.
+ *
+ * The leader gathers client puts into a batch, gives the batch the next slot (log position), sends it to the followers
+ * and writes it to its own log. Once a majority has synced the batch, the slot is chosen: the leader applies the puts
+ * and responds. Followers learn which slots are chosen from the header of the next batch.
+ *
+ * The arguments are a data directory and, for the leader only, the ports of the followers. When the process is ready,
+ * it sends its own port to its parent.
  */
 import { Decoder, Encoder } from '@msgpack/msgpack';
 import { Level } from 'level';
@@ -14,6 +20,7 @@ import { dial, type FloorPut, HOST, WEBSOCKET_OPTIONS } from './floor-protocol.j
 
 const MAJORITY = 2;
 const SLOTS_IN_FLIGHT_MAX = 2;
+/** Changed keys are written to LevelDB once there are this many, or after `FLUSH_INTERVAL_MS`. */
 const FLUSH_KEYS = 4_000;
 const FLUSH_INTERVAL_MS = 100;
 /** A replication message starts with its slot and the last chosen slot. The acknowledgment is the slot alone. */
@@ -53,7 +60,7 @@ class Log {
   }
 }
 
-/** A map in memory with a synced write-back to LevelDB. */
+/** The key-value state: a map in memory, whose changed (dirty) keys are flushed to LevelDB in synced batches. */
 class State {
   private readonly db: Level<string, Uint8Array>;
   private readonly values = new Map<string, Uint8Array>();
@@ -89,6 +96,7 @@ class State {
   }
 }
 
+/** One message from a client: one or more puts in MessagePack, and the callback that acknowledges them. */
 interface Submission {
   readonly puts: Uint8Array;
   readonly respond: (requestIds: number[]) => void;
@@ -127,6 +135,7 @@ class Leader {
     this.log.append(slot, batch, () => this.vote(slot));
   }
 
+  /** Counts one replica that has synced `slot`. Then applies and acknowledges, in order, all slots now chosen. */
   private vote(slot: number): void {
     const proposal = this.inFlight.get(slot);
     if (proposal !== undefined) proposal.votes++;
@@ -140,8 +149,9 @@ class Leader {
   }
 }
 
+/** Runs a follower: logs each batch from the leader, acknowledges it once synced, and applies the chosen batches. */
 function follow(leader: WebSocket, log: Log, state: State): void {
-  /** In slot order, from `appliedThrough + 1` on. */
+  /** The batches received but not yet applied, in slot order from `appliedThrough + 1` on. */
   const unapplied: Uint8Array[] = [];
   let appliedThrough = 0;
   leader.on('message', (bytes: Buffer) => {
@@ -162,6 +172,7 @@ async function handleHttpPut(
 ): Promise<void> {
   const chunks: Buffer[] = [];
   for await (const chunk of request) chunks.push(chunk as Buffer);
+  // HTTP matches responses to requests by itself, so the request id is always 0.
   const put: FloorPut = [0, (request.url ?? '/').slice(1), Buffer.concat(chunks)];
   leader.submit({ puts: encoder.encode(put), respond: ([id]) => response.end(`{"number":${id}}\n`) });
 }

@@ -1,8 +1,10 @@
 /**
- * Measures a lower bound on the cost of a replicated put with kvd's building blocks: a fixed leader, group commit to a
- * synced LevelDB, raw bytes over WebSockets, and a map in memory with a synced write-back. There are no ballots,
- * recovery, sessions, history or hashes, so the difference from kvd is what those cost. The replicas are three local
- * processes (floor-replica.ts). If h2load is installed, puts over HTTP are measured as well.
+ * The `floor` benchmark: measures a lower bound (the floor) on the cost of a replicated put with the libraries that kvd
+ * is built on. It runs a minimal store as three local processes (floor-replica.ts): a fixed leader, group commit to a
+ * synced LevelDB, raw bytes over WebSockets, and a map in memory that is flushed to disk in batches.
+ *
+ * That store has no ballots, recovery, client sessions, key history or hashes, so the difference from kvd is what those
+ * features cost. If the HTTP load generator h2load is installed, puts over HTTP are measured as well.
  */
 import { Decoder, Encoder } from '@msgpack/msgpack';
 import { randomBytes } from 'node:crypto';
@@ -82,7 +84,7 @@ export const benchmark = defineBenchmark({
   },
 });
 
-/** Resolves with the replica's port. */
+/** Starts a replica, and resolves with its port. The replica that is given `followerPorts` is the leader. */
 function startReplica(sandbox: Sandbox, id: number, followerPorts: readonly number[]): Promise<number> {
   const args = [sandbox.makeDirectory(String(id)), ...followerPorts.map(String)];
   const child = sandbox.fork(new URL('./floor-replica.js', import.meta.url), args);

@@ -1,11 +1,12 @@
 /**
- * Estimates what @msgpack/msgpack would cost on the hot path. It repeats, in one process, the encoding and decoding of
- * the requests, responses, replication messages and log entries of one slot in a client and three replicas: once with
- * kvd's codec, and once with the library, on the same bytes. The difference is compared with the CPU time of a put in a
- * real local cluster.
+ * kvd has its own MessagePack codec. This benchmark estimates what using @msgpack/msgpack instead would cost per put.
+ * It repeats, in one process, all the encoding and decoding that a client and three replicas do for one slot (a log
+ * position, which holds a batch of puts): requests, responses, replication messages and log entries. It does so once
+ * with kvd's codec and once with the library, on the same bytes. The difference is compared with the CPU time of a put
+ * in a real local cluster.
  *
- * The estimate favors the library. It only converts between bytes and prepared arrays, while kvd's codec also validates
- * every field and builds the typed objects.
+ * The estimate favors the library: the library only converts between bytes and prepared arrays, while kvd's codec also
+ * validates every field and builds the typed objects.
  */
 import type { Value } from '@kvd/paxos';
 import {
@@ -30,18 +31,21 @@ const REPLICAS = 3;
 const FOLLOWERS = REPLICAS - 1;
 const KEYS = 10_000;
 const VALUE = randomBytes(100);
+/** Made-up field values for the messages. Only their encoded sizes matter. */
 const BALLOT = { counter: 3, replicaId: 1, incarnation: 'ab'.repeat(16) };
 const SLOT = 100_000;
+/** Every message between replicas carries a marker: the number of synced writes to the sender's log so far. */
 const MARKER = 100_000;
 /**
- * Concurrent puts. The estimate uses the same number as puts per slot. The cost per put hardly depends on it above a
- * few dozen.
+ * The numbers of concurrent puts to measure. The estimate assumes that all concurrent puts share one slot. Above a few
+ * dozen puts per slot, the cost per put hardly changes.
  */
 const IN_FLIGHT = [1, 1_024];
 
 const encoder = new Encoder();
 const decoder = new Decoder();
 const ignore = (): void => undefined;
+/** kvd's decoders pass each message of a frame to a handler. These handlers discard the messages. */
 const CLIENT_FRAME_HANDLER = {
   onHello: ignore,
   onRequest: ignore,
@@ -114,7 +118,9 @@ function cpuUsPerPut(sandbox: Sandbox, inFlight: number, seconds: number): Promi
   });
 }
 
+/** Lists every encoding and decoding for a slot with `puts` puts, from the client's requests to its responses. */
 function stepsOfSlot(puts: number): Step[] {
+  // Every write carries its client session and sequence number, so that a retry is applied only once.
   const origin = { session: 1 << 20, sequence: 70_000, lowestUnanswered: 69_950 };
   const put = { type: 'put', origin, key: Buffer.from('key1234'), value: VALUE } as const;
   const command = encodeCommand(put);
@@ -155,7 +161,10 @@ function stepsOfSlot(puts: number): Step[] {
   ];
 }
 
-/** @throws Error if the library produces different bytes */
+/**
+ * A step that encodes a message `times` times. The library encodes the plain arrays that it decoded from kvd's bytes.
+ * @throws Error if the library produces different bytes
+ */
 function encoding(times: number, encode: () => Uint8Array): Step {
   const plain = decode(encode());
   if (Buffer.compare(encoder.encode(plain), encode()) !== 0)

@@ -1,7 +1,7 @@
 /**
- * Compares the Protocol Buffers codec of kvd's etcd API with protobufjs: the CPU time to decode typical requests, to
- * encode typical responses, and to load each codec in a new process. protobufjs reads etcd's own .proto files, which
- * the etcd3 package contains.
+ * kvd serves an etcd-compatible gRPC API with its own Protocol Buffers codec. This benchmark compares that codec with
+ * protobufjs: the CPU time to decode typical requests, to encode typical responses, and to load each codec in a new
+ * process. protobufjs reads etcd's own .proto files, which the etcd3 package contains.
  */
 import { PutRequest, PutResponse, RangeRequest, RangeResponse, WatchResponse } from '@kvd/etcd/messages';
 import { randomBytes } from 'node:crypto';
@@ -21,6 +21,7 @@ interface ProtobufRoot {
   };
 }
 
+/** One row of the report: the same encoding or decoding, done by kvd's codec and by protobufjs (`library`). */
 interface Case {
   readonly name: string;
   /** The number of key-value pairs in the message. Larger messages are repeated less often. */
@@ -95,7 +96,7 @@ function casesFor(root: ProtobufRoot): Case[] {
   ];
 }
 
-/** Measures the CPU time to load each codec, unbundled, in a new process. */
+/** Measures the CPU time to import each codec in a new process, as plain modules rather than from a bundle. */
 async function loadTimes(sandbox: Sandbox, protoFile: string, rounds: number): Promise<string[][]> {
   const requireOf = (name: string): string => `require(${JSON.stringify(requireThirdParty.resolve(name))})`;
   const candidates = [

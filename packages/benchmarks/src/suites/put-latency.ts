@@ -1,6 +1,6 @@
 /**
- * Breaks the latency of a sequential put down into stages. One client writes and waits, and the replicas report when
- * each slot reached each stage (GET /v1/slots).
+ * Breaks the latency of a put down into stages. One client sends one put at a time, so each put gets its own slot (log
+ * position). After each round, GET /v1/slots reports when the most recent slots reached each stage on each replica.
  */
 import { randomBytes } from 'node:crypto';
 import { defineBenchmark, integerOption, numberOption } from '../benchmark.js';
@@ -15,10 +15,15 @@ const KEYS = 10_000;
 const VALUE_BYTES = 100;
 const SLOTS_PER_ROUND = 400;
 
+/**
+ * In order: the request reached the leader; the leader proposed it; a replica accepted the proposal; that replica
+ * synced it to disk; a majority had it; it was applied to the state.
+ */
 type Stage = 'arrived' | 'proposed' | 'accepted' | 'durable' | 'chosen' | 'applied';
 
 /** One line of GET /v1/slots. Times are in ms, and null if the replica did not go through the stage. */
 interface SlotTimes {
+  /** The type of the slot's value. `batch` means client commands, here a put. */
   readonly value: string | null;
   readonly replicas: readonly (Readonly<Record<Stage, number | null>> & { readonly id: number })[];
 }
@@ -68,7 +73,10 @@ export const benchmark = defineBenchmark({
   },
 });
 
-/** The stages of a slot, along the path through the follower that synced it first. */
+/**
+ * Returns the intervals between the stages of a slot, along the path through the follower that synced the slot first.
+ * Returns none if the slot holds no client request, or its times are incomplete. `next` is the following slot.
+ */
 function intervalsOf({ value, replicas }: SlotTimes, next: SlotTimes | undefined): Interval[] {
   const leader = replicas.find(({ proposed }) => proposed);
   const [follower] = replicas

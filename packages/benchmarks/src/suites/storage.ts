@@ -1,6 +1,12 @@
 /**
- * Measures what a put costs one replica without the network: writing the log, applying it, and flushing the state. It
- * uses a real data directory. The puts of one session arrive in batches, with random keys and incompressible values.
+ * Measures what a put costs one replica without the network, on a real data directory. It drives the storage layer as a
+ * replica would, in three timed stages for each slot (a log position, which holds a batch of puts):
+ *
+ * - log write: appends the batch to the log;
+ * - apply: applies the batch to the key-value state, where changed (dirty) keys stay in memory;
+ * - flush: writes the dirty keys to LevelDB, once there are enough of them.
+ *
+ * The puts have random keys and incompressible values.
  */
 import { openDirectory } from '@kvd/directory';
 import type { Value } from '@kvd/paxos';
@@ -12,6 +18,7 @@ import { ownCpuUs } from '../harness/measure.js';
 import { markdownTable } from '../harness/table.js';
 
 const BALLOT = { counter: 1, replicaId: 1, incarnation: 'ab'.repeat(16) };
+/** The log is truncated (`cutThrough`) to this many recent slots. */
 const RETAINED_SLOTS = 1_000;
 const VALUE_POOL_BYTES = 1 << 20;
 
@@ -41,10 +48,12 @@ export const benchmark = defineBenchmark({
   async run({ puts, keys, value: valueBytes, batch, flushKeys }, sandbox) {
     const directory = await openDirectory(sandbox.makeDirectory('data'), {
       replicaId: 1,
+      // The initial members of the cluster: only this replica. The address is never used.
       founding: '1=127.0.0.1:1',
     });
     try {
       const { log, state } = directory;
+      // Narrows the type: a witness (a replica that votes but stores no keys) has a state without this method.
       if (!('openDurable' in state)) throw new Error('the data directory belongs to a witness');
       const pool = randomBytes(VALUE_POOL_BYTES + valueBytes);
       const newStages = () => ({
@@ -58,6 +67,7 @@ export const benchmark = defineBenchmark({
 
       const commit = async (commands: readonly Uint8Array[]) => {
         slot += 1;
+        // The two timestamps (the cluster's logical clock and the wall clock) are made up.
         const bytes = encodeBatch({ ballot: BALLOT, clusterMs: slot, wallMs: 1e12 + slot, commands });
         const value: Value = { type: 'batch', bytes };
         const write = {
@@ -73,6 +83,7 @@ export const benchmark = defineBenchmark({
         });
         if (state.dirtyKeys >= flushKeys) {
           await stages.flush.measure(() => {
+            // `freeze()` sets the current dirty keys apart, and `writeFrozen()` writes them.
             state.freeze();
             return fromCallback((done) => state.writeFrozen(done));
           });
@@ -80,12 +91,15 @@ export const benchmark = defineBenchmark({
         return results;
       };
 
+      // Like a real client, open a session. Each put's `origin` numbers it within that session, so that retries can be
+      // detected. The state may discard its stored results for sequence numbers below `lowestUnanswered`.
       const [opened] = await commit([encodeCommand({ type: 'open-session' })]);
       if (opened?.type !== 'session') throw new Error('cannot open a session');
       const putBatch = (nextKey: () => number) =>
         commit(
           Array.from({ length: batch }, () => {
             sequence += 1;
+            // Each value is a different slice of the random pool.
             const offset = (sequence * 131) % VALUE_POOL_BYTES;
             return encodeCommand({
               type: 'put',
@@ -96,13 +110,15 @@ export const benchmark = defineBenchmark({
           }),
         );
 
+      // Write every key once, then reset the stopwatches, so that only overwrites are measured.
       let loaded = 0;
       while (loaded < keys) await putBatch(() => loaded++);
       stages = newStages();
       const total = new Stopwatch();
       await total.measure(async () => {
         for (let done = 0; done < puts; done += batch) await putBatch(() => Math.floor(Math.random() * keys));
-        // Include the work that LevelDB still has to do for the last puts.
+        // Include the work that LevelDB still has to do for the last puts, by waiting for a snapshot of the durable
+        // state. The snapshot itself is not needed.
         await fromCallback((done) =>
           state.openDurable('all', (error, snapshot) => {
             snapshot?.close();

@@ -1,6 +1,7 @@
 /**
- * Findings are the results of all checks other than linearizability. Each is an anomaly that a correct store cannot
- * produce, with a one-sentence explanation.
+ * Findings are what the history checker reports from its checks other than linearizability. A history is the recorded
+ * operations of clients on a key-value store. Each finding is an anomaly that a correct store cannot produce, with a
+ * one-sentence explanation.
  */
 
 export type FindingKind =
@@ -35,7 +36,7 @@ export class Findings {
   /** All keys with a finding, including findings beyond the list. */
   readonly keys = new Set<string>();
 
-  /** In `operations`, -1 denotes a final read. */
+  /** `operations` are indices into the history. -1 stands for a read of a replica's final state, and is dropped. */
   add(kind: FindingKind, key: string | null, operations: readonly number[], explanation: string): void {
     this.count++;
     if (key !== null) this.keys.add(key);

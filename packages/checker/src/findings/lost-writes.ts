@@ -1,13 +1,18 @@
 /**
- * Detects lost writes: every acknowledged write must survive to the end of the run, on every replica. The check uses
- * final reads, one for each key and replica, taken after all clients have stopped and all replicas have caught up. A
- * key must hold the result of its last write. A write may have been the last one if no acknowledged write to the key
- * started after it ended.
+ * Detects lost writes in a history (the recorded operations of clients on a key-value store). Every acknowledged write
+ * must survive to the end of the run, on every replica. The evidence is the final reads: one for each key and replica,
+ * taken after all clients have stopped and all replicas have caught up.
  *
- * A write with an unknown outcome may also be the last one, but it never counts as lost. A key that was only ever
- * incremented must hold the sum of all acknowledged increments and some subset of the unknown ones. Key versions also
- * reveal lost writes. The linearizability search finds the remaining cases: final values that no ordering consistent
- * with all responses produces.
+ * - A key must hold the result of a write that may have been its last: one after whose end no acknowledged write to the
+ *   key started. A write with an unknown outcome may be the last one, but it never counts as lost.
+ * - A key that was only ever incremented must hold the sum of all acknowledged increments and some of the unknown ones.
+ * - A key's version must count all writes that were acknowledged before the version was read.
+ *
+ * The linearizability search finds the remaining cases: final values that no ordering of the operations produces.
+ *
+ * This file borrows the search's data model. A step is one operation; `isKnown()` means that it was acknowledged, and
+ * otherwise its `end` is Infinity. A `KeyAccess` is the effect of a step on one key: it `sets` a value, `appends` text
+ * or `adds` a number. A transaction with an unknown outcome has an access for each branch that it may have taken.
  */
 import { observedReadsOf, writesByKey } from './reads-and-writes.js';
 import { Findings } from './finding.js';
@@ -26,12 +31,14 @@ import { isKnown, type KeyAccess, accessesOf, writes } from '../search/steps.js'
 export function checkLostWrites(history: History): Findings {
   const findings = new Findings();
   if (history.finals?.length) checkFinals(history, history.finals, findings);
+  // A version counts the writes in the history only if all keys start out absent.
   if (initialValueOf(history) === null) checkVersions(history, findings);
   return findings;
 }
 
 /** Checks each final read against the writes to its key, and against the final reads of the other replicas. */
 function checkFinals(history: History, finals: readonly FinalRead[], findings: Findings): void {
+  // The writes to each key. `partition()` converts operations to steps, in which a key is an index into `keys`.
   const changes = new Map<string, KeyAccess[]>();
   for (const { keys, steps } of partition(history).groups) {
     for (const access of steps.flatMap(accessesOf).filter(writes))
@@ -44,6 +51,7 @@ function checkFinals(history: History, finals: readonly FinalRead[], findings: F
     }
     const first = at(reads, 0);
     for (const other of reads) {
+      // Values must be equal. Revisions are compared only if both reads report one.
       const { modRevision = first.modRevision } = other;
       if (first.value === other.value && (first.modRevision ?? modRevision) === modRevision) continue;
       const explanation = `in the end replica ${first.replica} holds ${describeFinalRead(first)} under ${formatValue(key)}, but replica ${other.replica} ${describeFinalRead(other)}`;
@@ -64,8 +72,10 @@ function checkFinal(
   findings: Findings,
 ): void {
   const { replica, key, value, modRevision } = read;
+  // A write is lost if its revision is above the key's final revision. The defaults skip missing revisions.
   let lost = changes.filter(({ step }) => (step.revision ?? 0) > (modRevision ?? Infinity));
   if (lost.length === 0) {
+    // Otherwise go by time: `last` are the writes that may have been the last, and one of them must explain the value.
     const latestStart = maxOf(changes.filter(isKnown), ({ start }) => start);
     const last = changes.filter(({ end }) => end >= latestStart);
     if (last.some(({ sets, appends }) => (appends === undefined ? sets === value : value?.endsWith(appends))))
@@ -97,6 +107,8 @@ function checkSum(
   const [initial, finalValue] = [integerOf(initialValueOf(history)), integerOf(read.value)];
   if (initial === undefined || finalValue === undefined || changes.length === 0) return;
   if (changes.some(({ adds }) => adds === undefined)) return;
+  // Compute the range of possible sums. Each step adds one of its alternatives: the amount of any branch that it may
+  // have taken, or 0 if its outcome is unknown.
   let [lowest, highest] = [initial, initial];
   for (const [step, accesses] of groupBy(changes, (access) => access.step)) {
     const sums = accesses.map(({ adds = 0 }) => BigInt(adds));
@@ -124,10 +136,12 @@ function checkVersions(history: History, findings: Findings): void {
       .flatMap(({ action }) => ('prefix' in action ? { prefix: action.prefix, operation } : []));
   });
   const byKey = writesByKey(history);
+  // For each key: the sorted end times of its acknowledged writes, and the earliest start of an operation that may have
+  // deleted it (Infinity if there is none).
   const facts = new Map<string, { ends: number[]; firstDeletion: number }>();
   const factsOf = (key: string) => {
     const keyWrites = byKey.get(key) ?? [];
-    // A transaction counts once.
+    // A transaction counts once, even if it writes the key several times. A null value is a deletion.
     const writers = distinct(
       keyWrites.filter(({ value }) => value !== null).map(({ operation }) => operation),
     );

@@ -1,4 +1,10 @@
-/** Extracts the reads and writes of a history from its responses, for the checks that need no search. */
+/**
+ * Flattens a history (the recorded operations of clients on a key-value store) into reads and writes of single keys.
+ * The checks for lost writes, repeated writes and inconsistent revisions work on these lists.
+ *
+ * An action is one get, put, scan, … inside a transaction, or a whole operation that is not a transaction. A final read
+ * is the value of a key on one replica after the run.
+ */
 import { actionsOf, mayChange, assignedRevision, resultingValue } from '../history/actions.js';
 import {
   type ResponseFields,
@@ -16,6 +22,7 @@ export interface ObservedWrite {
   /** The value after the write: null for a deletion, undefined if it depends on the previous value. */
   readonly value: Value | undefined;
   readonly operation: Operation;
+  /** The index of `operation` in the history. */
   readonly index: number;
   /** The revision assigned to the write, if the response reported it. */
   readonly revision: number | undefined;
@@ -39,23 +46,27 @@ export function writesByKey(history: History): Map<string, ObservedWrite[]> {
 }
 
 /**
- * Returns a function that finds the only operation that can have written the value of a read. It returns undefined for
- * the initial value of keys, and for keys whose values depend on their previous values.
+ * Returns a function that, given a read, finds the write that produced the value read. The function returns undefined
+ * unless exactly one operation can have written that value. So it also returns undefined if the value is the one that
+ * all keys start with, or if the key is ever appended to or incremented. `byKey` comes from `writesByKey()`.
  */
 export function soleWriters(
   history: History,
   byKey: ReadonlyMap<string, ObservedWrite[]>,
 ): (read: ObservedRead) => ObservedWrite | undefined {
+  // True if the written value may depend on the key's previous value.
   const isComputed = ({ value, operation }: ObservedWrite) => {
     const calls = operation.op === 'txn' ? [...operation.success, ...operation.failure] : [operation];
     return value === undefined || calls.some(({ op }) => op === 'add');
   };
+  // A cache: for each key, its writes grouped by the value written.
   const byValue = new Map<string, Map<Value, ObservedWrite[]>>();
   return ({ key, value }) => {
     const ofKey = byKey.get(key) ?? [];
     const writes = getOrCreate(byValue, key, () =>
       groupBy(ofKey.some(isComputed) ? [] : ofKey, (write) => write.value),
     ).get(value);
+    // Writes are in history order, so if the first and the last belong to one operation, they all do.
     const isSole = value !== initialValueOf(history) && writes?.[0]?.index === writes?.at(-1)?.index;
     return isSole ? writes?.[0] : undefined;
   };
@@ -85,6 +96,7 @@ export function observedReadsOf(history: History): ObservedRead[] {
     index: number,
     name: () => string,
   ) => {
+    // A final read has index -1 and so no operation. It counts as happening after everything else.
     const { start = Infinity, end } = history.operations[index] ?? {};
     if (typeof value === 'string')
       reads.push({ key, value, modRevision, version, index, start, end: end ?? Infinity, name });

@@ -1,11 +1,13 @@
 /**
- * Detects mutations that were applied more than once (violations of at-most-once execution). None of these can happen
- * in a correct store:
+ * Detects mutations that were applied more than once, such as a retried put, in a history (the recorded operations of
+ * clients on a key-value store). Revisions and versions are as in etcd. None of these can happen in a correct store:
  *
  * - a value that was written once has two revisions;
  * - the version of a key exceeds the number of writes started;
  * - a string that was appended once appears twice;
  * - the store's revision advanced by more than the number of mutations started, if the history contains all of them.
+ *
+ * Operations are identified by their index in the history. A read's `name()` describes the read for a message.
  */
 import {
   type ObservedRead,
@@ -42,6 +44,8 @@ export function checkRepeated(history: History): Findings {
       if (modRevision === undefined) continue;
       const writer = writerOf(read);
       if (writer === undefined || reported.has(writer)) continue;
+      // The expected revision is the one in the write's response. If there is none, the first read of the value
+      // supplies it.
       const first = writer.revision === undefined ? getOrCreate(firstReads, writer, () => read) : undefined;
       const revision = writer.revision ?? first?.modRevision ?? modRevision;
       // A smaller revision is a different anomaly, not a duplicate. revisions.ts detects it.
@@ -84,14 +88,18 @@ export function checkRepeated(history: History): Findings {
   }
 
   /**
-   * Looks for duplicates in the longest value of an append-only key, provided the appended pieces can be distinguished.
+   * For a key that is only appended to or deleted, looks for a piece that was appended once but occurs twice in the
+   * longest value read. For example, appends of "a;" and "b;" must not produce "a;b;a;". `ofKey` are the key's reads.
    */
   function checkAppends(key: string, ofKey: readonly ObservedRead[]): void {
+    // Group the writes by the text appended. Deletions and empty appends are dropped (undefined). Any other kind of
+    // write is grouped under '', which disables the check below.
     const pieces = groupBy(writes.get(key) ?? [], ({ operation, value }) => {
       if (operation.op === 'append') return operation.value || undefined;
       return value === null ? undefined : '';
     });
-    // All pieces must end with one character that occurs nowhere else in them. '' stands for other writes.
+    // The value can be split into pieces only if they all end with the same separator, which occurs nowhere else in
+    // them.
     const texts = [...pieces.keys()];
     const end = texts[0]?.at(-1);
     if (end === undefined || texts.some((text) => text === '' || text.indexOf(end) !== text.length - 1))
@@ -108,7 +116,10 @@ export function checkRepeated(history: History): Findings {
     }
   }
 
-  /** The store's revision cannot have advanced past `base` by more than the number of mutations. */
+  /**
+   * The store's revision cannot have advanced from `base`, its revision at the start, by more than the number of
+   * mutations that changed something or may have.
+   */
   function checkCount(base: number): void {
     const mutations: (Operation & ResponseFields)[] = history.operations.filter(
       ({ op }) => op !== 'get' && op !== 'scan',
@@ -127,6 +138,8 @@ export function checkRepeated(history: History): Findings {
   }
 
   checkRevisionsOfValues();
+  // The version check needs keys that start out absent, and the append check keys that start out absent or empty.
+  // `baseRevision` is set only if the history contains every mutation since that revision.
   if (initialValueOf(history) === null) checkVersions();
   if (!history.initial) for (const [key, ofKey] of groupBy(reads, ({ key }) => key)) checkAppends(key, ofKey);
   if (history.baseRevision !== undefined) checkCount(history.baseRevision);

@@ -1,14 +1,16 @@
 /**
- * Checks that the revisions returned to clients are consistent. Every mutation that changes something is assigned the
- * store's next revision, and a key carries the revision of its last write. These rules can be checked without a search:
+ * Checks that the revisions in a history (the recorded operations of clients on a key-value store) are consistent. As
+ * in etcd, every mutation that changes something is assigned the store's next revision, and a key carries the revision
+ * of its last write (`modRevision`). These rules can be checked without searching for a linearization:
  *
- * - An operation that starts after another has ended cannot have a smaller revision. A mutation must have a greater
- *   one.
- * - No two mutations have the same revision.
- * - A read of an entry at a revision returns what was written at that revision. A value that was written once has the
- *   revision that was returned to its writer.
- * - If a transaction was assigned revision 7 and found a key at revision 3, the key cannot have been written in
- *   between.
+ * - An operation that starts after another has ended cannot report a smaller revision. If it changed something, it must
+ *   report a greater one.
+ * - No two mutations create the same revision.
+ * - A read that reports `modRevision` r returns the value that was written at revision r. A value that was written only
+ *   once has the revision that was returned to its writer.
+ * - If a transaction was assigned revision 7 and found a key at revision 3, no write to the key has revision 4 to 6.
+ *
+ * Operations are identified by their `index` in the history.
  */
 import {
   type ObservedRead,
@@ -41,6 +43,7 @@ export function checkRevisions(history: History): Findings {
   const findings = new Findings();
   const { operations } = history;
   const name = (index: number) => nameOperation(history, index);
+  // Only reads by clients that report a revision. A negative index marks a read of a replica's state after the run.
   const reads = observedReadsOf(history).filter(
     (reading): reading is ObservedRead & { modRevision: number } => {
       return reading.index >= 0 && reading.modRevision !== undefined;
@@ -58,8 +61,9 @@ export function checkRevisions(history: History): Findings {
   const operationByRevision = new Map<number, number>();
 
   /**
-   * Sweeps through time, tracking for each key the highest revision among completed operations. The key null stands for
-   * the whole store.
+   * Checks that revisions never go back in time. It visits the operations in order of their start, and keeps in
+   * `highest`, for each key, the highest revision among the operations that have already ended. A read is compared with
+   * the entry for its key. A mutation is compared with the entry for null, which stands for the whole store.
    */
   function checkOrder(): void {
     const readRevisions = reads.map(({ index, start, end, modRevision, key }) => {
@@ -68,6 +72,7 @@ export function checkRevisions(history: History): Findings {
     const observations = sortedBy([...mutationRevisions, ...readRevisions], ({ index }) => index);
     const byEnd = sortedBy(observations, ({ end }) => end);
     const highest = new Map<string | null, ObservedRevision>();
+    // How many entries of `byEnd` have been merged into `highest`.
     let ended = 0;
     for (const { index, start, revision, key, isCreator } of sortedBy(observations, ({ start }) => start)) {
       for (
@@ -76,6 +81,7 @@ export function checkRevisions(history: History): Findings {
         completed = byEnd[++ended]
       ) {
         const written = completed.isCreator ? writesOf(at(operations, completed.index), completed.index) : [];
+        // The revision is a lower bound for the whole store, for the key that was read, and for each key written.
         for (const about of [{ key: null }, completed, ...written]) {
           if (completed.revision > (highest.get(about.key)?.revision ?? -Infinity))
             highest.set(about.key, completed);
@@ -83,14 +89,15 @@ export function checkRevisions(history: History): Findings {
       }
       const before = highest.get(key);
       if (before === undefined || revision > before.revision) continue;
-      // Two operations that were assigned the same revision are reported by `checkShared()`.
+      // An equal revision is wrong only if this operation claims to have created it. If both operations claim that,
+      // `checkShared()` reports them.
       if (revision === before.revision && (!isCreator || before.isCreator)) continue;
       const explanation = `${name(index)} has revision ${revision}, but ${name(before.index)}, which ended before it began, has ${before.revision}`;
       findings.add('revision-went-back', key, [before.index, index], explanation);
     }
   }
 
-  /** No two mutations may have the same revision. */
+  /** No two mutations may create the same revision. Also fills `operationByRevision`, which `checkReads()` needs. */
   function checkShared(): void {
     for (const { index, revision, isCreator } of mutationRevisions) {
       const first = isCreator ? getOrCreate(operationByRevision, revision, () => index) : index;
@@ -113,6 +120,7 @@ export function checkRevisions(history: History): Findings {
       const report = (other: number, what: string) => {
         findings.add('revision-mismatch', key, [other, index], `${name(index)}: ${what}`);
       };
+      // `creator` was assigned the revision that the read reports. `writer` is the only write of the value read.
       const [creator, writer] = [operationByRevision.get(modRevision), writerOf(reading)];
       if (creator !== undefined && !couldHaveWritten(at(operations, creator), reading)) {
         report(
@@ -134,7 +142,10 @@ export function checkRevisions(history: History): Findings {
     }
   }
 
-  /** A key that a transaction compared by revision cannot have been written between that revision and its own. */
+  /**
+   * If a transaction's condition "the key's mod-revision = r" held, no write to the key can have a revision between r
+   * and the transaction's own. (r = 0 means that the key was absent, and is not checked.)
+   */
   function checkCompared(): void {
     const revisionOf = ({ revision = 0 }: ObservedWrite) => revision;
     const byRevision = new Map<string, ObservedWrite[]>();
@@ -146,6 +157,7 @@ export function checkRevisions(history: History): Findings {
         const ofKey = getOrCreate(byRevision, compare.key, () =>
           sortedBy(writes.get(compare.key) ?? [], revisionOf),
         );
+        // The first write to the key after the compared revision.
         const between = ofKey[countWhile(ofKey, (write) => revisionOf(write) <= compare.number)];
         if (between === undefined || revisionOf(between) >= txnRevision) continue;
         const explanation =
@@ -168,6 +180,7 @@ function couldHaveWritten(operation: Operation, { key, value }: ObservedRead): b
   return writesOf(operation, 0).some((write) => {
     if (write.key !== key) return false;
     if (operation.op === 'append') return value.endsWith(operation.value);
+    // An undefined value here is an increment whose result is unknown, so any integer is possible.
     return write.value === undefined ? integerOf(value) !== undefined : write.value === value;
   });
 }

@@ -1,5 +1,6 @@
 /**
- * Parser for the subset of EDN (Clojure's data notation) that histories use: maps, vectors, lists, strings, numbers,
+ * Parses EDN (Clojure's data notation), so that the linearizability checker can read Jepsen-style histories such as
+ * `{:process 0, :type :invoke, :f :get}`. It supports only what those use: maps, vectors, lists, strings, numbers,
  * keywords, symbols, nil, true, false, comments and commas. A keyword is represented by its name, including the colon.
  */
 import { malformed } from '../history/operation.js';
@@ -27,8 +28,12 @@ const ESCAPES: Readonly<Record<string, string>> = {
   b: '\b',
   f: '\f',
 };
-/** Matches only the opening quote of a string. A pattern for the whole string would overflow on long ones. */
+/**
+ * Skips whitespace, commas and `;` comments, then captures one token: a bracket, a quote or a bare word. Of a string it
+ * matches only the opening quote, because a pattern for the whole string would overflow the stack on long strings.
+ */
 const TOKEN = /[\s,]*(?:;[^\n]*\s*)*(["[\]{}()]|[^\s,[\]{}()"]+)?/y;
+/** The suffix N marks a big integer in EDN. */
 const NUMBER = /^[+-]?\d+(\.\d+)?N?$/;
 
 /**
@@ -47,6 +52,7 @@ class Reader {
 
   constructor(private readonly text: string) {}
 
+  /** Returns the next token, or undefined at the end of the text. */
   token(): string | undefined {
     TOKEN.lastIndex = this.offset;
     const found = TOKEN.exec(this.text);
@@ -65,6 +71,7 @@ class Reader {
     throw malformed('unterminated string');
   }
 
+  /** Parses the value that begins with `token`, which was just read. */
   value(token: string | undefined, depth: number): Edn {
     if (token === undefined) throw malformed('unexpected end of input');
     if (depth > NESTING_MAX) throw malformed('nested too deeply');

@@ -1,10 +1,14 @@
 /**
- * Parsers for the two third-party history formats. The first is the log of Jepsen's etcd test, with a single register
- * that is initially nil. The second consists of EDN maps, with many keys that are initially empty strings, as in the
- * histories of porcupine's key-value test; in that format nil is equivalent to the empty string.
+ * Reads two third-party formats of operation histories, so that kvd's linearizability checker can check them:
  *
- * Both have one event per line: the invocation of an operation and, later, its completion. The line number serves as
- * the timestamp. An operation that never completes, or completes with `info`, has an unknown outcome.
+ * - The log of Jepsen's etcd test: `… jepsen.util - 3 :invoke :cas [1 2]`. It has one register, initially nil.
+ * - EDN maps (Clojure's data notation), as in the key-value tests of the porcupine checker: `{:process 3, :type :ok, :f
+ *   :get, :key "a", :value "x"}`. There are many keys, each initially the empty string, and nil is equivalent to the
+ *   empty string.
+ *
+ * Both have one event per line: the invocation of an operation and, later, its completion. A process is a client. The
+ * line number serves as the timestamp. An operation that never completes, or completes with `:info`, has an unknown
+ * outcome.
  */
 import { type Edn, EdnNumber, EdnString, parseEdn } from './edn.js';
 import { type History, malformed, type Operation, type Outcome, type Value } from '../history/operation.js';
@@ -54,7 +58,9 @@ export function parseJepsenLine(text: string): JepsenEvent | undefined {
     throw malformed('expected a line "jepsen.util - PROCESS :TYPE :OPERATION VALUE"');
   }
   const value = parseEdn(argument);
-  // A failed cas that lists its values was executed. Any other failure or timeout has a reason in place of the values.
+  // `:fail` on a cas with its [from to] values means that the cas ran and its comparison failed. For the checker that
+  // is outcome `ok`, since `fail` means "not executed". Any other failure or timeout has a reason in place of the
+  // values.
   const failedComparison = type === 'fail' && f === 'cas' && Array.isArray(value);
   const event = { process, type: failedComparison ? 'ok' : type, f, key: REGISTER, failedComparison };
   return { ...event, ...(valuesOf(event.type, f, value) ?? { error: argument }) };
@@ -144,7 +150,10 @@ export class EventsReader {
     };
   }
 
-  /** Returns the request fields, plus the response fields if `completion` is given. */
+  /**
+   * Converts an invocation to the request fields of an `Operation`, plus the response fields if `completion` is given.
+   * A write of null (absent) becomes a delete.
+   */
   private callOf({ f, key, ...request }: JepsenEvent, completion?: JepsenEvent) {
     const value = request.value ?? this.initial;
     if (f === 'get') return { op: f, key, ...(completion && { value: completion.value ?? this.initial }) };

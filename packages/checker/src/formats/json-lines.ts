@@ -1,7 +1,13 @@
 /**
- * The checker's native JSON Lines format (CHECKER.md). Each line holds one JSON object: an operation, a final read, or
- * a header that describes the whole history and must come first. This module parses and formats lines but does no file
- * I/O.
+ * Reads and writes the linearizability checker's own file format for histories, the recorded operations of clients on a
+ * key-value store (CHECKER.md). No file I/O. Each line holds one JSON object, of one of three kinds:
+ *
+ * - an optional header, which must come first: `{"op":"history","baseRevision":7}`
+ * - an operation: `{"client":"a","op":"put","key":"k","value":"v","start":1,"end":2,"outcome":"ok"}`
+ * - a final read, which is what a replica holds after the run: `{"op":"final","replica":"1","key":"k","value":"v"}`
+ *
+ * A key or value that is not UTF-8 goes into a field such as `valueBase64`. The second half of this file is a small
+ * schema validator: a `Field` reads and checks one JSON field, and a `Shape` lists the fields of an object.
  */
 import {
   type OperationRequest,
@@ -14,7 +20,7 @@ import {
 } from '../history/operation.js';
 import { bytesOf, integerOf, isWellFormed, isRaw, textOf } from '../history/text.js';
 
-/** Formats an operation as a line of JSON, without the line end. */
+/** Formats an operation as one line of JSON, without a newline. `line`, its position in a parsed file, is omitted. */
 export function formatOperation(operation: Operation): string {
   return JSON.stringify(encodeFields({ ...operation, line: undefined }));
 }
@@ -24,8 +30,8 @@ export function formatFinal(final: FinalRead): string {
 }
 
 /**
- * Formats the header of a history whose keys have an initial value, or that contains every mutation since
- * `baseRevision`.
+ * Formats the header line. `initial` is the value that every key starts with. `baseRevision` is the store's revision at
+ * the start, and declares that the history contains every mutation since then.
  */
 export function formatHeader(header: { initial?: Value; baseRevision?: number }): string {
   return JSON.stringify(encodeFields({ op: 'history', ...header }));
@@ -75,6 +81,7 @@ type Field = (from: Fields, name: string) => unknown;
 /** The fields of an object, in the order in which they are read and kept. */
 type Shape = Readonly<Record<string, Field>>;
 
+/** Validates the fields of `from` that `shape` lists, and copies them to `into`. Other fields are ignored. */
 function read(from: Fields, shape: Shape, into: Record<string, unknown> = {}): object {
   for (const name in shape) {
     const field = shape[name]?.(from, name);
@@ -108,8 +115,8 @@ function choice(...choices: unknown[]): Field {
 }
 
 /**
- * An array of objects, each with the shape that `shapeOf` returns for it. `absent` is the default if the field is
- * missing.
+ * A field that holds an array of objects, each with the shape that `shapeOf` returns for it. `what` names an element in
+ * error messages. `absent` is the default if the field is missing.
  */
 function list(what: string, shapeOf: (each: Fields) => Shape, absent?: readonly never[]): Field {
   return (from, name) => {
@@ -123,13 +130,14 @@ function list(what: string, shapeOf: (each: Fields) => Shape, absent?: readonly 
   };
 }
 
-/** A string, null, or bytes in a field whose name ends in Base64. */
+/** An optional key or value: a string, null (the key does not exist), or bytes in the field `<name>Base64`. */
 const value: Field = (from, name) => {
   const base64Name = `${name}Base64`;
   const [field, base64] = [from[name], from[base64Name]];
   if (base64 !== undefined) {
     if (typeof base64 !== 'string') rejectField(base64Name, 'is not a string');
     const bytes = Buffer.from(base64, 'base64');
+    // Buffer.from() skips invalid characters, so validate by encoding again.
     return bytes.toString('base64') === base64 ? textOf(bytes) : rejectField(base64Name, 'is not base64');
   }
   if (field === undefined || field === null) return field;
@@ -139,12 +147,14 @@ const value: Field = (from, name) => {
     : rejectField(name, `contains a lone surrogate; use "${base64Name}" for binary data`);
 };
 const valueOrNull = required(value);
+/** A required key or value that must not be null. */
 const text: Field = (from, name) => valueOrNull(from, name) ?? rejectField(name, 'is null');
 const time = checked(Number.isFinite, 'is not a number');
 const flag = checked(
   (field) => field === undefined || typeof field === 'boolean',
   'is neither true nor false',
 );
+/** An optional non-negative integer. */
 const count = checked(
   (field) => field === undefined || (Number.isSafeInteger(field) && Number(field) >= 0),
   'is not a non-negative integer',
@@ -182,6 +192,7 @@ const compares = list(
 );
 
 const actionOp = choice('get', 'put', 'delete', 'add', 'scan', 'delete-prefix');
+/** One branch of a transaction. Each action has the request fields (element 0 in `CALLS`) of its `op`. */
 const actions = list(
   'an action',
   (action) => ({ op: actionOp, ...CALLS[actionOp(action, 'op') as OperationRequest['op']][0] }),

@@ -1,4 +1,7 @@
-/** Parses histories line by line, in any format. The caller reads the file. */
+/**
+ * Parses a history (the recorded operations that the linearizability checker checks) line by line, in kvd's JSON Lines
+ * format, as a Jepsen log, or as EDN maps. The caller reads the file.
+ */
 import type { Format } from './formats.js';
 import { EventsReader, parseEdnLine, parseJepsenLine } from './jepsen.js';
 import { JsonLinesReader } from './json-lines.js';
@@ -20,6 +23,7 @@ export class HistoryParser {
    */
   add(text: string, line: number): void {
     if (text.trim() === '') return;
+    // In the Jepsen and EDN formats an operation takes two lines: its invocation and its completion.
     checkSize(++this.count, 2 * OPERATIONS_MAX, 'lines', line);
     this.reader ??= READERS[this.format === 'auto' ? detect(text) : this.format]();
     try {
@@ -49,6 +53,7 @@ export function parseHistory(text: string, format: Format = 'auto'): History {
   return parser.finish();
 }
 
+/** The second argument of `EventsReader` is the value that keys start with in that format (null: absent). */
 const READERS = {
   kvd: () => new JsonLinesReader(),
   jepsen: () => new EventsReader(parseJepsenLine, null),

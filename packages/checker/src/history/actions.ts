@@ -1,6 +1,10 @@
 /**
- * A uniform view of operations, shared by all checks: which branches an operation may have taken, the result of each
- * action, and what it wrote. An operation that is not a transaction is treated as one branch with one action.
+ * Lets the history checker treat transactions and single operations alike. As in etcd, a transaction has compares and
+ * two branches, `success` and `failure`, each a list of actions (get, put, delete, …). Any other operation is treated
+ * as one branch with one action. The functions here say which branches a recorded operation may have taken, what each
+ * action returned, and what it wrote.
+ *
+ * An operation's outcome is `ok` (acknowledged), `fail` (definitely not executed) or `unknown`.
  */
 import type { ResponseFields, OperationRequest, Operation, Value } from './operation.js';
 
@@ -42,6 +46,7 @@ export function actionsOf(operation: Operation): readonly ActionWithResult[] {
  * revision. Putting the value that is already there does consume one.
  */
 export function mayChange({ action, result }: ActionWithResult): boolean {
+  // A cas from null to null (absent to absent) changes nothing, even if it succeeds.
   if (action.op === 'cas') return result.swapped !== false && (action.expected ?? action.value) !== null;
   return action.op !== 'get' && action.op !== 'scan' && result.deleted !== 0;
 }

@@ -1,4 +1,7 @@
-/** Human-readable descriptions of operations. */
+/**
+ * Describes the operations of a history (recorded client requests and their responses) in words, for the reports of the
+ * linearizability checker. For example: `cas "a" "1" to "2" -> swapped (client 3, line 17)`.
+ */
 import type { Compare, EntryRead, History, Operation, TxnOperation } from './operation.js';
 import { formatValue } from './text.js';
 import { branchesOf, type ActionWithResult } from './actions.js';
@@ -22,7 +25,7 @@ export function describeOperation(operation: Operation, { key = true } = {}): st
   );
 }
 
-/** Names the keys of a violation, or the first few of them. */
+/** Lists the keys involved in a linearizability violation, or the first few of them: `Keys "a", "b"`. */
 export function describeKeys(keys: readonly string[]): string {
   const name = keys.length === 1 ? 'Key' : 'Keys';
   return `${name} ${formatList(keys, (key) => formatValue(key), 'keys', KEYS_SHOWN)}`;
@@ -39,7 +42,7 @@ export function describeLocation({ line }: Operation, index: number): string {
   return line === undefined ? `operation ${index}` : `line ${line}`;
 }
 
-/** Shows a time with at most three decimals. */
+/** Formats a time with at most three decimals. Null is the end time of an operation that never ended. */
 export function describeTime(time: number | null): string {
   return time === null ? '…' : String(Math.round(time * 1000) / 1000);
 }
@@ -71,7 +74,7 @@ function describeEntries(entries: readonly EntryRead[]): string {
   );
 }
 
-/** Describes the branch that a transaction took, or its first branch if there was no response. */
+/** Describes the branch that a transaction took, or its `success` branch if there was no response. */
 function describeTxn(txn: TxnOperation): string {
   const { succeeded, actions } = at(branchesOf(txn), 0);
   const words = formatList(
@@ -90,6 +93,7 @@ function describeCompare(compare: Compare): string {
   return `${compare.target} of ${key} ${compare.comparison} ${compare.number}`;
 }
 
+/** Joins the first `limit` items, each formatted by `word`. If there are more, it adds the total: `… 9 keys`. */
 function formatList<T>(
   items: readonly T[],
   word: (item: T) => string,

@@ -1,6 +1,6 @@
 /**
- * Converts final reads into operations, so that the linearizability search has to account for them too. They are placed
- * after all other operations.
+ * A final read records the value of a key on one replica after a test run has ended. This file converts final reads
+ * into gets that follow all other operations of the history, so that the linearizability search must explain them too.
  */
 import { maxOf } from '../lists.js';
 import type { History, Operation } from './operation.js';
@@ -16,11 +16,13 @@ export function withFinalReads(history: History, skippedKeys?: ReadonlySet<strin
     0,
     maxOf(operations, ({ start, end }) => end ?? start),
   );
+  // For a very large timestamp, adding 1 is lost to rounding.
   const time = Math.max(latest + 1, nextAbove(latest));
   const gets = new Map<string, Operation>();
   for (const { replica, key, value, line } of finals) {
     const name = JSON.stringify([key, value]);
     if (gets.has(name)) continue;
+    // A get with an unknown outcome constrains nothing.
     const outcome = skippedKeys?.has(key) ? 'unknown' : 'ok';
     const client = `replica ${replica} in the end`;
     const where = line === undefined ? {} : { line };
@@ -35,6 +37,7 @@ const bits = new BigInt64Array(float.buffer);
 /** Returns the smallest number greater than `value`. Used to order events that have the same clock reading. */
 export function nextAbove(value: number): number {
   if (value === 0) return Number.MIN_VALUE;
+  // Adjacent floating-point numbers have adjacent bit patterns.
   float[0] = value;
   bits[0] = (bits[0] ?? 0n) + (value > 0 ? 1n : -1n);
   return float[0];

@@ -1,9 +1,12 @@
 /**
  * The types of an operation history: the requests that clients sent to a key-value store, their timing, and the
  * responses. The fields match the JSON lines described in CHECKER.md.
+ *
+ * A history is the input of the linearizability checker, as in Jepsen. Revisions, versions and transactions are as in
+ * etcd. A mutation is any operation that may write.
  */
 
-/** A value, or null when there is none. See text.ts for values that are not UTF-8. */
+/** A value, or null if the key does not exist. Bytes that are not UTF-8 are escaped into a string (text.ts). */
 export type Value = string | null;
 
 /**
@@ -114,8 +117,8 @@ interface OperationBase {
   /** When the request was sent, in any unit. The whole history must use one clock. */
   readonly start: number;
   /**
-   * When the client received the response or gave up, or null if it never did. An operation with an unknown outcome
-   * stays open regardless of `end`.
+   * When the client received the response or gave up, or null if it never did. An operation with an unknown outcome may
+   * still take effect after `end`.
    */
   readonly end: number | null;
   readonly outcome: Outcome;
@@ -155,13 +158,13 @@ export interface FinalRead {
 
 export interface History {
   readonly operations: readonly Operation[];
-  /** Reads of every key on every replica, or none. */
+  /** The final state: either one read for every key on every replica, or no reads at all. */
   readonly finals?: readonly FinalRead[];
   /** The initial value of every key. Default: null (absent). */
   readonly initial?: Value;
   /**
-   * The store's revision at the start of the history. Set it only if the history contains every mutation since then:
-   * more revisions than mutations then means that one was applied twice.
+   * The store's revision at the start of the history. Set it only if the history contains every mutation since then. If
+   * the revision then grows by more than the number of mutations, the checker reports that one was applied twice.
    */
   readonly baseRevision?: number;
 }

@@ -1,6 +1,10 @@
 /**
- * Records a history while clients run. If one operation completes before another is invoked, their timestamps reflect
- * that order even if the clock did not advance. The caller supplies the clock and writes the output lines.
+ * Records a history for the linearizability checker: each request that a client sends, its start and end time, and its
+ * response. Call `invoke()` and `complete()` around each request, `final()` for each key on each replica after the run,
+ * and then `close()`. The caller supplies the clock and writes the output lines.
+ *
+ * If one operation completes before another is invoked, their timestamps reflect that order even if the clock did not
+ * advance.
  */
 import { formatFinal, formatHeader, formatOperation } from '../formats/json-lines.js';
 import {
@@ -19,13 +23,13 @@ import { nextAbove } from './final-reads.js';
 export interface RecorderOptions {
   /** Returns the current time, in any unit. Must be monotonic. */
   readonly now: () => number;
-  /** Called with each line of the JSON lines format, without a line terminator, as soon as the line is final. */
+  /** Receives each line of the history file (JSON Lines, no newline). An operation is written when it ends. */
   readonly write?: (line: string) => void;
-  /** The store's revision at the start of the history. See `History.baseRevision`. */
+  /** The store's revision at the start. Set it only if every write to the store from then on is recorded here. */
   readonly baseRevision?: number;
 }
 
-/** How an operation ended: its response, or the reason why there is none. */
+/** How an operation ended. `ok`: with a response. `fail`: definitely not executed. `unknown`: may take effect. */
 export type Completion =
   | ({ readonly outcome: 'ok' } & ResponseFields)
   | { readonly outcome: 'fail' | 'unknown'; readonly error?: string };
@@ -67,8 +71,8 @@ export class HistoryRecorder {
     const invocation = this.inFlight.get(id);
     if (invocation === undefined) throw malformed(`operation ${id} is not in flight`);
     const { client, call, start } = invocation;
-    // `completion` comes from the caller and must not overwrite the request fields, so `call` is spread again at the
-    // end.
+    // `call` is spread twice: first to set the order of the fields in the output, and last so that `completion` cannot
+    // overwrite a request field.
     const operation = { client, ...call, start, end: this.time(), ...completion, ...call } as Operation;
     const missing = missingField(operation);
     if (missing !== undefined) throw malformed(`operation ${id} has no ${missing}`);

@@ -1,7 +1,8 @@
 /**
- * Lossless representation of keys and values as strings. Valid UTF-8 is decoded as text. Any other byte sequence
- * becomes a lone surrogate, which decoded UTF-8 never contains, followed by one character per byte. Two strings are
- * therefore equal exactly when their bytes are, and most of the checker never handles bytes.
+ * Keys and values are bytes, but the history checker handles them as strings. This file converts between the two
+ * without loss. Valid UTF-8 is decoded as text. Any other byte sequence becomes a "raw" string: a lone surrogate, which
+ * decoded UTF-8 never contains, followed by one character per byte. Two strings are therefore equal exactly when their
+ * bytes are. The file also formats values for display.
  */
 import { isUtf8 } from 'node:buffer';
 

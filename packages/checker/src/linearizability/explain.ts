@@ -1,9 +1,13 @@
 /**
- * Produces a one-sentence explanation for the common kinds of linearizability violation. It states only what follows
- * from the operations.
+ * Explains a linearizability violation in one sentence, such as `get "a" … found "1", although put "a" "2" … overwrote
+ * that value before it began`. It states only what follows from the operations.
  *
- * The culprit is the operation whose response is impossible. Steps, ways and key accesses are defined in
- * search/steps.ts.
+ * The input is a counterexample: a small set of operations that cannot be linearized, each represented as a step
+ * (search/steps.ts). `last` is the step that ended last, and the suspected culprit. `isLastToBlame` is true if the
+ * other steps are known to be linearizable without it.
+ *
+ * A `KeyAccess` summarizes what a step does to one key: the value that it found (`requires`) or cannot have found
+ * (`excludes`), and what it wrote (`sets`, `appends` or `adds`). Fields that do not apply are undefined.
  */
 import { type History, initialValueOf } from '../history/operation.js';
 import { formatValue } from '../history/text.js';
@@ -12,7 +16,7 @@ import { at, distinct, maxOf } from '../lists.js';
 import type { Counterexample } from '../search/minimize.js';
 import { keysOf, type KeyAccess, accessesOf } from '../search/steps.js';
 
-/** Explains why a counterexample cannot be linearized. `keys` are the keys of its group. */
+/** Explains why a counterexample cannot be linearized. Its steps refer to keys by their index in `keys`. */
 export function explain(
   history: History,
   keys: readonly string[],
@@ -22,7 +26,8 @@ export function explain(
   const culprits = accessesOf(last);
   const others = steps.filter((step) => step !== last).flatMap(accessesOf);
   const [culprit] = culprits;
-  // Only steps that read and write single values can be explained in one sentence.
+  // One sentence can explain only plain reads and writes, and a lone "value is not X" check such as a failed cas (`way`
+  // lists the step's checks and writes). It cannot explain increments or other conditions (`inspectsValue`).
   const isSimpleAccess = ({ inspectsValue, way, excludes, adds }: KeyAccess) =>
     (!inspectsValue || (way.length === 1 && excludes !== undefined)) && adds === undefined;
   if (culprit !== undefined && keysOf(steps).length === 1 && [culprit, ...others].every(isSimpleAccess)) {
@@ -30,6 +35,7 @@ export function explain(
     if (why !== undefined) return `${subject} found ${why}`;
   }
   if (!isLastToBlame) return `no order explains all responses, the last of which is to ${subject}`;
+  // The keys of which the last step found a specific value.
   const among = distinct(
     culprits.flatMap(({ key, requires }) => (requires === undefined ? [] : formatValue(at(keys, key)))),
   );
@@ -38,7 +44,10 @@ export function explain(
   return `${subject} found values of ${among.join(', ')} that no order of the other operations produces at the same time`;
 }
 
-/** Describes what the culprit found under the counterexample's only key, and why that is impossible. */
+/**
+ * Describes what the culprit found under the counterexample's only key, and why that is impossible. The text continues
+ * "<operation> found …". Returns undefined if there is no simple explanation.
+ */
 function explainImpossibleRead(
   history: History,
   key: string,
@@ -53,11 +62,12 @@ function explainImpossibleRead(
       : `a value other than ${formatValue(excludes)}, which no order of the other operations produces`;
   }
   if (others.some(({ appends }) => appends !== undefined)) {
-    // The culprit should have read an append if no step can have overwritten it.
+    // If nothing overwrites the key, the value must contain every append that ended before the culprit began.
     if (others.some(({ sets }) => sets !== undefined)) return undefined;
     const missed = others.find(({ appends, end }) => appends && end < start && !value?.includes(appends));
     return missed && `nothing of ${name(missed)}, which completed before it began`;
   }
+  // The writes that could have produced the value that the culprit found.
   const sources = others.filter(({ sets }) => sets === value);
   if (sources.length === 0 && value !== initialValueOf(history)) {
     const failed = history.operations.findIndex((each) => {
@@ -70,6 +80,8 @@ function explainImpossibleRead(
     });
     return `${formatValue(value)}, which ${failed < 0 ? 'nobody had begun to write' : `only ${nameOperation(history, failed)} wrote, and that failed`}`;
   }
+  // Look for proof of a stale read: an operation that ran entirely after all those writes and before the culprit, and
+  // that wrote or found a different value. The `= value` defaults skip accesses that do not write, or do not read.
   const written = maxOf(sources, ({ end }) => end);
   const between = others.filter((access) => written < access.start && access.end < start);
   const overwriter = between.find(({ sets = value }) => sets !== value);

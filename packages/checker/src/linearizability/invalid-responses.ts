@@ -1,6 +1,10 @@
 /**
- * Finds responses that are invalid in a way that needs no search, or that the search of a single key group cannot
- * detect.
+ * Finds impossible responses to scans and deletions in a history (the recorded operations of clients on a key-value
+ * store), without searching for a linearization. Some are wrong on their face, such as a scan whose entries are out of
+ * order. Others span several keys, such as the number of keys that a prefix deletion reports. The search cannot detect
+ * those, because it splits the keys into independent groups (the `Partition`) and checks each group alone.
+ *
+ * An action is one get, scan, delete, … inside a transaction, or a whole operation that is not a transaction.
  */
 import { actionsOf, type ActionWithResult } from '../history/actions.js';
 import { type History, initialValueOf } from '../history/operation.js';
@@ -52,6 +56,7 @@ function checkScanResult({ action, result: { entries = [] } }: ActionWithResult)
   return { key: before ?? '', problem: `found ${entries.length} entries, more than its limit of ${limit}` };
 }
 
+/** Checks that a deletion does not report more deleted keys than its key or prefix can match in this history. */
 function checkDeletedCount(
   { action, result: { deleted = 0 } }: ActionWithResult,
   { keysUnder }: Partition,
@@ -68,20 +73,23 @@ function checkDeletedCount(
 }
 
 /**
- * Checks the number of keys that a prefix deletion reports. The true count is at least the number of keys that
- * definitely existed throughout the operation, and at most the number that were not definitely absent throughout. A
- * wrong count can go undetected only if another operation was concurrent or has an unknown outcome. Keys that
- * transactions touch are always treated as uncertain here. The search checks a prefix exactly if all its keys are in
- * one group.
+ * Checks the number of keys that each prefix deletion reports against two bounds: at least the keys that definitely
+ * existed when it ran, and at most all keys under the prefix except those that were definitely absent.
+ *
+ * The bounds differ only where another operation was concurrent or has an unknown outcome, or where a transaction or an
+ * increment touches a key. (If all keys of a prefix are in one group, the search checks the exact count.)
  */
 function findWrongCounts(history: History, { singleKeyGroups, keysUnder }: Partition): InvalidResponse[] {
+  // A cache: for each key, the time intervals of its puts and of its deletions.
   const changes = new Map<string, [IntervalSet, IntervalSet]>();
   const existsInitially = initialValueOf(history) !== null;
 
   /**
-   * Whether a deletion that ran from `start` to `end` definitely found the key (true) or definitely did not (false).
+   * Whether a prefix deletion that ran from `start` to `end` definitely found the key (true) or definitely did not
+   * (false). Undefined if either is possible.
    */
   function existedDuring(key: string, start: number, end: number): boolean | undefined {
+    // The operations on this key. Undefined if a transaction or an increment touches the key.
     const steps = singleKeyGroups.get(key)?.steps;
     if (steps === undefined) return undefined;
     const [puts, deletions] = getOrCreate(changes, key, (): [IntervalSet, IntervalSet] => {
@@ -91,9 +99,11 @@ function findWrongCounts(history: History, { singleKeyGroups, keysUnder }: Parti
         new IntervalSet(accesses.filter(({ sets }) => sets === null)),
       ];
     });
+    // The latest start of a put that ended before the deletion began. -Infinity stands for the key's initial state.
     const written = puts.lastStartBefore(start) ?? (existsInitially ? -Infinity : undefined);
-    // The only deletion since that write is the one being checked.
+    // The key existed if the only deletion that can have followed that put is the one being checked.
     if (written !== undefined && deletions.countBetween(written, end) === 1) return true;
+    // Conversely, the key was absent if no put can have followed an earlier deletion, or its initial absence.
     const deleted = deletions.lastStartBefore(start) ?? (existsInitially ? undefined : -Infinity);
     return deleted !== undefined && puts.countBetween(deleted, end) === 0 ? false : undefined;
   }

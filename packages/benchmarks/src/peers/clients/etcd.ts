@@ -27,6 +27,7 @@ export const connect: Connect = async (endpoints) => {
     put: (key, value) => client.put(key).value(value).exec(),
     get: (key) => client.get(key).buffer(),
     stale: (key) => client.get(key).serializable(true).buffer(),
+    // Many puts in one transaction. etcd3 builds a transaction from a condition, so use one that always holds.
     batchPut: {
       keysMax: TXN_OPERATIONS_MAX,
       put: (keys, value) =>

@@ -1,4 +1,7 @@
-/** The benchmark client for kvd, which uses @kvd/client. */
+/**
+ * kvd's client in the `peers` benchmark, which compares kvd with other systems. Besides keys, it uses a journal (kvd's
+ * append-only list of records) and a job queue, both named after the benchmark.
+ */
 import { connect as connectKvd } from '@kvd/client';
 import { type JobData, JobTracker } from './job-tracker.js';
 import { type Connect, WORKER_CONCURRENCY } from './system-client.js';
@@ -18,7 +21,7 @@ export const connect: Connect = async (endpoints) => {
       },
       { concurrency: WORKER_CONCURRENCY },
     );
-  // It starts with the first job, so that it does not affect the other measurements.
+  // The worker is started by the first job, so that it does not affect the other measurements.
   let worker: ReturnType<typeof startWorker> | undefined;
   return {
     put: (key, value) => client.put(key, value),

@@ -1,4 +1,4 @@
-/** Redis through the redis package, and its jobs through BullMQ. */
+/** The Redis client of the `peers` benchmark, which compares kvd with other systems. Jobs go through BullMQ. */
 import { requireThirdParty } from '../../harness/third-party.js';
 import { type JobData, JobTracker } from './job-tracker.js';
 import { type Connect, WORKER_CONCURRENCY } from './system-client.js';
@@ -49,7 +49,7 @@ export const connect: Connect = async ([endpoint]) => {
     worker.on('completed', ({ data }) => tracker.onCompleted(data));
     return new bullmq.Queue('peers', { connection });
   };
-  // It starts with the first job, so that it does not affect the other measurements.
+  // The queue and its worker are started by the first job, so that they do not affect the other measurements.
   let queue: BullQueue | undefined;
   return {
     put: (key, value) => client.set(key, value),

@@ -1,7 +1,8 @@
 /**
- * The `neutral` part of the `peers` benchmark: load generators written in C, so that the servers are measured and not
- * their Node.js clients. Each opens 64 connections to the leader, with one request in flight on each, always for the
- * same key.
+ * Measures puts and gets with load generators written in C (h2load, wrk, redis-benchmark), so that the result reflects
+ * the servers and not their Node.js clients. This is the part named `neutral` of the `peers` benchmark, which compares
+ * kvd with other systems. Each generator opens 64 connections to the leader, with one request in flight on each, always
+ * for the same key. kvd is measured through both its own HTTP API and its etcd-compatible gRPC API.
  */
 import { randomBytes } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -31,9 +32,11 @@ interface LoadTest {
   readonly valueFile: string;
   /** Whole seconds, which is all that h2load and wrk accept. */
   readonly seconds: number;
+  /** In whole seconds too. */
   readonly warmUp: number;
 }
 
+/** One row of the report: a system, and the program that puts load on it. */
 interface CClient {
   readonly label: string;
   readonly system: SystemName;
@@ -48,6 +51,7 @@ const C_CLIENTS: readonly CClient[] = [
     label: 'kvd (etcd API)',
     system: 'kvd',
     program: 'h2load',
+    // kvd serves its etcd API on the `extra` port.
     measure: (test) => h2loadOverGrpc(test, test.leader.ports.extra),
   },
   {
@@ -116,8 +120,9 @@ function h2loadOverGrpc(test: LoadTest, port: number): Promise<Sample> {
 }
 
 /**
- * A failed gRPC call has HTTP status 200, so h2load counts it as a success. Puts are therefore verified by the key's
- * version, and gets by the number of bytes received.
+ * Runs h2load and parses its output. A failed gRPC call has HTTP status 200, so h2load counts it as a success. Puts are
+ * therefore verified by the key's version, which every put increments and `readVersion` fetches. Gets are verified by
+ * the number of bytes received.
  */
 async function h2load(
   test: LoadTest,
@@ -137,6 +142,7 @@ async function h2load(
     throw new Error(`h2load counted ${succeeded} puts, but only ${applied} were applied`);
   if (operation === 'get' && receivedBytes < succeeded * VALUE_BYTES)
     throw new Error(`h2load counted ${succeeded} gets, but received only ${receivedBytes} bytes`);
+  // h2load logs one line per request. The third column is its duration in µs.
   const latenciesUs = readFileSync(logFile, 'utf8')
     .trim()
     .split('\n')
@@ -151,6 +157,7 @@ async function h2load(
 async function wrkOverHttp(test: LoadTest): Promise<Sample> {
   const { cluster, leader, operation, valueFile, seconds, warmUp } = test;
   const url = `http://${leader.address}/v1/kv/${KEY}`;
+  // Make sure that the key exists, so that gets find it.
   await fetchText(url, { method: 'PUT', body: readFileSync(valueFile) });
   const script = path.join(cluster.directory, 'put.lua');
   writeFileSync(

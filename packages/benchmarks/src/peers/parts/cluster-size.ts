@@ -1,4 +1,7 @@
-/** The `replicas` part of the `peers` benchmark: put throughput with more members on the same cores. */
+/**
+ * Measures how put throughput changes from 3 to 5 and 9 members, all on this machine's cores. This is the part named
+ * `replicas` of the `peers` benchmark, which compares kvd with other systems.
+ */
 import type { Comparison } from '../comparison.js';
 import { DEFAULT_DATASET, withLoadGenerator } from '../load-generator.js';
 

@@ -1,4 +1,8 @@
-/** The `size` part of the `peers` benchmark: how a large number of keys affects throughput, memory and restart time. */
+/**
+ * Measures how a large number of keys affects throughput, memory and restart time. Throughput is measured with the
+ * small default dataset, and again after loading `options.keys` keys. This is the part named `size` of the `peers`
+ * benchmark, which compares kvd with other systems.
+ */
 import type { Cluster } from '../../harness/cluster.js';
 import type { Comparison } from '../comparison.js';
 import { DEFAULT_DATASET, withLoadGenerator } from '../load-generator.js';

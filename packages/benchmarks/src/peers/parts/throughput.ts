@@ -1,19 +1,22 @@
 /**
- * Throughput and latency through each system's usual Node.js client. Each round starts one empty system at a time and
- * runs all workloads on it, so that other load on the machine affects all systems alike.
+ * The throughput and latency measurements of the `peers` benchmark, which compares kvd with other systems, each through
+ * its usual Node.js client. In each round, every system in turn is started empty and runs all workloads. Interleaving
+ * the systems like this makes other load on the machine affect them all alike.
  */
 import type { Comparison } from '../comparison.js';
 import { DEFAULT_DATASET, type LoadGenerator, withLoadGenerator } from '../load-generator.js';
 import type { OperationKind, Workload } from '../load-protocol.js';
 import type { Part } from '../options.js';
 
+/** The numbers of concurrent requests to measure. Each is a column of the report. */
 const WRITES_IN_FLIGHT = [1, 64, 1_024];
-/** etcd's client is fastest with 256 gets in flight. */
+/** Includes 256, because etcd's client is fastest with that many gets in flight. */
 const READS_IN_FLIGHT = [1, 64, 256, 1_024];
 const LARGE_VALUES = { keys: 1_000, inFlight: 64 };
 
 /** A workload, and the cell of the report for its result. */
 interface Cell {
+  /** The name by which --only and --without select this workload. */
   readonly part: Part;
   readonly workload: Workload;
   readonly table: string;
@@ -60,6 +63,7 @@ async function measureCells(
   let loadedValueBytes = DEFAULT_DATASET.valueBytes;
   for (const { workload, table, column, scale } of cells) {
     if (!generator.supported.includes(workload.kind)) continue;
+    // Gets must find values of the workload's size, so rewrite the keys whenever that size changes.
     if (workload.valueBytes !== loadedValueBytes) {
       loadedValueBytes = workload.valueBytes;
       await generator.call('preload', workload);
