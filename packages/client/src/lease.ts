@@ -1,8 +1,8 @@
 /**
  * Leases. A lease has a time to live (TTL) that a client keeps renewing; when it expires, its keys are deleted
- * together. The cluster measures the TTL on its own clock, which never runs faster than the client's. The client
- * measures it from before it sent the request. A lease therefore never expires in the cluster while the client still
- * considers it valid.
+ * together. The cluster measures the TTL on its own clock, which never runs faster than the client's. The client counts
+ * the TTL from the moment before it sent the grant or keep-alive. A lease therefore never expires in the cluster while
+ * the client still considers it valid.
  */
 import {
   checkLease,
@@ -70,7 +70,10 @@ export class Lease {
   private lastError: unknown;
   /** When the next keep-alive is due, or undefined if none is scheduled. */
   private keepAliveDueMs: number | undefined;
-  /** The longest delay of a keep-alive since the last successful one. */
+  /**
+   * The most that a keep-alive timer has fired late since the last successful keep-alive. It tells the error message
+   * whether to blame a blocked event loop or the cluster.
+   */
   private keepAliveDelayMs = 0;
 
   /** @internal */
@@ -84,6 +87,7 @@ export class Lease {
   ) {
     this.signal = this.lost.signal;
     this.watchExpiry();
+    // `heldUntilMs - ttlMs` is when the TTL began. The first keep-alive is due a third of the TTL later.
     if (isKeptAlive) this.scheduleKeepAlive(heldUntilMs - ttlMs + ttlMs / KEEP_ALIVES_PER_TTL);
   }
 
@@ -106,8 +110,8 @@ export class Lease {
   }
 
   /**
-   * Revokes the lease and deletes its keys, as one revision. If that fails with outcome 'not-done', the lease continues
-   * as before; with 'unknown', it is no longer kept alive.
+   * Revokes the lease and deletes its keys, as one revision. If the error's `outcome` is 'not-done' (definitely not
+   * revoked), the lease continues as before. If it is 'unknown', the lease is no longer kept alive.
    * @throws KvdError KVD_LEASE_NOT_FOUND: it has expired or was revoked
    */
   async revoke(options?: MutationOptions): Promise<DeleteResult> {
@@ -179,6 +183,7 @@ export class Lease {
     );
   }
 
+  /** Sets a timer for `heldUntilMs`. If the lease was renewed by the time it fires, the timer is set again. */
   private watchExpiry(): void {
     if (this.isEnded) return;
     const leftMs = Math.max(0, Math.min(this.heldUntilMs - this.leases.now(), TIMER_MS_MAX));
@@ -214,6 +219,7 @@ export class Lease {
 
 /** `kv.lease`: grants, lists and revokes leases. Every method rejects as described for KvdClient. */
 export class Leases {
+  /** The leases granted through this client that have not ended. They are marked as lost when the client closes. */
   private readonly held = new Set<Lease>();
 
   /** @internal */
@@ -303,6 +309,7 @@ export class Leases {
     for (const lease of this.held) lease.markLost(message, code);
   }
 
+  /** Reads the lease with the id `lease`. If `lease` is 0, reads a page of the leases whose ids are above `after`. */
   private page(lease: number, after: number, options: ReadOptions | undefined): Promise<LeasesPage> {
     const consistency = this.caller.consistency(options);
     return this.caller.submit({ type: 'leases', consistency, lease, after }, asLeases, options);

@@ -1,4 +1,4 @@
-/** The options of connect() and of every operation, with units and defaults. */
+/** The options of the client's connect() and of its key-value operations, with units and defaults. */
 import type { Bytes, Consistency, RangeOptions } from '@kvd/protocol';
 import type { TlsOptions } from '@kvd/socket';
 import type { Entry } from './entry.js';
@@ -34,7 +34,8 @@ export interface ConnectOptions {
   /** Name of this client in the replicas' logs. Default: 'kvd-client'. */
   readonly name?: string;
   /**
-   * The author recorded in the history for this client's changes; up to 256 bytes. It is not verified. Default: none.
+   * The author recorded with this client's changes, as `kv.history()` shows them; up to 256 bytes. It is not verified.
+   * Default: none.
    */
   readonly principal?: string;
   /**
@@ -42,7 +43,9 @@ export interface ConnectOptions {
    * none.
    */
   readonly token?: string | (() => string);
-  /** The maximum number of operations in flight. Further operations wait in the queue. Default: 16,384. */
+  /**
+   * The maximum number of operations in flight. Further operations wait in the client's send queue. Default: 16,384.
+   */
   readonly inFlightMax?: number;
   /** The in-flight limit in bytes of keys and values; see `inFlightMax`. Default: 32 MiB. */
   readonly inFlightBytesMax?: number;
@@ -82,8 +85,8 @@ export interface MutationOptions extends OperationOptions {
 /** Conditions on one key (compare-and-swap). If one does not hold, the call throws KVD_CONDITION_FALSE. */
 export interface Conditions {
   /**
-   * The key must be unchanged since get() returned this entry. Undefined means that the key must still be absent, so
-   * the condition applies whenever this option is present, whatever its value.
+   * The key must be unchanged since get() returned this entry. get() returns undefined for an absent key, so an
+   * explicit `ifUnchanged: undefined` requires that the key is still absent.
    */
   readonly ifUnchanged?: Entry | undefined;
   /** The key must be absent. */
@@ -99,8 +102,8 @@ export interface PutOptions extends MutationOptions, Conditions {
    */
   readonly lease?: number;
   /**
-   * Keeps the key attached to its current lease, if any. Rejected with KVD_LEVEL_TOO_LOW while a member of the cluster
-   * runs release 0.1.0. Default: false.
+   * Keeps the key attached to its current lease, if any. Rejected with KVD_LEVEL_TOO_LOW (cluster version too low)
+   * while a member of the cluster runs release 0.1.0. Default: false.
    */
   readonly keepLease?: boolean;
 }
@@ -130,8 +133,8 @@ export interface ReadOptions extends OperationOptions {
 
 export interface GetOptions extends ReadOptions {
   /**
-   * Read the state as it was after this revision, which must not be compacted. Default, and 0: the current
-   * state.
+   * Read the state as it was after this revision, which must not be compacted. If it is omitted or 0, the current state
+   * is read.
    */
   readonly revision?: number;
 }
@@ -161,9 +164,9 @@ export interface HistoryOptions extends KeysOptions, ReadOptions {
 
 export interface WatchOptions extends KeysOptions {
   /**
-   * First revision to report. It may be in the past, unless it is compacted, or in the future. Default, and
-   * 0: the one after the current revision of the replica that serves the watch; `watch.started` resolves with
-   * that revision.
+   * First revision to report. It may be in the past, unless it is compacted, or in the future. If it is omitted or 0,
+   * the watch reports the changes after the current revision of the replica that serves it; `watch.started` resolves
+   * with that current revision.
    */
   readonly fromRevision?: number;
   /** Include the key's previous entry in each event. Default: false. */

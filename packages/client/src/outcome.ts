@@ -1,6 +1,7 @@
 /**
- * Queries the outcome of an operation whose response was lost. The query fences the operation: if it has not been
- * applied yet, it never will be (PROTOCOL, "Exactly once").
+ * Implements `kv.outcome()`: asks whether a write whose response was lost has been applied. The cluster knows because a
+ * client numbers its writes within a session, and an HTTP request can carry an Idempotency-Key header. The query also
+ * fences the write: if the write has not been applied yet, it never will be (PROTOCOL, "Exactly once").
  */
 import {
   checkOptionNames,
@@ -34,7 +35,7 @@ export type AppliedResult =
  * - applied: it was applied, with this result.
  * - never: it was not applied and never will be. For an Idempotency-Key this is certain only within an hour of the
  *   request, on the cluster's clock: after that the key is discarded, whatever the outcome was.
- * - answered: its client has received the response, which has since been discarded.
+ * - answered: its client has confirmed receiving the response, so the cluster has discarded the result.
  * - forgotten: its session is gone. It can no longer be applied; whether it was applied is unknown.
  */
 export type OperationOutcome =
@@ -61,6 +62,7 @@ export async function queryOutcome(
   const id = parseOperationId(operation);
   if (id === null) throw badRequest(`'${operation}' is not a valid operation id: expected SESSION.SEQUENCE`);
   const outcome = await caller.submitIdempotent({ type: 'outcome', ...id }, asOutcome, options);
+  // If the write was this client's own, its session need not keep the result any longer.
   caller.driver.markResolved(id.session, id.sequence);
   return outcome;
 }

@@ -1,4 +1,8 @@
-/** Reads of one key, of ranges, and of the history. */
+/**
+ * Implements the client's reads: get(), scan(), list(), count() and history() (past changes, revision by revision).
+ * Ranges and the history are fetched page by page. All pages of a range are read at the revision of the first page, so
+ * the result is a consistent snapshot.
+ */
 import {
   checkKey,
   checkOptions,
@@ -41,8 +45,12 @@ export interface HistoryRevision {
   readonly revision: number;
   /** The leader's wall-clock time in ms since 1970. For display only: nothing depends on it. */
   readonly wallMs: number;
-  /** The operation id, SESSION.SEQUENCE. Undefined for HTTP requests and for lease expiry. */
+  /**
+   * Identifies the write as SESSION.SEQUENCE: its client's session and its number in that session. Undefined for HTTP
+   * requests and for lease expiry.
+   */
   readonly operationId: string | undefined;
+  /** The Idempotency-Key header of the HTTP request that made the change, if any. */
   readonly idempotencyKey: string | undefined;
   /** The author of the change, as supplied by its client. Empty if none was given. */
   readonly principal: string;
@@ -62,8 +70,8 @@ interface ScanCursor {
 }
 
 /**
- * The options that each kind of read supports, besides those common to all calls (see checkOptions()). A read may share
- * its options object with a put that has a lease.
+ * The options that each kind of read supports, besides those common to all calls (see checkOptions()). `lease` and
+ * `keepLease` are accepted and ignored, so that an application can pass one options object to a put and a read.
  */
 const GET_OPTIONS = ['revision', 'lease', 'keepLease'];
 const COUNT_OPTIONS = [...GET_OPTIONS, ...RANGE_OPTIONS, 'reverse'];
@@ -105,6 +113,7 @@ export class Reads {
     return (await this.getWithRevision(ANY_KEY, options)).revision;
   }
 
+  /** Finds the revision that was current at a wall-clock time. `madeMs` is when that revision was written. */
   revisionAt(
     time: Date | number,
     options: ReadOptions | undefined,
@@ -139,8 +148,8 @@ export class Reads {
   }
 
   /**
-   * Reads all entries that `selection` selects, and the revision at which they were read. `shared`: the application's
-   * options, which must not include conditions or bounds.
+   * Reads all entries that `selection` selects, and the revision at which they were read. `shared` passes on the
+   * application's general options, such as a timeout; a condition or a key range in it is rejected.
    */
   async all(selection: ScanOptions, shared?: ReadOptions): Promise<{ entries: Entry[]; revision: number }> {
     checkOptions(shared);
@@ -174,6 +183,7 @@ export class Reads {
     const cursor = this.newCursor(options);
     let count = 0;
     while (!isEmptyRange(cursor.range)) {
+      // A limit of 0 means no limit.
       const pageOptions = { limit: 0, keysOnly: true, countOnly: true, reverse: false };
       const page = await this.page(cursor, options, pageOptions);
       count += page.count;
@@ -211,6 +221,7 @@ export class Reads {
     const consistency = this.caller.consistency(options);
     const range = options.key === undefined ? toRange(options) : toKeys('history', options);
     let remaining = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);
+    // Where the next page starts: a revision, and an event within it. Null after the last page.
     let start: HistoryPosition | null = {
       revision: checkRevision('fromRevision', options.fromRevision),
       index: 0,
@@ -222,6 +233,7 @@ export class Reads {
      */
     let through = Number.POSITIVE_INFINITY;
     while (remaining > 0 && start !== null && start.revision <= through) {
+      // A limit of 0 means no limit.
       const limit = Number.isFinite(remaining) ? remaining : 0;
       const task = { type: 'history', consistency, ...range, start, limit } as const;
       const page: HistoryPage = await this.caller.submit(task, asHistory, options, HISTORY_OPTIONS);
@@ -231,6 +243,7 @@ export class Reads {
         if (part.revision > through) return;
         const merged = joined(partial, toHistoryRevision(part));
         partial = null;
+        // If the next page starts within this revision, hold the revision back until it is complete.
         if (start?.revision === part.revision) partial = merged;
         else {
           yield merged;
@@ -262,8 +275,8 @@ export class Reads {
     try {
       page = await this.caller.submit({ ...task, consistency }, asPage, options, SCAN_OPTIONS);
     } catch (error) {
-      // This replica is behind the one that served the first page of a stale scan. At a fixed revision a
-      // linearizable read gives the same result.
+      // A later page of a stale scan may go to a replica that has not reached the first page's revision yet. Retry that
+      // case as a linearizable read, which gives the same result because the revision is fixed.
       const lags = error instanceof KvdError && error.code === 'KVD_FUTURE_REVISION';
       if (!lags || consistency !== 'stale' || !cursor.isRevisionImplicit || task.revision === 0) throw error;
       cursor.consistency = 'linearizable';

@@ -1,4 +1,8 @@
-/** Restores keys to an earlier state. restore.ts in `protocol` computes the changes, and explains why that is safe. */
+/**
+ * Implements `kv.restore()`, which reverts a key or a prefix to an earlier revision in a running cluster. It scans the
+ * keys at that past revision and at the present one, and writes the differences in transactions that fail if a key has
+ * changed since. restore.ts in @kvd/protocol computes those transactions, and explains why that is safe.
+ */
 import {
   changedSince,
   checkOptions,
@@ -18,7 +22,7 @@ import type { MutationOptions } from './options.js';
 import type { Reads } from './reads.js';
 import type { Transact } from './txn.js';
 
-/** Specify `key` or `prefix`, and `revision` or `at`. The timeout applies to each step. */
+/** Specify `key` or `prefix`, and `revision` or `at`. The timeout applies to each request, not to the whole restore. */
 export interface RestoreOptions extends MutationOptions {
   readonly key?: Bytes;
   readonly prefix?: Bytes;
@@ -38,7 +42,7 @@ export interface RestoreResult extends Readonly<RestoreCounts> {
   /** The revision of the last transaction. After a dry run, the revision that it read. */
   readonly revision: number;
   readonly transactions: number;
-  /** The revision of the state that was compared with the past. */
+  /** The revision at which the present keys were read. Pass it from a dry run to the real run's option of this name. */
   readonly ifUnchangedSince: number;
   /** Only after a dry run: each key with the entry that would be restored, and its current entry. */
   readonly changes: readonly {
@@ -59,7 +63,7 @@ export interface RestoreOverrides {
   readonly onPart?: (keys: readonly KeyToRestore[]) => Promise<void> | void;
 }
 
-/** @internal As kv.restore(). */
+/** @internal Does what kv.restore() does, but also accepts the overrides. */
 export async function restoreWith(
   kv: Pick<Reads, 'scan' | 'history' | 'revision' | 'revisionAt'> & {
     readonly lease: Leases;
@@ -81,6 +85,7 @@ export async function restoreWith(
       : (await kv.revisionAt(at, shared)).revision;
   // A read interprets revision 0 as the current revision.
   if (wanted === 0 && past === undefined) throw badRequest('nothing had been stored yet at that point');
+  // The revision that counts as the present.
   const since = ifUnchangedSince ?? (await kv.revision(shared));
 
   async function* read(revision: number): AsyncGenerator<WireEntry> {
@@ -98,6 +103,7 @@ export async function restoreWith(
     const changed = await changedSince(since, keysChanged());
     if (changed !== null) throw new KvdError('KVD_CONDITION_FALSE', `${changed}; nothing was done`);
   };
+  // Whether a restored key can be attached to its former lease.
   const hasLease = async (lease: number): Promise<boolean> =>
     !isForeign && (await kv.lease.show(lease, shared).catch(unlessForbidden)) !== undefined;
 
@@ -141,7 +147,7 @@ function toChange({ key, past, present }: KeyToRestore): RestoreResult['changes'
   return { type: past === null ? 'delete' : 'put', key: utf8(key), entry, previous };
 }
 
-/** A token may not attach keys to another token's lease. */
+/** Treats a forbidden lease as missing: a client may not attach keys to the lease of another auth token. */
 function unlessForbidden(error: unknown): undefined {
   if (!(error instanceof KvdError && error.code === 'KVD_FORBIDDEN')) throw error;
 }

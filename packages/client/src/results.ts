@@ -1,4 +1,7 @@
-/** The result types of mutations, and the functions that extract them from a replica's response. */
+/**
+ * The result types of mutations, and the functions that extract them from a replica's response. A response of the wrong
+ * type throws with the outcome 'unknown', because the mutation may have been applied.
+ */
 import type { Response } from '@kvd/protocol';
 import { unexpectedResponse } from './requests/caller.js';
 import { toOperationResult, type TxnResult } from './txn.js';
@@ -16,7 +19,7 @@ export interface DeleteResult {
   readonly deleted: number;
 }
 
-/** Result of add(). `value` is the sum. */
+/** Result of `kv.add()`, which increments a counter. `value` is the counter's new value. */
 export interface AddResult {
   readonly revision: number;
   readonly value: bigint;

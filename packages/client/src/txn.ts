@@ -1,4 +1,7 @@
-/** Transactions: conditions, operations, the builder, and results that are typed by the operations. */
+/**
+ * The client's etcd-style transactions: `kv.txn().if(conditions).then(operations).else(operations).commit()`. Defines
+ * the conditions (`compare`), the builder, and the types that give each operation's result its own static type.
+ */
 import {
   checkNoOptions,
   type Compare,
@@ -38,7 +41,7 @@ export const compare = rejectingOptions({
   /** The key is unchanged since get() returned it: `seen` is its entry, or undefined if it was absent. */
   unchanged(key: Bytes, seen: Entry | undefined): Compare {
     if (seen === undefined) return compare.absent(key);
-    // An entry may have been through JSON or structuredClone().
+    // Check the fields instead of using instanceof: the entry may have been through JSON or structuredClone().
     if (!Number.isSafeInteger(seen?.modRevision) || typeof seen.key !== 'string')
       throw badRequest('unchanged: expected the result of get(), an entry or undefined');
     const entryKey = ArrayBuffer.isView(seen.keyBytes) ? seen.keyBytes : ownedBytes(seen.key);
@@ -58,6 +61,7 @@ function rejectingOptions<Builders extends Record<string, (...args: never[]) => 
   const checked = Object.entries(builders).map(([name, build]) => [
     name,
     (...args: never[]): Compare => {
+      // Options would be the first argument beyond the declared parameters.
       checkNoOptions(name, args[build.length]);
       return build(...args);
     },
@@ -65,6 +69,7 @@ function rejectingOptions<Builders extends Record<string, (...args: never[]) => 
   return Object.fromEntries(checked) as Builders;
 }
 
+/** Returns the builder of conditions on one numeric field of a key. */
 function ofNumber(
   target: 'version' | 'create-revision' | 'mod-revision' | 'lease',
 ): (key: Bytes, comparison: Comparison, number: number) => Compare {
@@ -83,6 +88,7 @@ function checkComparison(comparison: Comparison): Comparison {
   throw badRequest(`'${String(comparison)}' is not a comparison; expected one of ${COMPARISONS.join(', ')}`);
 }
 
+/** The result of a get inside a transaction. In these type names, "Done" means the result of an operation. */
 export interface GetDone {
   readonly type: 'entry';
   /** Undefined when the key is absent. */
@@ -95,6 +101,7 @@ type Done<Result> = Result extends { readonly type: 'entry' } ? GetDone : Result
 /** Result of one operation of a transaction. */
 export type OperationDone = Done<TxnOperationResult>;
 
+/** The result type of operation O. `Operations` maps each operation's name to the pair [operation, result]. */
 type DoneOf<O extends TxnOperation> = Done<Operations[O['type']][1]>;
 
 /** The results of the operations, in order. A tuple where the type of each operation is known. */

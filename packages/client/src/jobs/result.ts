@@ -1,4 +1,7 @@
-/** Implements `queue.result()`: waits for a job's result by long polling. */
+/**
+ * Implements `queue.result()`: waits for a job's result by long polling. A finished job is deleted at once, unless it
+ * returned a result or has `keepMs`. For a deleted job, the history of its keys shows how it ended.
+ */
 import { CANCELLED, type JobsPage, jsonMembers, KvdError, type QueueKeys } from '@kvd/protocol';
 import { checkTimeout } from '../checks.js';
 import { viewOf } from './job-view.js';
@@ -33,6 +36,7 @@ export async function waitForResult(
     const leftMs = Math.min(LONG_POLL_MS, untilMs - performance.now());
     if (leftMs <= 0) throw timeoutError;
     const options = { ...LINEARIZABLE, timeoutMs: leftMs, ...(signal && { signal }) };
+    // The query asks for one job by its id. A nonzero `after` makes it a long poll for the end of that job.
     const { jobs, next } = await queryJobs({ of: 'one', name: id, after: 1 }, options).catch(
       (error: unknown) => {
         if (error instanceof KvdError && error.code === 'KVD_TIMEOUT') return NOT_FINISHED;
@@ -53,8 +57,8 @@ export async function waitForResult(
 }
 
 /**
- * Handles a job that was deleted with no result to retain. The history shows why: if it was deleted while it was
- * running, it completed.
+ * Finds out how a deleted job ended. A job has a `job` key, and also a `running` key while a worker holds it. If one
+ * revision deleted both keys, and the reason recorded for it is not a cancellation, the job completed.
  */
 async function outcomeFromHistory(kv: QueueClient, keys: QueueKeys, id: string): Promise<undefined> {
   const [jobDeletion, runningDeletion] = await Promise.all(

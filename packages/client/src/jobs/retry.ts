@@ -1,4 +1,4 @@
-/** Retry helpers for operations that must eventually succeed, however long the cluster is unavailable. */
+/** Retry helpers for job queue operations that must eventually succeed, however long the cluster is unavailable. */
 import { ERRORS, KvdError } from '@kvd/protocol';
 import type { QueueClient } from './operations.js';
 import { onAbort } from '../abort.js';
@@ -41,7 +41,8 @@ export async function retryTransient<T>(task: () => Promise<T>, signal: AbortSig
 
 /**
  * Commits a transaction. If the response is lost, queries the outcome until it is known, and resends the transaction
- * only if it was definitely not applied.
+ * only if it was definitely not applied. `signal` is called after each lost response; when the signal that it returns
+ * fires, the queries stop and the original error is thrown.
  */
 export async function commitResolvingOutcome(
   kv: QueueClient,

@@ -1,6 +1,7 @@
 /**
- * Reports to the cluster which jobs a worker has started, as the highest claim among them (docs/internals/JOBS.md). A
- * claim is the revision at which a job was dispatched to the worker.
+ * Reports to the cluster which jobs a queue worker has started (docs/internals/JOBS.md). Each dispatched job has a
+ * claim: the revision at which it was dispatched to the worker. The worker writes the highest claim among the jobs it
+ * has started to the queue's key `started/WORKER`.
  *
  * Rule: a handler starts only after its report is committed.
  * Why: an unreported attempt is not counted when the worker is lost. A handler that crashes the process immediately
@@ -11,6 +12,7 @@ import { compare, op } from '../txn.js';
 import type { QueueClient } from './operations.js';
 import { retryTransient } from './retry.js';
 
+/** One write of `started/WORKER`. Until it is sent, further jobs can join it by raising `claim`. */
 interface Report {
   claim: number;
   isSent: boolean;
@@ -32,14 +34,17 @@ export class StartReporter {
 
   /**
    * Returns the operation that records that no job has started yet. It must be committed together with the worker's
-   * key.
+   * key, whose existence registers the worker with the queue.
    */
   register(): TxnOperation {
     this.hasKey = true;
     return this.put(0);
   }
 
-  /** Jobs that start in the same turn of the event loop share one write. @throws KvdError KVD_LOCK_LOST */
+  /**
+   * Resolves when this claim or a higher one is committed. Jobs that start in the same turn of the event loop share one
+   * write. Rejects with KVD_LOCK_LOST if the worker's key was deleted.
+   */
   report(claim: number): Promise<void> {
     const { latest } = this;
     if (latest !== undefined && (claim <= latest.claim || !latest.isSent)) {
@@ -69,11 +74,14 @@ export class StartReporter {
     const { succeeded, results } = await retryTransient(() => txn.commit({ signal }), signal);
     this.hasKey = true;
     const [worker] = results;
+    // If the worker's key exists, only `isHigher` failed: this claim or a higher one is already recorded.
     if (!succeeded && worker?.type === 'entry' && !worker.entry)
       throw new KvdError('KVD_LOCK_LOST', "the worker's key was deleted");
   }
 
-  /** The value has a fixed length, so a token that has used up its quota can still write it. */
+  /**
+   * The value has a fixed length, so the write succeeds even if the client's auth token has used up its storage quota.
+   */
   private put(claim: number): TxnOperation {
     return op.put(this.keys.keyOf('started', this.worker), sortableDigits(claim));
   }

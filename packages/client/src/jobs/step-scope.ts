@@ -1,5 +1,7 @@
 /**
- * Assigns an id to each step call. The handler is one scope, and so is each run of a step's function.
+ * Assigns an id to each call of a durable step. A step is a named function inside a job's handler. Its result is stored
+ * under that id, so that later attempts of the job reuse the result instead of running the function again (steps.ts).
+ * Calls are numbered within a scope: the handler is the root scope, and each run of a step's function is another.
  *
  * Rule: within a scope, calls with the same name are numbered in call order: `send`, `send#2`, `send#3`. A call that
  *   throws releases its number, so the next call with that name is its retry.
@@ -10,12 +12,13 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 
 const runningScope = new AsyncLocalStorage<StepScope>();
+/** How many step functions are running in this process. */
 let runningScopes = 0;
 
 export class StepScope {
   /** The ids of the calls that are running or have returned. */
   private readonly taken = new Set<string>();
-  /** For each name, a lower bound of the free numbers. */
+  /** For each step name, the number at which the search for a free number starts. All lower numbers are taken. */
   private readonly nextNumber = new Map<string, number>();
   /** The errors that the calls have thrown so far, by id. */
   private readonly errors = new Map<string, readonly unknown[]>();
@@ -30,7 +33,7 @@ export class StepScope {
     this.root = root ?? this;
   }
 
-  /** The scope that the calling code runs in: that of a step of this handler, or else the handler's. */
+  /** Returns the scope of the running step that the calling code is inside, or else the handler's root scope. */
   current(): StepScope {
     const scope = runningScope.getStore();
     return scope?.root === this.root && scope.isRunning ? scope : this.root;
@@ -70,7 +73,7 @@ export class StepScope {
     } finally {
       scope.isRunning = false;
       runningScopes -= 1;
-      // Before Node.js 24, an enabled storage slows down every promise of the process.
+      // Before Node.js 24, an enabled AsyncLocalStorage slows down every promise of the process.
       if (runningScopes === 0) runningScope.disable();
     }
   }

@@ -1,11 +1,13 @@
 /**
- * Durable steps. Runs the steps of one attempt, and replays the results that earlier attempts have stored.
- * step-scope.ts numbers the calls.
+ * Durable steps. A step is a named function inside a job's handler, whose result is stored in the cluster. This file
+ * runs the steps of one attempt of a job. If an earlier attempt has stored a step's result, that result is returned
+ * ("replayed") and the function is skipped. step-scope.ts gives each call an id, such as `send` or `send#2`. A call
+ * that throws frees its id for the next call with the same name, so one id can have several errors and then a result.
  *
  * Rule: errors that preceded a result are stored with it, and later attempts replay them before the result.
- * Why: the call after an error may not be a retry, but the next iteration of a loop that caught the error. Without the
- *   replay, a later attempt would make one call fewer before this result, and every following item would get its
- *   neighbor's result.
+ * Why: the call after an error may not be a retry, but the next iteration of a loop that caught the error. Suppose
+ * `send` throws for item A, and then returns for item B under the same id. Without the replay, a later attempt would
+ * give B's result to A, and every following item would get its neighbor's result.
  */
 import { errorMessage, isError, isQuotaError, KvdError, withCause, writeJson } from '@kvd/protocol';
 import { type JobStore, tooManySteps } from './job-store.js';
@@ -24,6 +26,7 @@ const NAME_SHOWN_MAX = 200;
 /** The errors that preceded the result of a step are stored as a step with this name. */
 const errorsId = (id: string): string => `${id}#errors`;
 
+/** What the steps need from the job that runs them. */
 export interface StepHost {
   /** Fires when no further step may start. */
   readonly signal: AbortSignal;
@@ -33,11 +36,11 @@ export interface StepHost {
 
 export class Steps {
   private root = new StepScope();
-  /** The errors that were replayed, with their steps. */
+  /** The copies of stored errors that were thrown to the handler, each with the step call that threw it. */
   private readonly replayed = new Map<unknown, { readonly id: string; readonly scope: StepScope }>();
-  /** The names that nested steps have used so far. */
+  /** The names that nested steps have used so far. Only legacyResult() needs them. */
   private readonly nestedNames = new Set<string>();
-  /** The ids whose errors are not replayed, because the handler does not catch the copies. */
+  /** The ids whose errors are not replayed, because the handler let a replayed error escape (restartAfter()). */
   private readonly notReplayed = new Set<string>();
   /** What this attempt has stored, by id. */
   private readonly stored = new Map<string, string>();
@@ -47,7 +50,7 @@ export class Steps {
     private readonly host: StepHost,
   ) {}
 
-  /** Resolves with a new copy of the stored result. */
+  /** Runs or replays one step call. Resolves with the result, parsed anew from its stored JSON. */
   async run(name: string, task: () => unknown): Promise<unknown> {
     const scope = this.root.current();
     const call = scope.allocate(name);
@@ -60,9 +63,9 @@ export class Steps {
   }
 
   /**
-   * Returns whether the handler should be restarted from the beginning, and prepares for that. A replayed error has
-   * lost its class, so a handler that retries only after an `instanceof` check lets it escape. On restart, the handler
-   * gets the step's result without the errors.
+   * Called when the handler has thrown `error`. If that is a replayed error, resets the step ids and returns true: the
+   * handler should be restarted from the beginning. A replayed error has lost its class, so a handler that retries only
+   * after an `instanceof` check lets it escape. On restart, the handler gets the step's result without the errors.
    */
   restartAfter(error: unknown): boolean {
     const step = this.replayed.get(error);
@@ -89,8 +92,8 @@ export class Steps {
   }
 
   /**
-   * Release 0.4.0 stored a nested step under its bare name, in the key `notes/ID`, and ran only the first call with a
-   * name.
+   * Returns the result of a nested step as release 0.4.0 stored it, if any. That release used the bare name (`send`,
+   * not `order > send`), kept all steps inline in the job's key `notes/ID`, and ran only the first call with each name.
    */
   private async legacyResult(
     name: string,
@@ -101,6 +104,7 @@ export class Steps {
     return isFirst && earlier.has(name) ? (await this.store.loadInlineSteps()).get(name) : undefined;
   }
 
+  /** Throws the first stored error of the step that this attempt has not thrown yet, if any. `json` lists them. */
   private replayError(scope: StepScope, id: string, json: string | undefined): void {
     if (json === undefined || this.notReplayed.has(id)) return;
     const errors: unknown = JSON.parse(json);

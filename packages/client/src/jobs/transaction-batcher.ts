@@ -1,6 +1,7 @@
 /**
- * Batches the job operations (adds and completions) of one event loop turn into one transaction. Each operation has its
- * own result, and none blocks another.
+ * Batches the job operations (adds and completions) of one event loop turn into one transaction. Each caller gets the
+ * result of its own operation. If the cluster rejects a batch because of one operation, the operations are resent one
+ * by one.
  */
 import { isQuotaError, KvdError, type TxnOperation } from '@kvd/protocol';
 import type { OperationDone } from '../txn.js';
@@ -8,7 +9,7 @@ import type { QueueClient } from './operations.js';
 import { commitResolvingOutcome } from './retry.js';
 
 const OPERATIONS_MAX = 256;
-/** The size limit of a batch. Data and results beyond it go in the next transaction. */
+/** The size limit of a batch. It counts job data and job results. Operations beyond it go in the next transaction. */
 const BYTES_MAX = 512 * 1024;
 
 interface Item {
@@ -23,7 +24,8 @@ export class TransactionBatcher {
   constructor(
     private readonly kv: QueueClient,
     /**
-     * Called when a response is lost. When the returned signal fires, an outcome that is still unknown stays unknown.
+     * Called when a response is lost. The batcher then asks the cluster whether the transaction was applied, and gives
+     * up when the returned signal fires.
      */
     private readonly signal: () => AbortSignal,
   ) {}
@@ -71,12 +73,14 @@ export class TransactionBatcher {
   }
 }
 
+/** Errors that a single operation can cause. KVD_LEVEL_TOO_LOW: the cluster version is too old for the operation. */
 const PER_OPERATION_ERROR_CODES: ReadonlySet<string> = new Set([
   'KVD_BAD_REQUEST',
   'KVD_TOO_LARGE',
   'KVD_LEVEL_TOO_LOW',
 ]);
 
+/** The size of the payload: the data of a new job, or the value (such as a result) of a job that changes state. */
 function bytesIn(operation: TxnOperation): number {
   if (operation.type === 'enqueue') return operation.data.length;
   return operation.type === 'move-job' ? operation.value.length : 0;

@@ -1,5 +1,5 @@
 /**
- * A worker session: the worker's registration with the cluster, which consists of a lease and a key attached to it.
+ * A worker session: a queue worker's registration with the cluster, which consists of a lease and a key attached to it.
  * When the key is deleted, the worker's jobs are reassigned to other workers.
  */
 import { KvdError, type QueueKeys, type TxnOperation, withCause } from '@kvd/protocol';
@@ -10,7 +10,10 @@ import { StartReporter } from './start-reporter.js';
 
 export interface WorkerSessionOptions {
   readonly ttlMs: number;
-  /** The concurrency: how many jobs the cluster may assign at a time. Null if the worker claims jobs itself. */
+  /**
+   * How many jobs the cluster may assign to the worker at a time. Null if the cluster is too old to dispatch jobs, so
+   * that the worker polls and takes jobs itself.
+   */
   readonly concurrency: number | null;
   /** Whether the cluster counts only the attempts that the worker reports as started. */
   readonly reportsStarts: boolean;
@@ -19,6 +22,7 @@ export interface WorkerSessionOptions {
 export class WorkerSession {
   /** Fires when other workers may have taken over the jobs of this session. */
   readonly signal: AbortSignal;
+  /** The worker's name in the queue's keys: the lease id in hexadecimal. */
   readonly name: string;
   /** The revision that created the worker's key. */
   createRevision = 0;
@@ -62,7 +66,7 @@ export class WorkerSession {
     return this.keys.keyOf('worker', this.name);
   }
 
-  /** Writes the worker's key and returns the revision. */
+  /** Writes the worker's key, in one transaction with the operations `others`, and returns the revision. */
   async writeKey(concurrency: number | null, others: readonly TxnOperation[] = []): Promise<number> {
     // `room` is the stored name of the concurrency.
     const value = concurrency === null ? '' : JSON.stringify({ room: concurrency });

@@ -1,5 +1,8 @@
 /**
- * The queue worker. Processes the jobs that the cluster dispatches to it, until it is closed.
+ * The queue worker. Processes the jobs that the cluster dispatches to it, until it is closed. The worker registers by
+ * starting a session: a lease, and a "worker's key" attached to it (worker-session.ts). It then long-polls for its
+ * jobs. If the session is lost, it starts a new one. A "legacy cluster" is too old to dispatch jobs, so there the
+ * worker polls and claims jobs itself.
  *
  * Rule: the cluster reassigns a worker's jobs only when the worker's key is gone, and every operation that ends a job
  *   includes its claim (the revision at which the job was dispatched, which acts as a fencing token).
@@ -54,35 +57,47 @@ export interface WorkOptions<Data = unknown> {
 
 /** The work on one job, from its delivery to the end of `onFailed`. */
 interface JobTask<Data> {
-  /** The application's callbacks run under this name, by which close() recognizes its caller. */
+  /**
+   * A unique name. The handler and `onFailed` run inside a function with this name, so close() can tell from the async
+   * stack which task is awaiting it (awaiters.ts).
+   */
   readonly name: string;
   done: Promise<void>;
   job?: Job<Data>;
-  /** Its handler or `onFailed` awaits close(), so that call cannot wait for it. */
+  /** True while this task's handler or `onFailed` awaits close(). If close() waited for the task, it would deadlock. */
   isClosing?: boolean;
 }
 
+/** What a worker gets from the queue that created it. */
 export interface QueueContext {
   readonly kv: QueueClient;
   readonly queryJobs: QueryJobs;
   readonly keys: QueueKeys;
+  /** What the client closes when it is closed itself. */
   readonly resources: HeldResources;
+  /** How long a finished job is retained, in ms. */
   readonly keepMs: number;
   readonly versionCache: ClusterVersionCache;
 }
 
 const RETRY_MS = 250;
-/** A worker whose token has no quota left for the worker's own keys retries after this delay. */
+/** The delay before retrying when the auth token's storage quota is too full for the worker's own keys. */
 const QUOTA_RETRY_MS = 1_000;
 /** The polling interval for a cluster that does not dispatch jobs. */
 const POLL_INTERVAL_MS = 100;
 const POLLS_PER_VERSION_CHECK = 50;
 /** The timeout of one long poll for jobs. */
 const LONG_POLL_MS = 30_000;
-/** Once no job runs, close() waits for the cluster for the rest of its timeout, within these bounds. */
+/**
+ * Once no job runs, close() waits for the cluster to end the session. It waits for the rest of its timeout, clamped to
+ * these bounds.
+ */
 const DEREGISTER_MS_MIN = 1_000;
 const DEREGISTER_MS_MAX = 5_000;
-/** After these errors, the worker starts a new session with a new lease and continues. */
+/**
+ * After these errors, the worker starts a new session with a new lease and continues. In queues, KVD_LOCK_LOST means
+ * that a session or a job was lost.
+ */
 const SESSION_RESTART_CODES: ReadonlySet<string> = new Set([
   'KVD_LOCK_LOST',
   'KVD_LEASE_NOT_FOUND',
@@ -150,7 +165,10 @@ export class Worker<Data = unknown> {
     await this.shutDown(untilMs, caller);
   }
 
-  /** Waits for all tasks but `caller`, and stops those that still run at `untilMs`. */
+  /**
+   * Waits for the tasks to end, and stops the jobs that still run at `untilMs`. `caller` is the task whose handler or
+   * `onFailed` called close(), if any; it is neither awaited nor stopped.
+   */
   private async shutDown(untilMs: number, caller: JobTask<Data> | undefined): Promise<void> {
     this.closing.abort();
     if (caller !== undefined) caller.isClosing = true;
@@ -172,6 +190,7 @@ export class Worker<Data = unknown> {
     void caller.done.then(() => this.close());
   }
 
+  /** The main loop. Each iteration is one session: register, process jobs, deregister. */
   private async run(): Promise<void> {
     const closed = this.closing.signal;
     const abandoned = this.abandoned.signal;
@@ -183,6 +202,7 @@ export class Worker<Data = unknown> {
         const { kv, keys, versionCache } = this.queue;
         const { concurrency, ttlMs } = this.options;
         const dispatchConcurrency = isLegacyCluster ? null : concurrency;
+        // From this cluster version on, an attempt counts only if the worker reported its start (start-reporter.ts).
         const reportsStarts = !isLegacyCluster && versionCache.known >= STRICT_QUEUES_VERSION;
         const session = await WorkerSession.begin(
           kv,
@@ -242,6 +262,7 @@ export class Worker<Data = unknown> {
     this.failure.abort(error);
   }
 
+  /** Called when the session has ended. Marks all unfinished jobs as lost, and warns if the lease has expired. */
   private markAllLost(reason: KvdError): void {
     const lost = [...this.jobs.keys()].filter((job) => !job.isEnded);
     for (const job of lost) job.markLost(reason);
@@ -257,7 +278,8 @@ export class Worker<Data = unknown> {
     const { signal } = this.closing;
     await versionCache.refresh({ signal });
     try {
-      // This also shows whether the token may use the queue.
+      // A trial query, which a legacy cluster rejects with KVD_LEVEL_TOO_LOW (cluster version too low). It also fails
+      // if the auth token may not use the queue.
       await queryJobs({ of: 'waiting', limit: 1 }, { ...LINEARIZABLE, signal });
       return false;
     } catch (error) {
@@ -271,6 +293,7 @@ export class Worker<Data = unknown> {
     const { session } = context;
     const { queryJobs, versionCache } = this.queue;
     const stopSignal = AbortSignal.any([this.closing.signal, session.signal]);
+    // The revision up to which dispatches have been seen. A job with a higher claim is new.
     let after = session.createRevision - 1;
     const longPoll = async (consistency: 'stale' | 'linearizable', signal: AbortSignal): Promise<void> => {
       const query = { of: 'worker', name: session.name, after } as const;
@@ -280,7 +303,8 @@ export class Worker<Data = unknown> {
       );
       if (next === WORKER_GONE) throw new KvdError('KVD_LOCK_LOST', "the worker's key was deleted");
       if (jobs.length > 0) await versionCache.refreshIfStale({ signal });
-      // With `next` null, the response lists all jobs that the worker still holds, as after it has lost one.
+      // Here `next` is a status, not a cursor. Null means that the response lists all jobs that the worker still holds,
+      // not only the new ones. The cluster sends that full list when the worker may have lost a job.
       if (next === null) this.markOthersLost(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
       for (const job of jobs) if (job.claim > after) this.startTask(context, job);
       after = Math.max(after, revision);
@@ -345,6 +369,7 @@ export class Worker<Data = unknown> {
     delivered: AssignedJob,
     task: JobTask<Data>,
   ): Promise<void> {
+    // An empty record means that the job was too large for the long poll's response.
     const assigned =
       delivered.record.length > 0 ? delivered : await this.fetchJob(delivered, context.session);
     if (assigned === undefined || context.session.signal.aborted) return;
@@ -373,8 +398,10 @@ export class Worker<Data = unknown> {
     let returned: unknown;
     try {
       const run = (): Promise<unknown> => this.runWithinConcurrency(job, context, assigned.claim, task);
+      // A job that is suspected of crashing its workers runs in isolation (isolation.ts).
       returned = await (isIsolated(assigned) ? runIsolated(run, [this.closing.signal, job.signal]) : run());
     } catch (error) {
+      // A job that was interrupted by close() has not failed: it goes back to the queue.
       return error === this.closedError ? job.release() : this.fail(job, error, task);
     }
     await job.complete(returned, (reason) => {
@@ -403,12 +430,14 @@ export class Worker<Data = unknown> {
       const { handler } = this;
       return await job.run(() => runNamedTask(task.name, () => handler(job)));
     } finally {
+      // A waiting job takes over this handler's place, in which case the count stays the same.
       const next = this.waitingForHandler.shift();
       if (next === undefined) this.runningHandlers -= 1;
       else next();
     }
   }
 
+  /** Records a failed attempt. If the job has thereby failed for good, calls `onFailed`. */
   private async fail(job: Job<Data>, error: unknown, task: JobTask<Data>): Promise<void> {
     if (!(await job.fail(error))) return;
     const { onFailed } = this.options;
@@ -423,8 +452,9 @@ export class Worker<Data = unknown> {
 }
 
 /**
- * Parses a job's record. `problem`: why the job must fail without another attempt. `cause`: why this worker lost the
- * job earlier, if it did.
+ * Parses a job's record: its data and options. Also returns a `problem` if the job must fail without running: its
+ * stored JSON is invalid, or its last allowed attempt was lost with a worker. The parameter `cause` says why this
+ * worker lost the job earlier, if it did.
  */
 function readJob(
   assigned: AssignedJob,
@@ -436,7 +466,8 @@ function readJob(
   try {
     const key = `job '${assigned.id}'`;
     const record = recordIn<JobRecord>({ key, value: assigned.record });
-    // Without its notes (stored steps and progress), a job would repeat the steps that it has completed.
+    // Throws if the notes (stored step results and progress) are invalid. A job that ran without its notes would repeat
+    // the steps that it has completed.
     if (assigned.notes.length > 0) recordIn({ key, value: assigned.notes });
     if (!hasValidOptions(record))
       throw new Error(`${key} has options that are not valid: was it edited by hand?`);

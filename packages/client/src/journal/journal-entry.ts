@@ -1,4 +1,4 @@
-/** The journal entry type of the public API. */
+/** One entry of a journal (an append-only log in the cluster), as `journal.read()` yields it. */
 import type { JournalEntry as WireEntry } from '@kvd/protocol';
 import { copyBytes, utf8 } from '../bytes.js';
 import { parseValue, type Value } from '../entry.js';
@@ -12,8 +12,8 @@ export class JournalEntry implements Value {
    */
   readonly wallMs: number;
   /**
-   * The author of the entry: a token, or else the principal that the client supplied. Empty if none was supplied, or if
-   * wallMs is 0.
+   * The author of the entry: the name of the writer's auth token, or else the writer's unverified `principal` option.
+   * Empty if there was neither, or if that part of the history has been compacted.
    */
   readonly principal: string;
 

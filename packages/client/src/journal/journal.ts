@@ -1,5 +1,6 @@
 /**
- * Journals: ordered, durable, append-only logs in the cluster. Entries are stored as keys (journals.ts in protocol).
+ * Journals: ordered, durable, append-only logs in the cluster. Each entry is one key: the journal's prefix followed by
+ * the entry's zero-padded index (journals.ts in @kvd/protocol).
  */
 import {
   checkJournalName,
@@ -80,7 +81,10 @@ export class Journal {
     return readJournal(this.name, this.context, page, checkObject('options', options));
   }
 
-  /** Returns the indexes of the oldest retained entry and of the last entry ever appended. */
+  /**
+   * Returns the indexes of the oldest retained entry and of the last entry ever appended. If the journal is empty,
+   * `first` is `last + 1`.
+   */
   async bounds(options: ReadOptions = {}): Promise<{ readonly first: number; readonly last: number }> {
     const { entries, last } = await this.page(0, 1, options);
     return { first: entries[0]?.index ?? last + 1, last };
@@ -93,13 +97,14 @@ export class Journal {
     checkNonNegativeInteger('before', before);
     const prefix = journalPrefix(this.name);
     const keys = { from: prefix + sortableDigits(0), to: prefix + sortableDigits(before) };
+    // `inParts` deletes a large range in several batches.
     return this.context.writes.deleteRange(keys, { ...options, inParts: true });
   }
 
   /**
-   * Sets the retention policy: an entry is kept as long as either bound covers it. A bound that is 0 or omitted does
-   * not apply. The leader deletes the other entries within seconds, so no client needs to be running. For existing
-   * entries, the age is counted from now.
+   * Sets the retention policy: an entry is kept while it is among the last `keepEntries` or is younger than `keepMs`. A
+   * limit that is 0 or omitted does not apply. The leader deletes the other entries within seconds, so no client needs
+   * to be running. For existing entries, the age is counted from now.
    */
   async setRetention(retention: Partial<JournalRetention>, options?: MutationOptions): Promise<void> {
     const { keepEntries = 0, keepMs = 0, ...others } = checkObject('retention', retention);
@@ -115,6 +120,7 @@ export class Journal {
     );
   }
 
+  /** Appends the values in one transaction. `interpret` converts the response to the caller's result. */
   private add<T>(
     values: readonly Bytes[],
     interpret: (response: Response) => T,
@@ -124,6 +130,7 @@ export class Journal {
     return this.caller.mutate({ type: 'txn', compares: [], success, failure: [] }, interpret, options);
   }
 
+  /** Reads up to `limit` entries, starting at index `from`. With `from` 0 it starts at the oldest retained entry. */
   private page(from: number, limit: number, options: ReadOptions): Promise<JournalPage> {
     const consistency = this.caller.consistency(options);
     const task = { type: 'journal', consistency, journal: this.name, from, limit } as const;

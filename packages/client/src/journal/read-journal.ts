@@ -1,9 +1,10 @@
 /**
- * Reads a journal page by page, and optionally waits for new entries at its end.
+ * Implements `journal.read()`. A journal is an append-only log whose entries are stored as one key per index. This
+ * reads it page by page and, with `follow`, waits for new entries at its end.
  *
  * Why no entry is missed or duplicated: each page starts at the index after the last entry returned, and reports the
- * revision at which it was read. At the end, a watch on the keys from the next index on starts after that revision. It
- * therefore does not matter which replicas respond, or how far behind they are.
+ * revision at which it was read. At the end of the journal, the reader watches the keys of all later indexes, starting
+ * just after that revision. It therefore does not matter which replicas respond, or how far behind they are.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import {
@@ -47,12 +48,16 @@ export async function* readJournal(
     throw badRequest(`from: ${from} is not a valid entry index: indexes start at 1`);
   checkFlag('follow', follow);
   const signal = checkSignal(readOptions.signal);
-  /** Whether the application has stopped the read. */
+  /** Whether the application has stopped the read. A signal from AbortSignal.timeout() counts as an error instead. */
   const isStopped = (): boolean =>
     closedSignal.aborted || (signal?.aborted === true && signal.reason?.name !== 'TimeoutError');
   const prefix = journalPrefix(name);
+  /** The index to read next. 0 means the oldest retained entry. */
   let next = from ?? 0;
-  /** Without `follow`, entries appended during the read are excluded. Otherwise the loop might never end. */
+  /**
+   * The last index to yield. Without `follow` it is fixed by the first page, so that writers cannot keep the loop
+   * running forever.
+   */
   let end = Number.POSITIVE_INFINITY;
   /**
    * Options for reads at the end of the journal. A stale read is enough: the replica that reported a new entry also has
@@ -71,7 +76,9 @@ export async function* readJournal(
     }
     if (!page.more && !follow) return;
     try {
-      // After a restore, a journal has a gap between its last entry and the next index.
+      // At the end: wait for a new entry. `page.last` is the highest index used so far. A restore from a backup leaves
+      // a gap in the indexes, which readJournalAcrossGap() tells apart from entries that were trimmed before being
+      // read.
       if (!page.more) {
         next = Math.max(next, page.last + 1);
         firstNewIndex = await waitForChange(watch, prefix, next, page.revision, signal);
@@ -84,6 +91,7 @@ export async function* readJournal(
       if (!follow || !(error instanceof KvdError && ERRORS[error.code].retry)) throw error;
       // For instance, the cluster has no quorum. A reader in follow mode waits for it, as a watch does.
       await sleep(RETRY_DELAY_MS, undefined, { signal: closedSignal }).catch(() => undefined);
+      // An empty page with `more` makes the next iteration repeat the read.
       page = { ...page, entries: [], more: true };
     }
   }
@@ -105,7 +113,7 @@ async function waitForChange(
     const changes = watch({ ...range, fromRevision: revision + 1, ...(signal !== undefined && { signal }) });
     for await (const { key } of changes) return journalIndex(prefix, Buffer.from(key).toString());
   } catch (error) {
-    // Whether there was a change is no longer known.
+    // After a compaction it is unknown whether there was a change, so return and let the caller read again.
     if (!(error instanceof KvdError) || error.code !== 'KVD_COMPACTED') throw error;
   }
   return null;

@@ -1,5 +1,6 @@
 /**
- * Coalesces the changes that a reader of a mirror has not read yet, keeping only the latest change of each key.
+ * The backlog of one loop over `mirror.changes()`. A mirror is an in-memory copy of a key range, kept current by a
+ * watch. The backlog holds the changes that the loop (the reader) has not read yet, and only the latest of each key.
  *
  * Why memory is bounded: there is at most one change for each key, and only for keys that the reader has seen or that
  *   exist now. A key that was created and deleted between two reads is not reported.
@@ -16,6 +17,7 @@ export interface MirrorChange {
 }
 
 export class LatestChanges {
+  /** The unread changes by key. `existedBefore`: the key existed before the first of its unread changes. */
   private readonly waiting = new Map<
     string,
     { readonly change: MirrorChange; readonly existedBefore: boolean }
@@ -24,8 +26,8 @@ export class LatestChanges {
   private next = this.waiting.entries();
 
   /**
-   * Records that a key changed from `before` to `entry`, at least one of which is defined. `keyString` is unique for each
-   * key.
+   * Records that a key changed from `before` to `entry`, at least one of which is defined. `keyString` is the key's
+   * bytes as a latin1 string.
    */
   record(keyString: string, before: Entry | undefined, entry: Entry | undefined): void {
     const { key = '', keyBytes = new Uint8Array(0) } = entry ?? before ?? {};
@@ -36,9 +38,11 @@ export class LatestChanges {
     else this.waiting.delete(keyString);
   }
 
+  /** Removes and returns the oldest unread change, if any. */
   take(): MirrorChange | undefined {
     if (this.waiting.size === 0) return undefined;
     let first = this.next.next();
+    // A Map iterator that has reached the end never yields entries that are added later.
     if (first.done === true) {
       this.next = this.waiting.entries();
       first = this.next.next();

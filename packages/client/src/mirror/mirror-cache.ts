@@ -1,4 +1,7 @@
-/** The in-memory state of a mirror: a copy of the entries of a key range as of one revision, in bytewise key order. */
+/**
+ * The data of a mirror (mirror.ts): an in-memory copy of a key range as of one revision, in bytewise key order. The
+ * mirror fills it from a scan and then applies the events of a watch.
+ */
 import { type Bytes, toBytes } from '../bytes.js';
 import { Entry } from '../entry.js';
 import type { WatchEvent } from '../watch/watch-event.js';
@@ -66,6 +69,7 @@ export class MirrorCache {
   private applyEvent(event: WatchEvent): void {
     const keyString = keyStringOf(event.key);
     const before = this.entries.get(keyString);
+    // An event without a value is a deletion.
     if (event.value === undefined) {
       if (before === undefined) return;
       this.entries.delete(keyString);

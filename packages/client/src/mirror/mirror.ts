@@ -4,9 +4,9 @@
  * Rule: at any time, the copy equals what a scan of the range at `revision` returns.
  * Why it holds: the copy starts from a scan at one revision, and a watch delivers every later event, in order and
  *   exactly once. Events are applied in whole revisions. If the history that the watch needs has been compacted, a new
- *   scan replaces the copy. Events that were already applied are skipped, so several sources may run concurrently.
- * The test that catches a violation: mirror.test.ts compares the copy with a scan at the copy's revision, while leaders
- * are killed, links are cut, and the reader sleeps past a compaction.
+ *   scan replaces the copy. Events that were already applied are skipped, so the watch and the history reads of sync()
+ * may update the copy concurrently. The test that catches a violation: mirror.test.ts compares the copy with a scan at
+ * the copy's revision, while leaders are killed, links are cut, and the reader sleeps past a compaction.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { checkNoOptions, checkOptions, ERRORS, KvdError, RANGE_OPTIONS, TIMEOUT_MS_MAX } from '@kvd/protocol';
@@ -34,7 +34,7 @@ export interface MirrorCallbacks {
 /** The keys that match all of prefix, from and to; `{ prefix: '' }` is every key. */
 export interface MirrorOptions extends RangeOptions, OperationOptions {}
 
-/** The cluster's state of the range at a revision. */
+/** The cluster's current revision and the keys in the range (without values), which sync() compares with the copy. */
 interface CurrentState {
   readonly revision: number;
   /** Null if there are too many keys to compare individually. */
@@ -55,8 +55,8 @@ const COMPACTIONS_MAX = 3;
  */
 export class Mirror {
   /**
-   * Fires when the mirror cannot continue: its token lost read permission, another cluster replaced this one, or the
-   * client was closed. Its reason is the KvdError, which all reads throw from then on.
+   * Fires when the mirror cannot continue: its auth token lost read permission, another cluster replaced this one, or
+   * the client was closed. Its reason is the KvdError, which all reads throw from then on.
    */
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
@@ -66,6 +66,7 @@ export class Mirror {
     for (const { changes } of this.readers) changes.record(name, before, entry);
     this.callbacks.onChange?.(name, before, entry);
   });
+  /** One item for each running loop over changes(): its unread changes and its iterator. */
   private readonly readers = new Set<{
     readonly changes: LatestChanges;
     readonly reader: WatchReader<MirrorChange>;
@@ -94,6 +95,7 @@ export class Mirror {
     checkOptions(checkObject('mirror', options), RANGE_OPTIONS);
     const { prefix, from, to } = options;
     const range = { prefix, from, to } as RangeOptions;
+    // Called only to validate the range.
     toKeys('mirror', range);
     const mirror = new Mirror(context, range, callbacks);
     await mirror.load(commonOptionsOf(options), COMPACTIONS_MAX);
@@ -172,8 +174,8 @@ export class Mirror {
   }
 
   /**
-   * Reads from the history the events that the watch has not delivered yet. The watch may lag, as on a partitioned
-   * replica.
+   * Reads from the history the events that the watch has not delivered yet. The watch may lag, for example when it is
+   * served by a partitioned replica.
    */
   private async catchUp(revision: number, reads: OperationOptions): Promise<void> {
     const { range, cache } = this;
@@ -194,6 +196,7 @@ export class Mirror {
    * have no permission for other keys.
    */
   private async readCurrentState(reads: OperationOptions): Promise<CurrentState> {
+    // A result that reaches the limit may be incomplete. For a large range, read one key just to get the revision.
     const limit = this.cache.size <= FEW_KEYS ? FEW_KEYS + 1 : 1;
     const { entries, revision } = await this.context.reads.all(
       { ...this.range, limit, keysOnly: true },
@@ -203,9 +206,9 @@ export class Mirror {
   }
 
   /**
-   * Waits until the copy has reached `revision`, and resolves with true. If the copy has the same keys with the same
-   * revisions, it is already up to date. Otherwise the watch must deliver the changes; resolves with false if it does
-   * not do so in time.
+   * Waits until the copy has reached `revision`, and resolves with true. If the copy has exactly `keys`, with the same
+   * modRevisions, it is already up to date. Otherwise the watch must deliver the changes. Resolves with false if the
+   * watch takes longer than WATCH_WAIT_MS, or at once if the copy is behind and `keys` is null.
    */
   private async waitForRevision({ revision, keys }: CurrentState): Promise<boolean> {
     const { cache } = this;
@@ -228,6 +231,7 @@ export class Mirror {
     });
   }
 
+  /** Applies the watch's events to the copy until the mirror ends. */
   private async follow(): Promise<void> {
     const { signal } = this.stopped;
     while (!signal.aborted) {
@@ -245,6 +249,7 @@ export class Mirror {
     }
   }
 
+  /** `more` means that the events of `revision` continue in the next batch. They are held back until all are here. */
   private applyBatch({ events, revision, more }: WatchBatch): void {
     const all = [...this.partialRevision, ...events];
     this.partialRevision = more ? all.filter((event) => event.modRevision === revision) : [];
@@ -266,7 +271,7 @@ export class Mirror {
     }
   }
 
-  /** Reads everything, at one revision. */
+  /** Replaces the copy with a scan of the range. Gives up after `compactionsMax` scans were hit by a compaction. */
   private async load(options: OperationOptions, compactionsMax: number): Promise<void> {
     for (let attempt = 1; ; attempt += 1) {
       try {

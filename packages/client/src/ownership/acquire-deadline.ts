@@ -1,6 +1,6 @@
 /**
- * The deadline for acquiring a lock or leadership. It covers the whole wait, including any times that the contender
- * (the client that is trying to acquire it) loses its position in the wait queue and queues again.
+ * The deadline for acquiring a lock or leadership. It covers the whole wait, across retries: the contender (the client
+ * that is trying to acquire it) waits in a queue of leased keys, and must queue again if its lease expires.
  */
 import { KvdError, withCause } from '@kvd/protocol';
 import { onAbort } from '../abort.js';
@@ -20,7 +20,10 @@ export class AcquireDeadline {
   private readonly listenerRemovers: readonly (() => void)[];
   private readonly timer: NodeJS.Timeout | undefined;
 
-  /** `caller` is the application's signal. Neither it nor `clientClosed` may have fired yet. */
+  /**
+   * `description` names the resource in errors, as in "lock 'a'". `caller` is the application's signal. Neither
+   * `caller` nor `clientClosed` may have fired yet.
+   */
   constructor(
     description: string,
     timeoutMs: number | undefined,

@@ -1,7 +1,8 @@
 /**
- * Acquires a lock, leadership or a semaphore permit: joins the wait queue (wait-queue.ts) and waits until it is
- * admitted. A contender is one such attempt, with its own lease and key. Each contender watches only the key of the
- * contender that blocks it, so a release wakes only the next in line.
+ * Acquires a lock, leadership or a semaphore permit: joins the wait queue (wait-queue.ts) and waits to be admitted,
+ * that is, to become a holder (or "owner"). A contender is one such attempt. It creates a key under the resource's
+ * prefix, attached to its own lease; the queue is those keys in order of creation. Each contender watches only the key
+ * of the contender that blocks it, so a release wakes only the next in line.
  */
 import { checkOptions, errorMessage, ERRORS, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
 import { type Bytes, toBytes } from '../bytes.js';
@@ -23,11 +24,14 @@ export interface AcquireTarget {
   readonly prefix: string;
   /** Its description in error messages. */
   readonly description: string;
-  /** The capacity: how many concurrent holders this contender allows. */
+  /**
+   * The capacity: how many concurrent holders this contender allows. It is 1 for an exclusive lock or an election, n
+   * for a semaphore, and Infinity for a shared lock.
+   */
   readonly capacity: number;
   /**
-   * For a semaphore, the shared waiter lists in which to wait for any holder to leave. Absent for a lock or an
-   * election.
+   * A semaphore's contender may be admitted when any holder leaves, so it waits on this shared watch of the whole
+   * queue. Absent for a lock or an election.
    */
   readonly semaphoreWaiters?: SemaphoreWaiters;
   /** True if it is released when the client is closed. */
@@ -41,7 +45,9 @@ export interface ContendOptions extends OperationOptions {
   readonly timeoutMs?: number;
   /** Reject with KVD_CONDITION_FALSE instead of waiting if another client is the owner. Default: false. */
   readonly tryOnce?: boolean;
+  /** The author recorded in the history for the contender's key. */
   readonly principal?: string;
+  /** The reason recorded in the history for the contender's key. */
   readonly reason?: string;
 }
 
@@ -69,7 +75,8 @@ export async function contend(
   const { description } = target;
   const { ttlMs = DEFAULT_TTL_MS, timeoutMs, signal, tryOnce = false, ...rest } = options;
   checkOptions(rest);
-  // A rejected fenced write returns this value, and the cluster keeps that result for retries.
+  // The value must be small. A write that is rejected because ownership was lost reads the owner's key, and the cluster
+  // keeps that result in case the write is retried.
   const { length } = toBytes(value, 'value');
   if (length > OWNER_BYTES_MAX) throw tooLarge(description, length);
   if (signal?.aborted) throw withCause(new KvdError('KVD_CLOSED', `${description}: aborted`), signal.reason);
@@ -182,7 +189,9 @@ class Contender {
     await this.enterQueue(value, options);
     for (;;) {
       const { entries, revision } = await this.readQueue().catch(unlessCompacted);
+      // Revision 0 is NOTHING_READ: a compaction interrupted the read, so repeat it.
       if (revision === 0) continue;
+      // A semaphore ignores keys that were restored without a lease, because nobody would ever release them.
       const queue = queueOf(semaphoreWaiters === undefined ? entries : entries.filter(hasOwner), prefix);
       const at = queue.findIndex((each) => each.key === key);
       const ownEntry = queue[at];
@@ -206,6 +215,7 @@ class Contender {
   private async enterQueue(value: Bytes, options: MutationOptions): Promise<void> {
     const { key } = this;
     const lease = { lease: this.lease.id };
+    // A contender for a shared lock writes a second key that marks it as shared.
     const sharedMarker = sharedMarkerOf(key, this.target.capacity);
     const enter = {
       compares: [compare.absent(key)],
@@ -223,7 +233,7 @@ class Contender {
       prefix: this.target.prefix,
       keysOnly: true,
       consistency: 'linearizable',
-      // There is no other limit: `cancelSignal` ends the read.
+      // In effect no timeout: only `cancelSignal` ends the read.
       timeoutMs: TIMEOUT_MS_MAX,
       signal: this.cancelSignal,
     });

@@ -1,6 +1,7 @@
 /**
- * Leader election: at most one leader at a time, visible to all clients. Candidates queue as they do for a lock
- * (wait-queue.ts).
+ * Leader election: at most one leader at a time, visible to all clients. This elects among application processes; it is
+ * not the cluster's Paxos leader. Each candidate creates a leased key under `kvd/election/NAME/`, and the candidate
+ * with the oldest key leads, as with a lock (wait-queue.ts).
  */
 import { KvdError, TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { isTimeout } from '../abort.js';
@@ -103,11 +104,15 @@ export class Election {
     };
   }
 
+  /**
+   * Reads the candidates, then tracks them with a watch, and yields each new leader. Starts over after a compaction.
+   */
   private async *follow(
     options: OperationOptions & { readonly signal: AbortSignal },
   ): AsyncGenerator<Leader | undefined, void, void> {
     const { signal } = options;
     this.context.closedSignal.throwIfAborted();
+    // Null: nothing was yielded yet. Undefined: "no leader" was yielded last.
     let lastYielded: Candidate | undefined | null = null;
     for (;;) {
       const current = await this.readCandidates(options, lastYielded === null);
@@ -124,7 +129,8 @@ export class Election {
             const key = event.keyText();
             if (event.type === 'delete') known.delete(key);
             else known.set(key, candidateOf(key, event));
-            // Only the state after a whole revision counts: intermediate states never had a leader of their own.
+            // A revision is atomic, so look for the leader only after its last event. `more` means that the batch's
+            // last revision continues in the next batch.
             const next = events[at + 1];
             if (next === undefined ? more : next.modRevision === event.modRevision) continue;
             const leader = firstOf(known, this.prefix);
@@ -141,7 +147,7 @@ export class Election {
 
   /**
    * Reads all candidates. Returns null if the application has ended the iteration. The first read fails like any other
-   * read; later reads are retried until they succeed.
+   * read; later reads are retried for as long as they time out or the cluster is unavailable.
    */
   private async readCandidates(
     options: OperationOptions & { readonly signal: AbortSignal },
@@ -190,6 +196,7 @@ function candidateOf(
   return { key, createRevision, modRevision, value: value ?? new Uint8Array(0) };
 }
 
+/** Returns the candidate with the oldest key, which is the leader. */
 function firstOf(candidates: ReadonlyMap<string, Candidate>, prefix: string): Candidate | undefined {
   return contenders([...candidates.values()], prefix)[0];
 }

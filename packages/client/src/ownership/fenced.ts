@@ -1,4 +1,8 @@
-/** Fenced writes, which the cluster applies only while the writer holds a lock or leadership (ownership.ts). */
+/**
+ * Fenced writes, which the cluster applies only while the writer holds a lock, leadership or a semaphore permit
+ * (ownership.ts). Each is a transaction with one extra condition: the owner's key must still exist, with the same
+ * createRevision.
+ */
 import { checkNoOptions, KvdError } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
 import type { DeleteOptions, PutOptions } from '../options.js';
@@ -61,6 +65,7 @@ export abstract class Fenced {
       throw badRequest('the else branch of a fenced transaction may only contain gets');
     this.ownership.check();
     const compares = [this.ownership.condition, ...parts.compares];
+    // If the transaction fails, the owner's key shows whether ownership was lost or a caller's condition was false.
     const failure = [op.get(this.key), ...parts.failure];
     const result = await this.writes.transact({ ...parts, compares, failure }, options);
     if (result.succeeded) return result;

@@ -1,4 +1,7 @@
-/** Distributed locks, exclusive or shared (read-write locks), granted in FIFO order. See wait-queue.ts. */
+/**
+ * Distributed locks, exclusive or shared (read-write locks), granted in FIFO order. Each holder or waiter has a leased
+ * key under `kvd/lock/NAME/`; wait-queue.ts decides from those keys who holds the lock.
+ */
 import type { Bytes } from '../bytes.js';
 import { Fenced } from './fenced.js';
 import type { MutationOptions } from '../options.js';
@@ -62,6 +65,7 @@ export class Locks {
     const target = {
       prefix: `kvd/lock/${name}/`,
       description: `lock '${name}'`,
+      // How many concurrent holders this client allows. SHARED means any number.
       capacity: checkFlag('shared', shared) ? SHARED : 1,
     };
     const ownership = await contend(this.context, target, value, rest);

@@ -1,9 +1,11 @@
 /**
- * Ownership of a lock, leadership or a semaphore permit. contender.ts acquires it.
+ * Tracks the ownership of a lock, leadership or a semaphore permit until it is released or lost. A contender (a client
+ * that wants to become an owner; contender.ts) creates a key attached to its own lease. Once it is an owner, it stays
+ * one while that key exists, so this file watches both the lease and the key.
  *
- * The create revision of the owner's key is the fencing token. Fenced writes compare it, so the state machine rejects
- * the writes of a former owner, even one that considers itself the owner. The signal that reports lost ownership is
- * advisory: safety does not depend on it.
+ * The create revision of the owner's key is the fencing token. Writes made through the lock (fenced writes) are
+ * conditional on that revision, so the state machine rejects the writes of a former owner, even one that considers
+ * itself the owner. The signal that reports lost ownership is advisory: safety does not depend on it.
  */
 import { checkOptions, type Compare, errorMessage, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
 import { toBytes } from '../bytes.js';
@@ -27,6 +29,7 @@ export async function abandonLease(lease: Lease, timeoutMs = REVOKE_TIMEOUT_MS):
 
 /** Ownership of a lock or leadership, until it is released or lost. */
 export class Ownership {
+  /** Fires when ownership is lost, but not when it is released. */
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
   private watch: Watch | null = null;
@@ -42,6 +45,7 @@ export class Ownership {
     readonly description: string,
     /** The owner's key. */
     readonly key: string,
+    /** The fencing token: the createRevision of `key`. */
     readonly token: number,
     readonly lease: Lease,
   ) {
@@ -143,7 +147,7 @@ export class Ownership {
     }
   }
 
-  /** Reads whether the key still exists, after its events were compacted. */
+  /** After a compaction has ended the watch, reads whether the key still exists, and if so watches it again. */
   private async recheckKey(): Promise<void> {
     try {
       const options = {
@@ -165,6 +169,7 @@ export function isClientUnusable(cause: unknown): cause is KvdError {
   return isWrongCluster(cause) || (cause instanceof KvdError && cause.code === 'KVD_CLOSED');
 }
 
+/** True for the error that says that a different cluster has replaced the one this client connected to. */
 function isWrongCluster(cause: unknown): cause is KvdError {
   return cause instanceof KvdError && cause.code === 'KVD_WRONG_CLUSTER';
 }

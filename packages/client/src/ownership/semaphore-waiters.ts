@@ -1,6 +1,8 @@
 /**
- * Lets this client's contenders (pending acquire() calls) wait until any holder releases a semaphore. They share one
- * mirror (a watch-backed cache) of the wait queue, so a thousand waiters put no more load on the cluster than one.
+ * Lets this client's contenders (pending acquire() calls) wait until any holder releases a semaphore. A semaphore's
+ * wait queue has one key per contender, in order of creation; the first ones are "admitted", that is, hold a permit
+ * (wait-queue.ts). The contenders share one mirror (a watch-backed cache) of those keys, so a thousand waiters put no
+ * more load on the cluster than one.
  */
 import { TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { Mirror } from '../mirror/mirror.js';
@@ -55,7 +57,7 @@ class WaiterList {
   }
 
   private async open(): Promise<void> {
-    // A contender whose own timeout elapses removes itself.
+    // In effect no timeout: each contender has its own, and leaves the list when that elapses.
     const options = { prefix: this.prefix, timeoutMs: TIMEOUT_MS_MAX };
     try {
       const mirror = await Mirror.open(this.context, options, { onUpdate: () => this.scheduleCheck() });
@@ -78,10 +80,12 @@ class WaiterList {
       this.isCheckScheduled = false;
       const { mirror } = this;
       if (mirror === null || mirror.signal.aborted) return;
+      // `hasOwner` leaves out keys that were restored without a lease, which nobody would ever release.
       const queue = queueOf(mirror.entries().filter(hasOwner), this.prefix);
       const queued = new Set(queue.map(({ key }) => key));
       const admitted = new Set(queue.slice(0, countAdmitted(queue)).map(({ key }) => key));
       for (const waiter of this.waiters) {
+        // A mirror that is older than `since` may lack the key only because it has not seen its creation yet.
         const isKeyDeleted = !queued.has(waiter.key) && mirror.revision >= waiter.since;
         if (isKeyDeleted || admitted.has(waiter.key)) waiter.resolve();
       }

@@ -1,4 +1,7 @@
-/** Distributed semaphores: at most n holders at a time, admitted in FIFO order. See wait-queue.ts. */
+/**
+ * Distributed semaphores: at most n holders at a time, admitted in FIFO order. Each holder or waiter has a leased key
+ * under `kvd/semaphore/NAME/`; wait-queue.ts decides from those keys who holds a permit.
+ */
 import type { Bytes } from '../bytes.js';
 import { badRequest, checkObject } from '../checks.js';
 import type { MutationOptions } from '../options.js';
@@ -18,8 +21,8 @@ export interface PermitOptions extends ContendOptions {
  * A permit that this client holds. It is kept alive in the background until release() is called or the client is
  * closed. If this process dies, the permit is freed after ttlMs at the latest.
  *
- * Writes through the permit are rejected once it is lost. Its fencing token does not order the holders, because several
- * hold the semaphore at once.
+ * The permit's put(), delete() and txn() are rejected once the permit is lost. Its fencing token does not order the
+ * holders, because several hold the semaphore at once.
  */
 export class Permit extends Fenced {
   /** @internal */

@@ -1,6 +1,6 @@
 /**
  * Decides which contenders in the wait queue of a lock, election or semaphore are admitted, that is, become holders. A
- * contender is a client that holds the resource or waits for it. Pure.
+ * contender is a client that holds the resource or waits for it. No I/O.
  *
  * Each contender has a lease, and a key that ends in the lease's id and is attached to the lease. The keys are ordered
  * by create revision. Each contender declares its **capacity**, the number of concurrent holders that it
@@ -9,9 +9,9 @@
  * Rule: a contender is admitted when the number of contenders ahead of it is less than its own capacity and less than
  *   the capacity of each of them.
  * Why it is safe: new contenders join at the end, so a contender that is admissible stays admissible. The holders are a
- *   prefix of the queue. The last holder therefore saw all other holders, and none of them has a capacity below their
- *   number.
- * No starvation: later contenders wait for earlier ones, and the head of the queue is always admitted.
+ *   prefix of the queue. So all other holders were ahead of the last holder when the rule admitted it, and the number
+ * of holders exceeds no holder's capacity. No starvation: later contenders wait for earlier ones, and the head of the
+ * queue is always admitted.
  *
  * Old clients (commit 293d463) recognize only keys that end in a lease id. They treat each as a contender with capacity
  * 1, and wait for the key directly before their own. A shared contender therefore has such a key, plus a second key
@@ -25,6 +25,10 @@ import type { Entry } from '../entry.js';
 /** Unlimited capacity. */
 export const SHARED = Number.POSITIVE_INFINITY;
 const LEASE_DIGITS = 16;
+/**
+ * A contender's key after the prefix: the lease id in hexadecimal, then `-CAPACITY` if the capacity is finite and above
+ * 1.
+ */
 const CONTENDER_KEY = /^([0-9a-f]{16})(?:-(\d+))?$/;
 const SHARED_SUFFIX = '-shared';
 
@@ -60,8 +64,8 @@ export function contenders<E extends { readonly key: string; readonly createRevi
  *
  * Why this is safe: a contender creates its key with a lease. If the key was overwritten without one, its version is
  *   higher and it still counts, because its contender may be a holder.
- * Only for semaphores: for locks and elections, old clients (commit 293d463) treat such a key as their own if it has
- * the same name.
+ * Only semaphores skip such keys. Locks and elections must not: an old client (commit 293d463) whose own key has the
+ * same name adopts the restored key, and may then be a holder.
  */
 export function hasOwner({ lease, version }: Pick<Entry, 'lease' | 'version'>): boolean {
   return lease !== 0 || version > 1;
@@ -104,6 +108,7 @@ export function blockerOf(queue: readonly QueuedContender[], at: number): Blocke
   if (at < countAdmitted(queue)) return { type: 'none' };
   const before = queue.slice(0, at);
   const isExclusive = queue[at]?.capacity === 1;
+  // An exclusive contender waits for the one directly ahead. Any other waits for the nearest exclusive one ahead.
   const blocking = isExclusive ? before.at(-1) : before.findLast(({ capacity }) => capacity === 1);
   if (blocking !== undefined) return { type: 'contender', key: blocking.key };
   return { type: isExclusive ? 'none' : 'any-holder' };

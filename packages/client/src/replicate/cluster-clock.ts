@@ -1,7 +1,8 @@
 /**
- * An estimate of the cluster's wall clock, so that a process with a wrong clock cannot distort the time that a
- * replicated object passes to apply(). Every key change records the leader's time; this process extrapolates from one
- * such timestamp.
+ * An estimate of the cluster's wall clock. A replicated object (an application-defined state machine; replicated.ts)
+ * stamps each command with this time, so a process with a wrong clock cannot distort it. The history records the
+ * leader's time with every write. This class reads the timestamp of one fresh write, and extrapolates from it with the
+ * local monotonic clock.
  */
 import { KvdError } from '@kvd/protocol';
 import type { OperationOptions } from '../options.js';
@@ -22,7 +23,7 @@ export class ClusterClock {
     return Math.floor(this.offsetMs + performance.now());
   }
 
-  /** Sets the clock. The key was written just now, at this revision. */
+  /** Sets the clock from the write of `key` that was just made at `revision`. If that is compacted, writes again. */
   async set(revision: number, options: OperationOptions): Promise<void> {
     const { key, context } = this;
     const writtenMs = performance.now();

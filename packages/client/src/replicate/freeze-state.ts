@@ -1,4 +1,8 @@
-/** Validates that the state of a replicated object (replicated.ts) is JSON, and deep-freezes it. */
+/**
+ * Validates that the state of a replicated object (replicated.ts) is JSON, and deep-freezes it. A replicated object is
+ * an application-defined state machine with a copy in each process. Its snapshots are JSON, so a state that JSON cannot
+ * represent would differ in a copy that starts from a snapshot.
+ */
 import { KvdError } from '@kvd/protocol';
 
 /**
@@ -34,6 +38,7 @@ function freezeArray(array: unknown[], before: readonly unknown[]): string | nul
     if (each === before[i] && typeof each === 'object') continue;
     const problem = freezeValue(each, before[i]);
     if (problem !== null) return `.${i}${problem}`;
+    // Turns -0 into 0.
     if (each === 0) array[i] = 0;
   }
   return null;
@@ -41,6 +46,7 @@ function freezeArray(array: unknown[], before: readonly unknown[]): string | nul
 
 function freezeObject(object: Record<string, unknown>, before: unknown): string | null {
   const prototype = Object.getPrototypeOf(object) as unknown;
+  // Only plain objects are allowed, not instances of classes such as Date or Map.
   if (prototype !== null && Object.getPrototypeOf(prototype) !== null)
     return ` is not JSON: ${object.constructor?.name ?? 'object'}`;
   const old = (typeof before === 'object' && before !== null ? before : {}) as Record<string, unknown>;
@@ -50,6 +56,7 @@ function freezeObject(object: Record<string, unknown>, before: unknown): string 
     else if (each !== old[name] || typeof each !== 'object') {
       const problem = freezeValue(each, old[name]);
       if (problem !== null) return `.${name}${problem}`;
+      // Turns -0 into 0.
       if (each === 0) object[name] = 0;
     }
   }

@@ -1,7 +1,8 @@
 /**
- * The state machine of a replicated object: its state, and the results of the commands that produced it. It depends
- * only on the order of the commands, so it is identical in every process. Pure, provided that the application's apply()
- * is. A "copy" is the instance of the object in one process.
+ * The state machine of a replicated object (`kv.replicate()`). The application supplies a JSON state and a
+ * deterministic apply(state, command). Any process submits commands with do(), and every process runs them in log order
+ * on its own instance, called a "copy". This file holds one copy's state and cached results. Both depend only on the
+ * order of the commands, so they are identical in every process. No I/O.
  */
 import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
@@ -23,10 +24,11 @@ export type Apply<State, Command, Result> = (state: State, command: Command, con
 
 /** A command as it is stored in the cluster. */
 export interface CommandJson {
-  /** Identifies the call of do(). */
+  /** A random id of the do() call, by which the submitting process finds its result. */
   readonly call: string;
   readonly command?: unknown;
   readonly wallMs: number;
+  /** The application's idempotency key, if it gave one. */
   readonly id?: string;
 }
 
@@ -60,6 +62,7 @@ export class ObjectStateMachine {
     return new ObjectStateMachine(apply, { state, version, index: 0, trail: 0 }, new ApplyResultCache());
   }
 
+  /** Restores a state machine from a snapshot, which toText() wrote. */
   static parse(apply: Apply<object, unknown, unknown>, text: string): ObjectStateMachine {
     const { answers, ...checkpoint } = JSON.parse(text) as MachineJson;
     freezeState(checkpoint.state);
@@ -88,6 +91,7 @@ export class ObjectStateMachine {
     return JSON.stringify({ ...this.current, answers: this.results.toJson() } satisfies MachineJson);
   }
 
+  /** Runs apply() on an Immer draft, so that the state is unchanged if apply() throws. */
   private run(command: unknown, wallMs: number): ApplyResult {
     const { state, version, trail } = this.current;
     const index = this.current.index + 1;
@@ -126,7 +130,7 @@ function problemOf(result: unknown): string | undefined {
   }
 }
 
-/** A hash that is equal for copies that agree. */
+/** Hashes a checkpoint. Copies compare these hashes to detect an apply() that is not deterministic. */
 export function hashOf(checkpoint: ObjectCheckpoint): string {
   const { state, version, index, trail } = checkpoint;
   return createHash('sha256')

@@ -1,6 +1,8 @@
 /**
- * The key layout of a replicated object (replicated.ts), and the format of its log entries. A "copy" is the instance of
- * the object in one process. Pure.
+ * The key layout of a replicated object (replicated.ts), and the format of its log entries. A replicated object is an
+ * application-defined state machine. Each process has an instance of it, a "copy", and applies the commands in the
+ * object's log. That log is a journal: an append-only log stored as one key per entry. Snapshots of the state allow it
+ * to be trimmed, and the "head" key points to the latest snapshot. No I/O.
  */
 import { randomBytes } from 'node:crypto';
 import { sortableDigits, journalPrefix, KvdError, op, type TxnOperation, writeJson } from '@kvd/protocol';
@@ -9,11 +11,11 @@ import type { CommandJson } from './machine.js';
 /** An entry of the log. */
 export type LogEntry =
   | ({ readonly type: 'command' } & CommandJson)
-  /** This version is in effect from here on. */
+  /** This version of the application's apply() function is in effect from here on. */
   | { readonly type: 'version'; readonly version: number }
   /**
-   * A snapshot mark. Every copy remembers its state at this position, to compare it with the snapshot that the writer
-   * takes.
+   * A snapshot mark. The copy with the id `writer` takes a snapshot at this position. Every copy remembers its own
+   * state here, to compare it with that snapshot.
    */
   | { readonly type: 'mark'; readonly writer: string };
 
@@ -29,7 +31,7 @@ export interface SnapshotHead {
   readonly hash: string;
 }
 
-/** @throws KvdError KVD_LEVEL_TOO_LOW: the entry was written by a newer client, or by something else */
+/** @throws KvdError KVD_LEVEL_TOO_LOW (version too low): the entry was written by a newer client, or is malformed */
 export function parseEntry(text: string): LogEntry {
   let entry: Partial<LogEntry> | null = null;
   try {
@@ -60,15 +62,15 @@ export function parseHead(text: string): SnapshotHead | null {
 }
 
 export class ObjectKeys {
-  /** The journal that is the log. */
+  /** The name of the journal that holds the object's log. */
   readonly journal: string;
   /** The prefix of the log's entries, and of the head. */
   readonly log: string;
   /** The key that holds the SnapshotHead. */
   readonly head: string;
-  /** The prefix of the running copies, each with the highest version that it supports. */
+  /** The prefix under which each running copy has a key. The value is the highest version of apply() it supports. */
   readonly copies: string;
-  /** Written whenever a copy joins. */
+  /** A key that is rewritten whenever a copy joins, so that a transaction can check that none has joined. */
   readonly joinMarker: string;
   /** The prefix of the snapshots' parts. */
   readonly snapshots: string;
@@ -92,7 +94,7 @@ export class ObjectKeys {
     return op.append(this.journal, writeJson(entry, ''));
   }
 
-  /** The id of a snapshot. A snapshot with more entries has a higher id. */
+  /** Returns a new id for a snapshot that includes the log up to index `through`. Ids sort by that index. */
   newSnapshot(through: number): string {
     return `${sortableDigits(through)}-${randomBytes(8).toString('hex')}`;
   }

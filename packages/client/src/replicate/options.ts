@@ -1,11 +1,18 @@
-/** The options of kv.replicate() and of do(). */
+/**
+ * The options of `kv.replicate()`, which opens a replicated object, and of that object's do(), which submits a command.
+ * A replicated object is an application-defined state machine: every process applies the same commands in the same
+ * order.
+ */
 import { checkOptions } from '@kvd/protocol';
 import { badRequest, checkObject, checkSignal } from '../checks.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
 import type { ApplyContext } from './machine.js';
 
 export interface ReplicateOptions<State extends object, Command, Result> extends OperationOptions {
-  /** The newest version of apply() that this application supports, starting at 1. */
+  /**
+   * The newest version of apply() that this application supports, starting at 1. A version takes effect once all
+   * running processes support it; apply() sees the one in effect as `context.version`.
+   */
   readonly version: number;
   /** Returns the initial state of a new object. */
   readonly initial: () => State;
@@ -38,7 +45,7 @@ export function checkReplicateOptions<State extends object, Command, Result>(
   if (typeof options.initial !== 'function' || typeof options.apply !== 'function')
     throw badRequest('initial and apply: expected functions');
   checkSignal(signal);
-  // Other functions may be helpers that apply() calls through `this`.
+  // Check the remaining, general options. Functions are exempt: they may be helpers that apply() calls through `this`.
   const shared = Object.entries(options).filter(
     ([name, value]) => name !== 'version' && name !== 'ttlMs' && typeof value !== 'function',
   );

@@ -1,16 +1,18 @@
 /**
  * A replicated object: an application-defined state machine that has the same state in every process. Each process has
- * a "copy" of it. Commands are appended to the object's log, and the key `head` points to its latest snapshot
- * (object-keys.ts). A mirror is a watch-backed cache of a key range.
+ * a "copy" of it. do() appends a command to the object's log, and every copy runs it through the application's apply().
+ * The log is a journal: an append-only log stored as one key per entry. The key `head` points to the latest snapshot
+ * (object-keys.ts). A copy follows both through a mirror, a watch-backed cache of a key range. "Version" here means the
+ * version of apply(), which rises once all running copies support a newer one.
  *
  * Rule: every copy applies the same commands in the same order, each exactly once, or starts from the state that
  *   another copy had at one position in that order.
  * Why it holds: the log is a journal, so the cluster assigns each command its index exactly once. A mirror of the log
  *   delivers every new entry in that order. If the mirror had to reload the log, entries may have been trimmed; all
- *   trimmed entries are in the snapshot that the head points to, so the copy continues from there. A duplicate id gets
- *   its result from the state, and so does a caller that missed its result while paused.
- * The test that catches a violation: replicate.test.ts replays what processes did while they were killed and paused,
- * and compares their states at equal log positions.
+ *   trimmed entries are in the snapshot that the head points to, so the copy continues from there. Recent results are
+ * part of the snapshot. They answer a command whose idempotency key (`id`) is a duplicate, and a caller that was paused
+ * while its command was applied. The test that catches a violation: replicate.test.ts replays what processes did while
+ * they were killed and paused, and compares their states at equal log positions.
  */
 import { closeTimeoutOf, journalIndex, KvdError } from '@kvd/protocol';
 import { badRequest, checkObject } from '../checks.js';
@@ -33,6 +35,7 @@ import { deleteSnapshots, readSnapshot, writeSnapshot } from './snapshots.js';
 
 /** A call of do() that is waiting for its result. */
 interface PendingCall {
+  /** The application's idempotency key, if it gave one. */
   readonly id: string | undefined;
   /** The command's index in the log, once it is known. */
   logIndex: number | null;
@@ -54,25 +57,31 @@ export class Replicated<State extends object, Command, Result> {
   private readonly clock: ClusterClock;
   private endError: KvdError | null = null;
   private machine: ObjectStateMachine | null = null;
-  /** The last entry of the log that was applied. */
+  /** The index of the last log entry that was applied; -1 until the first snapshot is loaded. */
   private appliedThrough = -1;
   private head: SnapshotHead | null = null;
-  /** The head was not compared with this copy's state yet. */
+  /** True while the state hash in a changed head has not been compared with this copy's state. */
   private isHeadNew = false;
   /** Entries that have not been applied yet, by index. */
   private unappliedEntries = new Map<number, Entry>();
-  /** The highest index that was deleted. */
+  /** The highest log index that was seen deleted. Infinity if the head was deleted or moved backward. */
   private deletedThrough = 0;
-  /** Whether entries may be missing before the waiting ones. */
+  /**
+   * True at startup and after the mirror has reloaded: entries may have been trimmed unseen, so a snapshot may be
+   * needed.
+   */
   private hasGap = true;
   private isLoading = false;
   /** The pending calls of do(), by call id. */
   private readonly pendingCalls = new Map<string, PendingCall>();
+  /** This copy's registration: a leased key that holds the highest version it supports. */
   private membership: Membership | null = null;
+  /** Mirrors the registrations of all running copies. */
   private copies: Mirror | null = null;
   private log: Mirror | null = null;
   private snapshotter: ObjectSnapshotter | null = null;
   private markStarted = (): void => undefined;
+  /** Resolves when this copy has first caught up with the log, or has ended. */
   private readonly started = new Promise<void>((resolve) => (this.markStarted = resolve));
 
   private constructor(
@@ -153,8 +162,8 @@ export class Replicated<State extends object, Command, Result> {
     const waitForResult = (): Promise<ApplyResult | null> =>
       withDeadline(resultPromise, limits, unknown, sinceMs);
     try {
-      // A failed write ends the wait, because it has the same limits and reports whether anything was sent. The result
-      // can still arrive only if the write's outcome is unknown.
+      // The write enforces the timeout and the signal itself, and its error says whether anything was sent. So the
+      // deadline for the result is checked only after the write has succeeded, or failed with an unknown outcome.
       const written = this.write(logEntry, mutationOptions).then(waitForResult, (error: KvdError) =>
         error.outcome === 'unknown' ? waitForResult() : Promise.reject(error),
       );
@@ -226,6 +235,7 @@ export class Replicated<State extends object, Command, Result> {
     }
   }
 
+  /** Registers this copy, opens the mirrors, creates the object if it is new, and catches up with the log. */
   private async join(limits: OperationOptions): Promise<void> {
     const { context, keys } = this;
     const { version, ttlMs = TTL_MS } = this.options;
@@ -263,6 +273,7 @@ export class Replicated<State extends object, Command, Result> {
     const { context, keys } = this;
     const state = checkObject('initial()', this.options.initial());
     const machine = ObjectStateMachine.create(this.applyFunction, state, snapshotter.commonVersion);
+    // The initial state is stored as a snapshot that includes no log entries.
     const id = keys.newSnapshot(0);
     const size = await writeSnapshot(context, keys, id, machine.toText(), limits);
     const head: SnapshotHead = { id, through: 0, ...size, hash: hashOf(machine.checkpoint) };
@@ -293,12 +304,14 @@ export class Replicated<State extends object, Command, Result> {
 
   // The log
 
+  /** Records the change of one key in the log mirror: the head, or a log entry. onLogUpdate() then acts on it. */
   private onChange(before: Entry | undefined, entry: Entry | undefined): void {
     const { key = '' } = entry ?? before ?? {};
     if (key === this.keys.head) {
       const head = entry === undefined ? null : parseHead(entry.text());
       if (entry !== undefined && head === null) return this.failAsEdited(`the key ${key} is not valid`);
       if (head === null || head.through < (this.head?.through ?? 0))
+        // The object was deleted or restored to an older state. This makes onLogUpdate() end the copy.
         this.deletedThrough = Number.POSITIVE_INFINITY;
       this.head = head ?? this.head;
       this.isHeadNew = true;
@@ -310,6 +323,7 @@ export class Replicated<State extends object, Command, Result> {
     else if (before === undefined) this.unappliedEntries.set(logIndex, entry);
   }
 
+  /** Catches up: loads a snapshot if entries are missing, applies the new entries, and checks for divergence. */
   private onLogUpdate(): void {
     const { log, head, snapshotter } = this;
     if (this.endError !== null || log === null || snapshotter === null || head === null) return;
@@ -397,6 +411,7 @@ export class Replicated<State extends object, Command, Result> {
     for (const pendingCall of this.pendingCalls.keys()) this.resolveFromCache(pendingCall);
   }
 
+  /** Ends this copy if the version in effect is newer than the application supports. */
   private checkVersion({ checkpoint }: ObjectStateMachine): void {
     const { version } = this.options;
     if (checkpoint.version <= version) return;
@@ -424,7 +439,10 @@ export class Replicated<State extends object, Command, Result> {
     if (pendingCall.logIndex <= this.appliedThrough) this.resolveFromCache(logEntry.call);
   }
 
-  /** Resolves a call from the result cache: its command may be in the snapshot that this copy loaded. */
+  /**
+   * Resolves a call from the result cache, because its command may be in the snapshot that this copy loaded. Resolves
+   * it with null if the command is known to be applied but its result is no longer cached.
+   */
   private resolveFromCache(call: string): void {
     const pendingCall = this.pendingCalls.get(call);
     const applyResult = this.machine?.cachedResult(call, pendingCall?.id);

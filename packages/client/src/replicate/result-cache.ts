@@ -1,6 +1,9 @@
 /**
- * Caches the results of a replicated object's apply(), to deduplicate retried commands and to serve callers that missed
- * their result while paused. Part of the replicated state: it depends only on the order of the commands.
+ * Caches the results of commands in a replicated object (an application-defined state machine; replicated.ts). Every
+ * command has a random `call` id, unique to one do() call, and may have an `id`, the application's idempotency key.
+ * Results by `id` deduplicate retried commands. Results by `call` serve a process that was paused and skipped its own
+ * command by loading a snapshot. The cache is part of the replicated state: it depends only on the order of the
+ * commands.
  */
 
 /** `text` is the result as JSON (null for undefined), or the message with which the command was rejected. */
@@ -34,6 +37,7 @@ export interface ApplyResultCacheJson {
 }
 
 export class ApplyResultCache {
+  /** The clock by which ids expire. It follows the commands' timestamps and never goes back. 0 before any command. */
   private clockMs: number;
   private readonly ids: Map<string, { readonly atMs: number; readonly answer: ApplyResult }>;
   private readonly latest: Map<string, ApplyResult>;

@@ -1,6 +1,7 @@
 /**
- * Stores the snapshots of a replicated object. A snapshot may have any size, so it is split into parts: values of at
- * most PART_BYTES. The head (SnapshotHead) points to the current snapshot.
+ * Stores the snapshots of a replicated object (an application-defined state machine; replicated.ts) as keys. A snapshot
+ * may have any size, so it is split into parts: values of at most PART_BYTES. A separate key, the head (SnapshotHead),
+ * points to the current snapshot.
  */
 import type { OperationOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';
@@ -40,7 +41,7 @@ export async function readSnapshot(
   return found.length === head.parts && bytes.length === head.bytes ? bytes.toString() : null;
 }
 
-/** Deletes snapshots that are older than the one with this id, or only that one. */
+/** Deletes all snapshots older than the one with the id `before`, or just the snapshot with the id `only`. */
 export async function deleteSnapshots(
   { writes }: ClientContext,
   keys: ObjectKeys,

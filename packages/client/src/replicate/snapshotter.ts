@@ -1,12 +1,16 @@
 /**
- * The maintenance that one copy of a replicated object (its instance in one process) performs for all: taking
- * snapshots, trimming the log, and raising the version. Any copy may safely do all of it at any time; to save work,
- * only the copy that joined first does. Every copy verifies its state against the snapshots.
+ * Maintains a replicated object: an application-defined state machine, of which each process has a "copy" that applies
+ * a shared log of commands (replicated.ts). Maintenance means taking snapshots, trimming the log, and raising the
+ * version of the application's apply() function. To take a snapshot, a copy appends a "mark" entry to the log, and
+ * saves its state when it reaches that entry. The other copies remember their own state at the mark. Any copy may
+ * safely do all of it at any time; to save work, only the copy that joined first does. Every copy verifies its state
+ * against the snapshots.
  *
  * Versions. Rule: a version takes effect at one log entry, which is written only if all running copies support that
  * version.
  * Why it is safe: the entry is written on the condition that no copy has joined since the copies were read. A copy that
- *   joins later, or resumes after a pause, reaches the entry in log order and stops there.
+ *   joins later, or resumes after a pause, reaches the entry in log order, and stops there if it does not support the
+ * version.
  *
  * Snapshots. Rule: the head (SnapshotHead) points to a complete snapshot, and every entry after it is in the log.
  * Why it holds: the head is written after the snapshot's parts, and only replaces an older head that already existed.
@@ -23,7 +27,10 @@ import { hashOf, type ObjectStateMachine, type ObjectCheckpoint } from './machin
 import type { SnapshotHead, ObjectKeys } from './object-keys.js';
 import { deleteSnapshots, writeSnapshot } from './snapshots.js';
 
-/** A snapshot is due after this many entries, or after as many bytes as the last one has, but at least BYTES_MIN. */
+/**
+ * A snapshot is due after this many entries, or once the new entries are as large as the last snapshot and at least
+ * BYTES_MIN.
+ */
 const SNAPSHOT_INTERVAL_ENTRIES = 1_000;
 const BYTES_MIN = 1024 * 1024;
 /** The number of snapshot marks that are remembered. A mark whose writer died never gets a snapshot. */
@@ -39,13 +46,14 @@ const lowest = (numbers: readonly number[]): number =>
   numbers.reduce((a, b) => Math.min(a, b), Number.POSITIVE_INFINITY);
 
 export class ObjectSnapshotter {
+  /** For each recent mark, by log index: this copy's state and the value of `total` at that position. */
   private readonly marks = new Map<
     number,
     { readonly checkpoint: ObjectCheckpoint; readonly counted: LogUsage }
   >();
   /** Entries that this copy has applied. */
   private total: LogUsage = { entries: 0, bytes: 0 };
-  /** Entries among them that the current snapshot contains. */
+  /** The part of `total` that the current snapshot includes. */
   private saved: LogUsage = { entries: 0, bytes: 0 };
   private isSaving = false;
   private isRaising = false;
@@ -53,12 +61,17 @@ export class ObjectSnapshotter {
   constructor(
     private readonly context: ClientContext,
     private readonly keys: ObjectKeys,
+    /** This copy's registration. */
     private readonly membership: Membership,
+    /** A watch-backed cache of all registrations: one leased key per copy, holding the highest version it supports. */
     private readonly copies: Mirror,
+    /** A watch-backed cache of the log's entries and of the head key. */
     private readonly log: Mirror,
   ) {}
 
-  /** The running copies. A key without a lease was recreated by a restore. */
+  /**
+   * The running copies. A key without a lease is no running copy: it is the join marker, or was recreated by a restore.
+   */
   private get running(): readonly Entry[] {
     return this.copies.entries().filter(({ lease }) => lease !== 0);
   }
@@ -75,7 +88,7 @@ export class ObjectSnapshotter {
     return lowest(this.running.map((entry) => Number(entry.text())));
   }
 
-  /** A condition that holds if no copy has joined since `copies` was read. */
+  /** A condition that holds if no copy has joined since `copies` was read. Every join rewrites the key `joinMarker`. */
   get noCopyJoined() {
     const { joinMarker } = this.keys;
     return compare.modRevision(joinMarker, '=', this.copies.get(joinMarker)?.modRevision ?? 0);
@@ -119,8 +132,8 @@ export class ObjectSnapshotter {
   }
 
   /**
-   * This copy has loaded the current snapshot. A mark that it wrote earlier may be among the entries that it
-   * skipped.
+   * Called when this copy has loaded the current snapshot. It may thereby have skipped a mark of its own, so it must
+   * stop waiting for that mark.
    */
   onSnapshotLoaded(): void {
     this.saved = this.total;
@@ -166,7 +179,10 @@ export class ObjectSnapshotter {
     await context.writes.deleteRange(old, { inParts: true, timeoutMs: TIMEOUT_MS });
   }
 
-  /** Returns whether the conditions held, or null if the request failed. It is retried the next time it is due. */
+  /**
+   * Returns whether the conditions held, or null if the request failed. There is no retry here: the snapshot or version
+   * change is attempted again the next time it is due.
+   */
   private async transact(parts: Pick<TxnParts, 'compares' | 'success'>): Promise<boolean | null> {
     try {
       const options = { timeoutMs: TIMEOUT_MS };

@@ -1,6 +1,8 @@
 /**
- * Creates operations for the rest of the client: encodes commands, validates options and fills in defaults. Publishes
- * each operation on the tracing channel, and gives errors the application's stack trace.
+ * The common path of the client's API methods. A method describes its request as a Task, and passes an `interpret`
+ * function that converts the response to its result. Caller validates the options, fills in defaults, and hands the
+ * task to the SenderDriver, which sends and retries it. Caller also publishes each operation on a Node.js tracing
+ * channel, and gives errors the application's stack trace.
  */
 import { tracingChannel } from 'node:diagnostics_channel';
 import {
@@ -29,6 +31,7 @@ import {
   type ClientSettings,
 } from '../checks.js';
 
+/** A command without its `origin`: the session and sequence number by which the cluster deduplicates retries. */
 type WithoutOrigin<C> = C extends { readonly origin: Origin } ? Omit<C, 'origin'> : never;
 
 /** Mutations that are encoded here. Each takes effect at most once. */
@@ -59,7 +62,7 @@ export class Caller {
   private isTracing = false;
   /** The number of in-flight mutations that began before finishWrites(). */
   private pendingWrites = 0;
-  /** Set by finishWrites(). */
+  /** Resolves the promise of finishWrites(). Null until that is called. */
   private onWritten: (() => void) | null = null;
 
   constructor(
@@ -68,8 +71,8 @@ export class Caller {
   ) {}
 
   /**
-   * Encodes the command immediately, so that an invalid one is rejected at the call, and the caller may modify its
-   * arrays afterward.
+   * Submits a write that must be applied at most once. Encodes the command immediately, so that an invalid one is
+   * rejected at the call, and the caller may modify its arrays afterward.
    */
   mutate<T>(
     command: SequencedCommand,
@@ -77,8 +80,10 @@ export class Caller {
     options: MutationOptions | undefined,
   ): Promise<T> {
     const bytes = encodeOrReject({ ...command, origin: NO_ORIGIN });
+    // 'numbered': the task gets its sequence number when it is sent. `note`: the author and reason for the history.
     const task = { type: 'numbered', command: bytes, note: noteOf(options) } as const;
     const result = this.submit(task, interpret, options, [], command.type);
+    // Every release knows the commands of cluster version 0. An old replica may not know the others.
     return clusterVersionOfCommand(bytes) === 0 ? result : result.catch(rethrowAsVersionTooLow);
   }
 
@@ -114,7 +119,9 @@ export class Caller {
       options?.timeoutMs === undefined ? settings.timeoutMs : checkTimeout('timeoutMs', options.timeoutMs);
     const signal = checkSignal(options?.signal);
     const key =
+      // For traces and error messages: the task's key, or the first key of its range.
       'key' in task ? task.key : 'from' in task && typeof task.from === 'object' ? task.from : undefined;
+    // Whether finishWrites() must wait for this task. Only mutations have a `note`.
     const isAwaited = 'note' in task && this.onWritten === null;
     const begin = (resolve: (result: T | Promise<T>) => void): void => {
       const end = (result: T | Promise<T>): void => {
@@ -171,9 +178,9 @@ export class Caller {
 }
 
 /**
- * Rejects with an error that was created in a response handler. Its stack trace is captured again once the call's
- * promise is chained to this one, because V8 then lists the functions that await it. Successful calls pay nothing for
- * this.
+ * Rejects with an error that was created in a response handler. Such an error's stack lacks the application's frames.
+ * One microtask later, the call's promise is chained to this function's promise, and a newly captured stack lists the
+ * functions that await the call. Successful calls pay nothing for this.
  */
 async function withCallerStack(error: Error): Promise<never> {
   await new Promise<void>((resolve) => queueMicrotask(resolve));
@@ -194,8 +201,8 @@ function encodeOrReject(command: Command): Uint8Array {
 }
 
 /**
- * Converts KVD_BAD_REQUEST into KVD_LEVEL_TOO_LOW. The client has already validated the request, so a replica that
- * rejects it as a bad request is too old to support it.
+ * Converts KVD_BAD_REQUEST into KVD_LEVEL_TOO_LOW (version too low). The client has already validated the request, so a
+ * replica that rejects it as a bad request is too old to support it.
  */
 export function rethrowAsVersionTooLow(error: unknown): never {
   if (!(error instanceof KvdError) || error.code !== 'KVD_BAD_REQUEST') throw error;

@@ -1,6 +1,8 @@
 /**
  * Drives the Sender (core/sender.ts), the state machine that sends and retries every operation, with real connections
- * and a real clock. One timer serves all operations; watches (watch-manager.ts) share that timer and the links.
+ * and a real clock. A link is a connection to one replica; the Connector opens links and picks the current one. The
+ * session is the client's registration in the cluster, which numbers its writes so that a retry is applied only once.
+ * One timer, the sweeper, serves all operations. Watches (watch-manager.ts) share that timer and the links.
  */
 import { type ErrorCode, KvdError, type SessionId, withCause } from '@kvd/protocol';
 import { KEEP_ALIVE_MS, Sender, type SenderOptions } from '../core/sender.js';
@@ -17,8 +19,8 @@ export type SenderDriverOptions = ConnectorOptions & Omit<SenderOptions, 'contro
 /** The interval of the timer (the sweeper) that drives timeouts, retries and reconnection. It stops while idle. */
 const SWEEP_MS = 25;
 /**
- * The timeout of one attempt to open a session or keep it alive. It is short because the replica does not retry the
- * attempt when the leader is lost. A new attempt costs at most one unused session.
+ * The timeout of one attempt to open a session or keep it alive. It is short because a replica does not resend such a
+ * request when the leader is lost, so the client must. A needless retry costs at most one unused session.
  */
 const CONTROL_TIMEOUT_MS = 1_500;
 /** How long close() waits for the session to close. Closing it only saves the cluster some space. */
@@ -28,7 +30,7 @@ export class SenderDriver {
   readonly connector: Connector;
   readonly watches: WatchManager;
   private readonly sender: Sender<Link>;
-  /** No deadline and no attempt is due before this time. */
+  /** The earliest time at which the Sender has a timeout or a retry due. Infinity if it has none. */
   private nextWakeMs = Number.POSITIVE_INFINITY;
   private sweepTimer: NodeJS.Timeout | null = null;
   private readonly keepAliveTimer: NodeJS.Timeout;
@@ -105,7 +107,7 @@ export class SenderDriver {
     }
   }
 
-  /** Called when the cluster has reported the outcome of a mutation. */
+  /** Called when `kv.outcome()` has learned the outcome of a mutation, so that the session need not keep its result. */
   markResolved(session: SessionId, sequence: number): void {
     if (this.sender.session?.id === session) this.sender.session.markResolved(sequence);
   }
@@ -132,7 +134,8 @@ export class SenderDriver {
     );
     this.stopSweeper();
     await this.connector.close();
-    // Operations that just failed may trigger others, which fail here along with their timers.
+    // Callbacks of the operations that just failed may start new ones. Wait one turn of the event loop, so that those
+    // have failed too, and their timers are gone, when close() resolves.
     await new Promise((resolve) => setImmediate(resolve));
   }
 
@@ -170,7 +173,7 @@ export class SenderDriver {
 
   // Timers
 
-  /** `dial`: connect at once, not at the next sweep. */
+  /** Starts the timer if it is stopped. With `dial`, a missing connection is opened at once, not at the next sweep. */
   private startSweeper(dial = true): void {
     if (this.sweepTimer !== null) return;
     this.sweepTimer = setInterval(() => this.sweep(), SWEEP_MS);
@@ -185,8 +188,8 @@ export class SenderDriver {
 
   private sweep(): void {
     const nowMs = this.now();
-    // Run after the sockets have been read: if this process was stalled, responses that arrived in time are still
-    // waiting there.
+    // setImmediate() checks the timeouts only after the sockets have been read: if this process was stalled, responses
+    // that arrived in time are still waiting there.
     if (nowMs >= this.nextWakeMs) setImmediate(() => this.wake(nowMs));
     this.watches.tick();
     const needsConnection = !this.sender.isIdle || this.connecting || this.watches.isWaiting;

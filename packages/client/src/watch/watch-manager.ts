@@ -1,6 +1,6 @@
 /**
- * Manages all watches of a client. Each is subscribed on the active link (the connection to one replica), and moves
- * when another link becomes active.
+ * Manages all watches of a client. A link is a connection to one replica, and the client uses one link at a time. Each
+ * watch has a Subscription, which registers it on that link, and registers it again on the next link after a failover.
  */
 import { KvdError, WATCHES_PER_CONNECTION_MAX, type WatchMessage, type WatchRequest } from '@kvd/protocol';
 import { isTimeout, onAbort } from '../abort.js';
@@ -8,10 +8,12 @@ import type { Link } from '../connection/link.js';
 import type { Watch, WatchBounds } from './watch.js';
 import { Subscription } from './watch-subscription.js';
 
+/** What the manager needs from its owner, the SenderDriver, which has the connections and the timer. */
 export interface WatchManagerHost {
   currentLink(): Link | null;
   /** Called when a watch is waiting to subscribe. tick() must then be called until none is waiting. */
   wake(): void;
+  /** Called when the replica at the end of `link` cannot serve a watch for now, so that the client can fail over. */
   onRefused(link: Link, error: KvdError): void;
 }
 
@@ -62,6 +64,7 @@ export class WatchManager {
     this.subscriptions.add(subscription);
     if (signal !== undefined) {
       subscription.onClosed = onAbort(signal, () => {
+        // A timeout makes the application's loop throw. Any other abort ends the loop without an error.
         if (isTimeout(signal)) watch.end(aborted(signal));
         else watch.endByApplication(aborted(signal));
       });
@@ -86,6 +89,7 @@ export class WatchManager {
   /** Subscribes the watches whose backoff has elapsed. */
   tick(): void {
     if (!this.waiting) return;
+    // A subscription that must wait longer sets this again, through onWaiting().
     this.waiting = false;
     for (const subscription of this.subscriptions) subscription.subscribeIfDue();
   }
@@ -113,6 +117,7 @@ export class WatchManager {
     this.livenessTimer = null;
   }
 
+  /** If there is no link, or it has gone silent, starts the host's timer, which checks the link and reconnects. */
   private checkLiveness(): void {
     if (this.host.currentLink()?.isSilent(this.now()) !== false) this.host.wake();
   }

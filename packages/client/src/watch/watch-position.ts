@@ -1,19 +1,24 @@
 /**
- * Tracks the resume position of a watch across its subscriptions, and decides which events of a message are new. It
- * never delivers an event twice, or after a gap. Pure.
+ * Tracks where a client's watch must resume, and decides which events of a message are new, so that no event is
+ * delivered twice or after a gap. A watch outlives its subscriptions (registrations at one replica): it subscribes
+ * again after a failover, for example. A subscription sends a `created` message, then events and progress
+ * notifications. No I/O.
  *
  * Why nothing is lost or duplicated: a subscription sends all events of its range from `next` on, in order
  * (WatchMessage). Each message carries the revision of the last event before it. If that is not the last revision
- * received, there is a gap, and the watch resubscribes from its position. A revision can arrive in several parts. Its
- * delivered events are counted, because the next subscription starts at that revision and must skip that many events.
+ * received, there is a gap, and the watch resubscribes from its position. A revision can arrive in several parts. The
+ * events delivered from an incomplete revision are counted, because the next subscription starts at that revision and
+ * must skip that many events.
  */
 import type { KvEvent, Revision, WatchMessage } from '@kvd/protocol';
 import { revisionOf } from './watch-event.js';
 
 /** The part of a message to deliver. */
 export interface WatchDelivery {
+  /** The `revision` of the previous delivery, or the revision after which the watch started. */
   readonly previousRevision: Revision;
   readonly revision: Revision;
+  /** True if the events of `revision` continue in the next delivery. */
   readonly more: boolean;
   readonly events: readonly KvEvent[];
 }
@@ -67,8 +72,8 @@ export class WatchPosition {
     if (message.type === 'created') return this.created(message.revision);
     if (this.expectedPrevious === null) return 'broken';
     if (message.type === 'events') return this.events(message);
-    // Everything up to this revision has arrived. The position must advance even without events, or compaction would
-    // overtake it.
+    // A progress notification: everything up to its revision has arrived. The position must advance even without
+    // events, or compaction would overtake it.
     if (message.revision < this.next || this.deliveredOfNext > 0) return null;
     this.next = message.revision + 1;
     if (!this.reportsProgress) return null;
@@ -77,6 +82,7 @@ export class WatchPosition {
     return delivery;
   }
 
+  /** Handles a subscription's first message, which says that its events start after `revision`. */
   private created(revision: Revision): null | 'broken' {
     if (this.expectedPrevious !== null) return 'broken';
     if (this.next === 0) {
@@ -97,6 +103,7 @@ export class WatchPosition {
       this.toSkip -= 1;
       skipped += 1;
     }
+    // If revision `next` is over, all of its repeated events must have been skipped by now.
     const isPast = revision > this.next || !more;
     if (this.toSkip > 0 && isPast) return 'broken';
     this.expectedPrevious = revision;

@@ -6,7 +6,7 @@
 export interface WatchSource<T> {
   /** Removes and returns the next item; undefined when there is none yet. */
   take(): T | undefined;
-  /** Why no more items will come; null while they may. */
+  /** Null while more items may come. After that, `error` is what the loop throws, or null for a normal end. */
   endState(): { readonly error: Error | null } | null;
   /** The reader has left the loop. */
   onReaderLeft(): void;

@@ -11,6 +11,7 @@ const BUFFER_BYTES = 8 * 1024 * 1024;
 
 /** @throws KvdError KVD_BAD_REQUEST: an option is not valid */
 export function toWatchRequest(options: WatchOptions): { request: WatchRequest; bounds: WatchBounds } {
+  // `lease` is accepted and ignored, so that an application can pass one options object to a put and a watch.
   checkOptions(options, [...RANGE_OPTIONS, 'key', 'fromRevision', 'lease']);
   const { fromRevision, previous = false, buffer = BUFFER_EVENTS, progress = false } = options;
   if (!Number.isSafeInteger(buffer) || buffer < 1)

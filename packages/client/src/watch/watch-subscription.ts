@@ -1,12 +1,14 @@
 /**
- * Keeps one watch subscribed. Subscribes at a replica and forwards its messages. Unsubscribes when the reader falls
- * behind (backpressure), the link is lost or a message is missing, and then resubscribes from the position reached.
+ * Keeps one of the client's watches subscribed. Registers it over a link (a connection to one replica), and pushes the
+ * replica's events into the Watch, the buffer that the application reads. Unsubscribes when the reader falls behind
+ * (backpressure), the link is lost or a message is missing, and then resubscribes from the position reached.
  */
 import { KvdError, type WatchMessage, type WatchRequest } from '@kvd/protocol';
 import type { Link } from '../connection/link.js';
 import { Watch, type WatchBounds } from './watch.js';
 import { WatchPosition } from './watch-position.js';
 
+/** What a subscription needs from the WatchManager, which owns all watches of the client. */
 export interface SubscriptionHost {
   now(): number;
   random(): number;
@@ -37,6 +39,7 @@ export class Subscription {
   onClosed: (() => void) | null = null;
   private state: State = { phase: 'waiting', untilMs: 0 };
   private readonly position: WatchPosition;
+  /** Retries since the last event or progress notification. Each doubles the backoff. */
   private failures = 0;
 
   constructor(
@@ -82,6 +85,7 @@ export class Subscription {
       return;
     }
     const delivery = this.position.accept(message);
+    // 'broken': a message is missing or out of order.
     if (delivery === 'broken') {
       this.unsubscribe();
       this.retry();
@@ -116,6 +120,7 @@ export class Subscription {
     this.watch.end(error);
   }
 
+  /** Resumes a paused watch, now that the application has caught up with the buffer. */
   private onDrain(): void {
     if (this.state.phase !== 'paused') return;
     this.state = { phase: 'waiting', untilMs: 0 };
