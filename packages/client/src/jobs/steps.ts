@@ -6,8 +6,8 @@
  *
  * Rule: errors that preceded a result are stored with it, and later attempts replay them before the result.
  * Why: the call after an error may not be a retry, but the next iteration of a loop that caught the error. Suppose
- * `send` throws for item A, and then returns for item B under the same id. Without the replay, a later attempt would
- * give B's result to A, and every following item would get its neighbor's result.
+ *   `send` throws for item A, and then returns for item B under the same id. Without the replay, a later attempt would
+ *   give B's result to A, and every following item would get its neighbor's result.
  */
 import { errorMessage, isError, isQuotaError, KvdError, withCause, writeJson } from '@kvd/protocol';
 import { type JobStore, tooManySteps } from './job-store.js';

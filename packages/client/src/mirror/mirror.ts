@@ -5,8 +5,9 @@
  * Why it holds: the copy starts from a scan at one revision, and a watch delivers every later event, in order and
  *   exactly once. Events are applied in whole revisions. If the history that the watch needs has been compacted, a new
  *   scan replaces the copy. Events that were already applied are skipped, so the watch and the history reads of sync()
- * may update the copy concurrently. The test that catches a violation: mirror.test.ts compares the copy with a scan at
- * the copy's revision, while leaders are killed, links are cut, and the reader sleeps past a compaction.
+ *   may update the copy concurrently.
+ * The test that catches a violation: mirror.test.ts compares the copy with a scan at the copy's revision, while leaders
+ * are killed, links are cut, and the reader sleeps past a compaction.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { checkNoOptions, checkOptions, ERRORS, KvdError, RANGE_OPTIONS, TIMEOUT_MS_MAX } from '@kvd/protocol';

@@ -10,8 +10,8 @@
  *   the capacity of each of them.
  * Why it is safe: new contenders join at the end, so a contender that is admissible stays admissible. The holders are a
  *   prefix of the queue. So all other holders were ahead of the last holder when the rule admitted it, and the number
- * of holders exceeds no holder's capacity. No starvation: later contenders wait for earlier ones, and the head of the
- * queue is always admitted.
+ *   of holders exceeds no holder's capacity.
+ * No starvation: later contenders wait for earlier ones, and the head of the queue is always admitted.
  *
  * Old clients (commit 293d463) recognize only keys that end in a lease id. They treat each as a contender with capacity
  * 1, and wait for the key directly before their own. A shared contender therefore has such a key, plus a second key

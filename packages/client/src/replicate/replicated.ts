@@ -10,9 +10,10 @@
  * Why it holds: the log is a journal, so the cluster assigns each command its index exactly once. A mirror of the log
  *   delivers every new entry in that order. If the mirror had to reload the log, entries may have been trimmed; all
  *   trimmed entries are in the snapshot that the head points to, so the copy continues from there. Recent results are
- * part of the snapshot. They answer a command whose idempotency key (`id`) is a duplicate, and a caller that was paused
- * while its command was applied. The test that catches a violation: replicate.test.ts replays what processes did while
- * they were killed and paused, and compares their states at equal log positions.
+ *   part of the snapshot. They answer a command whose idempotency key (`id`) is a duplicate, and a caller that was
+ *   paused while its command was applied.
+ * The test that catches a violation: replicate.test.ts replays what processes did while they were killed and paused,
+ * and compares their states at equal log positions.
  */
 import { closeTimeoutOf, journalIndex, KvdError } from '@kvd/protocol';
 import { badRequest, checkObject } from '../checks.js';

@@ -10,7 +10,7 @@
  * version.
  * Why it is safe: the entry is written on the condition that no copy has joined since the copies were read. A copy that
  *   joins later, or resumes after a pause, reaches the entry in log order, and stops there if it does not support the
- * version.
+ *   version.
  *
  * Snapshots. Rule: the head (SnapshotHead) points to a complete snapshot, and every entry after it is in the log.
  * Why it holds: the head is written after the snapshot's parts, and only replaces an older head that already existed.
