@@ -1,4 +1,8 @@
-/** The context passed to every command: the global options, and a client built from them. */
+/**
+ * The context that every kvctl command receives. It holds the parsed global options (--endpoints, --timeout and so on)
+ * and the output, decodes keys and values from the command line, and connects to the cluster. In `kvctl shell`, each
+ * typed command gets its own context, but reuses the shell's connection if the connection options are the same.
+ */
 import {
   connect,
   type Consistency,
@@ -38,10 +42,10 @@ export interface GlobalArgs {
   readonly reason?: string | undefined;
 }
 
-/** What the shell shares with the commands that run inside it. */
+/** What `kvctl shell` shares with the commands that run inside it. */
 export interface ShellSession {
   readonly client: KvdClient;
-  /** The clientKey of the context that `client` was made for. */
+  /** The connection options of `client`, in the form of `Context.clientKey`. */
   readonly clientKey: string;
   /** Aborts when the command should stop. */
   readonly stop: AbortSignal;
@@ -53,9 +57,10 @@ export const DEFAULT_TIMEOUT_MS = 5_000;
 const LISTENER_CHECK_DELAY_MS = 100;
 /** Matches loopback addresses. */
 const LOOPBACK_ADDRESS = /^(127\.|localhost:|\[::1\])/;
-/** How long to wait for unresponsive replicas once another one has responded. */
+/** When the status of all replicas is fetched: how long to wait for the rest after the first one has responded. */
 const STRAGGLERS_MS = 1_000;
 
+/** The options that select a key range. */
 const BOUNDS = ['prefix', 'from', 'to'] as const;
 type Bound = (typeof BOUNDS)[number];
 
@@ -114,7 +119,7 @@ export class Context {
   }
 
   private get tlsOptions(): { readonly tls?: TlsOptions } {
-    // An empty variable counts as not set.
+    // An empty path, as from an empty environment variable, counts as not set.
     const { tlsCa: ca, tlsCert: cert, tlsKey: key } = this.args;
     if (!ca && !cert && !key) return {};
     return { tls: { ...(ca && { ca }), ...(cert && { cert }), ...(key && { key }) } };
@@ -184,12 +189,12 @@ export class Context {
     return this.shell !== undefined;
   }
 
-  /** Aborts when the shell that runs the command interrupts it. */
+  /** In `kvctl shell`, aborts when the user interrupts the command with Ctrl-C. Undefined outside the shell. */
   get stop(): AbortSignal | undefined {
     return this.shell?.stop;
   }
 
-  /** Contexts with equal keys can share a client. */
+  /** All connection options as one string. Two contexts can share a client if their strings are equal. */
   get clientKey(): string {
     const { timeoutMs, consistency, principal, tlsOptions } = this;
     return JSON.stringify([this.args.endpoints, timeoutMs, consistency, principal, tlsOptions, getToken()]);
@@ -198,14 +203,15 @@ export class Context {
   async connect(): Promise<KvdClient> {
     const { tls, timeoutMs, consistency, principal } = this;
     const limit = defined({ connectTimeoutMs: this.args.timeout });
-    // Validated through the getters, so that the error names the flag.
+    // Use the getters `endpoints` and `tls`, because their validation errors name the command-line flag.
     const target = { endpoints: this.endpoints, ...(tls !== null && { tls: this.tlsOptions.tls ?? {} }) };
     const identity = {
       principal,
       name: `kvctl-${process.pid}`,
       ...defined({ token: getToken() || undefined }),
     };
-    // The check runs only if there is no connection yet. Usually there is one by then.
+    // The client would keep retrying a refused connection. If it has not connected after a short delay, check whether
+    // anything listens at the endpoints, and abort the attempt if nothing does.
     const noListener = new AbortController();
     const checkListener = (): void =>
       void this.failIfNoListener().catch((error: unknown) => noListener.abort(error));
@@ -220,7 +226,7 @@ export class Context {
         signal: noListener.signal,
       });
     } catch (error) {
-      // The failFast hint is for library users. kvctl already fails fast unless it has a --timeout.
+      // The client's message recommends its `failFast` option. Remove that advice, which is of no use to a kvctl user.
       if (error instanceof KvdError) error.message = error.message.replace(/; [^;]*failFast.*/, '');
       throw noListener.signal.aborted ? noListener.signal.reason : error;
     } finally {
@@ -242,7 +248,7 @@ export class Context {
     }
   }
 
-  /** Like withClient(), for work that runs until a signal stops it. */
+  /** Like withClient(), for long-running work such as a watch. `stop` reports Ctrl-C and other termination signals. */
   untilStopped(work: (client: KvdClient, stop: StopHandler) => Promise<ExitCode>): Promise<ExitCode> {
     return stoppable(this.stop, (stop) => this.withClient((client) => work(client, stop)));
   }
@@ -280,6 +286,7 @@ function userName(): string {
   }
 }
 
+/** How long isRefused() waits for a TCP connection. */
 const LISTEN_MS = 1_000;
 
 /** True if the address refuses connections. A slow or unresponsive address may still have a replica. */

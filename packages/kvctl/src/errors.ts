@@ -49,7 +49,7 @@ export function exitCodeOf(error: unknown): ExitCode {
   return EXIT.refused;
 }
 
-/** The stable code and the message of an error, without its stack. */
+/** Returns an error's machine-readable code, such as KVD_TIMEOUT or ENOENT, and its message without that code. */
 export function describeError(error: unknown): { code: string; message: string } {
   if (error instanceof CliError || error instanceof KvdError)
     return { code: error.code, message: error.message };

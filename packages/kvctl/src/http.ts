@@ -1,4 +1,8 @@
-/** Sends a single HTTP request to a replica, with a timeout and a size limit. Connections are not reused. */
+/**
+ * kvctl's HTTP client, for the commands that use a replica's HTTP API instead of @kvd/client, such as `status` and
+ * `member`. Each request has its own connection, a timeout and a limit on the response size. Also has helpers for
+ * reading JSON responses.
+ */
 import type { TlsDialler } from '@kvd/client';
 import { errorMessage, type JsonFields, tokenHeaders, describeWrongEndpoint } from '@kvd/protocol';
 import { once } from 'node:events';
@@ -62,6 +66,7 @@ export async function httpCall(
     headers: { ...contentType, ...headers },
     signal,
   });
+  // For a host name, the timer first limits the DNS lookup, and is restarted with `timeoutMs` once that is done.
   let timer = abortIn(isIP(splitAddress(address).host) === 0 ? LOOKUP_MS_MAX : timeoutMs);
   request.on('socket', (socket) =>
     socket.once('lookup', () => {
@@ -101,6 +106,7 @@ export function openRequest(
       ...options,
       headers,
       agent: false,
+      // `tls` is a function that returns the TLS options for a new connection.
       ...tls?.(),
     })
     .on('error', () => undefined);
@@ -128,7 +134,7 @@ function connectionErrorText(error: NodeJS.ErrnoException, address: string): str
     case 'EAI_AGAIN':
       return 'no such host';
     default:
-      // The message is 'connect EHOSTUNREACH 10.0.0.1:15000'.
+      // Remove the address, which the caller adds, from a message such as 'connect EHOSTUNREACH 10.0.0.1:15000'.
       return message.replace(` ${address}`, '');
   }
 }
@@ -155,7 +161,7 @@ export function fieldsIn(body: string): JsonFields {
   }
 }
 
-/** The objects in a field of JSON that should be a list. */
+/** Returns the elements of a JSON array that are objects. Empty if `list` is not an array. */
 export function objectsIn(list: unknown): JsonFields[] {
   return Array.isArray(list) ? list.filter((each) => typeof each === 'object' && each !== null) : [];
 }

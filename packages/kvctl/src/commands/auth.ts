@@ -1,6 +1,9 @@
 /**
- * `kvctl auth` and `kvctl token`: authentication, tokens and permissions. A new token is generated locally and only its
- * id is sent, so the secret appears nowhere but on stdout.
+ * `kvctl auth` and `kvctl token`: enable authentication, and manage tokens. A token is a secret that a client sends to
+ * authenticate. It has a name, permissions on keys, and optionally an expiry, rate limits and storage quotas.
+ *
+ * kvctl generates each secret locally and sends the cluster only the token's id, which is a hash of the secret. The
+ * secret therefore appears nowhere but on stdout.
  */
 import { type JsonFields, prefixEnd, TOKEN_RATE_MAX, tokenIdOf, type TokenStorageUsage } from '@kvd/protocol';
 import { CONNECTION_OPTIONS } from '../cli/define/globals.js';
@@ -23,10 +26,10 @@ import { usage } from '../errors.js';
 import { objectsIn } from '../http.js';
 import { fetchAuthStatus, changeAuth, newToken, recoverAdmin } from '../auth/auth-client.js';
 
-/** A leader election may have to finish first. */
+/** The default timeout of `auth recover`. It is long because a leader election may have to finish first. */
 const RECOVER_MS = 15_000;
 
-/** A rate limit or quota of a token. `none` removes it. */
+/** Defines an option for a rate limit or quota. The value `none` is sent as 0, which removes the limit. */
 const limit = (
   describe: string,
   reader: (input: string, flag: string) => number,
@@ -41,6 +44,7 @@ const tokenOptions = {
   'write-only': repeatable('grant write-only access to this prefix'),
   range: repeatable(
     "grant access to a key range: read, write or write-only, the first key, and the exclusive end ('' for none)",
+    // Each --range takes three arguments.
     3,
   ),
   role: repeatable(
@@ -121,7 +125,8 @@ export const AUTH_COMMANDS: CommandRows = {
     summary: "replace a token's permissions, or change its limits; the secret is kept",
     globalOptions: CONNECTION_OPTIONS,
     options: tokenOptions,
-    // The expiry and limits are kept unless they are given. The permissions are kept if only limits are given.
+    // The token keeps its expiry and each limit unless the command line gives a new one. Its permissions are replaced,
+    // except when the command line has a rate limit or quota and no permission option.
     run: async (context, args) => {
       const limits = limitsIn(args);
       const { rate, rateBytes, maxKeys, maxBytes } = args;
@@ -137,6 +142,7 @@ export const AUTH_COMMANDS: CommandRows = {
     summary: 'list the tokens, without their secrets',
     globalOptions: CONNECTION_OPTIONS,
     run: async (context) => {
+      // `true` also requests the list of tokens.
       for (const token of objectsIn((await fetchAuthStatus(context, true)).tokens))
         await context.out.result(token, tokenText(token));
     },
@@ -160,7 +166,10 @@ export const AUTH_COMMANDS: CommandRows = {
   }),
 };
 
-/** The permissions of the token, in the format of /v1/auth. */
+/**
+ * Converts the permission options to fields of a /v1/auth request. Read and write prefixes have their own fields. Each
+ * write-only prefix is sent as the equivalent key range.
+ */
 function permissionsIn(args: Args<typeof tokenOptions>): JsonFields {
   const { write, writeOnly, range, role, admin } = args;
   const ranges: object[] = writeOnly.map((from) => ({
@@ -198,22 +207,30 @@ function limitsIn({ name, ttl, rate, rateBytes, maxKeys, maxBytes }: Args<typeof
   return { name, ends: ttl && Date.now() + parseDurationMs(ttl), rate, rateBytes, maxKeys, maxBytes };
 }
 
-/** Generates a token and prints it only after the cluster has stored it. */
+/**
+ * Generates a token and prints it only after the cluster has stored it. `body` builds the /v1/auth request from the new
+ * token's id.
+ */
 async function issueToken(context: Context, name: string, body: (id: string) => unknown): Promise<void> {
   const token = newToken();
   try {
     await changeAuth(context, body(tokenIdOf(token)));
   } catch (error) {
-    // The change may have been applied although its response was lost. In that case this is the only copy of the
-    // secret.
+    // The cluster may have stored the token although the response was lost, and this process has the only copy of the
+    // secret. So try to authenticate with the new token, and print it if the cluster recognizes it.
     const status = await fetchAuthStatus(context, false, token).catch(() => null);
     if (status?.['name'] !== name) throw error;
   }
   await context.out.result({ name, token }, token);
 }
 
+/**
+ * Formats one line of `token list`. `grants` are permissions on prefixes, `ranges` are permissions on key ranges,
+ * `ends` is the expiry time, and `held` counts the token's sessions, leases and idempotency keys.
+ */
 function tokenText(token: JsonFields): string {
   const { name, admin, grants, ranges, roles, password, ends, held } = token;
+  // In kvd's JSON, bytes that are not UTF-8 are in a field with the suffix Base64, such as `prefixBase64`.
   const shown = (fields: JsonFields, field: string): string =>
     JSON.stringify(fields[field] ?? fields[`${field}Base64`]);
   const rangeText = (range: JsonFields): string =>
@@ -244,8 +261,8 @@ function limitsText(token: JsonFields): string {
 }
 
 /**
- * Formats the token's use of the memory that all tokens share. Empty if it uses none, or if older replicas do not
- * report it.
+ * Formats how many client sessions, leases and HTTP idempotency keys the token has. The cluster limits these for all
+ * tokens together. Empty if the token has none, or if the replica is too old to report them.
  */
 function sharedUsageText(held: unknown): string {
   const { sessions = 0, leases = 0, idempotencyKeys = 0 } = (held ?? {}) as Readonly<Record<string, number>>;

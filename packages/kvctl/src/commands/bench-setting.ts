@@ -1,15 +1,18 @@
-/** Validates the options of a benchmark run and fills in defaults that depend on other options. Pure. */
+/** Validates the options of `kvctl bench` and fills in defaults that depend on other options. No I/O. */
 import { VALUE_BYTES_MAX, WATCHES_PER_CONNECTION_MAX } from '@kvd/protocol';
 import { usage } from '../errors.js';
 import { workloadOf } from '@kvd/bench';
 import { type BenchSettings, TIMESTAMP_BYTES, type Workload, type WorkloadName } from '@kvd/bench/load';
 
 export const DURATION_MS = 10_000;
-/** The default of --in-flight for a closed loop, and for an open loop (with --rate). */
+/**
+ * The default of --in-flight. In a closed loop, each response triggers the next request. In an open loop (--rate),
+ * requests start at a fixed rate.
+ */
 const IN_FLIGHT = { closed: 64, open: 1_024 };
 /**
- * The bytes of keys and values that a connection may have in flight or queued, less an allowance for the keys
- * (@kvd/client, ConnectOptions).
+ * The most bytes of values that the benchmark may have in flight on one connection. This is the client's limit on
+ * pending bytes (ConnectOptions in @kvd/client), less an allowance for the keys.
  */
 const IN_FLIGHT_BYTES_MAX = 64 * 1024 * 1024;
 
@@ -71,6 +74,7 @@ export function toBenchSettings(args: BenchArgs): BenchSettings {
 
 /** The client rejects requests beyond the capacity of a connection, so the run would measure only rejections. */
 function checkInFlightBytes({ mix }: Workload, inFlight: number, valueBytes: number): void {
+  // `mix` has a field for each kind of operation in the workload. A transaction writes two values.
   const values = mix.txn === undefined ? 1 : 2;
   const writes = Object.keys(mix).some((kind) => kind !== 'get' && kind !== 'scan');
   if (!writes || inFlight * values * valueBytes <= IN_FLIGHT_BYTES_MAX) return;

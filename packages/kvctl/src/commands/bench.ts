@@ -21,6 +21,7 @@ export async function bench(context: Context, args: BenchArgs): Promise<ExitCode
   });
   const run = new Bench(settings, clients, stop.signal);
   const {
+    // All keys of this run begin with `prefix`. `meter` collects the measurements.
     keys: { prefix },
     meter,
   } = run;
@@ -59,6 +60,7 @@ export async function bench(context: Context, args: BenchArgs): Promise<ExitCode
   return exitCode ?? (meter.stats().count > 0 ? EXIT.done : EXIT.negative);
 }
 
+/** Opens `count` connections. If any fails, closes the rest and throws. */
 async function connectAll(context: Context, count: number): Promise<readonly KvdClient[]> {
   const outcomes = await Promise.allSettled(Array.from({ length: count }, () => context.connect()));
   const clients = outcomes.flatMap((outcome) => (outcome.status === 'fulfilled' ? [outcome.value] : []));
@@ -68,6 +70,7 @@ async function connectAll(context: Context, count: number): Promise<readonly Kvd
   throw failed.reason;
 }
 
+/** Describes the cluster under test, for the benchmark report. */
 async function targetOf({ endpoints, timeoutMs, stragglersMs, tls }: Context): Promise<BenchTarget> {
   const reports = await fetchReplicaReports(endpoints, timeoutMs, stragglersMs, tls);
   const reachable = reports.filter((report) => report.reachable);

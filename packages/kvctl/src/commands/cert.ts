@@ -1,6 +1,7 @@
 /**
- * `kvctl cert`: creates and renews the certificates in a CA directory, and shows the certificate of a file or a
- * replica.
+ * `kvctl cert`: a small certificate authority (CA) for kvd's TLS. `create` and `renew` work on a directory that holds a
+ * certificate file and a key file for the CA and for each subject, which is a replica's host or a client's name. `show`
+ * prints the certificate in a file, or the one that a running replica presents.
  */
 import { certificatesIn, matchesHost } from '@kvd/protocol';
 import { createPublicKey, X509Certificate } from 'node:crypto';
@@ -23,12 +24,13 @@ import type { Output } from '../io/output.js';
 const DAYS_MAX = 365;
 
 const FILE_BYTES_MAX = 1024 * 1024;
+/** Matches HOST:PORT, optionally written as an https URL. The group is HOST:PORT. */
 const ADDRESS = /^(?:https:\/\/)?([^/]+:\d{1,5})\/?$/;
 
 const dir = text('the directory of the CA (required)');
 const days = integerOr(`validity period in days, at most ${DAYS_MAX} [${DAYS_MAX}]`, DAYS_MAX, 1, DAYS_MAX);
 
-/** A repeatable option with comma-separated names. */
+/** Defines a repeatable option whose value is a comma-separated list: `--hosts a,b --hosts c` gives three names. */
 const names = <T>(
   describe: string,
   parse: (option: string, name: string) => T,
@@ -56,10 +58,12 @@ export const CERT_COMMANDS: CommandRows = {
       days,
       overwrite: flag('replace certificates and keys that exist; never those of the CA'),
     },
-    // Creates only what is missing. A key without a certificate, as a crash may leave behind, gets one.
+    // Without --overwrite, only missing files are created. If a crash left a key without a certificate, the certificate
+    // is issued for that key.
     run: async ({ out }, { dir, days, overwrite, hosts = [], also = [], client = [] }) => {
       if (hosts.length + client.length === 0) throw usage('specify --hosts a,b,127.0.0.1 or --client NAME');
       if (hosts.length === 0 && also.length > 0) throw usage('--also has no effect: there are no --hosts');
+      // `typed` is the host as the user wrote it, which also names its files.
       const subjects = [...hosts.map(({ typed }) => typed), ...client];
       checkFileNames(subjects);
       const files = new CertificateFiles(dir);
@@ -78,9 +82,11 @@ export const CERT_COMMANDS: CommandRows = {
       for (const [index, name] of subjects.entries()) {
         const isMissing = !existing.includes(name);
         if (isMissing) {
+          // Reuse the subject's private key, unless it has none or --overwrite asks for a new one.
           const key = createPublicKey(
             (overwrite ? null : files.readKey(name)) ?? (await files.createKey(name, overwrite)),
           );
+          // `subjects` lists the hosts first, so `host` is undefined for a client.
           const host = hosts[index];
           const certificate = await (host
             ? authority.issueForHost(host, also, key, lifetime)
@@ -108,6 +114,7 @@ export const CERT_COMMANDS: CommandRows = {
       const nowMs = Date.now();
       const old = await files.openAuthority();
       const isDue = old.isDueForRenewal(nowMs);
+      // An intermediate CA can only be renewed by its issuer, so only a self-signed CA is renewed here.
       const isRenewed = isDue && old.isSelfSigned;
       const authority = isRenewed ? await old.renewed(nowMs) : old;
       if (authority.expiresAtMs <= nowMs)
@@ -145,6 +152,7 @@ export const CERT_COMMANDS: CommandRows = {
     options: { certificate: text('a file, or HOST:PORT of a replica; - reads it from stdin') },
     epilogue: 'Exits with 1 when the certificate has expired, or is not valid yet.',
     run: async (context, { certificate }) => {
+      // The argument is an address only if it looks like HOST:PORT and no file has that name.
       const [, address] = (!existsSync(certificate) && ADDRESS.exec(certificate)) || [];
       const certificates =
         address === undefined ? await fromFile(certificate) : [await fromReplica(address, context)];
@@ -153,6 +161,7 @@ export const CERT_COMMANDS: CommandRows = {
       for (const [index, each] of certificates.entries()) {
         const info = certificateInfoOf(each, nowMs);
         areValid &&= info.valid;
+        // Whether the certificate is valid for the host that presented it. Undefined for a certificate from a file.
         const isNamed = address && matchesHost(each, hostOf(address));
         const lines = [
           `subject  ${subjectText(info)}`,
@@ -195,6 +204,7 @@ function certificatePrinter(out: Output, files: CertificateFiles, nowMs: number)
   };
 }
 
+/** Reads all certificates of a PEM file, or the single certificate of a DER file. */
 async function fromFile(file: string): Promise<readonly X509Certificate[]> {
   const bytes = await readAll(file, FILE_BYTES_MAX);
   const text = bytes.toString('latin1');
@@ -207,12 +217,13 @@ async function fromFile(file: string): Promise<readonly X509Certificate[]> {
   }
 }
 
-/** Accepts any certificate, even one that clients would reject, because it is only displayed. */
+/** Fetches a replica's certificate by a TLS handshake. It is not verified, because it is only displayed. */
 async function fromReplica(address: string, { timeoutMs }: Context): Promise<X509Certificate> {
   const host = hostOf(address);
   const socket = connectTls({
     host,
     port: splitAddress(address).port,
+    // Server name indication (SNI) allows only host names, not IP addresses.
     servername: isIP(host) === 0 ? host : '',
     rejectUnauthorized: false,
   });
@@ -250,7 +261,7 @@ function connectErrorReason({ code, message }: NodeJS.ErrnoException): string {
   return code === 'ENOTFOUND' ? 'there is no such host' : message;
 }
 
-/** @throws CliError usage when it is not HOST:PORT */
+/** Returns the host, without the brackets of IPv6. @throws CliError usage if `address` is not HOST:PORT */
 function hostOf(address: string): string {
   if (!URL.canParse(`https://${address}`)) throw usage(`'${address}' is neither a file nor HOST:PORT`);
   return new URL(`https://${address}`).hostname.replace(/^\[(.+)\]$/, '$1');

@@ -1,4 +1,8 @@
-/** `kvctl chaos`: shows and changes the fault injection settings of running replicas. */
+/**
+ * `kvctl chaos`: shows and changes the fault injection settings of running replicas, through /v1/chaos. With fault
+ * injection on, a replica stops its own Paxos roles at random: in each interval a failure occurs with probability
+ * `failRate`, and the failed role stays down for `downMs`.
+ */
 import { CONNECTION_OPTIONS } from '../cli/define/globals.js';
 import { flag, fraction, HOUR_MS, optionalText, number } from '../cli/option-kinds.js';
 import { REPLICA_ID_MAX } from '../cli/peers.js';
@@ -22,6 +26,7 @@ export const CHAOS_COMMANDS: CommandRows = {
       const reports = id === undefined ? await context.replicas() : [await replicaOf(context, id)];
       for (const report of reports) {
         if (report.reachable) await printSettings(context, report, 'GET');
+        // The id is 0 if it is unknown.
         else context.out.log(`kvctl: replica ${report.id || report.address}: ${report.error}`);
       }
       return reports.some((report) => report.reachable) ? EXIT.done : EXIT.unavailable;
@@ -85,7 +90,7 @@ async function replicaOf(context: Context, id: number): Promise<ReplicaReport> {
   throw unavailable(`no replica ${id} is known at ${context.endpoints.join(', ')}${details}`);
 }
 
-/** Returns the response body. */
+/** Sends an HTTP request to one replica, with `change` as its JSON body. Returns the response body. */
 async function call(
   { timeoutMs, tls }: Context,
   { id, address }: ReplicaReport,

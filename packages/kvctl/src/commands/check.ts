@@ -1,6 +1,6 @@
 /**
- * `kvctl check`: runs the consistency checker on a recorded history, in any format that it supports. Contacts no
- * replica.
+ * `kvctl check`: runs the consistency checker (@kvd/checker) on a history file. As in Jepsen, a history records the
+ * operations that clients issued and the results that they saw, one per line. Contacts no replica.
  */
 import {
   checkHistory,
@@ -20,12 +20,13 @@ import type { Context } from '../context.js';
 import { CliError, EXIT, type ExitCode, fsErrorReason, usage } from '../errors.js';
 import { nameOf, openText, readLines } from '../io/input.js';
 
-/** A scan is one line, however many entries it has. */
+/** Lines can be this long because a scan is recorded on one line, with all the entries that it returned. */
 const LINE_BYTES_MAX = 64 * 1024 * 1024;
 
 export interface CheckArgs {
   readonly file: string;
   readonly format: Format;
+  /** The file to write an HTML report to. */
   readonly report?: string | undefined;
   /** Seconds. */
   readonly timeLimit: number;
@@ -52,7 +53,7 @@ async function checkFile({
   try {
     const parser = new HistoryParser(format);
     for await (const { line, bytes } of readLines(openText(file), LINE_BYTES_MAX)) {
-      // Different bytes that are not UTF-8 would decode to the same text.
+      // Reject invalid UTF-8: two different invalid byte sequences would decode to the same text and compare equal.
       if (!isUtf8(bytes)) throw new HistoryError('HISTORY_MALFORMED', describeInvalidUtf8(bytes), line);
       const text = bytes.toString('utf8');
       try {

@@ -1,4 +1,8 @@
-/** `kvctl cluster`: manages a local cluster, whose processes outlive the command. */
+/**
+ * `kvctl cluster`: runs a cluster on this machine, and injects faults into it. Each replica is a background kvd process
+ * that keeps running after kvctl exits. The cluster's files are in one directory (--dir), through which later commands
+ * find the processes.
+ */
 import { flag, number, oneOf, parsedOr, parseInteger } from '../cli/option-kinds.js';
 import { REPLICA_ID_MAX } from '../cli/peers.js';
 import { type AnyCommandRow, command, type OptionKind, type CommandRows } from '../cli/command-table.js';
@@ -34,15 +38,18 @@ const replica = parsedOr('the id of the replica, or leader', undefined, (input):
 });
 const role = oneOf(ROLES, `one of ${ROLES.join(', ')}`);
 
-/** The state of a replica before an action that undoes another one. */
+/**
+ * For each action that undoes a fault, the state that the fault left the replica in. It resolves the argument `leader`:
+ * `kvctl cluster resume leader` means the paused former leader, not the replica that leads now.
+ */
 const STATE_BEFORE: Readonly<Record<string, ReplicaProcess['state']>> = {
   resume: 'paused',
   reconnect: 'cut-off',
 };
-/** The state of a replica after an action that sends a signal. */
+/** The state that a replica will have after `pause` (SIGSTOP) or `resume` (SIGCONT). */
 const STATE_AFTER: typeof STATE_BEFORE = { pause: 'paused', resume: 'running' };
 
-/** Builds the table row of a command that applies `action` to one replica. */
+/** Defines a subcommand that applies a fault action, such as `kill`, to one replica and prints the replica's state. */
 const replicaCommand = (
   action: string,
   summary: string,
@@ -60,7 +67,7 @@ const replicaCommand = (
         context.out.log(
           `replica ${id} has lost its disk; start it with: ${clusterCommand(`restart ${id}`, args.dir)}`,
         );
-      // A signal may not have arrived yet.
+      // The process may not have received SIGSTOP or SIGCONT yet, so print the state that it is about to have.
       await printProcess(context, { ...cluster.processOf(id), ...defined({ state: STATE_AFTER[action] }) });
     },
   });
@@ -168,13 +175,14 @@ export const CLUSTER_COMMANDS: CommandRows = {
         throw refused(`the cluster in ${cluster.dir} is down: start it with: ${clusterCommand('up', dir)}`);
       const id = cluster.add(witness);
       const { addresses } = cluster;
+      // The leader lists a replica as `waiting` once that replica has contacted it but is not yet a member.
       const leader = new MembersClient(addresses, context.timeoutMs, cluster.tls);
       await start(context, cluster, [id]);
       if (
         !(await pollUntil(READY_MS, async () => (await leader.list()).waiting.some((each) => each.id === id)))
       )
         throw unavailable(`replica ${id} is running, but has not contacted the leader`);
-      // The endpoints of this command may belong to another cluster.
+      // If kvctl's current --endpoints do not point at this local cluster, the suggested command needs its own -e.
       const endpoints = context.endpoints.some((known) => addresses.includes(known))
         ? ''
         : ` -e ${addresses[0]}`;
@@ -202,8 +210,8 @@ export const CLUSTER_COMMANDS: CommandRows = {
 };
 
 /**
- * Starts replicas and waits until they are ready. With --timeout, the wait includes startup. Without it, a replica may
- * take any time to verify its disk, and then has READY_MS.
+ * Starts replicas and waits until they are ready to serve. With --timeout, that one limit covers the whole wait.
+ * Without it, a replica may take any time to verify its data directory, and must then become ready within READY_MS.
  */
 async function start({ args }: Context, cluster: LocalCluster, ids: readonly number[]): Promise<void> {
   await cluster.start(ids);
@@ -211,6 +219,7 @@ async function start({ args }: Context, cluster: LocalCluster, ids: readonly num
   await Promise.all(ids.map((id) => cluster.waitReady(id, wait)));
 }
 
+/** Prints one line about a replica's process. Only `cluster status` passes `role` (such as leader) and `ready`. */
 function printProcess(
   { out }: Context,
   { id, address, pid, state }: ReplicaProcess,

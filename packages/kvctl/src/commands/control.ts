@@ -1,15 +1,17 @@
 /**
- * `kvctl cluster control`: injects and clears faults in a local cluster, driven by JSON lines on stdin. A replica runs
- * it on behalf of its console (packages/kvd/src/faults/local-cluster.ts), and forwards the bodies of `POST /v1/local`:
+ * `kvctl cluster control`: lets kvd's web console inject and clear faults in a local cluster (one started by `kvctl
+ * cluster up`). The replica that serves the console runs this command as a child process
+ * (packages/kvd/src/faults/local-cluster.ts) and forwards the body of each `POST /v1/local` to it. Requests arrive on
+ * stdin and responses go to stdout, as JSON lines matched by `id`. For example:
  *
- *     {"id":1}                              {"id":1,"directory":"…","replicas":[…],…}
- *     {"id":2,"do":"kill","replica":3}      {"id":2}
- *     {"id":3,"do":"kill","replica":9}      {"id":3,"refused":"there is no replica 9; …"}
+ * `{"id":1}` has no action and gets a description of the cluster: `{"id":1,"directory":"…","replicas":[…],…}`.
  *
- * When stdin closes, requests in progress are completed, although the replica that sent them may be gone by then.
+ * `{"id":2,"do":"kill","replica":3}` gets `{"id":2}` on success, or `{"id":2,"refused":"…"}` if it is invalid. A
+ * response has `failed` instead of `refused` if a replica was unavailable.
  *
  * The action `cut` creates a network partition, and `mend` heals it. Other actions apply to one replica
- * (cluster/faults.ts).
+ * (cluster/faults.ts). When stdin closes, for example because the parent replica was killed, requests in progress are
+ * still completed.
  */
 import type { JsonFields } from '@kvd/protocol';
 import { DRILLS } from '@kvd/drills';
@@ -33,8 +35,9 @@ export async function clusterControl({ out }: Context, dir: string): Promise<voi
   const lastAction = new Map<number, Promise<void>>();
 
   async function handleRequest(request: JsonFields): Promise<JsonFields | void> {
-    // The layout may have changed since the previous request.
+    // Reopen the cluster for each request, because replicas may have been added since the previous one.
     const cluster = openExisting(dir);
+    // The Authorization header to send with the fault requests to the replicas.
     const authorization = typeof request.authorization === 'string' ? request.authorization : '';
     if (request.do === undefined) return describeCluster(cluster);
     if (request.do === 'mend') return healLinks(cluster, authorization);
@@ -45,6 +48,7 @@ export async function clusterControl({ out }: Context, dir: string): Promise<voi
       request.do === 'restart'
         ? restart(cluster, id)
         : applyFaultAction(cluster, id, request.do, request, authorization);
+    // Run after the previous action on this replica, whether that succeeded or failed.
     const work = (lastAction.get(id) ?? Promise.resolve()).then(act, act);
     lastAction.set(id, work);
     return work;
@@ -69,6 +73,10 @@ export async function clusterControl({ out }: Context, dir: string): Promise<voi
   await allResponded;
 }
 
+/**
+ * Describes the cluster for the console: its processes, the drills (the fault scenarios of `kvctl drill`), and the
+ * links that are currently severed (`cuts`). A drill's `skipped` says why it cannot run on this machine.
+ */
 function describeCluster(cluster: LocalCluster): JsonFields {
   const drills = DRILLS.map(({ name, about, unsupportedReason }) => ({
     name,
@@ -76,6 +84,7 @@ function describeCluster(cluster: LocalCluster): JsonFields {
     skipped: unsupportedReason?.() ?? null,
   }));
   const replicas = cluster.processes().map(({ id, address, state }) => ({ id, address, state }));
+  // A restarted process forgets its severed links. So a link counts only while one of its ends has the recorded pid.
   const cuts = readSeveredLinks(cluster)
     .filter(({ between, pids }) =>
       between.some((id, end) => pids[end] !== null && cluster.processOf(id).pid === pids[end]),
@@ -84,7 +93,10 @@ function describeCluster(cluster: LocalCluster): JsonFields {
   return { directory: cluster.dir, replicas, drills, cuts };
 }
 
-/** Resolves once the replica is ready, or is running but not ready in time, since the others may be down. */
+/**
+ * Restarts a replica. Fails only if its process does not stay up. A replica that runs but is not ready counts as
+ * restarted, because it cannot become ready while a majority is down.
+ */
 async function restart(cluster: LocalCluster, id: number): Promise<void> {
   await cluster.stop(id);
   await cluster.start([id]);
@@ -98,14 +110,16 @@ type PartitionSides = readonly (readonly number[])[];
 
 /** A severed network link. It is recorded in DIR/cuts.json, so that every console page can show it. */
 interface SeveredLink {
+  /** The ids of the two replicas, the lower one first. */
   readonly between: readonly number[];
-  /** The pids at both ends. The link is healed once both processes are gone. */
+  /** The pids of those replicas when the link was severed, or null for a replica that had no process. */
   readonly pids: readonly (number | null)[];
   readonly untilMs: number;
 }
 
 /**
- * Creates a network partition. Each end severs the link itself and heals it after `seconds`.
+ * Creates a network partition. Each replica is told to cut itself off from the other sides, and to reconnect after
+ * `seconds`.
  *
  * @throws CliError if a replica does not exist, is on two sides, or rejects the request
  */
@@ -118,6 +132,7 @@ async function cutLinks(
   const ids = sides.flat().map((id) => cluster.checkReplicaId(id));
   if (new Set(ids).size < ids.length) throw usage('a replica can only be on one side of a partition');
   // If one end of a link is not running, the link is severed at the other end only.
+  // A replica in the state `cut-off` is running too, but isolated by `kvctl cluster cut-off`.
   const running = cluster.idsOf('running', 'cut-off').filter((id) => ids.includes(id));
   if (running.length === 0) throw refused('none of these replicas is running');
   const ms = seconds * 1000;

@@ -1,6 +1,7 @@
 /**
- * `kvctl drill`: injects faults into a cluster of real processes under load, and checks the history that the clients
- * observed.
+ * `kvctl drill`: lists and runs drills. A drill is a Jepsen-style test (@kvd/drills): it starts a temporary cluster of
+ * real kvd processes, injects one scenario of faults while clients send requests, and checks the results that the
+ * clients observed for consistency.
  */
 import { RunSetupError, SEED_MAX } from '@kvd/bench';
 import {
@@ -31,13 +32,15 @@ export interface DrillArgs {
   readonly name: string;
   readonly replicas?: number | undefined;
   readonly seed?: number | undefined;
+  /** In seconds. */
   readonly duration: number;
   readonly clients: number;
+  /** The file to write an HTML report to. */
   readonly report?: string | undefined;
 }
 
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
-/** A killed replica may still write for a moment. */
+/** Options for rmSync(). It retries because a killed replica may still write for a moment. */
 const REMOVE = { recursive: true, force: true, maxRetries: 5, retryDelay: 50 } as const;
 const NAME_WIDTH = Math.max(...DRILLS.map(({ name }) => name.length)) + 2;
 
@@ -60,6 +63,7 @@ export async function drillRun(context: Context, args: DrillArgs): Promise<ExitC
   const stopListening = cleanUpOnExit(dir, results);
   const useColor = process.stdout.isTTY && process.stdout.hasColors();
   try {
+    // A template is a bootstrapped cluster that drills start from. One is created for each number of replicas.
     const templates = new Templates(dir);
     const seed = args.seed ?? Math.floor(Math.random() * SEED_MAX);
     for (const drill of drills) {
@@ -137,6 +141,7 @@ async function runOne(
       dir,
       templates,
       progress,
+      // Drills that change the membership use the same code as `kvctl member`.
       members: { MembersClient, progressOf },
     });
   } catch (error) {
@@ -146,7 +151,7 @@ async function runOne(
   }
 }
 
-/** Removes all data except that of failed drills. */
+/** Removes the temporary files in `dir`, but keeps the directory (`scratch`) of each failed drill for debugging. */
 function removeScratchData(dir: string, results: readonly DrillResult[]): void {
   const keptDirectories = results.flatMap((result) =>
     result.verdict === 'failed' && result.scratch !== null ? [path.basename(result.scratch)] : [],
@@ -158,13 +163,13 @@ function removeScratchData(dir: string, results: readonly DrillResult[]): void {
 }
 
 /**
- * Cleans up if the process exits early: on Ctrl-C, or when its terminal or the reader of its output goes away. The
- * replicas exit with this process, and only the data of failed drills is kept. Until the returned function is called,
- * the exit code is "unknown".
+ * Installs handlers that remove the temporary files if kvctl exits early: on Ctrl-C, or when its terminal or output
+ * pipe is closed. The replicas exit together with kvctl. Also presets the exit code to EXIT.unknown, so that an
+ * unfinished run does not look like a pass. Returns a function that undoes both.
  */
 function cleanUpOnExit(dir: string, results: readonly DrillResult[]): () => void {
   const onSignal = (signal: NodeJS.Signals): void => process.exit(exitCodeOfSignal(signal));
-  // Runs last. The handlers that stop replicas and unmount disks are registered ahead of it.
+  // Must run after the exit handlers that stop replicas and unmount disks, which are registered ahead of this one.
   const onExit = (): void => {
     try {
       removeScratchData(dir, results);

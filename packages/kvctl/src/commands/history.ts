@@ -1,7 +1,10 @@
 /**
- * Commands for the key history (audit log). `kvctl log` and `blame` show what was done to keys, by whom and why.
- * `explain` traces a change through the replicas. `outcome` reports whether an operation was applied. `compact`
- * compacts the history or sets its retention.
+ * Commands for the history. kvd keeps past revisions of keys, as etcd does, and also records the time, author and
+ * reason of each revision.
+ *
+ * `kvctl log` and `blame` show what was done to keys, by whom and why. `explain` shows when each replica accepted and
+ * applied a change. `outcome` tells whether a write whose response was lost was applied. `compact` deletes old history,
+ * or sets how much is retained.
  */
 import { type HistoryOptions, type HistoryRevision, type KvdClient, KvdError } from '@kvd/client';
 import { historySentence } from '@kvd/health';
@@ -28,7 +31,11 @@ import { RESTORE_COMMANDS } from './restore.js';
 /** `log --last` holds this many revisions in memory. */
 const LAST_MAX = 100_000;
 
-/** The exit code and the explanation for each status that `kvctl outcome` can report. */
+/**
+ * The exit code and the explanation for each status that `kvctl outcome` can report. A client numbers its writes within
+ * a session, and the cluster keeps each write's result until the client confirms receiving it (`answered`) or the
+ * session expires (`forgotten`).
+ */
 const OUTCOMES = {
   applied: [EXIT.done, 'the operation was applied exactly once'],
   never: [EXIT.negative, 'the operation was not applied, and never will be'],
@@ -42,6 +49,7 @@ const OUTCOMES = {
   ],
 } as const;
 
+/** Special values that tell the cluster to go back to the retention set by kvd's command-line options. */
 const DEFAULT_RETENTION = { keepRevisions: DEFAULT_KEEP_REVISIONS, keepMs: DEFAULT_KEEP_MS };
 
 export const HISTORY_COMMANDS: CommandRows = {
@@ -62,7 +70,7 @@ export const HISTORY_COMMANDS: CommandRows = {
       if (limit !== undefined && last !== undefined) throw usage('--limit and --last are mutually exclusive');
       const range = key === undefined ? { prefix: context.bytes(prefix) } : { key: context.key(key) };
       await context.withClient(async (client) => {
-        // Start after the last revision before that time.
+        // Start at the first revision created at or after `since` (in ms): the one after the last earlier revision.
         if (since !== undefined) fromRevision = (await client.revisionAt(since - 1)).revision + 1;
         const query = { ...range, ...defined({ fromRevision, limit, signal: context.stop }) };
         let isEmpty = true;
@@ -104,6 +112,7 @@ export const HISTORY_COMMANDS: CommandRows = {
     },
     run: async (context, { slot, revision, operation, ...args }) => {
       const key = args.key === undefined ? undefined : context.key(args.key);
+      // Exactly one of the four selectors must be given. Its [name, value] pair becomes the URL query.
       const [query, secondQuery] = Object.entries(
         defined({ key: key && percentEncode(key), slot, revision, operation }),
       );
@@ -116,7 +125,8 @@ export const HISTORY_COMMANDS: CommandRows = {
         'GET',
         `/v1/slots?${query.join('=')}`,
       );
-      // Of the commands in the slot, pick the requested operation, or the last one that changed the key.
+      // A slot of the Paxos log holds a batch of commands. Pick the requested operation, or the last command that
+      // changed the key.
       const requestedChange = slotReport.commands.findLast((change) =>
         key ? changesKey(change, key) : operation !== undefined && change.operation === operation,
       );
@@ -127,6 +137,7 @@ export const HISTORY_COMMANDS: CommandRows = {
   'outcome [operation]': command({
     summary: 'find out whether an operation was applied',
     globalOptions: KEY_CONNECTION_OPTIONS,
+    // `form` gives the global options that each way of calling accepts: --hex and --base64 need --idempotency-key.
     form: ({ idempotencyKey }) =>
       idempotencyKey === undefined
         ? ['OPERATION', CONNECTION_OPTIONS]
@@ -193,6 +204,7 @@ function checkOperation(id: string | undefined): void {
     throw usage(`'${id}' is not a valid operation id: expected SESSION.NUMBER`);
 }
 
+/** True if the command names `key`, either in its own fields or in its list `keys`. */
 function changesKey(change: SlotCommand, key: Uint8Array): boolean {
   const [asText, asBase64] = [Buffer.from(key).toString(), Buffer.from(key).toString('base64')];
   return [change, ...objectsIn(change.keys)].some(
@@ -201,8 +213,8 @@ function changesKey(change: SlotCommand, key: Uint8Array): boolean {
 }
 
 /**
- * For `log --last N`, the first read starts N times this many revisions back. Each further read multiplies the distance
- * by this factor.
+ * `log --last N` first reads the last N × LOOK_BACK revisions. While it has fewer than N changes of the requested keys,
+ * it reads the chunk before that, each chunk LOOK_BACK times as long as the previous one.
  */
 const LOOK_BACK = 4;
 
@@ -217,7 +229,9 @@ async function readLastRevisions(
 ): Promise<HistoryRevision[]> {
   const { fromRevision: oldest = 1, signal } = options;
   let found: HistoryRevision[] = [];
+  // The exclusive end of the next chunk. Revisions from `end` on have been read.
   let end = (await client.revision(defined({ signal }))) + 1;
+  // Reads one chunk and prepends it to `found`, keeping only the newest `count` revisions.
   const readToEnd = async (from: HistoryOptions): Promise<void> => {
     const part: HistoryRevision[] = [];
     for await (const change of client.history(from)) {
@@ -232,7 +246,7 @@ async function readLastRevisions(
       await readToEnd({ ...options, fromRevision: start });
     } catch (error) {
       if (!isCompacted(error) || start === options.fromRevision) throw error;
-      // The history is compacted past that point. Read everything that is retained.
+      // `start` has been compacted, and the user did not ask for it explicitly. Read from the oldest retained revision.
       const { fromRevision: _, ...all } = options;
       await readToEnd(all);
       break;
@@ -283,6 +297,7 @@ async function blameAll(context: Context, client: KvdClient, key: Uint8Array): P
 /** Called when nothing was found. If compaction may be the cause, reports how far back the history goes. */
 async function printHistoryHorizon(context: Context): Promise<void> {
   const sentence = historySentence(await anyStatus(context));
+  // Print the sentence only if it names a revision. Without a number it reports no compaction.
   if (/\d/.test(sentence)) context.out.log(`kvctl: ${sentence}`);
 }
 

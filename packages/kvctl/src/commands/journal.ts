@@ -1,4 +1,7 @@
-/** `kvctl journal`: appends to, reads, trims and lists journals. */
+/**
+ * `kvctl journal`: appends to, reads, trims and lists journals. A journal is a named, append-only list of entries with
+ * increasing indexes, like a Kafka partition. It is stored in kvd's keys, and is unrelated to the Paxos log.
+ */
 import { journalEntryJson } from '@kvd/protocol';
 import { CONNECTION_OPTIONS, WRITE_OPTIONS, KEY_WRITE_OPTIONS } from '../cli/define/globals.js';
 import { flag, HOUR_MS, HOURS_MAX, number, program, text } from '../cli/option-kinds.js';
@@ -19,7 +22,7 @@ export const JOURNAL_COMMANDS: CommandRows = {
     options: { name: journal, value: text('the entry; - reads it from stdin') },
     epilogue: 'The first append creates the journal.',
     run: async (context, { name, value }) => {
-      // Read before connecting, as put does.
+      // Read stdin before connecting, so that a slow producer does not use up the operation's timeout.
       const entry = value === '-' ? await readValue(context.encoding) : context.bytes(value);
       await context.withClient(async (client) => {
         const { index } = await client.journal(name).append(entry, context.changeOptions);
@@ -43,8 +46,11 @@ export const JOURNAL_COMMANDS: CommandRows = {
     run: (context, { name, from, follow, details, ...args }) =>
       context.untilStopped((client, stop) => {
         const entries = client.journal(name).read(defined({ from, follow, signal: stop.signal }));
+        // For each entry, emitEach() prints `json` or `text`, or runs the user's program with the variables of `env`.
+        // `position` names the entry in messages.
         return emitEach(context, args, stop, entries, (entry) => {
           const { index, value, wallMs, principal } = entry;
+          // `wallMs` is the time of the append (0 if unknown), and `principal` is its author.
           const when = details ? `\t${wallMs > 0 ? timeOf(wallMs) : ''}\t${escaped(principal)}` : '';
           return {
             json: journalEntryJson(entry, details),

@@ -1,4 +1,8 @@
-/** The key-value commands: `kvctl put`, `get`, `del`, `scan`, `search` and `txn`. */
+/**
+ * The key-value commands: `kvctl put`, `get`, `del`, `scan`, `search` and `txn`. Revisions, leases and transactions
+ * work as in etcd. `context.key()` and `context.bytes()` decode an argument according to --hex or --base64, and
+ * `context.changeOptions` carries the --reason that the history records with a write.
+ */
 import { type Entry, KvdError } from '@kvd/client';
 import { JsonObject, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
@@ -25,14 +29,15 @@ import { requestCluster } from '../replicas.js';
 import { parseTxnText } from '../script/txn-text.js';
 import { revisionOf } from './restore.js';
 
-/** Allows for two digits per byte, plus line breaks. */
+/** The limit on a hex or base64 value from stdin. It allows for two digits per byte, plus line breaks. */
 const ENCODED_BYTES_MAX = 3 * VALUE_BYTES_MAX;
+/** The command that an error message suggests for deleting every key. */
 const DELETE_ALL = `echo '{"then":[{"deleteRange":{"from":""}}]}' | kvctl txn -`;
 
-/** The JSON is larger than the request it is encoded into. The HTTP API has the same limit. */
+/** The limit on a `txn` file, as in the HTTP API. A transaction is larger as JSON than as a binary request. */
 const TXN_BYTES_MAX = 2 * REQUEST_BYTES_MAX;
 
-/** Hits per response. This keeps a response within 1 MiB even for long keys full of control characters. */
+/** Matches per `search` request. A response then stays within kvctl's 1 MiB limit, even for long, escaped keys. */
 const PAGE_HITS = 32;
 
 export const KEY_COMMANDS: CommandRows = {
@@ -65,7 +70,7 @@ export const KEY_COMMANDS: CommandRows = {
         ...(ifAbsent && { ifAbsent }),
       };
       await context.withClient(async (client) => {
-        // This lease is never renewed.
+        // --ttl is implemented by a new lease that nobody renews.
         const ttlLease = ttlMs === undefined ? undefined : await client.lease.grant({ ttlMs });
         try {
           const { revision } = await client.put(keyBytes, bytes, {
@@ -74,7 +79,7 @@ export const KEY_COMMANDS: CommandRows = {
           });
           await context.out.result({ revision, lease: ttlLease?.id.toString() }, `revision ${revision}`);
         } catch (error) {
-          // If the outcome is unknown, the key may exist and still needs its lease.
+          // Revoke the new lease only if the put definitely failed. Otherwise the key may exist and needs the lease.
           if (error instanceof KvdError && error.outcome === 'not-done')
             await ttlLease?.revoke().catch(() => undefined);
           throw error;
@@ -97,6 +102,7 @@ export const KEY_COMMANDS: CommandRows = {
       if (raw && context.out.format === 'json') throw usage('--raw and -o json are mutually exclusive');
       const wanted = keys.map((key) => context.key(key));
       return context.withClient(async (client) => {
+        // The revision that --revision or --at selects. Undefined without those options.
         const pastRevision = await revisionOf(context, client, pointInTime);
         // Read all values at the same revision.
         const revision = pastRevision ?? (wanted.length > 1 ? await client.revision() : undefined);
@@ -106,6 +112,7 @@ export const KEY_COMMANDS: CommandRows = {
           const entry = await client.get(key, defined({ revision }));
           if (entry !== undefined) await showValue(context, entry, raw);
           else
+            // negative() prints the message to stderr and returns exit code 1.
             exitCode = context.out.negative('KVD_NOT_FOUND', `no such key${when}: ${context.display(key)}`);
         }
         return exitCode;
@@ -204,6 +211,7 @@ export const KEY_COMMANDS: CommandRows = {
       const scope = `in=${keys ? 'keys' : values ? 'values' : 'both'}&prefix=${percentEncode(context.bytes(prefix))}`;
       const baseUrl = `/v1/search?text=${percentEncode(wanted)}&${scope}&ignore_case=${ignoreCase}&consistency=${context.consistency}`;
       let found = 0;
+      // The key at which the next page starts. Null after the last page.
       let from: Uint8Array | null = new Uint8Array(0);
       while (from !== null && found < limit && !context.stop?.aborted) {
         const target: string = `${baseUrl}&limit=${Math.min(limit - found, PAGE_HITS)}&from=${percentEncode(from)}`;
@@ -214,6 +222,7 @@ export const KEY_COMMANDS: CommandRows = {
           target,
         );
         from = null;
+        // Each JSON line is a match, except a line with `more`, whose field `next` is where the next page starts.
         for (const line of lines) {
           const fields = new JsonObject(line, 'the response', '');
           if (line['more'] === true) from = fields.bytes('next');
@@ -245,6 +254,7 @@ export const KEY_COMMANDS: CommandRows = {
         const result = await client.transact(parts, context.changeOptions);
         await context.out.result(txnFields(result), txnText(result));
         // Fail, so that a script does not continue as if the transaction had been applied.
+        // `parts.failure` is the "else" branch.
         if (!result.succeeded && parts.failure.length === 0)
           throw new KvdError('KVD_CONDITION_FALSE', '"if" is false and there is no "else": nothing was done');
       });
@@ -263,7 +273,7 @@ export async function readValue(encoding: Encoding): Promise<Uint8Array> {
   }
 }
 
-/** Appends a newline to a text value that lacks one, unless `raw` is set. */
+/** Prints a value for `get`. Unless `raw` is set, text gets a trailing newline (byte 10) if it lacks one. */
 async function showValue(context: Context, entry: Entry, raw: boolean): Promise<void> {
   const { out } = context;
   if (out.format === 'json') return out.result(entryFields(entry));

@@ -19,7 +19,7 @@ export const LEASE_COMMANDS: CommandRows = {
     epilogue: 'kvctl put --lease attaches keys, which are deleted when the lease expires.',
     run: (context, { seconds: ttlMs }) =>
       context.withClient(async (client) => {
-        // kvctl does not renew the lease, which outlives this process. A user who needs it for longer must renew it.
+        // The lease outlives this process, and nothing renews it unless the user runs `kvctl lease keep-alive`.
         const lease = String((await client.lease.grant({ ttlMs, ...context.changeOptions })).id);
         await context.out.result({ lease, ttlMs }, lease);
       }),
@@ -47,6 +47,7 @@ export const LEASE_COMMANDS: CommandRows = {
     run: (context, { lease }) =>
       context.withClient(async (client) => {
         await client.lease.keepAlive(lease);
+        // Look up the TTL in order to print it. The lease may have ended since the renewal.
         const { ttlMs } = (await client.lease.show(lease)) ?? {};
         if (ttlMs === undefined) return reportLeaseNotFound(context, lease);
         return context.out.result({ lease: String(lease), ttlMs }, `renewed for ${ttlMs / 1_000} s`);

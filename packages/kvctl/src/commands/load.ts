@@ -15,11 +15,12 @@ import { stopwatch, withProgress } from '../io/progress.js';
 import { FORMATS } from '../load/formats.js';
 import { anyStatus } from '../replicas.js';
 
-/** The options for loading a file, and those for --from. */
+/** Options that apply only to loading a file. ETCD_OPTIONS apply only to migrating from etcd with --from. */
 const FILE_OPTIONS = ['format', 'under', 'lease', 'fromLine'] as const;
 const ETCD_OPTIONS = ['fromUser', 'fromCa', 'fromCert', 'fromKey', 'prefix', 'delete'] as const;
 const LINES_MAX = 2 ** 31 - 1;
 
+/** The default timeout of each request to kvd during a migration from etcd. */
 const MIGRATION_TIMEOUT_MS = 60_000;
 
 const loadOptions = {
@@ -50,6 +51,7 @@ export const LOAD_COMMANDS: CommandRows = {
       const { file, from } = args;
       if ((file === undefined) === (from === undefined))
         throw usage('load takes a file (- is stdin), or the address of an etcd with --from');
+      // Find an option of the other mode that was given. An omitted option is undefined, false, or 'auto' (--format).
       const unusedOption = (file === undefined ? FILE_OPTIONS : ETCD_OPTIONS).find(
         (name) => args[name] !== undefined && args[name] !== (name === 'format' ? 'auto' : false),
       );
@@ -72,7 +74,7 @@ export const LOAD_COMMANDS: CommandRows = {
       await context.withClient(async (client) => {
         for await (const { keyBytes, value, lease } of client.scan(range)) {
           isEmpty = false;
-          // The `lease` field keeps load from making the key permanent.
+          // A leased key is marked with a `lease` field. Otherwise `kvctl load` would import it as a permanent key.
           const line = {
             ...bytesField('key', keyBytes),
             ...bytesField('value', value),
@@ -82,7 +84,7 @@ export const LOAD_COMMANDS: CommandRows = {
           await context.out.write(`${JSON.stringify(line)}\n`);
         }
       });
-      // A user who passes a file name here would otherwise assume that the file was written.
+      // `kvctl dump out.json` treats out.json as a prefix. Say so, or the user would assume that a file was written.
       if (isEmpty && prefix) context.out.log(`kvctl: no key begins with '${prefix}'; a dump goes to stdout`);
       if (leased > 0)
         context.out.log(
@@ -100,7 +102,11 @@ const KEY_BYTES_MIN = 20;
 /** For smaller files, the history check is not worth a request to the cluster. */
 const LARGE_BYTES = 256 * 1024;
 
-/** Warns in advance if loading a file of this size may evict older changes from the history. */
+/**
+ * Warns if loading a file of `length` bytes may push older revisions out of the cluster's history of changes. The
+ * history is limited by size (`bytesMax`, of which `bytes` are used), or else by `keepRevisions`. 0 means no limit. The
+ * check is an estimate, which assumes that the history grows by twice the size of the file.
+ */
 async function warnIfHistoryEvicted(context: Context, length: number): Promise<void> {
   if (length < LARGE_BYTES) return;
   const { history = {} } = await anyStatus(context);
@@ -125,10 +131,11 @@ async function load(
   { format, under, lease, fromLine }: Args<typeof loadOptions>,
 ): Promise<void> {
   const { encoding, changeOptions, stop, out } = context;
-  // In a script, an empty name usually comes from an unset variable.
+  // In a script, an empty prefix usually comes from an unset variable.
   if (under === '') throw usage('--under needs a non-empty prefix');
   await checkInput(file);
   const elapsed = stopwatch();
+  // The size of stdin is unknown. 0 turns off the warning and the progress bar.
   const length = file === '-' ? 0 : statSync(file).size;
   await warnIfHistoryEvicted(context, length);
   const { FileLoad } = await import('../load/file-load.js');
@@ -144,6 +151,7 @@ async function load(
   } finally {
     for (const notice of loading.notices()) out.log(`kvctl: ${notice}`);
   }
+  // `leftOut` counts the entries that were skipped.
   const { loaded, leftOut } = loading;
   const [ms, time] = elapsed();
   await out.result({ loaded, ...(leftOut > 0 && { leftOut }), ms }, `loaded ${loaded} entries in ${time}`);
@@ -162,13 +170,15 @@ async function migrateFromEtcd(
     cert: readPem('cert', args.fromCert),
     key: readPem('key', args.fromKey),
   };
-  // Not an option, because command lines are visible to every user of the machine.
+  // The password comes from the environment, because command lines are visible to every user of the machine.
   const password = process.env.KVCTL_FROM_PASSWORD ?? '';
   const etcd = new EtcdGateway({ url, user, password, tls }, context.stop);
   const elapsed = stopwatch();
-  // A busy cluster may need more time, and moving many keys takes long anyway.
+  // Use a longer timeout than other commands do: the cluster may be busy, and a migration takes long anyway.
   const requestOptions = { ...changeOptions, timeoutMs: context.args.timeout ?? MIGRATION_TIMEOUT_MS };
   const options = { prefix: context.bytes(args.prefix), deletes: args.delete, requestOptions };
+  // `keys` counts etcd's keys at `revision`, and `moved` counts those that this run wrote to kvd. `different` and
+  // `extra` come from the final comparison: keys that are missing or differ in kvd, and keys that only kvd has.
   const { revision, keys, moved, leases, deleted, tooLarge, different, extra } = await withProgress(
     'migrating',
     'keys',

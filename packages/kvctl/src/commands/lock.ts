@@ -1,7 +1,10 @@
 /**
- * `kvctl lock` and `kvctl elect`: hold a distributed lock or leadership while a program runs, or until stdin closes.
- * The program's own writes are not fenced automatically. It receives the fencing token, and is fenced if its
- * transactions compare the token with the createRevision of the holder's key.
+ * `kvctl lock` and `kvctl elect`: hold a distributed lock or leadership while a child process runs, or until stdin
+ * closes. As in etcd, each contender creates a leased key under `kvd/lock/NAME/` or `kvd/election/NAME/`. These keys
+ * form a wait queue, and the owner of the oldest key holds the lock. That key's createRevision is the fencing token.
+ *
+ * kvctl does not fence the child's writes. The child gets KVD_LOCK_KEY and KVD_LOCK_TOKEN in its environment, and can
+ * make its transactions conditional on that key still having that createRevision.
  */
 import { type Entry, type KvdClient, KvdError } from '@kvd/client';
 import { bytesField, type JsonFields } from '@kvd/protocol';
@@ -15,7 +18,7 @@ import { isLockQueueKey } from '../load/entry.js';
 import { runProgram } from '../program/program.js';
 import { anyAborted, type StopHandler } from '../stop.js';
 
-/** Timeout for looking up the holder of a lock. Without a majority there is no response. */
+/** Timeout for looking up the holder of a lock. It is short because a cluster without a majority never responds. */
 const HOLDER_LOOKUP_MS = 1_000;
 
 const DEFAULT_LOCK_TTL = '10';
@@ -39,6 +42,7 @@ export const LOCK_COMMANDS: CommandRows = {
         context,
         { kind: 'lock', name, ttlMs, program: args.program },
         async (client, options) => {
+          // The key's value is the user's name (--principal), so that waiters can report who holds the lock.
           const held = await client.lock.acquire(name, { ...options, tryOnce, value: context.principal });
           return [held, () => held.release(context.changeOptions)];
         },
@@ -49,6 +53,7 @@ export const LOCK_COMMANDS: CommandRows = {
   'elect <name> [value] [program]': command({
     summary: 'become the leader, or print who it is',
     globalOptions: [...KEY_READ_OPTIONS, ...WRITE_OPTIONS],
+    // `form` gives the global options that each way of calling accepts: without VALUE the command only reads.
     form: ({ value }) =>
       value === undefined ? ['NAME', KEY_READ_OPTIONS] : ['NAME VALUE', KEY_WRITE_OPTIONS],
     options: {
@@ -103,6 +108,11 @@ interface HeldLock {
   readonly signal: AbortSignal;
 }
 
+/**
+ * Calls `acquire`, runs the program or waits for stdin to close, and then releases the lock or leadership. `acquire`
+ * returns the held lock and a function that releases it. `stop` reports signals such as Ctrl-C, whereas the held lock's
+ * `signal` reports the loss of the lock.
+ */
 function runWhileHolding(
   context: Context,
   { kind, name, ttlMs, program, fields }: HoldRequest,
@@ -112,6 +122,7 @@ function runWhileHolding(
   ) => Promise<[held: HeldLock, giveBack: () => Promise<void>]>,
 ): Promise<ExitCode> {
   const { out, changeOptions, isShell } = context;
+  // `kvctl shell` reads its commands from stdin, so there a lock cannot be held until stdin closes.
   if (program.length === 0 && isShell) throw usage('in the shell this needs -- and a program to run');
   return context.untilStopped(async (client, stop) => {
     // Without --timeout, wait indefinitely.
@@ -127,7 +138,7 @@ function runWhileHolding(
       acquire(client, options),
     );
     try {
-      // A signal may have arrived before the program existed to receive it.
+      // If Ctrl-C or another signal arrived while the lock was being acquired, do not start the program.
       if (stop.receivedSignal !== null) return stop.exitCode;
       let exitCode: ExitCode;
       if (program.length > 0) {
@@ -136,7 +147,8 @@ function runWhileHolding(
           KVD_LOCK_TOKEN: String(token),
           KVD_LOCK_KEY: key,
         };
-        // The shell reads its own lines from stdin.
+        // `permit` makes runProgram() terminate the program if the lock is lost. In `kvctl shell` the program gets an
+        // empty stdin, so that it cannot consume the shell's commands.
         exitCode = await runProgram({
           argv: program,
           env,
@@ -166,7 +178,9 @@ function runWhileHolding(
 }
 
 /**
- * Distinguishes a lock that stayed held from an unreachable cluster. Both cause --timeout to expire.
+ * Awaits `acquired`. A timeout means either that the lock stayed held or that the cluster is unreachable. To tell
+ * which, this looks for a holder under the key prefix `queue`.
+ *
  * @throws KvdError KVD_CONDITION_FALSE: another client holds the lock
  */
 async function explainTimeout<T>(client: KvdClient, queue: string, acquired: Promise<T>): Promise<T> {
@@ -191,6 +205,7 @@ async function lockHolderOf(client: KvdClient, queue: string): Promise<Uint8Arra
   return first?.value;
 }
 
+/** Also returns when the lock is lost or kvctl receives a signal. */
 async function waitForStdinClose(lost: AbortSignal, stop: StopHandler): Promise<void> {
   const { stdin } = process;
   const ended = new Promise<void>((resolve) => {

@@ -1,4 +1,8 @@
-/** `kvctl member`: lists the members, changes the membership, and previews a change (dry run). */
+/**
+ * `kvctl member`: lists the members, changes the membership, transfers leadership, and previews a change (dry run). The
+ * cluster carries out a change in steps, in the background. kvctl submits the change, and then polls the membership
+ * report until it shows the requested result.
+ */
 import type { MemberChange, MembersReport } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Context } from '../context.js';
@@ -14,6 +18,7 @@ import { StopHandler } from '../stop.js';
 const POLL_MS = 100;
 
 export interface ChangeOptions {
+  /** Make the change even if the cluster's safety checks would refuse it. */
   readonly force: boolean;
   /** How long to wait for the change to complete. 0 waits only until it is in the log. */
   readonly waitMs: number;
@@ -24,14 +29,15 @@ export async function memberList(context: Context): Promise<ExitCode> {
   if (context.out.format === 'text') await context.out.write(`${membersText(report)}\n`);
   else {
     for (const member of report.members) await context.out.result(member);
+    // A waiting replica has contacted the cluster, but is not yet a member.
     for (const replica of report.waiting) await context.out.result({ waiting: true, ...replica });
   }
   return EXIT.done;
 }
 
 /**
- * Explains what a change would do, or without one shows the members. Exits with 1 when the change would be
- * refused.
+ * Dry run: prints the steps that `change` would take, or the members if `change` is null. Exits with 1 when the change
+ * would be refused.
  */
 export async function memberPlan(
   context: Context,
@@ -39,8 +45,11 @@ export async function memberPlan(
   force: boolean,
 ): Promise<ExitCode> {
   const report = await (await clientOf(context)).request({ change, plan: true, force });
+  // `tolerance` says how many failures the cluster can survive. A step's `refused` is the reason for refusing it, or
+  // ''.
   const { slot, leader, tolerance, message } = report;
   const isRefused = report.steps.some((step) => step.refused !== '');
+  // `during` and `after` predict the effect of a step. They are meaningless if even --force cannot take that step.
   const steps = report.steps.map((step) =>
     isFeasible(step) ? step : { ...step, during: null, after: null },
   );
@@ -74,8 +83,8 @@ export async function memberChange(
     const report = await waitUntilDone(context, client, { change, initialReport, waitMs, stop });
     if (report === null) return stop.receivedSignal === null ? EXIT.negative : stop.exitCode;
     const { message, steps } = initialReport;
-    // The message is 'chosen' only if a change went into the log. Otherwise the replica may have been removed earlier,
-    // or the id may be a typo.
+    // The cluster's message is 'chosen' only if a change was committed to the log. A removal with no steps and another
+    // message named a non-member: the replica was removed earlier, or the id is a typo.
     const wasNotMember = change.type === 'remove' && steps.length === 0 && message !== 'chosen';
     const done = wasNotMember ? `${message}: nothing was changed` : doneText(change, report);
     const text = `${done}\n${toleranceText(report.tolerance)}`;
@@ -103,6 +112,7 @@ async function memberMoveLeader(
     await out.result(report, `${doneText(change, report)}\n${toleranceText(report.tolerance)}`);
     return EXIT.done;
   }
+  // Replica id 0 means that the user let the cluster choose the new leader.
   const successor =
     change.replicaId === 0 ? 'no other replica took' : `replica ${change.replicaId} did not take`;
   out.log(
@@ -118,7 +128,7 @@ interface PendingChange {
   readonly stop: StopHandler;
 }
 
-/** Returns null on timeout or interruption. */
+/** Polls and shows progress until the change is complete. Returns the final report, or null on timeout or Ctrl-C. */
 async function waitUntilDone(
   context: Context,
   client: MembersClient,

@@ -1,4 +1,9 @@
-/** Implements the `kvctl queue` commands: adding, processing, inspecting and scheduling jobs. */
+/**
+ * Implements the `kvctl queue` commands: adding, processing, inspecting and scheduling the jobs of kvd's BullMQ-like
+ * job queues. Each export is the handler of one subcommand: `queueAdd` is `kvctl queue add`. `out.result(json, text)`
+ * prints one of its two arguments, depending on --output. Job data is passed around as JsonText (unparsed JSON), so
+ * that large numbers keep all their digits.
+ */
 import {
   type Job,
   type JobState,
@@ -34,12 +39,13 @@ interface JobOptionArgs {
   readonly backoff: number | undefined;
   readonly priority: number | undefined;
   readonly attemptTimeout: number | undefined;
+  /** How long a finished job is kept. */
   readonly keep: number | undefined;
 }
 
 /**
- * Builds a command that operates on a queue. If `action` returns a string, it describes what was not found, and the
- * command exits with a negative result.
+ * Builds a handler that connects and calls `action` with the named queue. `action` returns nothing on success.
+ * Otherwise it returns what it did not find, such as "job '7'", and the command prints that and exits with 1.
  */
 const queueCommand =
   <Args>(action: (queue: Queue, args: Args, context: Context) => Promise<string | void>) =>
@@ -69,7 +75,10 @@ function jobOptionsOf({ attempts, backoff, priority, attemptTimeout, keep }: Job
   return { attempts, backoffMs: backoff, priority, attemptTimeoutMs: attemptTimeout, keepMs: keep };
 }
 
-/** Data that is not JSON counts as text. It is read before connecting, as in `kvctl put`. */
+/**
+ * Returns the job's data: as JSON if it parses, otherwise as a string. Call it before connecting, so that a slow
+ * producer on stdin does not use up the operation's timeout.
+ */
 async function dataOf({ encoding }: Context, { data }: JobOptionArgs): Promise<JsonText | string> {
   const bytes = data === '-' ? await readValue(encoding) : parseBytes(data, encoding);
   if (!isUtf8(bytes)) throw usage('job data must be UTF-8 text');
@@ -83,13 +92,17 @@ async function dataOf({ encoding }: Context, { data }: JobOptionArgs): Promise<J
 
 interface QueueWorkArgs extends QueueArgs {
   readonly concurrency: number;
+  /** The TTL of the worker's lease. If kvctl dies, its jobs go to other workers after this time. */
   readonly ttlMs: number;
   /** Exit after this many attempts. */
   readonly limit: number;
   readonly program: readonly string[];
 }
 
-/** Runs the program for each job, until it is stopped. */
+/**
+ * Runs the user's program for each job, with the job's data on stdin, until a signal arrives or --limit is reached.
+ * Exit code 0 completes the job. Any other exit code fails the attempt.
+ */
 export async function queueWork(context: Context, args: QueueWorkArgs): Promise<ExitCode> {
   const { name, concurrency, ttlMs, limit, program } = args;
   if (program.length === 0)
@@ -100,6 +113,7 @@ export async function queueWork(context: Context, args: QueueWorkArgs): Promise<
       let started = 0;
       const handle = async (job: Job): Promise<void> => {
         started += 1;
+        // With concurrency, more jobs may arrive after the limit is reached. release() returns a job to the queue.
         if (started > limit) return job.release();
         if (started === limit) stopWorking.abort();
         const exitCode = await runProgram({
@@ -107,18 +121,22 @@ export async function queueWork(context: Context, args: QueueWorkArgs): Promise<
           env: { KVD_JOB_ID: job.id, KVD_JOB_ATTEMPT: String(job.attempt) },
           // A string is passed as it is, anything else as single-line JSON.
           input: `${typeof job.data === 'string' ? job.data : inOneLine(new JsonText(job.text()))}\n`,
+          // Terminate the program if this worker loses the job.
           permit: { signal: job.signal, ttlMs },
           stop,
           out: context.out,
         });
         if (exitCode === 0) return;
+        // The program was interrupted together with kvctl, so this is not a failure of the job.
         if (stop.receivedSignal !== null) return job.release();
         const message = `${program[0]} exited with ${exitCode}`;
         context.out.log(`kvctl: job ${job.id}, attempt ${job.attempt}: ${message}`);
         throw new Error(message);
       };
+      // `onFailed` does nothing, because `handle` has already printed the failure.
       const worker = client.queue(name).work(handle, { concurrency, ttlMs, onFailed: () => undefined });
-      // With a listener attached, the worker leaves the reporting of its failure to this command.
+      // `worker.signal` aborts if the worker itself fails. Because the signal has a listener, the client library does
+      // not report that failure. It is thrown below.
       worker.signal.addEventListener('abort', () => stopWorking.abort());
       await anyAborted(stop.signal, stopWorking.signal);
       await worker.close();
@@ -170,6 +188,7 @@ export const queueShow = queueCommand(async (queue, { id }: JobArgs, { out }) =>
   const job = await queue.get(id);
   if (job === undefined) return `job '${id}'`;
   const lines = Object.entries(job).map(([field, value]: [string, unknown]) => {
+    // A field such as `failedMs` is a timestamp. Print it as a date, under its name without `Ms`.
     if (field.endsWith('Ms')) return `${field.slice(0, -2)}\t${timeJson(value as number)}`;
     return `${field}\t${typeof value === 'string' ? value : field === 'data' ? job.text() : fieldOf(job.json(), field)}`;
   });
@@ -246,6 +265,7 @@ export async function queueSchedule(
 ): Promise<ExitCode> {
   const { id, cron, timeZone } = args;
   const data = await dataOf(context, args);
+  // The `cron` argument is either an interval in seconds, such as 30s, or a cron expression.
   const when = /^[\d.]+s$/.test(cron) ? { everyMs: Math.round(Number.parseFloat(cron) * 1_000) } : { cron };
   return queueCommand(async (queue) => {
     await queue.schedule(id, { ...when, timeZone } as Timetable, data, jobOptionsOf(args));
@@ -255,6 +275,7 @@ export async function queueSchedule(
 
 export const queueSchedules = queueCommand((queue, _, context) => printSchedules(queue, context));
 
+/** Prints all schedules of the queue, or just the one whose id is `only`. */
 async function printSchedules(queue: Queue, { out }: Context, only?: string): Promise<void> {
   for (const { id, cron, timeZone = 'UTC', everyMs = 0, nextMs, skipped, json } of await queue.schedules()) {
     if (only !== undefined && id !== only) continue;

@@ -1,6 +1,9 @@
 /**
- * `kvctl recover`: disaster recovery after the loss of a majority. Plans and creates a new cluster from the surviving
- * data directories. Works offline.
+ * `kvctl recover`: disaster recovery after a majority of the replicas is lost for good. It works offline, on copies of
+ * the surviving replicas' data directories. `plan` reports what can be recovered and whether acknowledged writes may be
+ * lost. `apply` writes the data directories of a new cluster.
+ *
+ * It also helps when a command in the log fails to apply and so stops the replicas: --skip leaves that command out.
  */
 import type { Recovery } from '@kvd/recovery';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -63,15 +66,19 @@ export const RECOVER_COMMANDS: CommandRows = {
         const { nothingLost, skipped } = recovery.plan;
         const deleteKeys = args.deleteKey.map((key) => parseBytes(key, context.encoding));
         const lossLines = (await planTexts()).possibleLossText(recovery.plan);
-        // For a failing command that is not skipped, bootstrap() throws a more useful error.
+        // Possible data loss needs --accept-loss. But if a log command failed to apply and --skip did not name it
+        // (`isRequested` is false), go on to bootstrap(), which throws a more useful error.
         if (!nothingLost && !args.acceptLoss && skipped.every(({ isRequested }) => isRequested))
           throw refused(`${lossLines.join(' ')} Review the plan; use --accept-loss to proceed anyway.`);
+        // The new cluster's revision starts `revisionStep` above the old one's, so that no revision number is used
+        // twice.
         const { data: directory, peers: members, revisionStep = DEFAULT_REVISION_STEP } = args;
         const {
           clusterId,
           directories: created,
           ...rest
         } = await recovery.bootstrap({ directory, members, revisionStep, deleteKeys });
+        // An incarnation is the identity of a data directory, like a member ID in etcd.
         const directories = created.map(({ replicaId, incarnation, path }) => ({
           replica: replicaId,
           incarnation,
@@ -112,10 +119,12 @@ function withRecovery<T>(
     const remove = (): void => rmSync(scratchDir, { recursive: true, force: true });
     const end = (signal: NodeJS.Signals): void => {
       remove();
+      // This handler ran once and is now removed, so raising the signal again ends the process in the default way.
       process.kill(process.pid, signal);
     };
     process.once('SIGINT', end).once('SIGTERM', end);
     try {
+      // `onWait` gets the reason while recovery waits for the disk, and null when it continues.
       const recovery = await recoveryModule.openRecovery(directories, {
         scratch: scratchDir,
         skip: requests,

@@ -1,4 +1,9 @@
-/** `kvctl restore-keys` restores keys from the history, a backup or an archive. */
+/**
+ * `kvctl restore-keys`: sets a key, or all keys with a prefix, back to an earlier state in a running cluster. It puts
+ * the old values and deletes keys that did not exist then, as a new write. The earlier state comes from the cluster's
+ * own history of revisions, from a backup file, or from an archive (a continuous backup, which can be read as of any
+ * time).
+ */
 import { type KvdClient, restoreWith } from '@kvd/client';
 import {
   type Entry,
@@ -57,6 +62,7 @@ export const RESTORE_COMMANDS: CommandRows = {
           // True if the backup or archive comes from another cluster, whose lease ids refer to different leases.
           const isForeign = source !== null && source.clusterId !== (await clusterIdOf(context));
           let restored = 0;
+          // Called with the keys of each transaction. There are several transactions only with --in-parts.
           const onPart = async (keys: readonly KeyToRestore[]): Promise<void> => {
             if (dryRun)
               for (const each of keys) await out.result(restoreChangeJson(each), changeText(context, each));
@@ -72,6 +78,8 @@ export const RESTORE_COMMANDS: CommandRows = {
             ...defined({ ifUnchangedSince, signal: context.stop }),
           };
           const result = await restoreWith(client, options, { past: source?.entries, isForeign, onPart });
+          // Counts of keys: `same` already had the old value, and `withoutLease` lost their lease, which no longer
+          // exists. `since` is the revision that the current keys were compared at.
           const { put, deleted, same, withoutLease, transactions, ifUnchangedSince: since } = result;
           const counts = restoreCountsJson({ put, deleted, same, withoutLease });
           const lost = withoutLease === 0 ? '' : ` (${withoutLease} without their former lease)`;
@@ -98,6 +106,7 @@ async function clusterIdOf(context: Context): Promise<string | undefined> {
   return (await context.replicas()).map((report) => textOf(report, 'clusterId')).find(Boolean);
 }
 
+/** Formats one line of a dry run. `past` is the entry to restore, or null if the key did not exist then. */
 function changeText(context: Context, { key, past, lostLease }: KeyToRestore): string {
   if (past === null) return `delete ${context.display(key)}`;
   const lost = lostLease === 0 ? '' : `\t(without lease ${lostLease}, which no longer exists)`;
@@ -123,7 +132,9 @@ interface KeyRestoreSource {
 const PAGE_TIMEOUT_MS = 60_000;
 
 /**
- * Returns null if the keys come from the history of the cluster.
+ * Validates the options that select the source, and opens the backup or archive. Returns null if the keys come from the
+ * history of the cluster.
+ *
  * @throws CliError usage, refused
  */
 async function openSource(
@@ -164,10 +175,12 @@ async function openSource(
   });
 }
 
+/** Reads a key range, page by page, from the local state machine that was rebuilt from an archive. */
 async function* entriesOf(
   state: KvState,
   { from, to }: KeyRangeToRestore,
 ): AsyncGenerator<Entry, void, void> {
+  // Limit 0 means no limit, and revision 0 means the state's latest revision.
   const all = { limit: 0, keysOnly: false, countOnly: false, revision: 0, reverse: false } as const;
   const request = { type: 'scan', timeoutMs: PAGE_TIMEOUT_MS, consistency: 'stale', to, ...all } as const;
   for (let next: Uint8Array | null = from; next !== null; ) {
@@ -189,8 +202,8 @@ interface PointInTimeArgs {
 }
 
 /**
- * Resolves the revision to read, and for a time prints to stderr when that revision was created. Undefined means the
- * current revision.
+ * Returns the revision that --revision or --at selects, or undefined if neither was given. For --at it also prints to
+ * stderr which revision was found. `kvctl get` and `scan` use it too.
  */
 export async function revisionOf(
   { out }: Context,

@@ -1,5 +1,7 @@
 /**
- * `kvctl run` runs a script, once or repeatedly, in one worker or several. `kvctl shell` runs lines as they are typed.
+ * `kvctl run` executes a script: a text file with one statement per line, such as PUT, GET or WATCH. An EXPECT
+ * statement asserts a result. The script can be repeated, and run by several concurrent workers that share one
+ * connection. This file also registers `kvctl shell` (shell.ts), which executes such statements as they are typed.
  */
 import type { KvdClient } from '@kvd/client';
 import type { JsonFields } from '@kvd/protocol';
@@ -34,7 +36,8 @@ export const SCRIPT_COMMANDS: CommandRows = {
     run: async (context, args) => {
       const script = await load(args.file, context.encoding);
       return context.withClient((client) => {
-        // If stdout is closed, kvctl exits with this code (output.ts), because the script is unfinished.
+        // If the output pipe is closed mid-script, kvctl exits at once with process.exitCode (io/output.ts). Preset it,
+        // so that an unfinished script does not look like a success.
         process.exitCode = EXIT.unknown;
         return runScript(context, client, script, args).finally(() => (process.exitCode = undefined));
       });
@@ -75,10 +78,12 @@ async function runScript(
 
   function fail(code: ExitCode): void {
     failed++;
+    // EXIT.done is 0, so this keeps the code of the first failure.
     exitCode ||= code;
     if (!keepGoing) failure.abort();
   }
 
+  /** Executes and prints one statement. `where` has the worker and round for the JSON output, if there are several. */
   async function step(
     executor: ScriptExecutor,
     { line, operation }: ScriptLine,
@@ -95,10 +100,11 @@ async function runScript(
     try {
       const outcome = await executor.execute(operation, signal);
       await printResult(outcome.json, outcome.text);
+      // `mismatch` describes how an EXPECT or a compare-and-swap (CAS) failed.
       if (outcome.mismatch !== '')
         fail(out.negative('KVD_CONDITION_FALSE', `line ${line}: ${outcome.mismatch}`));
     } catch (error) {
-      // Another worker failed and aborted this one. It reports its own failure.
+      // The user interrupted the run, or another worker failed and has reported its own error.
       if (signal.aborted) return;
       const { code } = describeError(error);
       await printResult({ ...leadingFieldsOf(operation), error: code }, code);
@@ -109,6 +115,7 @@ async function runScript(
 
   async function work(worker: number): Promise<void> {
     const executor = new ScriptExecutor(client, context);
+    // Record the starting revision now, so that a later WATCH also sees the changes made by the lines before it.
     if (script.some(({ operation }) => operation.op === 'WATCH')) await executor.begin(signal);
     for (let round = 1; round <= repeat; round++) {
       for (const line of script) {

@@ -1,7 +1,9 @@
 /**
- * `kvctl shell`: an interactive shell (REPL) for script operations and all other kvctl commands, with history,
- * completion and help. Without a terminal it reads lines from stdin, shows no prompt, and exits with the code of the
- * first failure.
+ * `kvctl shell`: an interactive shell (REPL) with line history, completion and help. A line is a script statement such
+ * as `PUT a 1` (an "operation", as in `kvctl run`), a built-in such as HELP or COUNT, or a kvctl subcommand such as
+ * `lease list`.
+ *
+ * Without a terminal the shell reads lines from stdin, shows no prompt, and exits with the code of the first failure.
  */
 import { type KvdClient, KvdError } from '@kvd/client';
 import { bytesField } from '@kvd/protocol';
@@ -22,7 +24,7 @@ import { splitWords, WordsError } from '../script/words.js';
 import { status } from './status.js';
 
 const HISTORY_LINES_MAX = 1_000;
-/** Fits a transaction with every byte escaped as \u00XX. */
+/** Large enough for the largest transaction, even if its JSON escapes every byte as \u00XX. */
 const LINE_BYTES_MAX = 16 * 1024 * 1024;
 const HELP = {
   ...Object.fromEntries([...OPERATIONS].map(([name, { syntax, summary }]) => [`${name} ${syntax}`, summary])),
@@ -84,12 +86,12 @@ class Shell {
     });
     lines.on('history', (history: string[]) => saveHistory(history));
     this.context.out.log('Connected. HELP lists the commands, EXIT quits.');
-    // Ctrl-C right after a line applies to that line, even if it has not started.
+    // Create the controller as soon as a line is entered, so that Ctrl-C can abort the line before it starts running.
     lines.on('line', () => (this.running ??= new AbortController()));
     // Without a listener Ctrl-C would end the shell.
     lines.on('SIGINT', () => {
       if (this.running !== null) return this.running.abort();
-      // Clears the line.
+      // No line is running, so clear the input by simulating Ctrl-E (go to the end) and Ctrl-U (delete to the start).
       for (const name of ['e', 'u']) lines.write(null, { ctrl: true, name });
       lines.prompt();
     });
@@ -141,7 +143,7 @@ class Shell {
           this.recordExitCode(await this.command(words, running));
       }
     } catch (error) {
-      // Only a write with an unknown outcome needs a more detailed message.
+      // After Ctrl-C, just say "interrupted", unless a write may have been applied: that error is printed in full.
       if (signal.aborted && !(error instanceof KvdError && error.outcome === 'unknown')) {
         this.context.out.log('kvctl: interrupted');
         return false;
@@ -158,9 +160,11 @@ class Shell {
     const operation = parseLine(line, this.context.encoding);
     if (operation === null) return;
     const startMs = performance.now();
+    // The first call records the starting revision, so that a later WATCH sees all changes since then.
     await this.executor.begin(signal);
     const { json, text, mismatch } = await this.executor.execute(operation, signal);
     await this.context.out.result({ ...json, ms: elapsedMs(startMs) }, text || undefined);
+    // `mismatch` describes how an EXPECT or a compare-and-swap (CAS) failed.
     if (mismatch !== '') this.recordExitCode(EXIT.negative);
   }
 
@@ -176,7 +180,8 @@ class Shell {
     const onInterrupt = (): void => running.abort();
     const session = { client: this.client, clientKey: this.context.clientKey, stop: running.signal };
     process.on('SIGINT', onInterrupt);
-    // While a program runs, Ctrl-C must reach it as a signal, and so must everything that is typed.
+    // Leave raw mode while the subcommand runs. The terminal then turns Ctrl-C into SIGINT, and a child process, such
+    // as that of `lock`, gets normal keyboard input.
     if (this.terminal) process.stdin.setRawMode(false);
     try {
       const inherited = globalArguments(this.context.args, globalOptionsIn(rest));
@@ -200,26 +205,29 @@ class Shell {
     );
   }
 
+  /** Keeps the first exit code that is not 0. */
   private recordExitCode(exitCode: ExitCode): void {
     this.exitCode ||= exitCode;
   }
 }
 
 /**
- * True for a script operation. If the line has an option, it is the kvctl command of the same name instead, as are
- * `txn` without JSON and `get` with several keys.
+ * True if the line is a script statement or a # comment. Some names are both a statement and a kvctl subcommand. The
+ * line is then the subcommand if it has an option (`put a 1 --ttl 5`), is `txn` without inline JSON, or is `get` with
+ * several keys.
  */
 function isOperation(line: string): boolean {
   const [, name = '', rest = ''] = /^\s*(\S+)\s*(.*)$/s.exec(line) ?? [];
   if (name.startsWith('#')) return true;
   if (name.toUpperCase() === 'TXN') return /^['"]?\{/.test(rest);
   if (name.toUpperCase() === 'GET' && splitWords(rest).length > 1) return false;
+  // The regular expression finds a long option, or one of -o, -e and -h.
   return OPERATION_NAMES.includes(name.toUpperCase()) && !/(^|\s)(--[a-z][a-z-]*|-[oeh])(\s|=|$)/.test(rest);
 }
 
 /**
- * The shell's global options, as arguments to prepend to a command. The shell's --hex or --base64 is omitted if the
- * command has its own.
+ * Converts the global options that the shell was started with into arguments for a subcommand. `typed` names the global
+ * options on the subcommand's own line. If --hex or --base64 is among them, the shell's encoding is left out.
  */
 function globalArguments(args: GlobalArgs, typed: readonly string[]): string[] {
   const hasOwnEncoding = typed.includes('hex') || typed.includes('base64');

@@ -1,6 +1,7 @@
 /**
- * `kvctl snapshot`: backup and restore. Takes a backup of a running cluster, verifies backups, and creates a new
- * cluster from one.
+ * `kvctl snapshot`: saves a backup file of a running cluster, verifies such a file, and creates the data directories of
+ * a new cluster from it, like `etcdctl snapshot`. `recovery` is the lazily loaded package @kvd/recovery, which
+ * implements the file format. A backup's `header.head` summarizes its contents: revision, number of keys and hashes.
  */
 import { KvdError } from '@kvd/client';
 import type { CheckedBackup } from '@kvd/recovery';
@@ -44,6 +45,7 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
             const json = { file, ...backupJson(saved), ms };
             const { head } = saved.header;
             const summary = `saved ${head.keys} keys at revision ${head.revision}, ${saved.bytes} bytes, content hash ${head.contentHash.toString()}, in ${time}`;
+            // If the backup itself went to stdout, the summary must go to stderr.
             if (sink === null) out.log(out.format === 'json' ? JSON.stringify(json) : summary);
             else await out.result(json, summary);
             return EXIT.done;
@@ -89,6 +91,7 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
           recovery.restoreBackup(data, await openInput(file), {
             clusterId: randomBytes(16).toString('hex'),
             members,
+            // The new cluster's revision starts this far above the backup's, so that no revision number is used twice.
             revisionStep: revisionStep ?? recovery.DEFAULT_REVISION_STEP,
             onProgress,
           }),
@@ -115,6 +118,7 @@ async function saveFromAny(
   const { endpoints, consistency, timeoutMs, tls, out } = context;
   const options = { timeoutMs, signal: stop.signal, tls };
   for (const [i, address] of endpoints.entries()) {
+    // The bytes are written unchanged. They are decoded only to verify the backup and to show progress.
     const decoder = new recovery.BackupDecoder();
     let hasReceivedBytes = false;
     try {
@@ -128,7 +132,8 @@ async function saveFromAny(
         return decoder.finish();
       });
     } catch (error) {
-      // Fail over only if this replica was at fault. Bytes already written to stdout cannot be retracted.
+      // Try the next endpoint only if the replica caused the error, not Ctrl-C or the local disk. It is also too late
+      // once bytes have gone to stdout, which unlike a file cannot be rewound.
       const isReplicaError = error instanceof KvdError || error instanceof CliError;
       if (
         stop.receivedSignal !== null ||
@@ -144,7 +149,11 @@ async function saveFromAny(
   throw unavailable('no replica was contacted');
 }
 
-/** The JSON object that `snapshot save` and `snapshot status` print. */
+/**
+ * The JSON object that `snapshot save` and `snapshot status` print. `whole` means that the backup is complete and
+ * undamaged. `slot` is the last position of the Paxos log that the backup includes. `sessions`, `leases` and
+ * `idempotencyKeys` are counts.
+ */
 function backupJson({ header, ...found }: CheckedBackup): Record<string, unknown> {
   const { version, clusterId, replicaId, wallMs, compactRevision, head } = header;
   return {

@@ -1,4 +1,11 @@
-/** `kvctl status`: shows one line per replica, with its role and replication lag. */
+/**
+ * `kvctl status`: shows one line per replica with its role and replication lag, followed by versions, health problems
+ * and certificate expiry. It combines two sources: each replica's own status (a ReplicaReport), and the leader's notes,
+ * which are short remarks about each member and also cover unreachable members.
+ *
+ * Progress is counted in slots, the positions of the Paxos log. `chosenThrough` is Raft's commit index, and
+ * `appliedThrough` its applied index.
+ */
 import { KvdError, type TlsDialler } from '@kvd/client';
 import { findings, historySentence, mebibytes } from '@kvd/health';
 import { fetchProcessStates, type ProcessStates, UNKNOWN_PROCESSES } from '../cluster/process-states.js';
@@ -19,9 +26,9 @@ import {
 import { unlessAborted } from '../stop.js';
 
 /**
- * Fields that a replica reports only when they are relevant. `roomLeftBytes` is its free disk space once it has
- * released its reserve, `twins` lists duplicate incarnations, `copying` is a snapshot transfer in progress, and
- * `busiest` lists the most active tokens.
+ * Status fields that a replica reports only when they are relevant. `applyFailure`: a log command could not be applied.
+ * `roomLeftBytes`: the free space of a nearly full disk (see freeSpaceText()). `twins`: several processes claim to be
+ * the same replica. `copying`: a snapshot transfer is in progress. `busiest`: the most active auth tokens.
  */
 const OPTIONAL_FIELDS = [
   'applyFailure',
@@ -35,8 +42,10 @@ const OPTIONAL_FIELDS = [
   'busiest',
 ] as const;
 /**
- * All other JSON fields, in this order. They are null for a replica that cannot be reached. `level` is the cluster
- * version, and `exposure` says why unauthenticated clients can use the replica.
+ * The status fields that the JSON output always has, in this order. They are null for an unreachable replica.
+ * `incarnation` identifies the data directory, `reason` says why the replica is not `ready`, `down` lists Paxos roles
+ * stopped by fault injection, `level` is the cluster version, and `exposure` says why unauthenticated clients can use
+ * the replica.
  */
 const FIELDS = [
   'role',
@@ -82,6 +91,7 @@ const NOTES_MS_MAX = 1_000;
 export async function status(context: Context, signal = context.stop): Promise<ExitCode> {
   const { endpoints, timeoutMs, stragglersMs, tls } = context;
   const reports = await unlessAborted(fetchReplicaReports(endpoints, timeoutMs, stragglersMs, tls), signal);
+  // A replica that requires a token gives other callers only a reduced status, without `revision`.
   const reachable = reports.filter((report) => report.reachable);
   if (
     reachable.length > 0 &&
@@ -95,6 +105,7 @@ export async function status(context: Context, signal = context.stop): Promise<E
     context.out.negative('KVD_UNAVAILABLE', context.noListenerMessage);
     return EXIT.unavailable;
   }
+  // Group the reports by cluster, since the endpoints may by mistake belong to different clusters.
   const clusters = clustersIn(reports);
   for (const cluster of clusters) await showCluster(context, cluster, signal);
   if (clusters.length > 1) throw multipleClustersError(clusters);
@@ -118,6 +129,7 @@ async function showCluster(
     leader === undefined
       ? NO_NOTES
       : await unlessAborted(fetchLeaderNotes(leader.address, timeoutMs, tls), signal);
+  // For a cluster started by `kvctl cluster up`, this tells whether an unreachable replica is stopped or paused.
   const processes = await unlessAborted(fetchProcessStates(reports, timeoutMs, tls), signal);
   const historyText = historySentence(leader?.status ?? {});
   if (out.format === 'text')
@@ -141,6 +153,7 @@ async function fetchLeaderNotes(
   }
 }
 
+/** Builds the JSON output for one replica. `all` has the reports of all replicas, from which the lag is computed. */
 export function statusLine(
   report: ReplicaReport,
   all: readonly ReplicaReport[],
@@ -175,7 +188,7 @@ export function findingsText(
   nowMs: number,
   { directory, states }: ProcessStates = UNKNOWN_PROCESSES,
 ): string {
-  // A replica that has never responded has no known id, and the commands need one.
+  // Id 0 means that the replica's id is unknown. Leave such replicas out, because the suggested commands need an id.
   const known = reports.filter(({ id }) => id !== 0);
   const replicas = known.map(({ id, address, error, status }) => ({
     id,
@@ -187,6 +200,7 @@ export function findingsText(
   }));
   return findings({ replicas, nowMs })
     .map(({ severity, sentence, command }) => {
+      // A suggested `kvctl cluster …` command may need --dir to address this local cluster.
       const [, words] = /^kvctl cluster (.+)$/.exec(command) ?? [];
       const typed = words === undefined || directory === '' ? command : clusterCommand(words, directory);
       const help = typed === '' ? '' : `\n  ${asTyped(typed)}`;
@@ -210,7 +224,10 @@ function expiryText(reports: readonly ReplicaReport[]): string {
     .join('');
 }
 
-/** Formats the replicas as one table, or as two when one is wider than `width`. */
+/**
+ * Formats the replicas as one table. If that is wider than `width`, splits it into a table with the columns up to
+ * `note` and a table with the id and the numeric columns.
+ */
 export function statusText(reports: readonly ReplicaReport[], notes: LeaderNotes, width: number): string {
   const singleTable = statusTable(reports, notes);
   if (widthOf(singleTable) <= width) return singleTable;
@@ -273,6 +290,7 @@ function lagOf(report: ReplicaReport, all: readonly ReplicaReport[]): number {
   return Math.max(0, highest - numberOf(report, 'appliedThrough'));
 }
 
+/** Builds the `note` column from the replica's own status and the leader's note about it. */
 function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNotes: LeaderNotes): string {
   const leaderNote = leaderNotes.get(report.id)?.note ?? '';
   if (!report.reachable) {
@@ -282,8 +300,8 @@ function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNote
   const notes: string[] = [];
   const { down, ready } = report.status;
   const reason = textOf(report, 'reason');
-  // The leader's note is more informative, for example about what is being done to fix the problem. Only a stopped
-  // replica has better information itself.
+  // Prefer the leader's note to the replica's own `reason`, because the note may also say what is being done about the
+  // problem. The exception is a replica that has stopped itself, which knows best why.
   const isStopped = textOf(report, 'role') === 'stopped' && reason !== '';
   if (report.status.applyFailure !== undefined) return `not ready: ${reason}`;
   const explanation = leaderNote === '' || isStopped ? reason : leaderNote;
@@ -296,7 +314,10 @@ function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNote
   return notes.join('; ');
 }
 
-/** Formats the free disk space of a replica that has released its reserve. */
+/**
+ * Formats the free space of a nearly full disk. Each replica keeps a reserve file, which it deletes when the disk fills
+ * up so that it can continue for a while. Only then does it report `roomLeftBytes`.
+ */
 function freeSpaceText(report: ReplicaReport): string {
   const freeSpace = `${mebibytes(numberOf(report, 'roomLeftBytes'))} of disk space left`;
   return textOf(report, 'role') === 'stopped'

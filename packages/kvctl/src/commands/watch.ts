@@ -39,11 +39,14 @@ export const WATCH_COMMANDS: CommandRows = {
           previous,
           signal: stop.signal,
         });
+        // Wait until a replica confirms the watch. `after` is the revision that it starts after, or null on timeout.
         const started = new AbortController();
         const timeout = sleep(context.timeoutMs, null, { signal: started.signal });
         const after = await Promise.race([events.started, timeout]).finally(() => started.abort());
         if (after === null) throw unavailable(`no replica started the watch within ${context.timeoutMs} ms`);
         context.out.log(`kvctl: watching from revision ${after + 1}`);
+        // For each event, emitEach() prints `json` or `text`, or runs the user's program with the variables of `env`.
+        // `position` names the event in messages.
         return emitEach(context, args, stop, events, (event) => ({
           json: eventFields(event),
           text: `${event.modRevision}\t${eventText(event, context.encoding)}`,

@@ -1,6 +1,7 @@
 /**
  * Formats the timeline of a change for `kvctl explain`: when each replica proposed, accepted, persisted and applied it.
- * The input is one line of `GET /v1/slots`. Pure.
+ * A change is one command in a slot of the Paxos log, and a slot holds a batch of commands. The input is the response
+ * of `GET /v1/slots` for that slot. No I/O.
  */
 import type { JsonFields } from '@kvd/protocol';
 import { printable } from '../io/bytes.js';
@@ -14,19 +15,22 @@ export interface ReplicaTimes extends Readonly<Record<Stage, number | null>> {
   readonly silent?: boolean;
 }
 
+/** One command of the batch. `principal` is its author, and `operation` is the id that its client gave it. */
 export interface SlotCommand {
   readonly kind: string;
   readonly principal?: string;
   readonly reason?: string;
   readonly operation?: string;
-  /** The keys, as text or as base64. */
+  /** The keys that it affects: `key`, a range `from` and `to`, or a list `keys`. A binary key is in `keyBase64` etc. */
   readonly [field: string]: unknown;
 }
 
 export interface SlotReport {
   /** The slot, or null if no replica has a record of it any more. */
   readonly slot: number | null;
+  /** Written ROUND.REPLICA: 3.2 is round 3, led by replica 2. */
   readonly ballot: string | null;
+  /** What the slot holds. Null if the responding replica does not have the slot in its log. */
   readonly value: 'batch' | 'configuration' | 'noop' | null;
   readonly time?: string;
   readonly commands: readonly SlotCommand[];
@@ -80,6 +84,7 @@ function contentOf({ value, commands }: SlotReport): string {
   }
 }
 
+/** Lists the commands. The caller continues the final word "All", as in "All, revision 7, in slot 5 of the log." */
 function batchText(commands: readonly SlotCommand[]): string {
   return `${commands.length} changes:\n${commands.map((command) => `  ${changeText(command)}\n`).join('')}All`;
 }
@@ -134,7 +139,7 @@ function clockText(atMs: number, index: number, first: TimelineEvent | undefined
   return `+${(atMs - first.atMs).toFixed(1)} ms`.padStart(12);
 }
 
-/** The steps that a replica has not reported for the slot. */
+/** Returns a sentence that says how far a replica has got with the slot, or nothing if it has applied the slot. */
 function missingStagesOf({ id, silent, accepted, durable, chosen, applied }: ReplicaTimes): string[] {
   if (silent === true) return [`Replica ${id} does not respond.`];
   if (applied !== null) return [];

@@ -1,5 +1,5 @@
 /**
- * Converts keys and values between command-line text and bytes, escapes them for terminals, and formats counts. Pure.
+ * Converts keys and values between command-line text and bytes, escapes them for terminals, and formats counts. No I/O.
  */
 import { parseBase64 } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
@@ -11,7 +11,7 @@ export type Encoding = 'text' | 'hex' | 'base64';
 /** Decodes an argument. @throws CliError usage when it is not valid in `encoding` */
 export function parseBytes(text: string, encoding: Encoding): Uint8Array {
   if (encoding === 'text') {
-    // Node.js replaces bytes that are not UTF-8 with U+FFFD. Different keys would become the same one.
+    // Node.js replaces invalid UTF-8 in arguments with U+FFFD, so different binary keys would become the same key.
     if (text.includes('\uFFFD'))
       throw usage(`'${text}' is not UTF-8 text, or contains U+FFFD; use --hex or --base64 for binary data`);
     return Buffer.from(text, 'utf8');
@@ -39,7 +39,7 @@ export function printable(bytes: Uint8Array): string {
   return printableAs('text', bytes);
 }
 
-/** As printable(), but bytes that are not UTF-8 become `hex:…` where keys and values are typed as hex. */
+/** Like printable(), but if the user passed --hex (`typedAs`), bytes that are not UTF-8 are shown as `hex:…`. */
 export function printableAs(typedAs: Encoding, bytes: Uint8Array): string {
   const encoding = typedAs === 'hex' ? 'hex' : 'base64';
   if (!isUtf8(bytes)) return `${encoding}:${Buffer.from(bytes).toString(encoding)}`;

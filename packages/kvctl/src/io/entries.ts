@@ -1,4 +1,8 @@
-/** Formats entries, events, history and the results of transactions as JSON and as text. */
+/**
+ * Formats the client library's results for kvctl's output: entries (a key with its value and revisions), watch events,
+ * revisions of the history, and transaction results. Each `…Fields` function builds the JSON output with the
+ * serializers of @kvd/protocol, and each `…Text` function builds the text output.
+ */
 import type { Entry, HistoryRevision, OperationOutcome, TxnResult, WatchEvent } from '@kvd/client';
 import {
   bytesField,
@@ -55,6 +59,7 @@ export function revisionMetadataText(result: HistoryRevision): string {
 
 const EMPTY_BYTES = new Uint8Array(0);
 
+/** Converts the client's entry to the protocol's type, in which `key` is bytes rather than text. */
 function wireEntry(entry: Entry): WireEntry {
   const { keyBytes: key, value, createRevision, modRevision, version, lease } = entry;
   return { key, value, createRevision, modRevision, version, lease };
@@ -78,6 +83,7 @@ export function txnText({ revision, succeeded, results }: TxnResult): string {
   );
 }
 
+/** The JSON of `kvctl outcome`: whether a write was applied, with its result if the cluster still has that. */
 export function outcomeFields(outcome: OperationOutcome): JsonFields {
   if (outcome.status !== 'applied') return outcomeJson(outcome);
   const { result } = outcome;
@@ -98,13 +104,14 @@ function stepResultText(result: TxnStepResult): string {
     return result.entry === undefined
       ? 'get: (absent)'
       : `get: ${printable(result.entry.keyBytes)}\t${printable(result.entry.value)}`;
+  // Any other result is printed from the first field of its JSON: as `name` if that is true, else as `name: value`.
   const [[name, value] = []] = Object.entries(txnOperationJson(result));
   return value === true ? `${name}` : `${name}: ${typeof value === 'string' ? value : JSON.stringify(value)}`;
 }
 
 /**
- * Describes a revision found by time, including when it was created, since the requested time may have been in a
- * different time zone.
+ * Describes the revision that was found for the time `atMs` (--at). Both times are printed in UTC, so that the user
+ * notices if --at was read in an unintended time zone.
  */
 export function pointInTimeText(
   revision: number,

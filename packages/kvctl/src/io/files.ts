@@ -32,6 +32,7 @@ export class AtomicFileWriter {
   private constructor(
     private readonly file: string,
     private readonly overwrite: boolean,
+    /** The temporary path. */
     private readonly partial: string,
     private readonly handle: FileHandle,
   ) {}
@@ -68,6 +69,7 @@ export class AtomicFileWriter {
     await this.handle.sync();
     this.isOpen = false;
     await this.handle.close();
+    // Check again, because another process may have created the file since open().
     rejectExisting(this.file, this.overwrite);
     await rename(this.partial, this.file);
     // Windows cannot sync a directory (EPERM). After a power failure the file is still either complete or absent.

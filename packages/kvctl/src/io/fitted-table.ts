@@ -1,10 +1,10 @@
-/** Draws tables that fit a terminal: long cells are wrapped or shortened. Pure. */
+/** Draws tables for `kvctl status` and other commands, and fits them to the width of a terminal. No I/O. */
 import type { JsonFields } from '@kvd/protocol';
 import Table from 'cli-table3';
 
-/** Columns that a cell needs in addition to its text: a space on each side, and the border. */
+/** Characters that a cell needs in addition to its text: a space on each side, and one border. */
 const CELL_OVERHEAD = 3;
-/** The minimum readable width of the last column. */
+/** Neither the last column nor the address column is narrowed to fewer characters than this. */
 const LAST_MIN = 20;
 
 export function tableOf(head: readonly string[], rows: readonly (readonly string[])[]): Table.Table {
@@ -19,8 +19,8 @@ export function widthOf(table: string): number {
 }
 
 /**
- * Draws a table that is at most `width` wide. The last column is wrapped, and the second one is shortened if
- * it must be.
+ * Draws a table of replicas that fits into `width` characters if possible. The last column is word-wrapped first. If
+ * that is not enough, the second column, which must hold addresses, is shortened.
  */
 export function fittedTable(
   head: readonly string[],
@@ -31,10 +31,12 @@ export function fittedTable(
     Math.max(name.length, ...rows.map((row) => row[column]?.length ?? 0)),
   );
   const last = widths.length - 1;
+  // The characters left for text. The 1 is the table's closing border.
   const available = width - 1 - CELL_OVERHEAD * widths.length;
   const others = widths.slice(0, last).reduce((sum, each) => sum + each, 0);
   const lastWidth = Math.min(widths[last] ?? 0, Math.max(LAST_MIN, available - others));
   const addressWidth = Math.max(LAST_MIN, (widths[1] ?? 0) - Math.max(0, others + lastWidth - available));
+  // A column width in cli-table3 includes the two spaces but not the border.
   const colWidths = widths.map((each, column) => (column === last ? lastWidth : each) + CELL_OVERHEAD - 1);
   colWidths[1] = Math.min(widths[1] ?? 0, addressWidth) + CELL_OVERHEAD - 1;
   const table = new Table({

@@ -23,7 +23,11 @@ export async function readAll(file: string, bytesMax: number): Promise<Buffer> {
   return Buffer.concat(chunks);
 }
 
-/** Reads text in any encoding (TextNormalizer). @throws CliError as readAll, and refused when it is not text */
+/**
+ * Reads a whole text file, and normalizes its encoding and line endings.
+ *
+ * @throws CliError as readAll() does, and with exit code 4 (refused) if the file is not text
+ */
 export async function readText(file: string, bytesMax: number): Promise<string> {
   const bytes = await readAll(file, bytesMax);
   try {
@@ -33,7 +37,10 @@ export async function readText(file: string, bytesMax: number): Promise<string> 
   }
 }
 
-/** Streams text in chunks, as UTF-8. The chunks are not validated. */
+/**
+ * Streams a text file in chunks. `text` converts them to UTF-8 with LF line endings and no byte-order mark, but does
+ * not check that they are valid UTF-8. `onBytes` gets the size of each chunk read, for progress bars.
+ */
 export async function* openText(
   file: string,
   onBytes: (bytes: number) => void = () => undefined,
@@ -97,6 +104,7 @@ export async function* readLines(
   input: AsyncIterable<Buffer>,
   lineBytesMax: number,
 ): AsyncGenerator<InputLine> {
+  // The pieces of the current line, whose line feed (byte 10) has not been read yet.
   let rest: Buffer[] = [];
   let restBytes = 0;
   let line = 0;

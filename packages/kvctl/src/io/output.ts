@@ -27,7 +27,7 @@ export class Output {
     return this.stdout.isTTY;
   }
 
-  /** Writes one result: `json` as a line, or `text` unless it is undefined. */
+  /** Writes one result to stdout: `json` with --output json, otherwise `text` (nothing if that is undefined). */
   async result(json: unknown, text?: string): Promise<void> {
     const line = json instanceof JsonText ? inOneLine(json) : JSON.stringify(json);
     if (this.format === 'json') await this.write(`${line}\n`);
@@ -39,12 +39,14 @@ export class Output {
     if (!this.stdout.write(data)) await once(this.stdout, 'drain');
   }
 
-  /** Writes a human-readable line to stderr. */
+  /** Writes a line to stderr. In text output, suggested kvctl commands get the path that the user ran kvctl by. */
   log(text: string): void {
     this.stderr.write(`${this.format === 'json' ? text : asTyped(text)}\n`);
   }
 
-  /** Writes a negative result, such as "no such key", to stderr. */
+  /**
+   * Reports that the answer is no, such as "no such key", on stderr. Returns exit code 1, for the command to return.
+   */
   negative(code: ErrorCode, message: string): ExitCode {
     this.log(this.format === 'json' ? JSON.stringify({ code, message }) : `kvctl: ${message}`);
     return EXIT.negative;
@@ -74,9 +76,9 @@ export function inOneLine({ text }: JsonText): string {
 const STDERR_FD = 2;
 
 /**
- * Exits the process if its output cannot be written: silently on a broken pipe, otherwise with the exit code
- * `failureCode`. That code means "unknown outcome" unless the command is read-only, because a put whose result cannot
- * be printed is neither refused nor 'key absent'.
+ * Makes the process exit when stdout or stderr cannot be written: silently on a broken pipe, otherwise with a message
+ * and `failureCode`. The default, EXIT.unknown, is for commands that write. A put whose result cannot be printed may
+ * have been applied, so its exit code must not say that it was refused.
  */
 export function exitOnBrokenPipe(failureCode: ExitCode = EXIT.unknown): void {
   const streams = { stdout: process.stdout, stderr: process.stderr };

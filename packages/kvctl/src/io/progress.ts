@@ -35,7 +35,7 @@ export async function withProgress<T>(
   }
 }
 
-/** The time left, as in '12 s' or '3 min 20 s'. Empty when it is done or cannot be estimated yet. Pure. */
+/** The time left, as in '12 s' or '3 min 20 s'. Empty when the work is done or no estimate is possible yet. */
 function timeLeft(done: number, total: number, elapsedMs: number): string {
   if (done <= 0 || done >= total || elapsedMs < ELAPSED_MS_MIN) return '';
   const seconds = Math.ceil((elapsedMs * (total - done)) / done / 1_000);

@@ -1,7 +1,11 @@
 /**
- * Parses the entries of a CSV or TSV table as spreadsheets save it. The separator is detected, the header may follow a
- * title, and empty rows are skipped. The columns are key and value, or keyBase64 and valueBase64; other columns are
- * ignored. Whitespace is part of a key or value, except around quotes. Pure.
+ * Parses a CSV or TSV file, as spreadsheets save it, for `kvctl load`. The separator is detected, the header row may
+ * follow a title, and empty rows are skipped. The columns are key and value, or keyBase64 and valueBase64 for binary
+ * data. An optional column lease marks keys that had a lease. Other columns are ignored. Whitespace is part of a key or
+ * value, except around quotes.
+ *
+ * The result is a list of LoadItems, each with a line number: an entry to store, a `problem` (an error), or a `note` (a
+ * warning for the user). No I/O.
  */
 import type { InfoField } from 'csv-parse';
 import { CsvError, parse } from 'csv-parse/sync';
@@ -19,6 +23,7 @@ const SCIENTIFIC_NOTATION = /^-?\d([.,]\d+)?E[+]?\d+$/;
 export interface Header {
   /** Its line, counted from 1. */
   readonly line: number;
+  /** The index in the text at which the header row begins. */
   readonly offset: number;
   readonly separator: string;
 }
@@ -49,11 +54,13 @@ export function readTable(text: string, encoding: Encoding, separators?: string[
     .slice(0, header.offset)
     .split(/\r\n?|\n/)
     .slice(0, -1);
+  // The first line above the header that has real text. Excel's `sep=;` line, which names the separator, is no title.
   const title = above.findIndex((row) => /[^\s,;|"]/.test(row) && !row.startsWith('sep='));
   const notes =
     title < 0 ? [] : [{ line: title + 1, note: `ignored the text above the header: ${above[title]}` }];
   const rows = splitRows(text, header);
   if (!Array.isArray(rows)) return [rows];
+  // The first row is the header.
   const [{ cells: head } = { cells: [] }, ...rest] = rows;
   const { line, separator } = header;
   const names = head.map((cell) => cell.text.trim());
@@ -89,11 +96,12 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
   const rows: Row[] = [];
   const bytes = Buffer.from(text.slice(offset));
   let cells: Cell[] = [];
-  // Where the next cell begins.
+  // The offset in `bytes` at which the next cell begins.
   let start = 0;
   // The line where the next row begins.
   let next = line;
-  // The parser skips empty lines, and only counts them. Reading them as rows is much slower.
+  // csv-parse is told to skip empty lines, which is much faster than reading them as rows. It reports only their
+  // running total. skipEmptyLines() advances `start` and `next` past the empty lines that are new since its last call.
   let skipped = 0;
   const skipEmptyLines = (total: number): void => {
     for (; skipped < total; skipped++, next++) {
@@ -101,8 +109,8 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
       start += bytes[start] === CR && bytes[start + 1] === LF ? 2 : 1;
     }
   };
-  // The parser trims either all cells or none. Let it trim all, and reread unquoted cells from the bytes to recover
-  // their whitespace.
+  // csv-parse trims either all cells or none, but only whitespace around quotes should go. So let it trim all, and
+  // reread each unquoted cell from `bytes` to recover its whitespace.
   const onCell = (trimmed: string, { bytes: cellEnd, quoting, empty_lines }: InfoField): string => {
     skipEmptyLines(empty_lines);
     const cell = quoting ? trimmed : bytes.toString('utf8', start, cellEnd);
@@ -110,6 +118,7 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
     cells.push({ text: cell, isBlank: trimmed === '', hasOuterSpaces: cell !== trimmed });
     return trimmed;
   };
+  // Collects a row. Returning null keeps csv-parse from collecting it too. Quoted cells may span several lines.
   const onRecord = (): null => {
     rows.push({ line: next, cells });
     next += 1 + cells.reduce((sum, cell) => sum + lineEndsIn(cell.text), 0);
@@ -137,6 +146,7 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
   }
 }
 
+/** Warns about the first key or value that will be stored with leading or trailing spaces, if there is one. */
 function noteOnSpaces(rows: readonly Row[], columns: Columns): LineNote[] {
   for (const { line, cells } of rows) {
     const cell = cells.find(
@@ -152,6 +162,7 @@ function noteOnSpaces(rows: readonly Row[], columns: Columns): LineNote[] {
 }
 
 function readRow({ line, cells }: Row, columns: Columns, separator: string, encoding: Encoding): LoadItem[] {
+  // The number of cells, not counting blank ones at the end.
   const filled = cells.findLastIndex(({ isBlank }) => !isBlank) + 1;
   if (filled === 0) return [];
   if (filled > columns.length)
@@ -164,10 +175,11 @@ function readRow({ line, cells }: Row, columns: Columns, separator: string, enco
   const fields: Record<string, string> = {};
   for (const [index, { text, isBlank }] of cells.entries()) {
     const name = columns[index];
-    // In a table with columns for text and for base64, each row fills one of them.
+    // A blank key or lease cell counts as absent. A blank value cell is kept, because a value may be empty.
     if (name !== undefined && (!isBlank || name.startsWith('value'))) fields[name] = text;
   }
   const { key = '', value, valueBase64 } = fields;
+  // With both value columns, use valueBase64 unless it is blank.
   if (value !== undefined && valueBase64 !== undefined)
     delete fields[valueBase64.trim() === '' ? 'valueBase64' : 'value'];
   const problem = typographicQuotes(key.trim());
@@ -178,6 +190,7 @@ function readRow({ line, cells }: Row, columns: Columns, separator: string, enco
   return [entry, { line, note: `${number} looks like a number that a spreadsheet has shortened` }];
 }
 
+/** Normalizes a header cell to a column name: without spaces and quotes around it, in lower case. */
 function nameOf(cell: string): string {
   return cell
     .trim()

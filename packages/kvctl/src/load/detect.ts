@@ -1,4 +1,11 @@
-/** Format detection for files loaded without --format: by extension, or else by content. */
+/**
+ * Chooses the parser for `kvctl load FILE` without --format: by the file's extension, or else by its content. The
+ * candidates are JSON (including `kvctl dump` output, which is JSON Lines), CSV, .env, TOML, INI, YAML, and the text
+ * output of `etcdctl get` or `consul kv get`.
+ *
+ * Parsing yields LoadItems: entries to store, errors (`problem`), and remarks for the user (`note`). An error with
+ * `isFatal` concerns the whole file. The format 'auto' makes parseAs() choose among the JSON formats.
+ */
 import { firstContentLine, isBadEntry, type LoadEntry, type LoadItem } from './entry.js';
 import { isEnv } from './env.js';
 import type { LoadFormat } from './formats.js';
@@ -7,18 +14,19 @@ import { parseAs, type LoadSource } from './parse.js';
 
 /** Matches the start of JSON, or a comment before it. The parser reports any errors. */
 const LIKE_JSON = /^\s*([[{]|\/[/*])/;
+/** Matches a line that is an INI or TOML section header, `[name]` or `[[name]]`, optionally followed by a comment. */
 const SECTION = /^[ \t]*\[\[? *[^\s"{}[\]][^\n[\]]*\]\]?[ \t]*([;#].*)?$/m;
 
 /**
- * Heuristics for configuration files and the listings of other stores. If two formats yield the same entries, the first
- * is reported.
+ * For each of the less distinctive formats, a test of whether a text may be in that format. If two formats yield the
+ * same entries, the one listed first is reported to the user.
  */
 const FORMAT_DETECTORS = new Map<LoadFormat, (text: string) => boolean>([
   ['toml', (text) => SECTION.test(text)],
   ['ini', (text) => SECTION.test(text) || /^;/m.test(text)],
   ['yaml', (text) => /^(---|%YAML|[^:=]+:(\s|$))/.test(firstContentLine(text))],
   ['consul-text', (text) => /^[^\s:=]+:/.test(text)],
-  // Any two lines could be a key and its value, so require a slash in the key.
+  // etcdctl prints keys and values on alternate lines. Any text looks like that, so require a slash in the first key.
   ['etcd-text', (text) => /^[^\s:=/]*\/[^\s:=]*\n/.test(text)],
 ]);
 
@@ -28,7 +36,7 @@ const UNKNOWN =
 /** Reads the file strictly in the format that its name implies. */
 export async function readByExtension(format: LoadFormat, source: LoadSource): Promise<LoadItem[]> {
   if (format === 'json') return parseAs('auto', source);
-  // The INI and .properties parsers would accept the lines of a dump and produce garbage.
+  // The INI and .properties parsers would accept `kvctl dump` output and produce garbage.
   if ((format === 'ini' || format === 'properties') && isDump(source.text))
     return [{ line: 1, problem: `it is JSON, but its extension indicates ${format}`, isFatal: true }];
   const items = await parseAs(format, source);
@@ -36,7 +44,10 @@ export async function readByExtension(format: LoadFormat, source: LoadSource): P
   return isSettings ? [{ line: 1, note: `read as ${format}` }, ...items] : items;
 }
 
-/** Detects the format from the content. JSON, tables and NAME=value take precedence. */
+/**
+ * Detects the format from the content. JSON, CSV and .env are tried first. Otherwise the text is parsed in every format
+ * whose detector matches, and all formats that parse it without errors must yield the same entries.
+ */
 export async function readByContent(source: LoadSource): Promise<LoadItem[]> {
   const { text } = source;
   if (isJson(text)) return parseAs('auto', source);
@@ -45,6 +56,7 @@ export async function readByContent(source: LoadSource): Promise<LoadItem[]> {
   if (isEnv(text)) {
     const items = await parseAs('env', source);
     if (!items.some(isBadEntry)) return [...(await noteOnToml(items, source)), ...items];
+    // It begins with NAME=value but is not a valid .env file. Only TOML and INI have such lines too.
     likely = likely.filter((format) => format === 'toml' || format === 'ini');
     if (likely.length === 0) return items;
   }
@@ -52,11 +64,11 @@ export async function readByContent(source: LoadSource): Promise<LoadItem[]> {
   for (const format of likely) attempts.push({ format, items: await parseAs(format, source) });
   const [first, ...others] = attempts.filter(({ items }) => !items.some(isBadEntry));
   if (first === undefined) {
-    // The format that got furthest is the likeliest.
+    // No format parsed the text. Report the error on the latest line: the format that got furthest is the likeliest.
     const [{ line, problem } = { line: 1, problem: UNKNOWN }] = attempts
       .flatMap(({ items }) => items.filter(isBadEntry))
       .sort((a, b) => b.line - a.line);
-    // Invalid YAML often parses as INI, which would lose its nesting.
+    // Suggest no other format for what looks like YAML: invalid YAML often parses as INI, which would lose its nesting.
     const advice = likely.includes('yaml')
       ? ''
       : await suggestFirstValidFormat(FORMAT_DETECTORS.keys(), source);
@@ -68,7 +80,10 @@ export async function readByContent(source: LoadSource): Promise<LoadItem[]> {
   return [{ line: 1, problem, isFatal: true }];
 }
 
-/** Suggests a format that can read a file whose content does not match its name. Empty if there is none. */
+/**
+ * For a file that failed to parse as `format`: returns a suffix for the error message that suggests a format that can
+ * read the file, or '' if there is none.
+ */
 export async function suggestOtherFormat(format: LoadFormat, source: LoadSource): Promise<string> {
   const { text } = source;
   if (isDump(text)) return format === 'json' ? '' : '; --format jsonl would read it';
@@ -76,8 +91,8 @@ export async function suggestOtherFormat(format: LoadFormat, source: LoadSource)
   if (isJson(text)) candidates.push('json');
   if (await isTable(text)) candidates.push('csv', 'tsv');
   if (isEnv(text)) candidates.push('env');
-  // Invalid YAML often parses as INI or as a listing, and invalid JSON as YAML, yielding entries other than the
-  // intended ones.
+  // Make no further guesses for YAML or JSON. Invalid YAML often parses as INI or as etcdctl or consul output, and
+  // invalid JSON as YAML, but with the wrong entries.
   if (format !== 'yaml' && !isJson(text))
     for (const [candidate, matches] of FORMAT_DETECTORS) if (matches(text)) candidates.push(candidate);
   return suggestFirstValidFormat(
@@ -93,7 +108,10 @@ async function suggestFirstValidFormat(formats: Iterable<LoadFormat>, source: Lo
   return '';
 }
 
-/** TOML without a [table] is also NAME=value, but its arrays and escapes mean something else. */
+/**
+ * TOML without section headers is also a valid .env file, but its arrays and escapes mean something else there. Returns
+ * a note if reading the text as TOML would give different entries.
+ */
 async function noteOnToml(asEnv: readonly LoadItem[], source: LoadSource): Promise<LoadItem[]> {
   if (!/[[{\\]/.test(source.text)) return [];
   const asToml = await parseAs('toml', source);
@@ -102,10 +120,11 @@ async function noteOnToml(asEnv: readonly LoadItem[], source: LoadSource): Promi
 }
 
 function isJson(text: string): boolean {
-  // An INI [section] starts like JSON.
+  // An INI file that begins with [section] looks like a JSON array. Treat it as INI if it also has = or : somewhere.
   return LIKE_JSON.test(text) && !(SECTION.exec(text.trimStart())?.index === 0 && /[=:]/.test(text));
 }
 
+/** True if the text begins like `kvctl dump` output: one JSON object per line, each with a key and a value. */
 function isDump(text: string): boolean {
   return isEntryLine(firstContentLine(text));
 }

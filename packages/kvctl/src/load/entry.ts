@@ -1,4 +1,7 @@
-/** The format-independent items that the parsers of `kvctl load` return: entries, errors and notes. Pure. */
+/**
+ * What the parsers of `kvctl load` return, whatever the file format: entries to store, errors, and notes for the user.
+ * Also has the helpers that the parsers share. No I/O.
+ */
 import type { ErrorCode, JsonFields } from '@kvd/protocol';
 import { fsErrorReason } from '../errors.js';
 import { pluralWithoutCommas, type Encoding, parseBytes, printable } from '../io/bytes.js';
@@ -33,16 +36,18 @@ export type LoadItem = LoadEntry | BadEntry | LineNote;
 export const isBadEntry = (item: LoadItem): item is BadEntry => 'problem' in item;
 
 /**
- * Reads an entry from the fields `key` or `keyBase64`, and `value` or `valueBase64`.
+ * Builds an entry from the fields `key` or `keyBase64`, `value` or `valueBase64`, and optionally `lease`. Returns a
+ * BadEntry if the fields are invalid.
  *
- * @param encoding of `key` and `value`
- * @param name the name of the entry in error messages, if the file has no such fields
+ * @param encoding how `key` and `value` are written: text, or hex or base64 with --hex or --base64
+ *
+ * @param name what error messages call the entry, in formats such as .env that have no fields named key and value
  */
 export function readEntry(fields: JsonFields, line: number, encoding: Encoding, name?: string): LoadItem {
   try {
     const key = readField(fields, 'key', encoding, name);
     const value = readField(fields, 'value', encoding, name);
-    // 0 and an empty cell of a table mean no lease.
+    // The entry had no lease if the field is missing, 0, or an empty CSV cell. Any other value means that it had one.
     const lease = fields['lease'] ?? 0;
     return { line, key, value, isLeased: typeof lease === 'object' || Number(lease) !== 0 };
   } catch (error) {
@@ -95,6 +100,7 @@ export function shortened(text: string): string {
 
 /** The first line that is neither blank nor a # comment, in a text whose lines end with LF. */
 export function firstContentLine(text: string): string {
+  // The lookbehind matches only at the start of the text or after an LF.
   return /(?<![^\n])[ \t]*[^ \t#\n][^\n]*/.exec(text)?.[0] ?? '';
 }
 
@@ -113,8 +119,9 @@ export function typographicQuotes(text: string): string {
 export const KEYS_ONLY = 'no key has a value: run etcdctl without --keys-only';
 
 /**
- * True for a key in the wait queue of a lock or an election (wait-queue.ts in @kvd/client). Without its lease it
- * would block every other client forever. Old dumps have no "lease" field, so only the key identifies it.
+ * True for a key that a client created to hold or wait for a lock or an election (wait-queue.ts in @kvd/client). Loaded
+ * without its lease, such a key would never expire and would block all other clients. Old `kvctl dump` output has no
+ * "lease" field, so these keys must be recognized by name.
  */
 export function isLockQueueKey(key: Uint8Array): boolean {
   return LOCK_QUEUE_KEY.test(Buffer.from(key).toString('latin1'));

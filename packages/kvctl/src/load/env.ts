@@ -1,7 +1,11 @@
 /**
- * Parses .env files: NAME=value, with quotes, comments and `export`. A name may be any key, even one with slashes. As
- * in a shell, # starts a comment only after a space. The dotenv libraries are not used because they truncate values at
- * any # and skip lines that they do not understand. Variables are not expanded. Pure.
+ * Parses .env files for `kvctl load`: NAME=value, with quotes, comments and `export`. Each NAME becomes a key, and may
+ * contain slashes. As in a shell, # starts a comment only after a space. Variables are not expanded. The dotenv
+ * libraries are not used because they truncate values at any # and skip lines that they do not understand.
+ *
+ * The result is a list of LoadItems: entries to store, errors (`problem`), and warnings (`note`). Text pasted from a
+ * web page often has typographic quotes or an "unusual space", such as a no-break or zero-width space. These are
+ * reported rather than silently stored. No I/O.
  */
 import { describeSpace, UNUSUAL_SPACE } from '@kvd/protocol';
 import type { Encoding } from '../io/bytes.js';
@@ -12,14 +16,18 @@ import { edgeSpace, spaceProblem } from './paste-errors.js';
 const NAME = /[ \t]*(?:export[ \t]+)?([^\s=#'"`]+)[ \t]*=/y;
 const OPENING_QUOTE = /[ \t]*['"`]/y;
 const REST_OF_LINE = /[^\r\n]*/y;
+/** Matches what may follow a closing quote: only spaces, or a comment. */
 const AFTER_QUOTE = /^(?:[ \t]*$|[ \t]+#)/;
 const ESCAPE = /\\([nr"\\$`])/g;
 /** Matches the two ways in which a shell writes an apostrophe inside single quotes: '\'' and '"'"'. */
 const APOSTROPHE = /'\\''|'"'"'/g;
 const APOSTROPHE_OR_QUOTE = new RegExp(`${APOSTROPHE.source}|'`, 'g');
-/** Matches an unusual space that hides an opening quote or a comment. */
+/**
+ * Matches an unusual space before an opening quote (group 1) or before a # (group 2). The quote or comment would not be
+ * recognized, and would become part of the value.
+ */
 const HIDDEN_SYNTAX = new RegExp(`^[ \\t]*(${UNUSUAL_SPACE.source})\\s*['"\`]|(${UNUSUAL_SPACE.source})#`);
-/** Matches what Java would unescape, or join to the next line. */
+/** Matches a backslash that in a Java .properties file would be an escape or a line continuation. */
 const LIKE_PROPERTIES = /\\(?:[:=]|u[0-9a-fA-F]{4}|$)/;
 
 /** True when the first line that is not blank or a comment is NAME=value. */
@@ -53,6 +61,7 @@ function readStatement(
   NAME.lastIndex = start;
   const key = NAME.exec(text)?.[1];
   if (key === undefined) return { end, items: [{ line, problem: 'not NAME=value' }] };
+  // An unusual space at either end of the name would become an invisible part of the key.
   const hidden = edgeSpace(key);
   if (hidden !== undefined) return { end, items: [{ line, problem: spaceProblem(hidden) }] };
   OPENING_QUOTE.lastIndex = NAME.lastIndex;
@@ -75,6 +84,7 @@ function readUnquoted(key: string, rest: string, line: number, encoding: Encodin
   const problem = hiding === null ? typographicQuotes(value) : spaceProblem(hiding[1] ?? hiding[2] ?? '');
   if (problem !== '') return [{ line, problem }];
   const items = [readEntry({ key, value }, line, encoding, key)];
+  // Warn if trim() removed an unusual space from around the value.
   const space = UNUSUAL_SPACE.exec(written.replace(value, ''))?.[0];
   if (space !== undefined) items.push({ line, note: `${describeSpace(space)} was read as a space` });
   if (LIKE_PROPERTIES.test(value))

@@ -1,6 +1,7 @@
 /**
- * A client for etcd's JSON gateway, which etcd has served alongside gRPC since 3.4. The gateway encodes keys and values
- * as base64 and 64-bit integers as strings, and omits fields that are zero or empty.
+ * The etcd client with which `kvctl load --from` reads keys and leases. It uses etcd's JSON gateway, which etcd has
+ * served alongside gRPC since 3.4. The gateway encodes keys and values as base64 and 64-bit integers as strings, and
+ * omits fields that are zero or empty.
  */
 import { errorMessage, type JsonFields, LEASE_TTL_MS_MAX, parseBase64, prefixEnd } from '@kvd/protocol';
 import { once } from 'node:events';
@@ -13,7 +14,7 @@ import { objectsIn, parseObject } from '../http.js';
 interface EtcdAccess {
   /** http://HOST:PORT, or https. */
   readonly url: string;
-  /** Empty: none. */
+  /** The etcd user name, or '' to connect without authentication. */
   readonly user: string;
   readonly password: string;
   /** Contents of PEM files. */
@@ -23,7 +24,7 @@ interface EtcdAccess {
 export interface EtcdEntry {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
-  /** 0: none. */
+  /** The id of the key's lease, or 0 if it has none. */
   readonly lease: bigint;
 }
 
@@ -40,7 +41,7 @@ interface EtcdLease {
 }
 
 const TIMEOUT_MS = 30_000;
-/** etcd's marker for an unbounded range. */
+/** A zero byte. As `range_end` it means no upper bound, and as `key` it is the smallest possible key. */
 const NO_END = Buffer.of(0);
 
 export class EtcdGateway {
@@ -102,7 +103,7 @@ export class EtcdGateway {
     const { TTL = '0', grantedTTL = '0' } = await this.request('/v3/lease/timetolive', { ID: String(id) });
     if (Number(grantedTTL) <= 0 || Number(TTL) < 0) return null;
     const ttlMs = Math.min(Number(grantedTTL) * 1_000, LEASE_TTL_MS_MAX);
-    // etcd reports whole seconds, rounded down.
+    // etcd rounds the remaining TTL down to whole seconds. Add one, so that the lease does not expire early in kvd.
     return { ttlMs, leftMs: Math.min((Number(TTL) + 1) * 1_000, ttlMs) };
   }
 
@@ -185,7 +186,7 @@ function withTlsHint(message: string): string {
   return /certificate/.test(message) ? `${message}: specify its CA file with --from-ca` : message;
 }
 
-/** The text in a field of JSON. */
+/** Returns `value` if it is a string, otherwise `absent`. */
 function textOf(value: unknown, absent: string): string {
   return typeof value === 'string' ? value : absent;
 }

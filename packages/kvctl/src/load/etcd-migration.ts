@@ -11,6 +11,7 @@ import { KeySample } from './entry.js';
 import { PutWindow } from './put-window.js';
 import type { EtcdEntry, EtcdGateway } from './etcd-gateway.js';
 
+/** The target size of a page from etcd. etcd limits pages by key count, which is estimated from the previous page. */
 const PAGE_BYTES = 4 * 1024 * 1024;
 const PAGE_KEYS_MAX = 4_096;
 const FIRST_PAGE_KEYS = 64;
@@ -28,18 +29,23 @@ export interface EtcdMigrationOptions {
 export class EtcdMigration {
   /** Number of keys in etcd at `revision`. */
   keys = 0;
+  /** Number of keys that this run wrote to kvd. `deleted` and `leases` count the keys deleted and leases granted. */
   moved = 0;
   deleted = 0;
   leases = 0;
+  /** The etcd revision that all pages are read at. '0' (the latest) until the first response fixes it. */
   revision = '0';
   readonly tooLarge = new KeySample();
   /** Found by the comparison at the end: keys that are missing or have another value or lease in kvd. */
   readonly different = new KeySample();
   /** Found by the comparison at the end: keys that only kvd has. */
   readonly extra = new KeySample();
-  /** For each lease, whether it is still alive. */
+  /** Caches migrateLease() by etcd lease id: whether the lease was still alive in etcd, and so now exists in kvd. */
   private readonly leaseIsAlive = new Map<bigint, Promise<boolean>>();
-  /** The migrated leases, by their kvd lease number. Two of etcd's 64-bit ids may map to the same number. */
+  /**
+   * The etcd ids of the migrated leases, by lease number. kvd identifies a lease by a 53-bit number derived from the id
+   * (leaseNumber()), so two of etcd's 64-bit ids can collide. This map detects that.
+   */
   private readonly byNumber = new Map<number, bigint>();
 
   constructor(
@@ -62,6 +68,8 @@ export class EtcdMigration {
   }
 
   private async migrate(): Promise<void> {
+    // A full migration copies all leases, even those without keys. With a prefix, a lease is copied when a key needs
+    // it.
     if (this.options.prefix.length === 0) await this.migrateLeases();
     for await (const difference of this.differences()) {
       await this.store(difference.missing);
@@ -74,6 +82,7 @@ export class EtcdMigration {
 
   /** Verifies the migration by reading both stores again. */
   private async compare(): Promise<void> {
+    // Ask etcd again: a key whose lease has expired since the migration is rightly missing from kvd.
     this.leaseIsAlive.clear();
     for await (const { missing, extra } of this.differences()) {
       for (const entry of missing)
@@ -82,7 +91,10 @@ export class EtcdMigration {
     }
   }
 
-  /** Compares the stores range by range, yielding the entries that kvd lacks and those that only kvd has. */
+  /**
+   * Compares the stores one etcd page at a time. `missing` are etcd's entries that kvd lacks or has with another value
+   * or lease. `extra` are the entries that only kvd has.
+   */
   private async *differences(): AsyncGenerator<{
     readonly missing: readonly EtcdEntry[];
     readonly extra: readonly Entry[];
@@ -96,6 +108,7 @@ export class EtcdMigration {
       if (this.revision === '0') this.revision = revision;
       const last = entries.at(-1);
       const isEnd = last === undefined || entries.length >= count;
+      // Appending a zero byte gives the smallest key after the page. `count` is the number of keys from `from` on.
       const next = last === undefined ? from : Buffer.concat([last.key, Buffer.of(0)]);
       yield await this.differencesIn(entries, from, isEnd ? null : next);
       seen += entries.length;
@@ -108,7 +121,9 @@ export class EtcdMigration {
     this.keys = seen;
   }
 
-  /** `to`: exclusive; null: to the end of the prefix. */
+  /**
+   * Compares a page of etcd with kvd's keys from `from` to `to` (exclusive), or to the prefix's end if `to` is null.
+   */
   private async differencesIn(entries: readonly EtcdEntry[], from: Uint8Array, to: Uint8Array | null) {
     const { prefix, requestOptions } = this.options;
     const kvdEntries = new Map<string, Entry>();
@@ -128,6 +143,8 @@ export class EtcdMigration {
   }
 
   private async store(entries: readonly EtcdEntry[]): Promise<void> {
+    // PutWindow runs many puts concurrently and records a failure. It was made for files, so it identifies an entry by
+    // `line`, which here is the index in `entries`.
     const puts = new PutWindow(this.client);
     const { requestOptions } = this.options;
     for (const [line, entry] of entries.entries()) {
@@ -149,6 +166,7 @@ export class EtcdMigration {
     throw error;
   }
 
+  /** True if the entry has no lease, or its lease is still alive in etcd. Also grants that lease in kvd if needed. */
   private async isAlive({ lease }: EtcdEntry): Promise<boolean> {
     return lease === 0n || this.migrateLease(lease);
   }
@@ -186,6 +204,7 @@ export class EtcdMigration {
       if (!(error instanceof KvdError)) throw error;
       if (error.code === 'KVD_LEVEL_TOO_LOW')
         throw refused(`leases cannot be migrated while a member runs an older version: ${error.message}`);
+      // The lease already exists if this run or an earlier one has granted it.
       if (error.code !== 'KVD_LEASE_EXISTS') throw error;
     }
     return true;
@@ -195,4 +214,5 @@ export class EtcdMigration {
 const isTooLarge = ({ key, value }: EtcdEntry): boolean =>
   key.length > KEY_BYTES_MAX || value.length > VALUE_BYTES_MAX;
 
+/** Converts a key to a string without loss, for use as a Map key. */
 const idOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1');
