@@ -29,6 +29,7 @@ function exitOnInternalError(error: unknown): void {
 const words = process.argv.slice(2);
 /** `kvctl help put` is `kvctl put --help`. */
 const argv = words[0] === 'help' ? [...words.slice(1), '--help'] : words;
+// The exit code if the output cannot be written. A command that writes may have taken effect, so it is `unknown`.
 exitOnBrokenPipe(isReadOnlyCommand(argv) ? EXIT.refused : EXIT.unknown);
 process.on('uncaughtException', exitOnInternalError).on('unhandledRejection', exitOnInternalError);
 process.exitCode = await main(argv);

@@ -37,15 +37,15 @@ function dataHome(): string {
 }
 
 /**
- * The name by which the user invoked kvctl, such as `bin/kvctl`. Plain `kvctl` if the shell does not report it, or if
- * it is on the PATH.
+ * The name by which the user invoked kvctl, such as `bin/kvctl`. Plain `kvctl` if the shell does not report the name
+ * (in the variable `_`), or if kvctl is on the PATH.
  */
 export function typedName({ _: typed = '', PATH = '' }: NodeJS.ProcessEnv = process.env): string {
   const isPath = path.basename(typed) === 'kvctl' && typed.includes('/');
   return isPath && !PATH.split(path.delimiter).includes(path.dirname(typed)) ? typed : 'kvctl';
 }
 
-/** Rewrites the commands in a message to the form that the user has to type. */
+/** Rewrites the commands in a message to what the user has to type: `kvctl put` may become `bin/kvctl put`. */
 export function asTyped(text: string, name = typedName()): string {
   return name === 'kvctl'
     ? text
@@ -59,7 +59,7 @@ export function clusterCommand(words: string, dir: string): string {
   return `kvctl cluster ${words}${isDefault ? '' : ` --dir ${typed}`}`;
 }
 
-/** The file of the shell's history: KVCTL_HISTORY, or one in the user's state directory. */
+/** The history file of `kvctl shell`: KVCTL_HISTORY, or one in the user's state directory. */
 export function historyFile({ KVCTL_HISTORY, XDG_STATE_HOME } = process.env): string {
   return (
     KVCTL_HISTORY || path.join(XDG_STATE_HOME || path.join(home(), '.local', 'state'), 'kvd', 'kvctl_history')

@@ -1,7 +1,8 @@
 /**
- * HTTP requests to replicas: either with failover from one endpoint to the next, or to all replicas for their status
- * (GET /v1/status). A status query covers the given addresses and every member that a response lists. A replica that is
- * reachable at two addresses is counted once.
+ * kvctl's HTTP requests to replicas. requestCluster() sends one request, failing over from one endpoint to the next.
+ * fetchReplicaReports() asks all replicas for their status (GET /v1/status), and returns a *report* for each. A status
+ * query covers the given addresses and every member that a response lists. A replica that is reachable at two addresses
+ * is counted once.
  */
 import { KvdError, type TlsDialler } from '@kvd/client';
 import { type JsonFields, readErrorJson } from '@kvd/protocol';
@@ -45,6 +46,7 @@ export async function anyStatus({
   timeoutMs,
   tls,
 }: ClusterAccess): Promise<ReplicaReport['status']> {
+  // Once one replica has responded, wait only 100 ms for the others.
   const reports = (await fetchReplicaReports(endpoints, timeoutMs, 100, tls)).filter(
     ({ reachable }) => reachable,
   );
@@ -62,11 +64,12 @@ export async function fetchReplicaReports(
   tls: TlsDialler | null = null,
 ): Promise<ReplicaReport[]> {
   const reports = await fetchEndpointReports(endpoints, timeoutMs, stragglersMs, tls);
-  // Two clusters may have replicas with the same ids.
+  // The endpoints may span two clusters with the same replica ids, so a replica's "name" is its id plus its cluster id.
   const nameOf = (report: ReplicaReport, id = report.id): string => `${id} ${textOf(report, 'clusterId')}`;
   const byName = new Map<string, ReplicaReport>();
   for (const report of reports) if (report.reachable) byName.set(nameOf(report), report);
   const reachableAddresses = new Set([...byName.values()].map(({ address }) => address));
+  // The members that some response lists, but that have not responded themselves. They are queried next.
   const missing = new Map<string, { readonly id: number; readonly address: string }>();
   for (const report of reports) {
     for (const member of membersOf(report)) {
@@ -86,7 +89,8 @@ export async function fetchReplicaReports(
   for (const [name, report] of memberReports) if (!byName.has(nameOf(report))) byName.set(name, report);
   const known = new Set([...byName.values()].map((report) => report.address));
   const unidentified = reports.filter((report) => !report.reachable && !known.has(report.address));
-  // If others responded, an unresponsive endpoint is most likely a member that is already listed.
+  // List unresponsive endpoints only if no replica responded. Otherwise they are most likely members that are already
+  // listed under another address.
   const all = byName.size > 0 ? [...byName.values()] : unidentified;
   return all.sort((a, b) => a.id - b.id);
 }
@@ -113,7 +117,7 @@ async function fetchEndpointReports(
 
 /**
  * Groups the reports by cluster. A replica that reports no cluster id is assigned to a cluster that lists it as a
- * member, or else to the first.
+ * member, or else to the first cluster.
  */
 export function clustersIn(reports: readonly ReplicaReport[]): ReplicaReport[][] {
   const clusterOf = (report: ReplicaReport): string => textOf(report, 'clusterId');
@@ -151,7 +155,10 @@ export async function checkSingleCluster({ endpoints, timeoutMs, tls }: ClusterA
   if (clusters.length > 1) throw multipleClustersError(clusters);
 }
 
-/** `group.stop` aborts when the other replicas responded long enough ago. */
+/**
+ * Fetches one status. `id` goes into the report if the replica does not respond; 0 means unknown. Parallel requests
+ * share a `group`: the first onResponse() starts a timer, and `stop` aborts the remaining requests when it fires.
+ */
 async function fetchReport(
   address: string,
   id: number,
@@ -189,8 +196,8 @@ function statusIn(response: HttpCallResponse): JsonFields & { readonly id: numbe
 }
 
 /**
- * Queries /readyz for the reason that a replica is not ready. The status includes a reason only if the fault is the
- * replica's own.
+ * Queries /readyz for the reason that a replica is not ready. The status includes a reason only if the cause lies in
+ * that replica itself, rather than in the rest of the cluster.
  */
 async function fetchNotReadyReason(
   address: string,

@@ -1,7 +1,7 @@
 /**
  * The program behind `npm start`: runs a local cluster in the foreground. It starts the replicas, loads the sample data
- * on the first start, reports when the cluster is ready, shows events, and stops all replicas when it receives a
- * signal. It exits when no replica is running.
+ * on the first start, reports when the cluster is ready, prints changes in the state of the replicas, and stops all
+ * replicas when it receives a signal. It exits when no replica is running.
  *
  * It never restarts a replica on its own. If it is killed (kill -9), its replicas keep running. The next start, and
  * `kvctl cluster down`, find them by their pid files.
@@ -26,6 +26,7 @@ import { pollUntil } from './stop.js';
 const READY_MS = 60_000;
 /** How long to wait for slow replicas once a majority is ready. */
 const STRAGGLERS_MS = 15_000;
+/** The interval at which the replicas' status is polled. */
 const WATCH_MS = 500;
 
 /**
@@ -56,6 +57,7 @@ class ForegroundCluster {
       if (!this.stopped) await this.announce();
       let aliveMs = performance.now();
       while (!this.stopped && performance.now() - aliveMs < RESTART_MS) {
+        // Reread the cluster's saved layout, which `kvctl cluster` in another terminal may have changed.
         cluster.reload();
         this.view.show({ processes: cluster.processes(), reports: await cluster.reports() });
         if (!cluster.isDown) aliveMs = performance.now();
@@ -104,7 +106,8 @@ class ForegroundCluster {
     const startMs = performance.now();
     await pollUntil(Number.POSITIVE_INFINITY, () => {
       const isSettled = ready.size + failures.length === ids.length;
-      // Bootstrapping requires all replicas. If one has exited, the cluster will never become ready.
+      // Give up if all replicas have failed. On the first start (the sample is not loaded yet), one failure is enough,
+      // because bootstrapping requires all replicas.
       if (failures.length > 0 && ready.size === 0 && (isSettled || !this.cluster.layout.sampleLoaded))
         throw failures[0];
       return (
@@ -115,6 +118,7 @@ class ForegroundCluster {
     });
   }
 
+  /** Enables authentication (with --secure), loads the sample, tests a write and a read, and prints "ready". */
   private async announce(): Promise<void> {
     const { signal } = this.stopping;
     const { addresses: endpoints, secrets } = this.cluster;
@@ -215,7 +219,7 @@ async function main(argv: readonly string[]): Promise<ExitCode> {
     .parseAsync([...startArgs]);
   if ('help' in args && args.help) return EXIT.done;
   const { dir, replicas, port, secure, f: failRate } = args;
-  // Passed in the environment, because flags are saved for later starts.
+  // The replicas get the rate through the environment. A kvd flag would be saved, and apply to later starts too.
   if (failRate !== undefined) process.env.KVD_CHAOS_FAIL_RATE = failRate || '0.25';
   const cluster = openForStart(dir, { replicas, port, secure, etcd: etcdPortOf(args.etcd), flags });
   const release = lockClusterDirectory(cluster.dir);

@@ -18,6 +18,7 @@ export class StopHandler {
   private readonly onSignal = (name: NodeJS.Signals): void => this.stop(name as StopSignal);
   private readonly onParent = (): void => this.stop('SIGINT');
 
+  /** `parent` is how `kvctl shell` aborts a command. Its abort counts as SIGINT. */
   constructor(private readonly parent?: AbortSignal) {
     this.signal = this.controller.signal;
     for (const name of SIGNALS) process.on(name, this.onSignal);

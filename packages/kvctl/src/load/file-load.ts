@@ -1,4 +1,8 @@
-/** Imports the entries of a file, and reports which were stored or skipped. */
+/**
+ * The import behind `kvctl load`: puts each entry (key and value) of a file into the cluster. It also collects notes
+ * for the user: how ambiguous input was interpreted, and which entries were skipped. `npm start` uses it for the sample
+ * data.
+ */
 import type { KvdClient } from '@kvd/client';
 import { checkKey, checkValue, KvdError, TextNormalizer } from '@kvd/protocol';
 import { defined } from '../context.js';
@@ -11,6 +15,7 @@ import { readEntries, type ReadOptions } from './read.js';
 
 /** The most keys that are remembered to report duplicates. */
 const KEYS_REMEMBERED_MAX = 500_000;
+/** Notes beyond this number are only counted. */
 const NOTES_MAX = 10;
 /** Parsers quote the input in their messages, and it may have any length. */
 const MESSAGE_LENGTH_MAX = 1_000;
@@ -18,25 +23,25 @@ const MESSAGE_LENGTH_MAX = 1_000;
 const SLASH = Buffer.from('/');
 
 interface LoadOptions extends ReadOptions {
-  /** The lease for entries that had one. Without it, they are skipped. */
+  /** A new lease for the entries that had a lease when they were exported. Without it, those entries are skipped. */
   readonly lease?: number;
-  /** The directory prefix for all keys, as it was typed. */
+  /** The prefix for all keys, as typed by the user. With `--under app`, the key `port` becomes `app/port`. */
   readonly under?: string;
   readonly stop?: AbortSignal;
-  /** The reason to record in the history. */
+  /** The --reason that the history of the keys records with each put. Unrelated to the notes for the user. */
   readonly note?: { readonly reason?: string };
 }
 
 export class FileLoad {
   /** The number of entries stored. */
   loaded = 0;
-  /** Skipped: keys in the wait queue of a lock or an election. */
+  /** Skipped: keys in the wait queue of a lock or an election. A KeySample keeps a count and a few examples. */
   private readonly lockQueueKeys = new KeySample();
   /** Skipped: entries that had a lease, if no new one was given. */
   private readonly leased = new KeySample();
   private readonly notes: string[] = [];
   private noteCount = 0;
-  /** The line of each key. */
+  /** The line on which each key was last seen, to report duplicates. */
   private readonly lines = new Map<string, number>();
 
   constructor(
@@ -44,6 +49,7 @@ export class FileLoad {
     private readonly options: LoadOptions = {},
   ) {}
 
+  /** The number of entries that were skipped. */
   get leftOut(): number {
     return this.lockQueueKeys.count + this.leased.count;
   }
@@ -63,6 +69,7 @@ export class FileLoad {
   async run(client: KvdClient, onBytes?: (bytes: number) => void): Promise<void> {
     const { file, options } = this;
     const { lease, under = '', encoding = 'text', stop, note } = options;
+    // `name` is the --under prefix. A slash is added unless it is empty or already ends in one.
     const name = parseBytes(under, encoding);
     const prefixParts = name.length === 0 || name.at(-1) === SLASH[0] ? [name] : [name, SLASH];
     const validate = ({ key, value, isLeased }: LoadEntry): void => {
@@ -73,8 +80,10 @@ export class FileLoad {
       checkValue(value);
     };
     const puts = new PutWindow(client);
+    // The first entry that could not be parsed. The reader yields three kinds of item: bad entries, notes and entries.
     let bad: PutWindow['failure'] = null;
     try {
+      // The normalizer converts the file to UTF-8; `true` keeps its line endings.
       for await (const item of readEntries(openText(file, onBytes, new TextNormalizer(true)), {
         ...options,
         file,

@@ -1,6 +1,7 @@
 /** The formats that `kvctl load` reads, and their file extensions. */
 import { basename } from 'node:path';
 
+/** `etcd` and `consul` are the JSON exports of those stores; the `-text` formats are their plain text output. */
 export const FORMATS = [
   'auto',
   'jsonl',
@@ -33,7 +34,7 @@ const EXTENSIONS = new Map<string, LoadFormat>([
   ['properties', 'properties'],
 ]);
 
-/** Suffixes of templates and copies, which follow the real extension. */
+/** Suffixes of templates and copies, which follow the real extension, as in `app.yaml.example`. */
 const COPY_SUFFIX = /\.(example|sample|dist|template|bak|orig)$/;
 
 /** The format that a file name implies. `json` covers all JSON-based formats. */

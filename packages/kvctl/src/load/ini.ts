@@ -1,7 +1,8 @@
 /**
- * Parses INI files: [section], NAME = value and NAME: value. INI dialects disagree on everything else, so each
- * interpretation is reported as a note. The `ini` library is not used because it treats `host: a` as a name, truncates
- * values at any ; or #, and has no line numbers. Pure.
+ * Parses INI files for `kvctl load`. `port = 80` under `[web]` becomes the key `web/port`. The common syntax is
+ * [section], NAME = value and NAME: value. INI dialects disagree on everything else, so whenever the parser has to
+ * choose an interpretation, it adds a note, which is shown to the user. The `ini` library is not used because it treats
+ * `host: a` as a name, truncates values at any ; or #, and has no line numbers. No I/O.
  */
 import { describeSpace, TextError, UNUSUAL_SPACE, ZERO_WIDTH_SPACE } from '@kvd/protocol';
 import { type LineNote, shortened, typographicQuotes } from './entry.js';
@@ -12,15 +13,19 @@ const SECTION = /^\[([^[\]]+)\]\s*(?:[;#].*)?$/s;
 /** A name without a value, such as MySQL's skip-networking. */
 const FLAG = /^[\w.-]+$/;
 const QUOTED = /^(?:"([^"]*)"|'([^']*)')\s*(?:[;#].*)?$/s;
-/** Matches double quotes inside a value, as in git's --format="%h ; %s". The inch mark of 5" opens none. */
+/**
+ * Matches double quotes inside a value, as in git's --format="%h ; %s". An inch mark, as in 5", does not open a quote.
+ */
 const QUOTED_PART = /(?<![\w\\])".*?(?<!\\)"/gs;
-/** #fff at the start of a value is a color. */
+/**
+ * Matches a comment after a value: ; or # after whitespace. At the start of a value, #fff is a color, not a comment.
+ */
 const COMMENT = /(?:(?:^|\s)(?:;|#\s)|\s#).*/s;
 /** Matches the start of a setting, but not a version constraint such as bar==1.0. The group is the delimiter. */
 const LIKE_SETTING = /^[\p{L}\w.-]+(?:\[\w*\])?\s*(=(?!=)|:(?=\s))/u;
 /** Matches a name of several words, as Samba's `guest ok = yes`, but not a command such as `make CC=gcc`. */
 const LIKE_SPACED_SETTING = /^\p{L}[\p{L}\w-]*(?: \p{L}[\p{L}\w-]*){1,7}\s+=(?:\s|$)/u;
-/** How much of a line those two patterns see. On a word of millions of letters they would overflow the stack. */
+/** The LIKE_ patterns see only this much of a line, because a word of millions of letters would overflow the stack. */
 const LOOKAHEAD_LENGTH = 8_192;
 
 /** A setting that more deeply indented lines may still continue. */
@@ -28,9 +33,9 @@ interface OpenSetting {
   readonly line: number;
   readonly indent: number;
   readonly path: readonly string[];
-  /** Undefined for a name without a value. */
+  /** `=` or `:`. Undefined for a name without a value. */
   readonly delimiter: string | undefined;
-  /** The lines of the value so far. The first one has its quotes, and no comment. */
+  /** The lines of the value so far. The first line still has its quotes, but its comment is removed. */
   readonly rows: string[];
   readonly notes: LineNote[];
 }
@@ -46,6 +51,7 @@ export function readIni(text: string, settings: SettingsFlattener): void {
     if (content === '') blankRows++;
     if (/^([;#]|$)/.test(content)) continue;
     const indent = row.search(/\S/);
+    // The setting that this line might continue: it has a value, and is indented less than this line.
     const above = open?.delimiter !== undefined && indent > open.indent ? open : undefined;
     if (above !== undefined && isContinuation(content, above)) {
       // As in Python's configparser, blank lines inside a value belong to it, and those after it do not.
@@ -73,16 +79,19 @@ export function readIni(text: string, settings: SettingsFlattener): void {
  */
 function isContinuation(content: string, { rows, delimiter }: OpenSetting): boolean {
   const [first = ''] = rows;
+  // A value that already spans lines, or that has not begun yet, is not complete.
   if (rows.length > 1 || first === '') return true;
   if (SECTION.test(content)) return false;
   const start = content.slice(0, LOOKAHEAD_LENGTH);
   const ownDelimiter = LIKE_SPACED_SETTING.test(start) ? '=' : LIKE_SETTING.exec(start)?.[1];
-  // The value is a list of assignments, such as tox's setenv, or prose with a colon.
+  // Even a line that looks like a setting is a continuation in two cases. Either the value above is itself an
+  // assignment, as in tox's `setenv = A=1`, or the line has a colon where the setting above has `=`, which suggests
+  // prose.
   const isAssignment = LIKE_SETTING.test(first.slice(0, LOOKAHEAD_LENGTH));
   return ownDelimiter === undefined || isAssignment || (ownDelimiter === ':' && delimiter === '=');
 }
 
-/** Returns the names of a section. Git's [remote "origin"] has two. */
+/** Returns the path of a section header, or undefined for other lines. Git's [remote "origin"] has two path parts. */
 function readSection(content: string): string[] | undefined {
   const name = SECTION.exec(content)?.[1]?.trim();
   if (!name) return undefined;
@@ -98,6 +107,7 @@ function readSetting(content: string, line: number, indent: number, section: rea
     throw new TextError('not [section], NAME = value or NAME: value', line);
   const name = isFlag ? content : content.slice(0, at).trim();
   const written = isFlag ? '' : content.slice(at + 1).trim();
+  // Reject copy-and-paste errors: a zero-width space at the edge of the name, or typographic quotes in the value.
   const hidden = ZERO_WIDTH_SPACE.exec(edgeSpace(name) ?? '')?.[0];
   const problem = hidden === undefined ? typographicQuotes(written) : spaceProblem(hidden);
   if (problem !== '') throw new TextError(problem, line);
@@ -113,6 +123,7 @@ function readSetting(content: string, line: number, indent: number, section: rea
 
 function withoutComment(written: string, line: number, notes: LineNote[]): string {
   if (QUOTED.test(written)) return written.slice(0, written.indexOf(written.charAt(0), 1) + 1);
+  // Mask the quoted parts, keeping their length, so that a ; or # inside quotes is not taken for a comment.
   const comment = COMMENT.exec(written.replace(QUOTED_PART, (part) => '"'.repeat(part.length)));
   if (comment === null) return written;
   const shown = shortened(written.slice(comment.index).trim());
@@ -120,6 +131,7 @@ function withoutComment(written: string, line: number, notes: LineNote[]): strin
   return written.slice(0, comment.index).trim();
 }
 
+/** Emits a complete setting and its notes, in line order. A single-line value loses its surrounding quotes. */
 function finish({ line, path, rows, notes }: OpenSetting, settings: SettingsFlattener): void {
   const text = rows.join('\n').trimStart();
   const quoted = rows.length === 1 ? QUOTED.exec(text) : null;

@@ -1,6 +1,8 @@
 /**
- * Parses entries from JSON: the lines that `kvctl dump` prints, arrays of entries, the output of etcdctl and consul,
- * and nested configuration of any depth. A file may contain several documents. Values other than strings are stored
+ * Parses JSON for `kvctl load`. A file may contain several documents, of two kinds. *Entries* state their key, as in
+ * {"key":"a","value":"1"}: the lines of `kvctl dump`, arrays of such objects, and the exports of etcdctl and consul.
+ * *Settings* are any other nested configuration, where the path becomes the key: {"db":{"port":1}} sets `db/port`. The
+ * result is a list of LoadItems: entries, notes for the user, and problems. Values other than strings are stored
  * verbatim, so numbers keep all their digits.
  */
 import {
@@ -41,7 +43,7 @@ export async function* readJsonLines(
   }
 }
 
-/** True for a line as dump writes it. */
+/** True for a line in the format of `kvctl dump`. */
 export function isEntryLine(text: string): boolean {
   try {
     const fields = JSON.parse(text) as JsonFields;
@@ -70,7 +72,7 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
   const reader = new JsonReader(text);
   const items: LoadItem[] = [];
   const settings = new SettingsFlattener(encoding, text.length);
-  /** The value of each etcd entry. etcdctl omits empty ones. */
+  /** The value of each etcd entry. etcdctl omits empty values; if all are missing, the export had only keys. */
   const etcdValues: unknown[] = [];
   const sourceOf = ({ start, end }: JsonNode): string => text.slice(start, end);
   const textOf = (node: JsonNode): string | null =>
@@ -96,6 +98,7 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
     }
   }
 
+  /** `document` identifies the top-level document, to detect conflicts. `start` is the offset that gives the line. */
   function addSettings(node: JsonNode, path: Path, document: number | undefined, start = node.start): void {
     if (node.type === 'object' && node.members.length > 0) {
       // As with JSON.parse, the last member with a given name completely replaces earlier ones.
@@ -112,14 +115,15 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
     } else if (node.type === 'array' && node.items.length > 0)
       for (const [index, item] of node.items.entries()) addSettings(item, [...path, index], document);
     else {
+      // A `plain` node is a number, a boolean or null. An empty object or array gets the text null, and is skipped.
       const isScalar = node.type === 'string' || node.type === 'plain';
       settings.add({ line: reader.lineAt(start), path, text: isScalar ? textOf(node) : null }, document);
     }
   }
 
   /**
-   * True for an object with a "key" member. An entry without a value is an error, unless --format json allows reading
-   * it as a setting named "key".
+   * True for an object with a "key" member. If it has no "value", it is normally reported as a bad entry. With --format
+   * json it is read as settings instead, one of which is named "key".
    */
   const isEntry = (node: JsonNode): boolean =>
     find(node, /^key(Base64)?$/i) !== undefined &&
@@ -128,7 +132,7 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
   try {
     for (let node = reader.next(); node !== null; node = reader.next()) {
       const [header, kvs] = [find(node, /^header$/), find(node, /^kvs$/)];
-      // Without "kvs" etcd found no keys.
+      // `etcdctl get -w json` prints {"header":…,"kvs":[…]}, and omits "kvs" if it found no keys.
       const isEtcd = kvs?.type === 'array' ? header?.type === 'object' : find(header, /^cluster_id$/);
       if (format !== 'json' && isEtcd) {
         if (kvs?.type === 'array') for (const item of kvs.items) addEntry(item, 'etcd');
@@ -151,6 +155,7 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
   return [...items, ...settings.items].sort((a, b) => a.line - b.line);
 }
 
+/** Whether the text would load without problems under --format json. */
 function isSettings(text: string, encoding: Encoding): boolean {
   try {
     return !readJson(text, 'json', encoding).some(isBadEntry);
@@ -160,7 +165,10 @@ function isSettings(text: string, encoding: Encoding): boolean {
   }
 }
 
-/** True for {"name": "value"}. A later document may replace such a value, because nothing of this one remains. */
+/**
+ * True for a document with one scalar member, such as {"name": "value"}. It is exempt from the check for conflicts
+ * between documents: a later document that sets the name replaces it entirely, so the two cannot blend.
+ */
 function isSinglePair(node: JsonNode): boolean {
   const [member, other] = node.type === 'object' ? node.members : [];
   return other === undefined && (member?.value.type === 'string' || member?.value.type === 'plain');
@@ -178,6 +186,7 @@ function entryOf(fields: unknown, line: number, encoding: Encoding): LoadItem {
   return { line, problem: 'not an object with "key" and "value"' };
 }
 
+/** Converts a JSON syntax error to an error for the user. Rethrows any other error. */
 function notJson(error: unknown): TextError {
   if (!(error instanceof JsonError)) throw error;
   return new TextError(`not JSON: column ${error.column}: ${error.why}`, error.line);

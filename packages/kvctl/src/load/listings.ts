@@ -1,4 +1,7 @@
-/** Reads the text that etcdctl and consul print for a range of keys. Pure. */
+/**
+ * Parses the text output of `etcdctl get` and `consul kv get` for `kvctl load`. `isGuess` is true if the format was
+ * auto-detected rather than given with --format. No I/O.
+ */
 import { TextError } from '@kvd/protocol';
 import { KEYS_ONLY } from './entry.js';
 import type { SettingsFlattener } from './settings.js';
@@ -17,7 +20,7 @@ export function readEtcdText(text: string, settings: SettingsFlattener, isGuess 
 export function readConsulText(text: string, settings: SettingsFlattener, isGuess = false): void {
   const rows = text.split('\n');
   while (rows.length > 1 && rows.at(-1) === '') rows.pop();
-  // With a blank after the colon, it is more likely a line of YAML in a value.
+  // Split at the first colon that no space follows. `a: b` is more likely a line of YAML inside a value.
   addListing(
     rows.map((row, index) => [index + 1, ...row.split(/:(?! )(.*)/s, 2)]),
     settings,
@@ -31,8 +34,8 @@ type Pair = readonly [line: number, ...keyAndValue: (string | undefined)[]];
 /**
  * Adds the pairs of a listing as entries. Both programs print multi-line values verbatim, so the continuation lines
  * look like keys. This is usually detectable, because keys are printed in order. `unambiguousCommand` is the command
- * whose output is unambiguous. If the format was only guessed, a key without a slash among keys with one is also
- * treated as such a line.
+ * whose output is unambiguous. If the format was only guessed and the first key has a slash, a key without a slash is
+ * also taken for a continuation line. Such a line is an error.
  */
 function addListing(
   pairs: readonly Pair[],
@@ -41,6 +44,7 @@ function addListing(
   isGuess: boolean,
 ): void {
   const ambiguity = `multi-line values cannot be distinguished from keys in this text; load reads them from ${unambiguousCommand}`;
+  // The first path segment of the first key, such as `app/`. Keys below it are accepted even if out of order.
   const [commonPrefix] = /^\/?[^/]+\//.exec(pairs[0]?.[1] ?? '') ?? [];
   let before = '';
   settings.note(1, ambiguity);

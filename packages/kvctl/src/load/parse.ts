@@ -1,4 +1,8 @@
-/** Parses a whole file in one format. The larger parsers are loaded only when they are needed. */
+/**
+ * Calls the parser of the given format on a whole file, for `kvctl load`. Nested formats add their values to a
+ * SettingsFlattener, which turns each path into a key such as `db/port`. The larger parsers are loaded only when they
+ * are needed.
+ */
 import { TextError } from '@kvd/protocol';
 import type { Encoding } from '../io/bytes.js';
 import type { LoadItem } from './entry.js';
@@ -20,13 +24,13 @@ export interface LoadSource {
   readonly isAutoDetected: boolean;
 }
 
-/** A reason why the file as a whole cannot be read. Unlike a bad entry, --from-line cannot skip it. */
+/** Converts a TextError to a fatal problem: the whole file cannot be read, and --from-line cannot skip the error. */
 export function problemOf(error: unknown): LoadItem {
   if (!(error instanceof TextError)) throw error;
   return { line: error.line ?? 1, problem: error.why, isFatal: true };
 }
 
-/** Returns the entries, notes and problems of the file. `auto` is any of the formats that are JSON. */
+/** Returns the file's entries, notes for the user, and problems. Here, `auto` means any of the JSON-based formats. */
 export async function parseAs(format: LoadFormat, source: LoadSource): Promise<LoadItem[]> {
   return parse(format, source).catch((error: unknown) => [problemOf(error)]);
 }
@@ -47,7 +51,7 @@ async function parse(
       return readEnv(rawText, encoding);
     case 'csv':
     case 'tsv': {
-      // Spreadsheets save tables with any separator under either extension.
+      // Spreadsheets use any separator under either extension, so only --format restricts the candidates.
       const separators = isAutoDetected ? undefined : format === 'tsv' ? ['\t'] : [',', ';', '|'];
       const { readTable } = await import('./csv.js');
       return withoutStackTraces(() => readTable(rawText, encoding, separators));

@@ -1,6 +1,6 @@
 /**
- * Diagnoses copy-and-paste errors in any format: checks whether a no-break space or a Markdown code fence is the reason
- * that a file does not parse. Pure.
+ * Diagnoses copy-and-paste errors in a file given to `kvctl load`: checks whether an unusual space (such as a no-break
+ * or zero-width space) or a Markdown code fence is the reason that a file does not parse. No I/O.
  */
 import {
   CODE_FENCE,
@@ -44,8 +44,8 @@ export function leadingFence(text: string): BadEntry | undefined {
 }
 
 /**
- * Returns the paste error that caused `bad`, if there is one. A fence or an unusual space can be legitimate inside a
- * value, so it is reported as the cause only if the parser gets further without it.
+ * Returns the paste error that caused the parse error `bad`, if there is one. A fence or an unusual space can be
+ * legitimate inside a value, so it is reported as the cause only if the parser gets further without it.
  *
  * @param firstProblem parses a repaired text in the same way as the text that produced `bad`
  */
@@ -61,6 +61,7 @@ export async function findPasteError(
   const first = rows.findIndex(isFence);
   if (first >= 0) {
     const last = rows.findLastIndex(isFence);
+    // The repaired text keeps what is between the fences, or all but a lone fence. Blank lines keep the numbering.
     const isInside = (index: number): boolean =>
       first === last ? index !== first : index > first && index < last;
     if (first + 1 === bad.line) return { line: bad.line, problem: CODE_FENCE_PROBLEM };
@@ -73,6 +74,7 @@ export async function findPasteError(
     .replace(new RegExp(UNUSUAL_SPACE, 'g'), ' ');
   if (!(await parsesFurther(repaired))) return undefined;
   const hasSpace = (row: string): boolean => UNUSUAL_SPACE.test(row);
+  // Blame the last unusual space up to the line of the error, or else the first one in the file.
   const before = rows.slice(0, bad.line).findLastIndex(hasSpace);
   const index = before < 0 ? rows.findIndex(hasSpace) : before;
   const problem = spaceProblem(UNUSUAL_SPACE.exec(rows[index] ?? '')?.[0] ?? '');
@@ -80,6 +82,7 @@ export async function findPasteError(
   return /\(U\+[\dA-F]{4}\)/.test(bad.problem) ? bad : attributeTo(index + 1, problem, bad);
 }
 
+/** Reports the cause at `line`, and appends the parser's own error (`symptom`) if that is on another line. */
 function attributeTo(line: number, problem: string, symptom: BadEntry): BadEntry {
   return {
     line,

@@ -1,4 +1,7 @@
-/** Reads a .properties file as `java.util.Properties.load` does. Dots in names stay dots. Pure. */
+/**
+ * Parses a .properties file for `kvctl load`, as `java.util.Properties.load` does. Each name becomes a key unchanged:
+ * `db.port` does not become `db/port`. No I/O.
+ */
 import { CODE_FENCE, CODE_FENCE_PROBLEM, TextError, UNUSUAL_SPACE } from '@kvd/protocol';
 import { edgeSpace, spaceProblem } from './paste-errors.js';
 import type { SettingsFlattener } from './settings.js';
@@ -14,7 +17,8 @@ export function readProperties(text: string, settings: SettingsFlattener): void 
     const end = endOfName(content);
     const name = content.slice(0, end);
     const value = content.slice(end).replace(SEPARATOR, '');
-    // Java would make these characters part of a name that no program would ever look up.
+    // Reject copy-and-paste errors. Java would make a Markdown code fence or a no-break space part of a name that no
+    // program would ever look up.
     if (CODE_FENCE.test(content)) throw new TextError(CODE_FENCE_PROBLEM, line);
     const space = end === content.length ? UNUSUAL_SPACE.exec(name)?.[0] : edgeSpace(name);
     if (space !== undefined) throw new TextError(spaceProblem(space), line);

@@ -1,14 +1,14 @@
 /**
- * A sliding window of concurrent puts, bounded in count and bytes. Only one put per key is in flight, so the later line
- * wins. Records the first failure. A put that timed out while others succeeded was queued behind them, so it is retried
- * with a smaller window.
+ * The sliding window of concurrent puts with which `kvctl load` stores a file, bounded in count and bytes. Only one put
+ * per key is in flight, so if the file has a key twice, the later line wins. Records the first failure. A put that
+ * timed out while others succeeded was queued behind them, so it is retried with a smaller window.
  */
 import { KvdError, type KvdClient, type PutOptions } from '@kvd/client';
 import type { LoadEntry } from './entry.js';
 
 /**
- * The maximum number of puts in flight. This is enough to fill batches; with more, an error would surface far from its
- * line.
+ * The maximum number of puts in flight. This is enough to fill the leader's batches. With more, the load would be far
+ * past a bad line before its error arrives.
  */
 const IN_FLIGHT_MAX = 1024;
 const IN_FLIGHT_BYTES_MAX = 16 * 1024 * 1024;
@@ -21,6 +21,7 @@ export class PutWindow {
   stored = 0;
   /** The first line that could not be stored. After idle() everything before it is stored. */
   failure: { readonly error: unknown; readonly line: number } | null = null;
+  /** The keys of the puts in flight. */
   private readonly keys = new Set<string>();
   private bytes = 0;
   private bytesMax = IN_FLIGHT_BYTES_MAX;
@@ -30,6 +31,7 @@ export class PutWindow {
 
   constructor(private readonly client: KvdClient) {}
 
+  /** Waits for room in the window and starts the put. Does not wait for its result. Does nothing after a failure. */
   async put({ key, value, line }: LoadEntry, options: PutOptions): Promise<void> {
     const name = Buffer.from(key).toString('latin1');
     const bytes = key.length + value.length;
@@ -66,8 +68,8 @@ export class PutWindow {
   }
 
   /**
-   * Returns false if the put timed out and was definitely not applied.
-   * @throws KvdError if no other put succeeded in the meantime either
+   * Returns true if the put was applied, and false if it timed out and was definitely not applied.
+   * @throws KvdError for any other error, and for a timeout during which no other put succeeded either
    */
   private async tryPut(key: Uint8Array, value: Uint8Array, options: PutOptions): Promise<boolean> {
     const { stored } = this;
@@ -77,7 +79,9 @@ export class PutWindow {
     } catch (error) {
       const isTimeout = error instanceof KvdError && TIMEOUT_CODES.has(error.code);
       if (!isTimeout || this.stored === stored) throw error;
-      // The put could still be applied, after a later line with the same key. Querying its outcome rules that out.
+      // The put could still be applied, after a later line with the same key. Querying its outcome prevents that: a put
+      // reported as `never` applied cannot be applied afterward. `answered` means applied, but the result is no longer
+      // kept.
       const { operationId } = error;
       const status = operationId === undefined ? 'never' : (await this.client.outcome(operationId)).status;
       return status === 'applied' || status === 'answered';

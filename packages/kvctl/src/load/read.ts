@@ -1,6 +1,7 @@
 /**
- * Reads the entries of a file in any format. JSON lines are streamed and may be of any size. Other formats are read and
- * validated as a whole.
+ * Reads a file for `kvctl load`, and yields its entries (keys and values), notes for the user, and problems. The format
+ * comes from --format, else from the extension, else from the content. JSON Lines are streamed and may be of any size.
+ * Other formats are read and validated as a whole.
  */
 import { KvdError, readPlainText, TextError } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
@@ -27,7 +28,7 @@ export interface ReadOptions {
   readonly validate?: (entry: LoadEntry) => void;
 }
 
-/** @param input from openText(), with the line ends of the file */
+/** @param input the file as UTF-8, from openText(), with its original line endings */
 export async function* readEntries(
   input: AsyncIterable<Buffer>,
   options: ReadOptions = {},
@@ -37,6 +38,7 @@ export async function* readEntries(
   const chunks = input[Symbol.asyncIterator]();
   let head = Buffer.alloc(0);
   const mayBeLines = format === 'auto' && (formatByExtension ?? 'json') === 'json';
+  // Whether the file is JSON Lines. While that is undefined, more of the file is buffered in `head` to decide it.
   let isLines: boolean | undefined = mayBeLines ? undefined : format === 'jsonl';
   while (isLines === undefined) {
     const { done, value } = await chunks.next();
@@ -46,6 +48,7 @@ export async function* readEntries(
   }
   const all = startingWith(head, chunks);
   if (isLines === true) {
+    // convert() normalizes the line endings to LF.
     yield* readJsonLines(convert(all), encoding, fromLine);
     return;
   }
@@ -64,10 +67,10 @@ async function readWhole(
   formatByExtension: LoadFormat | undefined,
   { format = 'auto', encoding = 'text', fromLine = 1, validate }: ReadOptions,
 ): Promise<LoadItem[]> {
-  // Java's resource bundles fall back to the traditional encoding of the format in the same way.
+  // A .properties file that is not UTF-8 is read as ISO 8859-1, as Java's resource bundles do.
   const isLatin1 = (formatByExtension ?? format) === 'properties' && !isUtf8(bytes);
   const text = readPlainText(isLatin1 ? Buffer.from(bytes.toString('latin1')) : bytes);
-  // Classic Mac OS files use CR for all line endings.
+  // `rawText` keeps the original line endings, unless the file has no LF at all: classic Mac OS ends lines with CR.
   const rawText = bytes.includes('\n') ? bytes.toString() : text;
   const source: LoadSource = { text, rawText, encoding, isAutoDetected: format === 'auto' };
   const read = async (from: LoadSource): Promise<LoadItem[]> => {
@@ -78,6 +81,7 @@ async function readWhole(
         : readByContent(from));
     return items.filter((item) => item.line >= fromLine || (isBadEntry(item) && item.isFatal));
   };
+  // A Markdown code fence (```) that was pasted along with the content.
   const fence = leadingFence(text);
   if (fence !== undefined && fence.line >= fromLine) return [fence];
   const items = await read(source);
@@ -114,8 +118,8 @@ function firstRejected(
 }
 
 /**
- * True when the first line that is not blank is an entry as dump writes it. Undefined when more input is
- * needed.
+ * True when the first line that is not blank is an entry in the format of `kvctl dump`. Undefined when more input is
+ * needed. `isAll` says that `head` is the whole file.
  */
 function beginsWithEntry(head: Buffer, isAll: boolean): boolean | undefined {
   const text = head.toString('utf8').trimStart().replace(/\r\n?/g, '\n');

@@ -1,6 +1,8 @@
 /**
- * Flattens nested settings into entries: the path of each value becomes its key. It refuses a file in which two
- * settings would overwrite or extend each other by accident, and one that expands beyond the limits. Pure.
+ * Flattens a configuration file into keys and values for `kvctl load`. The parsers (YAML, JSON, TOML and others) add
+ * one *setting* for each leaf value, and its path becomes the key: {db: {hosts: [a]}} sets `db/hosts/0`. It refuses a
+ * file in which two settings would overwrite or extend each other by accident, and one that expands beyond the limits.
+ * No I/O.
  */
 import { TextError } from '@kvd/protocol';
 import type { Encoding } from '../io/bytes.js';
@@ -13,7 +15,7 @@ export type Path = readonly (string | number)[];
 export interface Setting {
   readonly line: number;
   readonly path: Path;
-  /** As it was written, without quotes and escapes. Null for null, and for an empty list or table. */
+  /** The value as written, without quotes and escapes. Null for a null value, and for an empty list or mapping. */
   readonly text: string | null;
 }
 
@@ -28,7 +30,10 @@ export function tooMany(limit: number, what: string): string {
   return `it has more than ${limit} ${what}; split it, or convert it to JSON lines, which may have any size`;
 }
 
-/** Aliases repeat values and every key repeats its path, so the entries may be far larger than their file. */
+/**
+ * YAML aliases repeat values and every key repeats its path, so the entries may be far larger than their file. Their
+ * total length is limited to EXPANSION_FACTOR_MAX times the file's, but this much is always allowed.
+ */
 const EXPANDED_LENGTH_MIN = 64 * 1024 * 1024;
 const EXPANSION_FACTOR_MAX = 16;
 
@@ -41,16 +46,21 @@ interface NameOwner {
 }
 
 export class SettingsFlattener {
+  /** The result: the entries, problems, and notes for the user, each with its line. */
   readonly items: LoadItem[] = [];
-  /** Never decreases, or --from-line would skip entries that a YAML merge key has reordered. */
+  /**
+   * The line of the last entry. It never decreases, even if a YAML merge key has reordered the settings. Otherwise,
+   * resuming a load with --from-line would skip entries.
+   */
   private line = 1;
   private count = 0;
   private length = 0;
   private readonly lengthMax: number;
+  /** The flattening rules that a note has already explained to the user. */
   private readonly explained = new Set<string>();
   /**
    * For each key, the line of its setting, and its `shape`: the lengths of the names in its path if one contains a
-   * slash, else empty. It distinguishes a > b/c from a/b > c.
+   * slash, else empty. The shape distinguishes the paths ['a', 'b/c'] and ['a/b', 'c'], which give the same key.
    */
   private readonly sources = new Map<string, { readonly line: number; readonly shape: string }>();
   private readonly nameOwners = new Map<string | number, NameOwner>();
@@ -95,7 +105,7 @@ export class SettingsFlattener {
     );
   }
 
-  /** Adds a note for the first nested path that became a directory, and for the first list. */
+  /** Tells the user how paths become keys: one note for the first nested path, and one for the first list. */
   private explain(key: string, path: Path, line: number): void {
     const isInList = path.some((name) => typeof name === 'number');
     const rule = isInList ? 'list items are numbered' : 'nested names are joined with slashes';
@@ -125,7 +135,7 @@ export class SettingsFlattener {
     let owners = this.nameOwners;
     for (const [index, name] of path.entries()) {
       const isMapping = typeof name === 'string' && typeof path[index + 1] === 'string';
-      // A list at the top of a document is claimed as a whole.
+      // Only a top-level list reaches this point with an index. All its indexes count as 0, so it has one owner.
       const ownedName = typeof name === 'number' ? 0 : name;
       const owner = owners.get(ownedName) ?? { document, line, children: isMapping ? new Map() : undefined };
       owners.set(ownedName, owner);

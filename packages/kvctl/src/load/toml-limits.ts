@@ -1,4 +1,7 @@
-/** Refuses TOML that would overflow the parser's stack or exhaust the memory, before the parser sees it. Pure. */
+/**
+ * Refuses TOML that would overflow the parser's stack or exhaust the memory, before the parser sees it. Part of `kvctl
+ * load`. No I/O.
+ */
 import { TextError } from '@kvd/protocol';
 import { lineEndsIn } from './entry.js';
 import { DEPTH_MAX, TOO_DEEP, tooMany } from './settings.js';

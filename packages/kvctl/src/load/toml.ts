@@ -1,6 +1,7 @@
 /**
- * Reads the settings of a TOML file. This parser reports the position of each value, so numbers and dates can be stored
- * verbatim; other parsers return 1.1 for 1.10. Pure.
+ * Parses TOML for `kvctl load`, and adds each leaf value with its path to a SettingsFlattener, which makes keys such as
+ * `db/port`. The parser library was chosen because it reports the position of each value, so numbers and dates can be
+ * stored verbatim; other parsers return 1.1 for 1.10. No I/O.
  */
 import { TextError } from '@kvd/protocol';
 import { type AST, getStaticTOMLValue, ParseError, parseTOML } from 'toml-eslint-parser';
@@ -47,6 +48,7 @@ export function readToml(rawText: string, settings: SettingsFlattener): void {
     const path = node.resolvedKey;
     if (path.length > DEPTH_MAX) throw new TextError(TOO_DEEP, node.loc.start.line);
     for (const pair of node.body) add(pair, path);
+    // Report an empty table (text null) so that the user is told, unless it is only the parent of the next table.
     const next = nodes[index + 1];
     const hasSubtable = next?.type === 'TOMLTable' && path.every((name, at) => next.resolvedKey[at] === name);
     if (node.body.length === 0 && !hasSubtable) settings.add({ line: node.loc.start.line, path, text: null });
@@ -61,7 +63,7 @@ function parse(text: string): (AST.TOMLKeyValue | AST.TOMLTable)[] {
       const hint = BARE_WORD.test(text.split('\n')[error.lineNumber - 1] ?? '') ? ' (text needs quotes)' : '';
       throw new TextError(`not TOML: ${error.message}${hint}`, error.lineNumber);
     }
-    // The parts of a float, each within the limit, may overflow the stack together.
+    // The parts of a float, each within the limit of checkTomlLimits(), may overflow the stack together.
     throw error instanceof RangeError ? new TextError('a number is too long for the TOML parser') : error;
   }
 }

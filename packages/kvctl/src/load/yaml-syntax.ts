@@ -1,4 +1,7 @@
-/** Parses YAML into syntax trees, and stops before a file exhausts the stack or the memory. Pure. */
+/**
+ * Parses YAML into syntax trees for `kvctl load`. It drives the lexer, parser and composer of the `yaml` library by
+ * hand, so that it can stop before a file exhausts the stack or the memory. No I/O.
+ */
 import { TextError } from '@kvd/protocol';
 import { Composer, type CST, type Document, Lexer, LineCounter, Parser } from 'yaml';
 import { DEPTH_MAX, TOO_DEEP, tooMany } from './settings.js';
@@ -11,7 +14,7 @@ const OPTIONS = {
   uniqueKeys: false,
 } as const;
 
-/** Beside the collections, the parser's stack holds the document and a scalar. */
+/** The parser's stack holds one item per nesting level, plus the document and a scalar. */
 const STACK_MAX = DEPTH_MAX + 2;
 /** The parser needs about 500 bytes for each token, white space included. */
 const TOKENS_MAX = 3_000_000;
@@ -27,7 +30,8 @@ export class YamlSyntax {
 
   /** @throws TextError when the text is not YAML */
   *documents(): Generator<Document.Parsed> {
-    // Without a forced document, errors in a stream that has only directives would be lost.
+    // `true` forces a document even for an empty stream. Otherwise, errors in a stream that has only directives would
+    // be lost.
     for (const document of new Composer(OPTIONS).compose(this.tokens(), true, this.text.length)) {
       const [error] = document.errors;
       if (error !== undefined) throw new TextError(`not YAML: ${error.message}`, this.lineAt(error.pos[0]));

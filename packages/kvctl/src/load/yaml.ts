@@ -1,6 +1,8 @@
 /**
- * Reads the settings of a YAML file. Aliases and merge keys are resolved here and not by the library, which takes
- * quadratic time for them and limits their number instead of what they expand to. Pure.
+ * Parses YAML for `kvctl load`, and adds each leaf value with its path to a SettingsFlattener, which makes keys such as
+ * `db/port` and collects notes for the user. A "name" is a YAML mapping key. Aliases (*a) and merge keys (<<) are
+ * resolved here and not by the library, which takes quadratic time for them and limits their number instead of what
+ * they expand to. No I/O.
  */
 import { TextError, UNUSUAL_SPACE } from '@kvd/protocol';
 import {
@@ -20,13 +22,17 @@ import { YamlSyntax } from './yaml-syntax.js';
 
 const NULL = /^(~|null|Null|NULL|)$/;
 const TAG_PREFIX = 'tag:yaml.org,2002:';
-/** Tags that need no remark, because the text under them is the value. */
+/** The standard tags. Ignoring them needs no note for the user, because the tagged text is the value. */
 const PLAIN_TAG = /^(!|tag:yaml\.org,2002:(str|int|float|bool|null|timestamp|map|seq|merge))$/;
 /** How many values aliases and merge keys may repeat, in addition to one for every ten characters of the file. */
 const REPEATED_MAX = 200_000;
-/** Matches an unusual space where YAML needs a real one: as indentation, or after the - or : that begins a line. */
+/**
+ * Matches an unusual space (such as a pasted no-break space) where YAML needs an ordinary one: as indentation, or after
+ * the - or : that begins a line.
+ */
 const HIDDEN_SYNTAX = new RegExp(`^(?:-|[^\\s:]+:)?(${UNUSUAL_SPACE.source})`);
 const SPACE_AFTER_COLON = new RegExp(`:(${UNUSUAL_SPACE.source})`);
+/** Matches a # after an unusual space: it looks like a comment, but YAML reads it as part of the value. */
 const HIDDEN_COMMENT = new RegExp(`(${UNUSUAL_SPACE.source})#`);
 
 /** A resolved node. Aliases share it. `size` counts it and everything below it, with aliases expanded. */
@@ -74,7 +80,7 @@ export function readYaml(text: string, settings: SettingsFlattener): void {
 
 /** Turns syntax trees into values, in time that is linear in the size of the file. */
 class Resolver {
-  /** Null while the anchored node is being resolved. */
+  /** The value of each anchor (&a). Null while the anchored node is being resolved, which detects cycles. */
   private readonly anchors = new Map<string, Value | null>();
   private repeated = 0;
 
@@ -119,6 +125,7 @@ class Resolver {
     return value;
   }
 
+  /** Counts the values that an alias repeats, and throws above the limit (the "billion laughs" attack). */
   private repeat(count: number, node: ParsedNode): void {
     const limit = REPEATED_MAX + Math.floor(this.syntax.text.length / 10);
     this.repeated += count;
@@ -143,9 +150,11 @@ class Resolver {
     const [start, end] = node.range;
     let before = start;
     while (text[before - 1] === ' ' || text[before - 1] === '-') before--;
+    // True if only indentation and list dashes precede the scalar on its line.
     const beginsLine = before === 0 || text[before - 1] === '\n';
     for (const [index, row] of text.slice(start, end).split('\n').entries()) {
       const content = row.replace(/^[ \t]+/, '');
+      // Whether this row starts where YAML could have expected indentation, a dash or a name.
       const isStructural = beginsLine || index > 0 || edgeSpace(content.slice(0, 1)) !== undefined;
       const space = ((isStructural ? HIDDEN_SYNTAX.exec(content) : null) ??
         HIDDEN_COMMENT.exec(content))?.[1];
@@ -183,7 +192,8 @@ class Resolver {
         else if (!isSame(earlier, merged)) conflicting.set(mergedName, key);
       }
     }
-    // Some parsers let the first << win, and others the last.
+    // Some parsers let the first << win, and others the last. So a conflict is an error, unless the mapping sets the
+    // name itself.
     for (const [name, key] of conflicting)
       if (!ownNames.has(name))
         throw this.error(
@@ -201,7 +211,7 @@ class Resolver {
         `a ${name.type} is used as a name, and only text can become a key; a {{placeholder}} needs quotes`,
       );
     const isPlain = isScalar(key) && key.type === 'PLAIN';
-    // Between braces, `a: 1` with such a space would be a name without a value.
+    // In `{a: 1}`, an unusual space after the colon would turn all of `a: 1` into a name without a value.
     const space = isPlain ? (edgeSpace(name.text) ?? SPACE_AFTER_COLON.exec(name.text)?.[1]) : undefined;
     if (space !== undefined) throw this.error(key, `${spaceProblem(space)}, or put the name in quotes`);
     return name.text;

@@ -1,8 +1,8 @@
 /**
- * An HTTP client for reading and changing the membership (/v1/members). Any replica forwards the request to the leader,
- * so the client fails over to the next replica if one does not respond. A change states the desired membership, so it
- * is idempotent and can always be retried. The exception is `move-leader` without a replica, which would transfer
- * leadership twice.
+ * The HTTP client of `kvctl member`, for reading and changing the membership (/v1/members). Any replica forwards the
+ * request to the leader, so the client fails over to the next replica if one does not respond. A change states the
+ * desired membership, so it is idempotent and can always be retried. The exception is `move-leader` without a target
+ * replica: a retry would transfer leadership a second time.
  */
 import { ERRORS, KvdError, type TlsDialler } from '@kvd/client';
 import {
@@ -56,13 +56,13 @@ export class MembersClient {
   }
 
   /**
-   * Changes the members. With `plan` it only returns what the change would do. @throws KvdError, or CliError
-   * unavailable
+   * Changes the members. With `query.plan` it is a dry run. @throws KvdError, or CliError unavailable
    */
   request(query: MembersQuery): Promise<MembersReport> {
     return this.exchange(query);
   }
 
+  /** Tries the replicas in turn until one succeeds or the time is up. A null `query` only lists the members. */
   private async exchange(query: MembersQuery | null): Promise<MembersReport> {
     const deadlineMs = performance.now() + this.timeoutMs;
     let failure: unknown = unavailable('no replica was contacted');
@@ -116,6 +116,7 @@ export class MembersClient {
 }
 
 function mayRetry(query: MembersQuery | null, error: KvdError): boolean {
+  // Replica id 0 means that no target was named.
   const movesToAny = query?.change?.type === 'move-leader' && query.change.replicaId === 0;
   return ERRORS[error.code].retry && !(movesToAny && error.outcome === 'unknown');
 }
@@ -129,8 +130,8 @@ function lostConnection(error: unknown, address: string, isChange: boolean): Kvd
 }
 
 /**
- * The failure with the highest weight is reported. An attempt that may have changed something matters more
- * than a later one that did nothing.
+ * Of all failed attempts, the one with the highest priority is reported. An attempt that may have changed something
+ * matters more than a later one that did nothing.
  */
 function priorityOf(error: unknown): number {
   if (!(error instanceof KvdError)) return 0;

@@ -1,4 +1,8 @@
-/** Determines from the leader's report whether a membership change is complete, and what it is waiting for. Pure. */
+/**
+ * Determines from the leader's report whether a membership change is complete, and what it is waiting for. `kvctl
+ * member` polls the report and shows this progress. A change is complete when the member list matches the request, the
+ * new configuration governs the next log slot (`inForce`), and a quorum knows it (`done`). No I/O.
+ */
 import type { MemberChange, MemberReport, MembersReport } from '@kvd/protocol';
 import { lagText } from './members-text.js';
 
@@ -41,13 +45,14 @@ function pendingStep(change: MemberChange, report: MembersReport, leaderBefore: 
       return pendingPromotion(change.replicaId, report);
     case 'demote': {
       const member = memberOf(report, change.replicaId);
+      // `promoteTo` is the role that a learner gets once it has caught up, or null if it stays a learner.
       const isLearner = member?.role === 'learner' && member.promoteTo === null;
       return isLearner ? null : { stage: `replica ${change.replicaId} becomes a learner` };
     }
     case 'readmit': {
       const member = memberOf(report, change.replicaId);
-      // `stranger` is an incarnation that uses the member's id but is not the member, such as the replica after it lost
-      // its disk.
+      // Readmission takes back a replica that lost its disk. Until then, `stranger` holds the identity of its new data
+      // directory (its incarnation), which uses the member's id but is not the member.
       if (member !== undefined && member.stranger === '') return pendingPromotion(change.replicaId, report);
       return { stage: `replica ${change.replicaId} is admitted again`, detail: member?.note ?? '' };
     }
@@ -55,6 +60,7 @@ function pendingStep(change: MemberChange, report: MembersReport, leaderBefore: 
       return report.acceptQuorum === change.size ? null : { stage: 'the quorum changes' };
     case 'move-leader': {
       const { leader } = report;
+      // Replica id 0 means "any other replica" in the request, and "no leader" in the report.
       const hasMoved =
         change.replicaId === 0 ? leader !== 0 && leader !== leaderBefore : leader === change.replicaId;
       return hasMoved ? null : { stage: 'leadership is transferred' };
@@ -72,6 +78,7 @@ function pendingAdd(
     const pending = pendingPromotion(replicaId, report);
     if (pending !== null) return pending;
   }
+  // `replaces` is the member that the new replica replaces, or 0 for none.
   return replaces === 0 ? null : pendingRemoval(replaces, report);
 }
 

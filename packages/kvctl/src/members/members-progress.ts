@@ -20,6 +20,7 @@ export class MembersProgress {
         0,
         (this.terminal.columns || 80) - 1,
       );
+      // Return to the start of the line and erase it.
       this.terminal.write(`\r\u001b[2K${line}`);
       this.isLineOpen = true;
     } else if (stage !== this.stage) {

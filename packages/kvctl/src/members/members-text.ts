@@ -1,4 +1,7 @@
-/** Formats members, change plans and the fault tolerance of a cluster as human-readable text. Pure. */
+/**
+ * Formats the output of `kvctl member`: the member table, the fault tolerance of the cluster, and the plan of a
+ * membership change (a dry run that lists its steps). A witness is a member that votes but stores no keys. No I/O.
+ */
 import type { MemberChange, MemberReport, MembersReport, PlanStep, Tolerance } from '@kvd/protocol';
 import Table from 'cli-table3';
 
@@ -18,7 +21,10 @@ export function membersText(report: MembersReport): string {
   return [table.toString(), ...quorumSummaryText(report)].join('\n');
 }
 
-/** Describes the quorum and the fault tolerance of the cluster. */
+/**
+ * Describes the quorum and the fault tolerance of the cluster. The latest configuration, stored in log slot `slot`,
+ * first takes effect (`inForce`), and then becomes known to a quorum (`done`).
+ */
 export function quorumSummaryText({ tolerance, slot, inForce, done, readmit }: MembersReport): string[] {
   const state = done
     ? ''
@@ -48,7 +54,10 @@ function atLeast0(count: number): number {
   return Math.max(0, count);
 }
 
-/** False for a step that is impossible even with --force. Its "after" figures are meaningless. */
+/**
+ * False for a step that is impossible even with --force; the fault tolerance in its `after` is then meaningless.
+ * `refused` is the reason why the leader would reject the step, or empty.
+ */
 export function isFeasible({ refused, forceable }: PlanStep): boolean {
   return refused === '' || forceable;
 }
@@ -96,13 +105,17 @@ export function doneText(change: MemberChange, report: MembersReport): string {
   }
 }
 
+/** For example `learner, to be voter, for 3`: a learner that will be promoted and then replace replica 3. */
 function roleText({ role, leader, promoteTo, replaces }: MemberReport): string {
   if (leader) return 'leader';
   const instead = replaces === 0 ? '' : `, for ${replaces}`;
   return promoteTo === null ? role : `${role}, to be ${promoteTo}${instead}`;
 }
 
-/** The slots of a restored or recovered cluster start above this. A replica that lags this far has no data yet. */
+/**
+ * A restored or recovered cluster numbers its log slots from above this value. So a replica whose lag (in slots) is
+ * this large has no data yet, and its lag is shown as `all`.
+ */
 const ALL_SLOTS = 1_000_000_000;
 
 export function lagText(lag: number | null): string {

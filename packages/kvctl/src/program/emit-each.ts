@@ -1,4 +1,7 @@
-/** Prints a line, or runs a program, for each watch event or journal entry as it arrives. */
+/**
+ * Handles each item of a stream as it arrives: prints a line, or runs the user's program, as in `kvctl watch KEY --
+ * CMD`. An item is a watch event, or an entry of a journal (an append-only log that clients write).
+ */
 import type { JsonFields } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
 import type { Context } from '../context.js';
@@ -15,18 +18,23 @@ interface ItemOutput {
   readonly text: string;
   /** The position in the stream, for the message if the program fails. */
   readonly position: string;
-  /** Values that do not fit are left out. The JSON on the program's stdin always has everything. */
+  /**
+   * The program's environment variables. Long values are left out. The JSON on the program's stdin always has
+   * everything.
+   */
   readonly env: () => Record<string, string>;
 }
 
 interface EachItemOptions {
-  /** If empty, items are printed instead. */
+  /** The command line to run for each item. If empty, items are printed instead. */
   readonly program: readonly string[];
+  /** Stop after this many items. */
   readonly limit: number | undefined;
+  /** Continue after a program has failed. */
   readonly keepGoing?: boolean;
 }
 
-/** Returns the exit code of the first program that failed, or that of the signal. */
+/** Returns the exit code of the first program that failed, or 128 plus the number of the signal that stopped kvctl. */
 export async function emitEach<T>(
   { out }: Context,
   { program: argv, limit, keepGoing }: EachItemOptions,
@@ -60,6 +68,7 @@ export async function emitEach<T>(
   return stop.receivedSignal === null ? exitCode : stop.exitCode;
 }
 
+/** Returns NAME for text, NAME_BASE64 for binary data, and no variable for a value that is too long. */
 export function envVariable(name: string, bytes: Uint8Array): Record<string, string> {
   if (bytes.length > ENV_VALUE_BYTES_MAX) return {};
   if (isUtf8(bytes) && !bytes.includes(0)) return { [name]: Buffer.from(bytes).toString('utf8') };

@@ -1,6 +1,7 @@
 /**
- * Finds and terminates the process tree of a program that kvctl runs: the program and all its descendants. Reads /proc
- * or runs ps, so no native add-on is needed. Windows has neither, and no signals; there, taskkill terminates the tree.
+ * Finds and terminates the process tree of a program that kvctl runs, as in `kvctl lock NAME -- CMD`: the program and
+ * all its descendants. Reads /proc or runs ps, so no native add-on is needed. Windows has neither, and no signals;
+ * there, taskkill terminates the tree.
  *
  * Each tree has a mark: a random id that its processes inherit in an environment variable. It identifies descendants
  * even after their parent has exited.
@@ -19,6 +20,7 @@ export class ProcessTree {
   /** The termination started by terminate(). Null before that call, and once all processes have exited. */
   termination: Promise<void> | null = null;
   private killAtMs = Number.POSITIVE_INFINITY;
+  /** Whether to leave daemons running: processes that started their own Unix session (setsid). */
   private sparesDaemons = true;
   /** The processes found by the last scan. */
   private known = new Set<number>();
@@ -42,6 +44,7 @@ export class ProcessTree {
     this.known.delete(pid);
   }
 
+  /** Sends the signal to every process of the tree, including daemons. */
   signal(name: NodeJS.Signals): void {
     for (const pid of this.alive(false)) send(pid, name);
   }
@@ -57,6 +60,8 @@ export class ProcessTree {
 
   /**
    * Sends SIGTERM to all processes, and SIGKILL to those still running after `graceMs`. Resolves when all have exited.
+   * Repeated calls share one termination: the earliest deadline applies, and daemons are spared only if every call asks
+   * for that.
    */
   terminate(graceMs: number, { sparesDaemons = false } = {}): Promise<void> {
     this.killAtMs = Math.min(this.killAtMs, performance.now() + graceMs);
@@ -111,6 +116,7 @@ function stillRunning(pids: ReadonlySet<number>): Process[] {
 
 function isRunning(pid: number): boolean {
   try {
+    // Signal 0 only tests whether the process exists.
     return process.kill(pid, 0);
   } catch (error) {
     return (error as NodeJS.ErrnoException).code === 'EPERM';
@@ -152,6 +158,7 @@ function descendants(all: readonly Process[], known: ReadonlySet<number>): Proce
   const found = new Map(
     all.filter(({ pid, isMarked }) => isMarked || known.has(pid)).map((each) => [each.pid, each]),
   );
+  // Add the children of the processes found so far, until a pass finds no more.
   for (let before = -1; found.size > before; ) {
     before = found.size;
     for (const each of all) if (found.has(each.parent)) found.set(each.pid, each);

@@ -1,6 +1,6 @@
 /**
- * Runs a program for a command, as in `kvctl lock NAME -- CMD` and `kvctl watch KEY -- CMD`. The program
- * writes to kvctl's own stdout and stderr.
+ * Runs the user's program CMD as a child process, and forwards signals to it, as in `kvctl lock NAME -- CMD` and `kvctl
+ * watch KEY -- CMD`. The program writes to kvctl's own stdout and stderr.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -30,7 +30,7 @@ export interface ProgramOptions {
   readonly env: Readonly<Record<string, string>>;
   /** The content of its stdin. Undefined: it shares kvctl's stdin. */
   readonly input?: string;
-  /** The program is terminated if this is lost. */
+  /** The lock, leadership or job under which the program runs. The program is terminated if it is lost. */
   readonly permit?: Permit;
   readonly stop: StopHandler;
   readonly out: Output;
@@ -40,7 +40,7 @@ export interface ProgramOptions {
 export interface Permit {
   /** Fires when the permit is lost. */
   readonly signal: AbortSignal;
-  /** How long the permit lasts once kvctl is gone. */
+  /** The TTL of its lease: how long the permit lasts once kvctl is dead. */
   readonly ttlMs: number;
 }
 
@@ -67,7 +67,7 @@ export async function runProgram({ argv, env, input, permit, stop, out }: Progra
   const dismissWatchdog = needsWatchdog ? startWatchdog(processTree.mark, pid, permit) : null;
   let wasSignaled = false;
   const onSignal = (name: StopSignal): void => {
-    // The terminal has sent it to the program, too.
+    // The terminal has already sent Ctrl-C or Ctrl-\ to the program, so do not forward it.
     if (/^SIG(INT|QUIT)$/.test(name) && isInForeground()) return;
     wasSignaled = true;
     if (name === 'SIGTERM') void processTree.terminate(STOP_GRACE_MS);
@@ -82,6 +82,8 @@ export async function runProgram({ argv, env, input, permit, stop, out }: Progra
     child.on('exit', (code, signal) => resolve(code ?? exitCodeOfSignal(signal ?? 'SIGKILL')));
   });
   processTree.removeProcess(pid);
+  // The program has exited, but its descendants may not have. Terminate all of them if kvctl forwarded a signal, or if
+  // a signal killed a program that ran under a permit.
   if (wasSignaled || (permit !== undefined && child.signalCode !== null))
     await processTree.terminate(STOP_GRACE_MS);
   else if (permit !== undefined) await terminateBackgroundProcesses(processTree, file, out);
@@ -101,6 +103,7 @@ async function terminateBackgroundProcesses(
   file: string,
   out: Output,
 ): Promise<void> {
+  // `alive(true)` lists the running processes except daemons.
   let left: number[] = [];
   if (await pollUntil(SETTLE_MS, () => (left = processTree.alive(true)).length === 0, SETTLE_MS / 10)) return;
   out.log(`kvctl: ${file} has exited; terminating its background processes (process ${left.join(', ')})`);
@@ -116,10 +119,11 @@ async function reportSpawnError(child: ChildProcess, file: string, out: Output):
 /**
  * Starts a watchdog that terminates the program if kvctl is killed (kill -9) and cannot do so itself. The watchdog is a
  * shell that reads a pipe from kvctl, which closes without any input if kvctl dies. The shell has its own session, so
- * that Ctrl-C does not kill it. Returns a function that dismisses it.
+ * that Ctrl-C does not kill it. `mark` is the random id in the environment of the program's processes, by which
+ * end-orphans.ts finds them. Returns a function that dismisses the watchdog.
  */
 function startWatchdog(mark: string, pid: number, { ttlMs }: Permit): () => void {
-  // The permit is no longer renewed by then, so everything must have exited before it expires.
+  // Once kvctl is dead, nothing renews the lease, so every process must have exited before the TTL runs out.
   const graceMs = Math.min(LOST_PERMIT_GRACE_MS, ttlMs / 2);
   const argv = [
     process.execPath,
@@ -128,6 +132,7 @@ function startWatchdog(mark: string, pid: number, { ttlMs }: Permit): () => void
     String(pid),
     String(graceMs),
   ];
+  // `read` succeeds if kvctl writes "done". If the pipe just closes, the shell runs `argv`.
   const shell = spawn('/bin/sh', ['-c', 'read -r word || exec "$@"', 'sh', ...argv], {
     detached: true,
     stdio: ['pipe', 'ignore', 'ignore'],

@@ -1,6 +1,7 @@
 /**
- * The operations of scripts and of the shell. Each is defined by one row with its syntax and implementation, so a line
- * means the same in both. Never prints and never exits.
+ * Parses and executes the statements of `kvctl run` scripts and of `kvctl shell`, such as `PUT a 1`, `GET a` and
+ * `EXPECT 1`. A statement is called an operation. Each has one row in OPERATIONS with its syntax and implementation, so
+ * a line means the same in a script and in the shell. Never prints and never exits.
  */
 import {
   type Bytes,
@@ -36,7 +37,10 @@ export class OperationError extends Error {
   override name = 'OperationError';
 }
 
-/** Parses one operand. An omitted operand is empty. `isNone` is true for an unquoted NONE. */
+/**
+ * Parses one operand. An omitted operand is empty. `isNone` is true for the unquoted keyword NONE, which means "no such
+ * key".
+ */
 type Operand<T> = (word: string, context: { op: string; encoding: Encoding; isNone: boolean }) => T;
 
 /** The typed text, or the bytes that it stands for with --hex or --base64. */
@@ -58,11 +62,11 @@ const transaction: Operand<TxnParts> = (word, { op, encoding }) => {
 
 /** The result of an operation. */
 interface ScriptResult {
-  /** The fields of its JSON output, except line and ms. */
+  /** The fields of its JSON output. The caller adds the line number and the duration. */
   readonly json: JsonFields;
   /** The human-readable form. May be empty. */
   readonly text: string;
-  /** What EXPECT or CAS found to be different, else empty. */
+  /** Why the comparison of an EXPECT or CAS (compare-and-swap) failed. Otherwise empty. */
   readonly mismatch: string;
 }
 
@@ -72,14 +76,16 @@ interface OperationDefinition<A = JsonFields> {
   /** The operands as HELP shows them. Those in brackets may be left out. */
   readonly syntax: string;
   readonly summary: string;
+  /** The parser of each operand, in the order in which the operands are typed. */
   readonly operands: { readonly [N in keyof A]: Operand<A[N]> };
   readonly run: (operands: A, executor: ScriptExecutor) => Promise<ScriptResult>;
 }
 
+/** Type-checks a row against its own operands, then erases their types so that all rows fit into one map. */
 const operation = <A>(row: OperationDefinition<A>): OperationDefinition =>
   row as unknown as OperationDefinition;
 
-/** In the order of HELP. */
+/** All operations by name, in the order in which the shell's HELP lists them. */
 export const OPERATIONS = new Map<string, OperationDefinition>(
   Object.entries({
     PUT: operation({
@@ -96,6 +102,7 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
       summary: 'read a value',
       operands: { key: bytes },
       run: async ({ key }, executor) => {
+        // Set first, so that an EXPECT does not see an older value if this GET throws.
         executor.lastGet = { type: 'none', reason: 'the preceding GET failed' };
         const value = (await executor.client.get(key, executor.readOptions))?.value ?? null;
         executor.lastGet = { type: 'read', value };
@@ -191,7 +198,7 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
         const isLast = (typed: Bytes | null): boolean =>
           typed === null || last === null ? typed === last : Buffer.from(typed).equals(last);
         if (isLast(value)) return done({ ...wanted, ok: true }, 'as expected');
-        // In quotes, '\n' is two characters, as in a shell.
+        // In quotes, '\n' is a backslash and an n, as in a shell. Give a hint if the user meant a newline.
         const hint =
           typeof value === 'string' && isLast(value.replaceAll('\\n', '\n'))
             ? `; a newline is written $'\\n'`
@@ -213,7 +220,7 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
   }),
 );
 
-/** The name of an operation, and its operands by the names in its row. */
+/** A parsed statement, such as { op: 'PUT', key: 'a', value: '1' }. Its row in OPERATIONS names the operands. */
 export type ScriptOperation = {
   readonly op: string;
   readonly key?: Bytes;
@@ -234,7 +241,7 @@ export function parseLine(line: string, encoding: Encoding = 'text'): ScriptOper
 }
 
 /**
- * @param typed records which words were quoted
+ * @param typed the same words, including the operation's name, with whether each was quoted
  * @throws OperationError that describes the problem
  */
 export function parseOperation(
@@ -286,7 +293,7 @@ type LastGet =
   | { readonly type: 'read'; readonly value: Uint8Array | null }
   | { readonly type: 'none'; readonly reason: string };
 
-/** Runs one operation at a time, and remembers what the next ones need. */
+/** Runs one operation at a time, and keeps the state between them: the last GET and the position of WATCH. */
 export class ScriptExecutor {
   lastGet: LastGet = { type: 'none', reason: 'there was no preceding GET' };
   /** The options of the operation in progress. */
@@ -304,7 +311,10 @@ export class ScriptExecutor {
     return { ...this.readOptions, ...this.options.changeOptions };
   }
 
-  /** From the first call on, WATCH sees all changes, including those of this executor. */
+  /**
+   * Returns the revision after which the next WATCH starts. The first call sets it to the current revision, so WATCH
+   * sees all later changes, including those of this executor.
+   */
   async begin(signal?: AbortSignal): Promise<number> {
     return (this.watchedThrough ??= await this.client.revision(defined({ signal })));
   }
@@ -316,7 +326,10 @@ export class ScriptExecutor {
     return { ...result, json: { ...leadingFieldsOf(requested), ...result.json } };
   }
 
-  /** The next WATCH begins after the revision of the last event, so other events of that revision are skipped. */
+  /**
+   * Waits for `count` events under `prefix`. The next WATCH begins after the revision of the last event returned, so
+   * any further events of that revision are skipped.
+   */
   async nextEvents(prefix: Bytes, count: number): Promise<WatchEvent[]> {
     const { signal } = this.readOptions;
     const { timeoutMs } = this.options;

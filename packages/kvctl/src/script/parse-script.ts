@@ -1,4 +1,4 @@
-/** Parses a script for `kvctl run` into operations, with their line numbers. Pure. */
+/** Parses a script for `kvctl run` into operations (statements such as `PUT a 1`), with their line numbers. No I/O. */
 import type { Encoding } from '../io/bytes.js';
 import { OperationError, parseLine, type ScriptOperation } from './operations.js';
 import { WordsError } from './words.js';
@@ -37,7 +37,7 @@ export function parseScript(text: string, encoding: Encoding = 'text'): ScriptLi
         break;
       } catch (error) {
         if (!(error instanceof OperationError || error instanceof WordsError)) throw error;
-        // A later line may close the quote.
+        // A quoted value may span lines: append the lines up to the next one that has the quote, and parse again.
         const quote = error instanceof WordsError ? error.openQuote : undefined;
         let end = index;
         while (quote !== undefined && lines[end]?.includes(quote) === false) end++;

@@ -15,6 +15,7 @@ export function parseTxnText(text: string, encoding: Encoding): TxnParts {
   try {
     json = parseTxnBody(text);
   } catch {
+    // Invalid JSON. parseTxnJson() below reports the error.
     return parseTxnJson(text);
   }
   return readTxnJson(withBase64(json, encoding));

@@ -1,6 +1,7 @@
 /**
- * Splits a line into words as a shell does, with whitespace, single and double quotes, $'…' with escapes such as \n,
- * backslashes, and # comments. Unlike in a shell, JSON keeps its quotes and whitespace. Pure.
+ * Splits a line of `kvctl run` or `kvctl shell` into words as a Unix shell does, with whitespace, single and double
+ * quotes, $'…' with escapes such as \n, backslashes, and # comments. Unlike in a Unix shell, JSON is one word and keeps
+ * its quotes and whitespace: `PUT k {"a": 1}` has three words. No I/O.
  */
 import { JsonError, JsonReader } from '@kvd/protocol';
 
@@ -76,7 +77,10 @@ export function readWords(line: string): Word[] {
   return words;
 }
 
-/** Reads JSON unchanged. Null when it is not JSON and has no quotes, so that it can be read as a word. */
+/**
+ * Returns the JSON at `start` unchanged, and the index after it. Returns null for text such as `[abc]`, which is not
+ * JSON and has no quotes, so that the caller reads it as an ordinary word.
+ */
 function readJson(line: string, start: number): [text: string, next: number] | null {
   let reason = 'something follows it';
   try {
@@ -106,7 +110,8 @@ function readWord(line: string, start: number): [text: string, next: number] {
     }
     // Between double quotes a backslash escapes only these, as in a shell.
     const quoted = single ?? double?.replace(/\\(["\\$`])/g, '$1');
-    // A forgotten quote would swallow the next lines, up to any other quote.
+    // Quoted text may span lines only if it is the whole word. Otherwise a closing quote was probably forgotten, and
+    // the match has swallowed the next lines up to an unrelated quote.
     if (quoted?.includes('\n') && (at > start || /\S/.test(line.charAt(at + part.length))))
       throw notClosed(c, at);
     word += quoted ?? (escaping === undefined ? plain.join('') : unescaped(escaping, at + 2));

@@ -1,8 +1,9 @@
 /**
- * The archive spool: retains log entries for an archiver (`kvctl archive run`, also called a log reader) that is
- * offline. They go into separate files next to the log, because the log is read on every start and must stay small. The
- * entries are chosen and immutable, so data safety does not depend on these files. They are deleted when the archiver
- * is back, or when disk space runs low.
+ * The archive spool: retains log entries for an archiver that is offline or slow. An archiver (`kvctl archive run`,
+ * called a *reader* here) continuously copies the Paxos log to a backup. The entries that it lacks go into separate
+ * files (*parts*) next to the log, so that the log can still be truncated: the log is read on every start and must stay
+ * small. The entries are chosen and immutable, so data safety does not depend on these files. They are deleted when the
+ * archiver is back, or when disk space runs low.
  *
  * Rule: while spool files exist, the log is not truncated beyond their end (`logNeededFrom`), so there is no gap
  *   between the spool and the log.
@@ -28,13 +29,15 @@ import { type LogSource, encodeOriginBlock } from './log-source.js';
 
 /** The size limit of the spool. It also never uses more disk space than it leaves free. */
 const BYTES_MAX = 1024 * 1024 * 1024;
+/** A part is written to disk when it reaches this size, or `snapshotSlots` slots. */
 const PART_BYTES = 4 * 1024 * 1024;
+/** How much is read from the log at a time. */
 const PAGE_BYTES = 256 * 1024;
 /** A reader that still lacks slots chosen this long ago is considered offline or too slow. */
 const READER_LAG_MS_MAX = 45_000;
 /**
- * A reader is also considered too slow if it lags by this multiple of the slots that the log retains for other
- * replicas. For readers, the log retains ten times that number of slots.
+ * A reader is also considered too slow if it lags by more than this many times `snapshotSlots`. The log itself retains
+ * up to ten times `snapshotSlots` for readers, so spooling starts before the entries are gone.
  */
 const READER_LAG_FACTOR = 5;
 const FREE_BYTES_MIN = 256 * 1024 * 1024;
@@ -42,10 +45,15 @@ const POLL_MS = 1_000;
 /** The delay before the next attempt after the disk was full or failed. */
 const RETRY_DELAY_MS = 60_000;
 
+/** In storedSlots(), `cutThrough` is the last slot truncated from the log, and `chosenThrough` the last chosen one. */
 interface ArchiveSpoolPorts extends LogSource {
-  /** A witness stays at slot 0 forever and spools nothing. */
+  /**
+   * `durable` is the position of the state on disk. A witness (a voter that stores no keys) stays at slot 0 forever and
+   * spools nothing.
+   */
   readonly state: Pick<KvState, 'durable'>;
   readonly readers: Pick<LogReaders, 'firstNeededFrom'>;
+  /** The number of applied slots that the log normally retains. */
   readonly snapshotSlots: number;
   readonly freeBytes: () => number;
   readonly clock: Clock;
@@ -90,7 +98,10 @@ export class ArchiveSpool {
     return this.#openSegment.isEmpty ? this.#nextSlot : this.#openSegment.first;
   }
 
-  /** The first slot that a reader still needs. A reader that needs slots that are gone takes a new base snapshot. */
+  /**
+   * The first slot that a reader still needs. Ignores a reader that needs slots that are already gone, since it has to
+   * start over from a new snapshot.
+   */
   get #neededFrom(): Slot {
     const { readers, storedSlots } = this.#ports;
     return readers.firstNeededFrom(Math.min(this.firstSpooledSlot, storedSlots().cutThrough + 1));
@@ -100,7 +111,10 @@ export class ArchiveSpool {
     return this.firstSpooledSlot <= slot && slot <= (this.#parts.at(-1)?.last ?? 0);
   }
 
-  /** Yields the items of the file that contains `slot`, starting at that slot. */
+  /**
+   * Yields the items of the part that contains `slot`, starting at that slot. An item is the header (`origin`), a log
+   * `entry`, or the hash of the `state` after a slot.
+   */
   async *read(slot: Slot): AsyncGenerator<DecodedLogItem> {
     const part = this.#parts.find(({ first, last }) => first <= slot && slot <= last);
     if (part === undefined) return;
@@ -113,7 +127,8 @@ export class ArchiveSpool {
         } else if ((item.type === 'entry' || item.type === 'state') && item.slot >= slot) yield read;
       }
     } catch (error) {
-      // The reader has to get these slots elsewhere. A file that was deleted was not needed by any reader.
+      // A damaged part discards the spool, and the reader has to get these slots elsewhere. Other errors are ignored:
+      // the part may just have been deleted because no reader needed it.
       if (error instanceof ArchiveError) await this.#deactivate(fsErrorReason(error));
     }
   }
@@ -214,6 +229,7 @@ export class ArchiveSpool {
       }
       const { first, last, bytes } = this.#openSegment;
       if (bytes < PART_BYTES && last - first < snapshotSlots) continue;
+      // 0: the part does not claim to hold everything chosen up to some time, as an archiver's segments do.
       const part = await this.#openSegment.write(this.#directory, 0);
       this.#openSegment = this.#openSegment.next();
       this.#parts.push({ ...part, bytes });

@@ -1,4 +1,7 @@
-/** The file `log-readers` in the data directory, which stores the positions of the log readers. */
+/**
+ * The file `log-readers` in the data directory, which stores the position of each log reader: an archiver (`kvctl
+ * archive run`) that copies the Paxos log. The replica retains the log from these positions on.
+ */
 import { readFileSync } from 'node:fs';
 import { rename, writeFile } from 'node:fs/promises';
 import { type Clock, every, type Timer } from '../time/clock.js';
@@ -7,6 +10,7 @@ import type { LogReaders, ReaderReport } from './log-readers.js';
 const WRITE_INTERVAL_MS = 5_000;
 
 interface ReadersFile {
+  /** When the file was written. The `agoMs` of each reader (time since it was last seen) is relative to this. */
   readonly wallMs: number;
   readonly readers: readonly ReaderReport[];
 }

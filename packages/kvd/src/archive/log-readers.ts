@@ -1,10 +1,11 @@
 /**
- * Tracks the readers (archivers) that copy the cluster's log, and the position that each has certainly saved. All
- * replicas share this information, because a returning archiver may connect to any of them.
+ * Tracks the readers of the Paxos log: archivers (`kvctl archive run`) that copy it to a backup. For each, it records
+ * the position that the reader has certainly saved, so that the later slots are retained. All replicas share this
+ * information, because a returning archiver may connect to any of them.
  */
 import type { Slot } from '@kvd/paxos';
 
-/** An archiver that was offline for longer than this takes a new base snapshot. */
+/** An archiver that was offline for longer than this is forgotten, and may have to start over from a snapshot. */
 const READER_TTL_MS = 24 * 3_600_000;
 /** Only this many of the most recently seen readers are tracked. */
 const READERS_MAX = 16;
@@ -39,6 +40,7 @@ export class LogReaders {
     this.merge([{ name, from, agoMs: 0 }]);
   }
 
+  /** Drops the expired readers, and returns the others. */
   report(): readonly ReaderReport[] {
     const nowMs = this.nowMs();
     for (const [name, { atMs }] of this.#positions)
@@ -46,6 +48,7 @@ export class LogReaders {
     return [...this.#positions].map(([name, { from, atMs }]) => ({ name, from, agoMs: nowMs - atMs }));
   }
 
+  /** Adopts reports from another replica or from disk. For each reader, the most recent sighting wins. */
   merge(reports: readonly ReaderReport[]): void {
     const nowMs = this.nowMs();
     for (const { name, from, agoMs } of reports) {

@@ -1,4 +1,7 @@
-/** The view of the log that the archive spool and log shipping (GET /v1/log) share. */
+/**
+ * The view of the Paxos log for the code that copies it to archivers (`kvctl archive run`): GET /v1/log, which streams
+ * it, and the archive spool, which keeps entries in files while an archiver is offline.
+ */
 import type { Slot } from '@kvd/paxos';
 import { encodeLogItem } from '@kvd/recovery';
 import type { LogStore, ReplicaStatus } from '@kvd/replica';
@@ -12,6 +15,7 @@ export interface LogSource {
    */
   readonly storedSlots: () => { readonly cutThrough: Slot; readonly chosenThrough: Slot };
   readonly status: () => Pick<ReplicaStatus, 'id' | 'clusterId' | 'ready'>;
+  /** The version of kvd. */
   readonly version: string;
 }
 

@@ -16,7 +16,10 @@ export class ReaderCheckpoint {
     this.#samples = [{ next: first, atMs: nowMs }];
   }
 
-  /** Call this only while the reader is consuming the stream: if its disk is full, elapsed time alone saves nothing. */
+  /**
+   * Records that the slots before `next` have been sent. Call this only while the reader is consuming the stream: a
+   * reader that is stalled, for example on a full disk, saves nothing however much time passes.
+   */
   onConsumed(next: Slot, nowMs: number): void {
     const samples = this.#samples;
     if (nowMs - (samples.at(-1)?.atMs ?? 0) >= SAMPLE_INTERVAL_MS) samples.push({ next, atMs: nowMs });

@@ -1,7 +1,7 @@
 /**
- * Admin token recovery, for when the admin token is lost. Someone with access to the machine writes a request for a new
- * token to a file in the data directory (tokens.ts in @kvd/protocol). The daemon polls that file, and overwrites it
- * with the response.
+ * Admin token recovery, for when the admin token is lost. Someone with access to the machine runs kvctl, which writes
+ * the id of a new token to a file in the data directory (tokens.ts in @kvd/protocol). The daemon polls that
+ * file, registers the id as the token named `admin`, and overwrites the file with the response.
  */
 import { readFile, writeFile } from 'node:fs/promises';
 import path from 'node:path';
@@ -32,6 +32,7 @@ export function watchAdminRecovery(dataDirectory: string, requester: Requester, 
       const request = v.parse(REQUEST, JSON.parse(await readFile(file, 'utf8')));
       const outcome = await recoverAdminToken(request, requester);
       if (outcome.type === 'pending') return;
+      // The reason for a refusal. Empty means success.
       const refused = outcome.type === 'refused' ? outcome.reason : '';
       trace.event('warn', 'admin-token-recovered', { refused });
       await writeFile(file, JSON.stringify({ refused } satisfies AdminRecoveryResponse));
@@ -52,10 +53,12 @@ async function recoverAdminToken({ id }: AdminRecoveryRequest, requester: Reques
   if (current.type !== 'auth') return outcomeOf(current);
   if (!current.report.enabled)
     return { type: 'refused', reason: 'authentication is disabled, so no token is needed' };
+  // With authentication already enabled, this command sets the admin token. NO_ORIGIN: it has no client session.
   const enable = { type: 'auth-enable', origin: NO_ORIGIN, name: 'admin', token: id } as const;
   return outcomeOf(await requester.request(idempotentWrite(Buffer.from(`recover ${id}`), enable)));
 }
 
+/** KVD_LEVEL_TOO_LOW (the cluster version is too old) and a rejected command are final. Other errors are retried. */
 function outcomeOf(response: Response): Outcome {
   if (response.type === 'error')
     return response.code === 'KVD_LEVEL_TOO_LOW'

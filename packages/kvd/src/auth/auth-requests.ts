@@ -13,6 +13,7 @@ export const WHO_AM_I = {
 
 /** Builds a write with an idempotency key, so that it is executed once however often it is sent. */
 export function idempotentWrite(idempotencyKey: Uint8Array, mutation: Command): MutateRequest {
+  // A `keyed` command wraps another command together with its idempotency key.
   const command = encodeCommand({ type: 'keyed', idempotencyKey, command: encodeCommand(mutation) });
   return { type: 'mutate', timeoutMs: TIMEOUT_MS, command };
 }

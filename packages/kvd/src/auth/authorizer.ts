@@ -1,10 +1,13 @@
 /**
- * Authorizes the requests that this process serves by itself: status, metrics, chaos, backups and new connections.
+ * Authorizes the requests that this process serves by itself: status, metrics, chaos (fault injection), backups and new
+ * connections.
  * Everything else is authorized by the state machine (AUTH.md, "Authorization").
  *
- * The local state may be stale, and a witness has none. So the leader is consulted before a request is rejected, and
- * before admin permissions are granted. A witness always consults it. If the leader does not respond, the last known
- * result applies.
+ * Tokens and their permissions are part of the replicated state. This replica's copy may be stale, and a witness (a
+ * member that votes but stores no state) has none. So the leader is consulted before a request is rejected, and before
+ * admin permissions are granted. A witness always consults it. The leader responds with an AuthReport: whether
+ * authentication is enabled, and the token's name (empty if it is invalid) and permissions. If the leader does not
+ * respond, the local state decides, or on a witness the last report.
  */
 import {
   ADMIN,
@@ -23,14 +26,14 @@ import { withTimeout } from '../time/timeout.js';
 
 interface AuthorizerPorts {
   readonly isWitness: boolean;
-  /** Without TLS, the cluster is treated as open (no authentication) until the members are known. */
+  /** Matters while it is unknown whether authentication is enabled: without TLS, it is assumed to be disabled. */
   readonly hasTls: boolean;
   readonly hasLeader: () => boolean;
   /** Authorizes against this replica's state. Returns the error to respond with, or null if the token is authorized. */
   readonly refusalOf: (requiredPermissions: readonly RequiredPermission[], token: TokenId) => Refusal | null;
   /** Whether this replica's state was empty at startup. */
   readonly startedEmpty: boolean;
-  /** Whether the replica is stuck on an apply failure. Default: false. */
+  /** Whether the replica is stuck because it failed to apply a log entry. Default: false. */
   readonly isStuck?: () => boolean;
   /** Sends the leader an `auth` request with the token and the given timeout. */
   readonly queryLeader: (token: TokenId, timeoutMs: number) => Promise<Response>;
@@ -44,14 +47,14 @@ interface CachedReport {
 /** A witness queries the leader at most once per token in this time. */
 const CACHE_TTL_MS = 1_000;
 /**
- * Timeouts for the leader's response: the long one if the request would otherwise be rejected, and the short one if it
- * would otherwise be allowed.
+ * How long to wait for the leader if this replica on its own would reject the request.
  */
 const LEADER_TIMEOUT_MS = 1_000;
+/** How long to wait for the leader if this replica on its own would allow the request. */
 const CONFIRMATION_TIMEOUT_MS = 200;
 /**
- * The timeout while nothing is known yet. The leader does not respond to a replica that is not yet a member, and kvctl
- * waits one second for the status of such a replica.
+ * How long to wait for the leader while it is unknown whether authentication is enabled. The leader does not respond to
+ * a replica that is not yet a member, and kvctl waits only one second for the status of such a replica.
  */
 const FIRST_LEADER_TIMEOUT_MS = 400;
 const CACHE_MAX = 1_000;
@@ -84,8 +87,8 @@ export class Authorizer {
 
   /**
    * True if the local state cannot tell whether authentication is enabled. A witness has no state. A replica that
-   * started empty may belong to a cluster with authentication, until it has applied everything that a response from the
-   * leader depends on.
+   * started empty may belong to a cluster with authentication, until its first query to the leader succeeds. That query
+   * is a linearizable read, so the local state has caught up by then.
    */
   #lacksAuthState: boolean;
   /**
@@ -132,6 +135,7 @@ export class Authorizer {
       : this.#checkWithLeader(requiredPermissions, token, () => localRefusal);
   }
 
+  /** `fallback` gives the local decision, which applies if the leader is not asked or does not respond. */
   async #checkWithLeader(
     requiredPermissions: readonly RequiredPermission[],
     token: TokenId,
@@ -156,7 +160,8 @@ export class Authorizer {
       : this.#otherQueries < QUERIES_MAX;
     if (!hasCapacity) return fallbackRefusal ?? TOO_MANY_QUERIES;
     const release = isValidToken ? this.#validTokenQueries.acquire(token) : this.#acquireOtherQuery();
-    // Operators turn off chaos while leaders are failing, and should not have to wait long.
+    // A mere confirmation gets a short timeout: an admin who turns off fault injection while it is making leaders fail
+    // should not have to wait long.
     const timeoutMs =
       fallbackRefusal === null
         ? CONFIRMATION_TIMEOUT_MS
@@ -164,7 +169,7 @@ export class Authorizer {
           ? FIRST_LEADER_TIMEOUT_MS
           : LEADER_TIMEOUT_MS;
     const response = await withTimeout(timeoutMs, this.#ports.queryLeader(token, timeoutMs)).finally(release);
-    // Authentication cannot be enabled while some member does not support tokens.
+    // The cluster version (`LEVEL`) is too old for tokens, so authentication cannot have been enabled.
     if (response?.type === 'error' && response.code === 'KVD_LEVEL_TOO_LOW') return null;
     if (response?.type !== 'auth') return fallback();
     this.#cacheReport(token, response.report);

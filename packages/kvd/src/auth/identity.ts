@@ -1,6 +1,6 @@
 /**
  * Authentication: identifies the sender of a request by the token in its header, or by the client certificate of its
- * connection.
+ * connection. Either is mapped to a TokenId, under which the permissions are looked up; NO_TOKEN means anonymous.
  */
 import { bearerOf, datedCertificateIdOf, isForServers, NO_TOKEN, type TokenId } from '@kvd/protocol';
 import type { IncomingMessage } from 'node:http';
@@ -12,7 +12,7 @@ import { clientNameOf } from '../tls/credentials.js';
 /** The identity established by the certificate of a connection. */
 interface ConnectionIdentity {
   readonly token: TokenId;
-  /** Only replicas have server certificates issued by the CA. */
+  /** True for a server certificate, because the cluster's CA issues those only to replicas. */
   readonly isReplica: boolean;
 }
 
@@ -53,6 +53,7 @@ function readIdentity(socket: TLSSocket): ConnectionIdentity {
   if (certificate === undefined) return ANONYMOUS;
   const client = clientNameOf(certificate);
   return {
+    // The id includes the start of validity, so that a certificate older than a revocation of its name is rejected.
     token: client === null ? NO_TOKEN : datedCertificateIdOf(client, Date.parse(certificate.validFrom)),
     isReplica: isForServers(certificate),
   };

@@ -1,4 +1,7 @@
-/** Finds members on which anyone could impersonate a replica. Tokens give no protection while there are any. */
+/**
+ * Finds members that accept connections without TLS. Anyone who can reach such a member can pose as another replica,
+ * and so bypass authentication by tokens.
+ */
 import { errorMessage } from '@kvd/protocol';
 import { isIP } from 'node:net';
 import { httpGet } from '../network/http-get.js';
@@ -29,6 +32,7 @@ export function insecureMembersMessage(descriptions: readonly string[]): string 
   return `tokens give no protection while anyone can impersonate a replica: ${descriptions.join('; ')}`;
 }
 
+/** Returns why the member counts as insecure, or an empty string if it requires TLS. */
 async function insecurityReasonOf(address: string): Promise<string> {
   try {
     const { text } = await httpGet(address, '/livez', RESPONSE_TIMEOUT_MS);

@@ -1,9 +1,11 @@
 /**
- * Signed login tokens, which a client presents after logging in: the id of its password and an expiration time, signed
- * by the replica where it logged in.
+ * Signed login tokens, which a client presents after logging in: the id of its password (`login`, a random id that
+ * changes with the password) and an expiration time, signed by the replica where it logged in. A token is LOGIN_PREFIX
+ * plus, in base64url: password id, expiration time, key hint, signature.
  *
- * The signing key never leaves the process, and each start generates a new one. The log and the state contain only the
- * public keys. So read access to a backup, an archive or a disk is not enough to forge a login token.
+ * The signing key never leaves the process, and each start generates a new one. The log and the replicated state
+ * contain only the public keys, which the functions here take as `keys`, concatenated. So read access to a backup, an
+ * archive or a disk is not enough to forge a login token.
  */
 import { LOGIN_KEY_BYTES, type TokenId } from '@kvd/protocol';
 import { createPublicKey, generateKeyPairSync, sign, verify } from 'node:crypto';
@@ -13,7 +15,7 @@ export const LOGIN_PREFIX = 'kvdlogin_';
 
 const ID_BYTES = 16;
 const TIME_BYTES = 6;
-/** The length of the public key prefix in a login token, so that only one key has to be tried. */
+/** The key hint is the first bytes of the signer's public key, so that a verifier has to try only one key. */
 const HINT_BYTES = 8;
 const PAYLOAD_BYTES = ID_BYTES + TIME_BYTES + HINT_BYTES;
 const SIGNATURE_BYTES = 64;

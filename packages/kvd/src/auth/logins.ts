@@ -1,7 +1,8 @@
 /**
  * Login with a user name and password. A successful login returns a signed login token that every replica can verify,
- * so nothing is stored for it. The token contains the id of the password (`login` in tokens.ts), and so becomes invalid
- * together with that password.
+ * so nothing is stored for it. Each stored password has a random id, called `login`. The token contains that id, and so
+ * becomes invalid when the password changes. Each replica signs with its own key, and publishes the public key in the
+ * replicated state.
  */
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
 import { KvdError, NO_ORIGIN, type Password, type Response, type TokenId, tokenIdOf } from '@kvd/protocol';
@@ -24,13 +25,14 @@ const QUERIES_MAX = 64;
 
 /** The parts of the state that logins need. */
 export interface LoginState {
+  /** The public keys that the replicas have published, concatenated. */
   readonly loginKeys: Uint8Array;
   passwordOf(name: string): Password | null;
 }
 
 interface VerifiedLogin {
   readonly login: TokenId;
-  /** The keys that were valid at the time of the check. */
+  /** `loginKeys` at the time of the check. When they change, the signature is verified again. */
   readonly keys: Uint8Array;
   expiresAtMs: number;
 }
@@ -42,13 +44,16 @@ type LoginCheck =
   | { readonly type: 'unverified' };
 
 export class LoginManager {
-  /** Returns null on a witness. */
+  /** Returns null on a witness, a member that votes but stores no state. */
   readonly #state: () => LoginState | null;
   /** Sends requests with the replica's own permissions. */
   readonly #internalRequester: Pick<Requester, 'request'>;
   readonly #passwords: PasswordQueue;
   readonly #verifiedLogins = new Map<string, VerifiedLogin>();
-  /** A fast keyed hash (HMAC) of each verified password, by password id. Its key exists only in this process. */
+  /**
+   * A fast keyed hash (HMAC) of each verified password, by password id, so that a repeated login skips the slow scrypt
+   * check. The HMAC key exists only in this process.
+   */
   readonly #verifiedHashes = new Map<TokenId, Buffer>();
   /**
    * In-flight checks by user and password, for deduplication: many clients of one user reconnect at once when a replica
@@ -70,8 +75,8 @@ export class LoginManager {
   }
 
   /**
-   * Returns the id of the token or user that the login token stands for. If it is invalid, returns an id that matches
-   * no user.
+   * Returns the id under which the permissions of a login token are looked up: its password id. For an invalid login
+   * token, returns an id that matches no user.
    */
   idOf(loginToken: string): TokenId | Promise<TokenId> {
     const invalidId = tokenIdOf(loginToken);
@@ -109,6 +114,7 @@ export class LoginManager {
     await this.#catchUp();
     const stored = this.#requireState().passwordOf(name);
     if (stored === null || !this.#matchesCachedHash(stored, password)) {
+      // The slow check also runs for an unknown user, so that timing does not reveal which users exist.
       if (!(await this.#checkDeduplicated(name, password, stored?.hash ?? null, client)) || stored === null)
         return null;
       setBounded(this.#verifiedHashes, stored.login, this.#fastHash(password));
@@ -175,6 +181,7 @@ export class LoginManager {
   /** Publishes this replica's public key, so that all replicas can verify what it signs. */
   async #publishKey(): Promise<void> {
     if (this.#signer.isPublishedIn(this.#requireState().loginKeys)) return;
+    // `name` is the idempotency key of the write. NO_ORIGIN: the write has no client session.
     const name = Buffer.concat([Buffer.from('login key '), randomBytes(ID_BYTES)]);
     throwIfError(
       await this.#internalRequester.request(
@@ -186,6 +193,7 @@ export class LoginManager {
   }
 
   /** Resolves once the local state contains everything that was acknowledged before the call. */
+  // WHO_AM_I is used only because it is a linearizable read.
   async #catchUp(): Promise<void> {
     throwIfError(await this.#internalRequester.request(WHO_AM_I));
   }

@@ -40,6 +40,6 @@ export function verifyPassword(password: string, hash: string | null): boolean {
 
 function derive(password: string, salt: Buffer, { ln, r, p }: ScryptCost): Buffer {
   const N = 2 ** ln;
-  // Twice what scrypt needs.
+  // `maxmem` is twice the 128 * N * r bytes that scrypt needs.
   return scryptSync(password.normalize(), salt, HASH_BYTES, { N, r, p, maxmem: 256 * N * r });
 }

@@ -1,8 +1,9 @@
 /**
- * A fair queue of passwords waiting for the hashing thread. The thread takes one at a time, round-robin across networks
- * and, within a network, across connections. When the queue overflows, it sheds requests first from networks that
- * recently sent a wrong password, then from the network and connection with the most requests. So a brute-force
- * attacker mainly delays its own network.
+ * A fair queue of passwords waiting for the hashing thread. Hashing is deliberately slow, and anyone can try to log in.
+ * A client's *network* is its IPv4 address, or the /64 prefix of its IPv6 address. The thread takes one password at a
+ * time, round-robin across networks and, within a network, across connections. When the queue overflows, it sheds
+ * requests first from networks that recently sent a wrong password, then from the network and connection with the most
+ * requests. So a brute-force attacker mainly delays its own network.
  */
 import { Worker } from 'node:worker_threads';
 import { KvdError } from '@kvd/protocol';
@@ -24,6 +25,7 @@ interface PasswordJob {
   isWanted: boolean;
 }
 
+/** The waiting jobs of one network, by connection, in round-robin order. */
 type NetworkQueue = Map<object, PasswordJob[]>;
 type Thread = Pick<Worker, 'on' | 'postMessage' | 'terminate' | 'unref'>;
 
@@ -93,6 +95,7 @@ export class PasswordQueue {
   #shedLoad(): void {
     const isSuspect = (network: string): boolean =>
       performance.now() - (this.#lastFailureMs.get(network) ?? Number.NEGATIVE_INFINITY) < SUSPECT_MS;
+    // The penalty of a full queue length makes a suspect network rank above the others.
     const countIn = (queue: NetworkQueue, network: string): number =>
       countOf(queue) + (isSuspect(network) ? QUEUE_LENGTH_MAX : 0);
     const [network, queue] = maxEntryBy(this.#byNetwork, countIn);
@@ -131,6 +134,7 @@ export class PasswordQueue {
     const jobs = queue.get(connection) ?? [];
     const job = which === 'first' ? jobs.shift() : jobs.pop();
     this.#waiting -= 1;
+    // A Map iterates in insertion order, so deleting and setting a key moves it to the back.
     if (which === 'first' || jobs.length === 0) {
       queue.delete(connection);
       if (jobs.length > 0) queue.set(connection, jobs);
@@ -178,6 +182,7 @@ function maxEntryBy<Key, Value>(
 /** The owner of an IPv6 address usually controls its whole /64 network, so all addresses in it count as one client. */
 export function networkOf(address: string): string {
   const groups = address.split(':');
+  // An IPv4 address, possibly mapped into IPv6, is its own network.
   if (groups.length < 3 || address.includes('.')) return address;
   const [head = '', tail = ''] = address.split('::');
   const before = head === '' ? [] : head.split(':');

@@ -34,6 +34,7 @@ export class ReadAuditLog {
 
   /** A backup is logged as a read of all keys. */
   onBackup(token: TokenId, remoteAddress: string): void {
+    // A range with empty bounds covers all keys.
     this.#record(token, remoteAddress, [rangePermission('read', { from: NO_KEY, to: NO_KEY })]);
   }
 
@@ -41,6 +42,7 @@ export class ReadAuditLog {
     this.#record(token, remoteAddress, requiredPermissionsOfWatch(request));
   }
 
+  /** The keys that a request reads are taken from the read permissions that it requires. */
   #record(token: TokenId, remoteAddress: string, requiredPermissions: readonly RequiredPermission[]): void {
     const keys = requiredPermissions.flatMap((permission) => {
       if (!('access' in permission) || permission.access !== 'read') return [];

@@ -1,6 +1,6 @@
 /**
- * Creates the components of a daemon, in dependency order: the replica's dependencies, the replica, its monitors, then
- * the entry points. Each create-*.ts file wires up one group.
+ * Creates the components of a daemon (the server around one replica), in dependency order: the replica's dependencies,
+ * the replica, its monitors, then the entry points. Each create-*.ts file wires up one group.
  */
 import type { Replica } from '@kvd/replica';
 import type { PeerMesh } from '@kvd/transport';
@@ -24,30 +24,37 @@ import { createMarkers, createStorageGuard, createTableScrubber } from './create
 import { createWebSocketClients, type WebSocketClients } from './create-websocket-clients.js';
 
 export interface Components {
+  /** Writes files that tell the next start about the cluster id, corruption, or this replica's removal. */
   readonly markers: DirectoryMarkers;
+  /** The connections to the other replicas. */
   readonly mesh: PeerMesh;
   readonly meters: ReplicaMeters;
   readonly replica: Replica;
+  /** Retains the log for `kvctl archive run`, which copies it to a backup. */
   readonly archive: Archive;
   readonly monitors: Monitors;
   readonly access: AccessControl;
   readonly clients: WebSocketClients;
+  /** Injects failures of Paxos roles. Off by default. */
   readonly chaos: Chaos;
+  /** Handles a full or failing disk. */
   readonly guard: StorageGuard;
-  /** Null for a witness, which keeps no state. */
+  /** Verifies the checksums of the LevelDB tables. Null for a witness, which votes but keeps no state. */
   readonly tableScrubber: TableScrubber | null;
   readonly metrics: Metrics;
-  /** Null unless kvctl runs this replica. */
+  /** /v1/local, which injects disk and network faults. Null unless kvctl runs this replica in a local cluster. */
   readonly localRoutes: LocalRoutes | null;
   readonly http: HttpServer;
 }
 
 /** Neither starts the replica nor binds a port. */
 export function createComponents(context: DaemonContext): Components {
+  // Resolves circular dependencies: a component's callbacks use it to reach components that are created after it.
   const later = (): Components => components;
 
   const markers = createMarkers(context, later);
   const mesh = createPeerMesh(context, later);
+  // A wrapper of the log that can simulate a slow disk.
   const slowLog = createSlowLog(context);
   const meters = createReplicaMeters(context, later);
   const replica = createReplica(context, { markers, mesh, slowLog, meters }, later);

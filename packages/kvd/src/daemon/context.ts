@@ -1,4 +1,7 @@
-/** What the components of a daemon are built from, and how they call back into the daemon. */
+/**
+ * What the components of a daemon (the server around one replica) are built from, and how they call back into the
+ * daemon.
+ */
 import type { Trace } from '@kvd/replica';
 import type { KvState } from '@kvd/state';
 import type { EtcdListener } from '../etcd/etcd-listener.js';
@@ -14,11 +17,12 @@ import type { Certificates } from '../tls/certificates.js';
 export interface DaemonContext {
   readonly options: KvdOptions;
   readonly directory: DataDirectory;
-  /** Null for a witness, which keeps no state. */
+  /** Null for a witness, a member that votes but keeps no keys. */
   readonly state: KvState | null;
   /** Null without TLS. */
   readonly certificates: Certificates | null;
   readonly trace: Trace;
+  /** Writes a log line. Short for `trace.event`; unrelated to the Paxos log. */
   readonly log: Trace['event'];
   /** The version of kvd. */
   readonly version: string;
@@ -39,7 +43,7 @@ export interface Lifecycle {
   onChange(): void;
   /** Shuts down after a fatal failure. */
   shutDownAfterFailure(reason: string, exitCode: ExitCode): void;
-  /** Shuts down because this replica founded a new cluster by mistake, and is really a member of the given one. */
+  /** Shuts down because this replica bootstrapped a new cluster by mistake, and really belongs to the given one. */
   yieldToCluster(cluster: DiscoveredCluster): void;
   /** Records whether a restart after the shutdown would help. */
   setShouldRestart(shouldRestart: boolean): void;
@@ -51,7 +55,10 @@ export interface Lifecycle {
  */
 export type Later<T> = () => T;
 
-/** The replicas to connect to, and to direct clients to, until the membership is known. */
+/**
+ * The replicas to connect to, and to direct clients to, until the membership is known: the cluster's initial members
+ * (`founding`), and the other known replicas (`contacts`). For the same id, the contact wins.
+ */
 export function seedPeersOf({ founding, contacts }: DataDirectory): readonly PeerAddress[] {
   return [...new Map([...(founding ?? []), ...contacts].map((peer) => [peer.id, peer])).values()];
 }

@@ -1,4 +1,7 @@
-/** Wires up what all listeners share: the origin check, connection limits, authorization and the audit log of reads. */
+/**
+ * Wires up what all listeners share: the origin check (against CSRF and DNS rebinding), connection limits,
+ * authorization and the audit log of reads.
+ */
 import type { Replica } from '@kvd/replica';
 import { LogLimiter } from '@kvd/transport';
 import { WHO_AM_I } from '../auth/auth-requests.js';
@@ -50,10 +53,13 @@ export function createAccessControl(
 
 function createConnectionLimiter({ options, log }: DaemonContext): ConnectionLimiter {
   const logLimiter = new LogLimiter(EVICTION_LOG_INTERVAL_MS);
+  // The open files are shared between one port, or two with the etcd API.
   const max = connectionLimitFor(openFilesMax(), options.etcd === null ? 1 : 2);
   if (max < DEFAULT_HTTP_LIMITS.connections) log('warn', 'few-open-files', { connections: max });
   return new ConnectionLimiter(max, () => {
+    // Null if the line must not be logged yet; otherwise the number of lines suppressed since the last one.
     const suppressed = logLimiter.admit('');
+    // `strangers-cut`: unauthenticated connections were closed to make room.
     if (suppressed !== null) log('warn', 'strangers-cut', { connections: max, suppressed });
   });
 }
@@ -64,6 +70,7 @@ function createAuthorizer(
   requesters: RequesterCache,
 ): Authorizer {
   return new Authorizer({
+    // A witness votes but keeps no state.
     isWitness: state === null,
     hasTls: certificates !== null,
     startedEmpty: directory.opened.state.appliedThrough === 0,

@@ -1,4 +1,4 @@
-/** Wires up the retention of the log for archivers (`kvctl archive run`). */
+/** Wires up the retention of the Paxos log for archivers (`kvctl archive run`), which copy it to a backup. */
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import type { Replica } from '@kvd/replica';
@@ -12,6 +12,7 @@ import type { DaemonContext } from './context.js';
 
 export interface Archive {
   readonly source: LogSource & { readonly state: KvState | null };
+  /** How far each archiver has copied the log. */
   readonly readers: LogReaders;
   /** Retains the log entries that archivers still need when they are offline for a long time. */
   readonly spool: ArchiveSpool;
@@ -33,6 +34,7 @@ export function createArchive(
   };
   const spool = new ArchiveSpool(join(dataDirectory, 'kept-log'), {
     ...source,
+    // A witness (a voter without state) stays at slot 0, and so spools nothing.
     state: state ?? { durable: { slot: 0, revision: 0, stateHash: '' } },
     readers,
     snapshotSlots,

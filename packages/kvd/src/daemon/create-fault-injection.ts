@@ -13,11 +13,12 @@ import { isLoopback } from '../network/loopback.js';
 import { systemClock } from '../time/clock.js';
 import type { DaemonContext } from './context.js';
 
-/** Returns null unless kvctl runs this replica. */
+/** Wraps the Paxos log so that a slow disk can be simulated. Returns null outside a local development cluster. */
 export function createSlowLog({ directory, localCluster }: DaemonContext): SlowLog | null {
   return localCluster === '' ? null : new SlowLog(directory.opened.log, systemClock);
 }
 
+/** Chaos makes the replica's acceptor, learner or proposer fail at random. It is off by default. */
 export function createChaos({ options, log }: DaemonContext, replica: Replica): Chaos {
   return new Chaos(options.chaos, {
     replica,
@@ -33,7 +34,7 @@ interface LocalRoutesDependencies {
   readonly chaos: Chaos;
 }
 
-/** Returns null unless kvctl runs this replica. */
+/** Creates the HTTP routes /v1/local, which inject faults. Returns null outside a local development cluster. */
 export function createLocalRoutes(
   { options, localCluster, lifecycle }: DaemonContext,
   { mesh, slowLog, chaos }: LocalRoutesDependencies,
@@ -46,6 +47,7 @@ export function createLocalRoutes(
     linkFaults: new LinkFaults(mesh, systemClock),
     slowLog,
     chaos,
+    // The routes are disabled if other machines can reach this replica.
     isReachable: () => !isLoopback(lifecycle.listening().host),
   });
 }

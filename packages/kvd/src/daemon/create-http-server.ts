@@ -50,13 +50,16 @@ export function createHttpServer(context: DaemonContext, dependencies: HttpDepen
   return new HttpServer(ports, { ...DEFAULT_HTTP_LIMITS, connections: access.connections.acceptedMax });
 }
 
+/** Collects the objects that the route handlers call. */
 function createRouteTargets(
   { options, directory, state, certificates, lifecycle }: DaemonContext,
   { meters, replica, archive, monitors, access, chaos, metrics, localRoutes }: HttpDependencies,
 ): HttpServerPorts['targets'] {
   const { requesters, authorizer, auditLog } = access;
   const { times } = meters.recorder;
-  // Use the local state if there is one. Asking the leader would show up as a request in the live view.
+  // The live view (GET /v1/live) streams replica activity to the web console. It is authorized from the local state,
+  // because the authorizer's query to the leader would itself show up in the view. Only a witness, which has no state,
+  // uses the authorizer.
   const authorizeLiveView = (token: TokenId): Refusal | null | Promise<Refusal | null> =>
     (state === null ? authorizer : replica).refusalOf(ADMIN, token);
   return {
@@ -67,6 +70,7 @@ function createRouteTargets(
     auditLog,
     watches: new WatchStreams(replica),
     snapshots: new SnapshotStreams({ ...archive.source, wallMs: Date.now }),
+    // GET /v1/log streams the Paxos log to archivers. INTERNAL_TOKEN has the replica's own permissions.
     log: new LogStreams({
       ...archive.source,
       spool: archive.spool,
@@ -74,13 +78,16 @@ function createRouteTargets(
       request: (request) => requesters.forToken(INTERNAL_TOKEN).request(request),
       refusalOf: (token) => replica.refusalOf(BACKUP, token),
     }),
+    // GET /v1/slots shows log slots, and when each reached each stage of the protocol.
     slots: new SlotRoutes({
       status: () => replica.status(),
       times,
       collector: monitors.slotTimes,
       reader: new SlotReader(directory.opened.log, times),
     }),
+    // GET /v1/hour: the statistics of the last hour.
     hourStats: monitors.hourStats,
+    // /v1/local: fault injection in a local development cluster.
     local: localRoutes,
     live: new LiveStreams(monitors.live, options.id, authorizeLiveView),
     chaos,

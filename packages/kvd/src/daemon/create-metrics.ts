@@ -19,6 +19,7 @@ interface MetricsDependencies {
   readonly chaos: Chaos;
 }
 
+/** `later` gives the HTTP server, which is created after the metrics. Only callbacks may call it. */
 export function createMetrics(
   { options, state, certificates, version, lifecycle }: DaemonContext,
   { replica, mesh, meters, monitors, clients, chaos }: MetricsDependencies,
@@ -26,11 +27,13 @@ export function createMetrics(
 ): Metrics {
   return new Metrics(options.id, version, monitors.requestMeter, {
     status: () => replica.status(),
+    // The number of failures of Paxos roles that fault injection has caused.
     chaosKills: () => chaos.kills,
     httpRequests: () => later().http.activeRequests,
     clients: () => ({ connections: clients.listener.stats().connections, ...clients.bytes.totals() }),
     peers: () => mesh.stats(),
     etcdBytes: () => lifecycle.etcd()?.bytes.totals(),
+    // The replica's slowness, from log write latency and event loop stalls.
     slowMs: () => replica.slowMs,
     recentLag: () => meters.loopLag.recent(),
     diskSpace: () => monitors.diskSpace.read(),

@@ -27,22 +27,30 @@ import type { DaemonContext, Later } from './context.js';
 export interface ReplicaMeters {
   readonly wallClock: WallClock;
   readonly loopLag: LoopLag;
+  /** Combines log write latency and event loop stalls into `slowMs`. A slow leader transfers leadership. */
   readonly slowness: SlownessMeter;
+  /** The resource usage of this process. */
   readonly load: LoadMeter;
+  /** Records protocol steps (a proposal, a vote, an apply) for the live view of the web console. */
   readonly recorder: StepRecorder;
 }
 
 /** The components that observe the replica. They are created after it. */
 export interface Monitors {
+  /** Polls the other replicas for their clock, their state size, and the positions of archivers. */
   readonly peerPoller: PeerPoller;
+  /** Collects from all replicas when a log slot reached each stage of the protocol. */
   readonly slotTimes: SlotTimesCollector;
+  /** Publishes replica activity to the live view (GET /v1/live). */
   readonly live: LiveHub;
   readonly requestMeter: RequestMeter;
   readonly diskSpace: DiskSpaceMonitor;
+  /** The statistics of the last hour (GET /v1/hour). */
   readonly hourStats: HourStatsCollector;
   readonly ticker: Ticker;
 }
 
+/** `later` gives components that are created after the meters. Only callbacks may call it. */
 export function createReplicaMeters(
   { options }: DaemonContext,
   later: Later<{ readonly replica: Replica; readonly monitors: Monitors; readonly metrics: Metrics }>,
@@ -97,8 +105,10 @@ export function createMonitors(context: DaemonContext, dependencies: MonitorDepe
     leadership: () => recorder.leadership,
     requestCounts: () => requestMeter.counts,
     disk: () => diskSpace.disk,
+    // Non-null once the replica has released its reserve, a ballast file that it gives up when the disk is full.
     isDiskFull: () => diskSpace.freeBytesOnReserve !== null,
   });
+  // The clock for timestamps in the log. It follows the majority of the replicas' wall clocks.
   const agreedClock = new AgreedClock(() => peerPoller.clockOffsetMs);
   const tickMeters = [slowness, loopLag, wallClock, hourStats];
   const ticker = new Ticker(options.tickMs, replica, tickMeters, () => agreedClock.nowMs());
@@ -116,6 +126,7 @@ function createPeerPoller(
         .stats()
         .filter(({ connected }) => connected)
         .map(({ id }) => id),
+    // Sends a message to another replica's daemon, outside of the consensus protocol.
     sendToHost: (to, topic, body) => replica.sendToHost(to, topic, body),
     readers: archive.readers,
     stateBytes: () => sizes.reduce((sum, size) => sum + size.read(performance.now()), 0),

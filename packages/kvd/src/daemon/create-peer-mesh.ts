@@ -1,4 +1,8 @@
-/** Wires the connections to other replicas to the replica. They stay disabled until the port is bound. */
+/**
+ * Creates the peer mesh (the connections to the other replicas), and routes its events to this replica. The mesh stays
+ * disabled (`isIsolated`) until daemon.ts has bound the port. `later` gives components that are created after the mesh.
+ * A *duplicate* is a second process that runs on a copy of a replica's data directory.
+ */
 import { Socket } from 'node:net';
 import { INTERNAL_TOKEN } from '@kvd/protocol';
 import type { Replica, TransportHandler } from '@kvd/replica';
@@ -19,11 +23,13 @@ export function createPeerMesh(
     isLeading: () => later().replica.isLeading(),
     onDuplicateGone: (from) => later().replica.onDuplicateGone(from),
   };
+  // Detects that this replica bootstrapped a new cluster by mistake, although it is a member of another one.
   const rivalDetector = new RivalClusterDetector({
     status: () => later().replica.status(),
     certificates,
     yieldToCluster: (cluster) => lifecycle.yieldToCluster(cluster),
   });
+  // `founding` lists the cluster's initial members.
   const { identity, clusterId, foundingList: founding } = directory.opened;
   const mesh = new PeerMesh({
     identity,
@@ -34,8 +40,10 @@ export function createPeerMesh(
     trace,
     tls: certificates,
     limits: {
+      // After a duplicate, the remaining process is accepted again once it has been alone for this long.
       duplicateAloneMs: Math.max(DEFAULT_PEER_LIMITS.duplicateAloneMs, 3 * options.electionTimeoutMs),
     },
+    // Keeps the connection limiter from evicting a peer's connection as unauthenticated.
     onAuthenticated: (socket) => {
       if (socket instanceof Socket) later().access.connections.markAuthenticated(socket, INTERNAL_TOKEN);
     },

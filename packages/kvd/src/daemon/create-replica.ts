@@ -14,13 +14,15 @@ import type { Monitors, ReplicaMeters } from './create-monitors.js';
 import { replicaOptions } from './replica-options.js';
 
 interface ReplicaDependencies {
+  /** Writes files that tell the next start about the cluster id, corruption, or this replica's removal. */
   readonly markers: DirectoryMarkers;
   readonly mesh: PeerMesh;
+  /** A wrapper of the log that can simulate a slow disk. Null outside a local development cluster. */
   readonly slowLog: SlowLog | null;
   readonly meters: ReplicaMeters;
 }
 
-/** The components that the replica reports to. */
+/** The components that the replica reports to. They are created after it, so its callbacks get them from later(). */
 interface ReplicaObservers {
   readonly monitors: Monitors;
   readonly guard: StorageGuard;
@@ -47,12 +49,14 @@ export function createReplica(
     recorder: meters.recorder,
     random: Math.random,
     nextTime,
+    // Runs a task at the end of the current turn of the event loop.
     endOfTurn: (task) => void setImmediate(task),
     listeners: {
       onChange: () => lifecycle.onChange(),
       onCluster: (clusterId) => markers.setCluster(clusterId),
       onHostMessage: (from, topic, body) => dispatchMessage(context, later().monitors, from, topic, body),
       onStateWork: stateListener(observer),
+      // Count the rebuild as a repair of corruption, unless a full disk caused it. `not-noted`: recording it failed.
       onStateRebuilt: (reason) => {
         try {
           if (!stateFailedOnFullDisk) later().monitors.diskSpace.repairs = opened.recordStateRebuild(reason);
@@ -61,10 +65,12 @@ export function createReplica(
         }
       },
       onFailure: (failure) => {
+        // `freeBytesOnReserve` is non-null once a full disk has made the replica release its ballast file.
         if (failure.kind === 'state')
           stateFailedOnFullDisk = later().monitors.diskSpace.freeBytesOnReserve !== null;
         if (failure.kind === 'removed') return markers.onRemoved(failure.slot);
-        // Two processes ran on copies of the same directory and the other one is gone, so a restart helps.
+        // `rolled-back`: a peer has seen a newer write than this data directory holds. If whyMuted() gives a reason,
+        // two processes ran on copies of the same directory and the other one is gone, so a restart helps.
         if (failure.kind === 'rolled-back') lifecycle.setShouldRestart(mesh.whyMuted() !== '');
         if (failure.kind === 'state' && isUnreadable(failure.error)) later().tableScrubber?.checkNow();
         later().guard.onFailure(failure);

@@ -9,6 +9,7 @@ import { TableScrubber } from '../storage/table-scrubber.js';
 import { systemClock } from '../time/clock.js';
 import type { DaemonContext, Later } from './context.js';
 
+/** Marker files tell the next start about the cluster id, corruption, or this replica's removal. */
 export function createMarkers(
   { options, directory, trace, lifecycle }: DaemonContext,
   later: Later<{ readonly replica: Replica }>,
@@ -28,6 +29,7 @@ interface StorageGuardDependencies {
   readonly diskSpace: DiskSpaceMonitor;
 }
 
+/** The guard handles a full or failing disk. The "reserve" is a ballast file that it releases to make room. */
 export function createStorageGuard(
   { options, directory, log, lifecycle }: DaemonContext,
   { replica, markers, diskSpace }: StorageGuardDependencies,
@@ -44,7 +46,7 @@ export function createStorageGuard(
   });
 }
 
-/** Returns null for a witness, which keeps no state. */
+/** The scrubber verifies the LevelDB checksums once a day. Returns null for a witness, which keeps no state. */
 export function createTableScrubber(
   { options, state, log }: DaemonContext,
   markers: DirectoryMarkers,

@@ -28,9 +28,11 @@ export function createWebSocketClients(
   { replica, monitors: { requestMeter }, access: { auditLog } }: WebSocketDependencies,
 ): WebSocketClients {
   const listener = new ClientListener({
+    // A `sink` is one client connection: it carries the client's token, and receives its responses.
     handler: {
       onRequest: (sink, requestId, request) => {
         auditLog?.onRequest(sink.token, sink.remoteAddress, request);
+        // The meter measures the request and passes it on to the replica.
         requestMeter.request(sink, requestId, request);
       },
       onWatch: (sink, watchId, request) => {
@@ -43,6 +45,7 @@ export function createWebSocketClients(
         replica.dropWatches(sink);
       },
     },
+    // The message that tells a client the members and the leader.
     welcome: () => welcomeOf(replica.status(), seedPeersOf(directory)),
     tokenOf,
     trace,

@@ -1,4 +1,7 @@
-/** The interface of a running daemon, and what the process that runs it provides. */
+/**
+ * The interface of a running daemon (the server around one replica). `DaemonPorts` are the dependencies that the
+ * process running it provides, not network ports.
+ */
 import type { DiskWaitListener } from '@kvd/directory';
 import type { ReplicaStatus } from '@kvd/replica';
 import type { UpgradeHandler } from '../http/http-server.js';

@@ -1,6 +1,7 @@
 /**
- * The lifecycle of a daemon: the order of its startup and of its shutdown. components.ts creates its parts. Several
- * daemons can run in one process: nothing here is global, and nothing exits the process (main.ts does).
+ * The lifecycle of a daemon, the server around one replica (its stores, listeners and background tasks): the order of
+ * its startup and of its shutdown. components.ts creates its parts. Several daemons can run in one process: nothing
+ * here is global, and nothing exits the process (main.ts does).
  */
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
@@ -56,6 +57,7 @@ export async function startDaemon(options: KvdOptions, ports: DaemonPorts): Prom
   const trace = traceTo(ports.log.logger);
   const certificates = options.tls === null ? null : new Certificates(options.tls);
   await certificates?.loadRevocations();
+  // Opening may take long, so a temporary listener responds on the port meanwhile. It is closed even if opening fails.
   const startupListener = new StartupListener(options, certificates, trace, ports.onWait);
   const opening = openDataDirectory(options, trace, certificates, startupListener);
   await opening.catch(() => undefined);
@@ -108,6 +110,7 @@ class RunningDaemon implements Daemon {
     this.#context = {
       options,
       directory,
+      // Null for a witness, which votes but keeps no keys.
       state: state instanceof KvState ? state : null,
       certificates,
       trace,
@@ -135,6 +138,7 @@ class RunningDaemon implements Daemon {
       isStopping: () => this.#stopping !== null,
       onChange: () => this.#onChange(),
       shutDownAfterFailure: (reason, exitCode) => this.#shutDownAfterFailure(reason, exitCode),
+      // This replica bootstrapped a new cluster by mistake, although it is a member of `cluster`.
       yieldToCluster: (cluster) => {
         // The callback runs after the replica has stopped, when nothing writes to the directory anymore.
         this.#stopping ??= this.#stop(EXIT.removed, () => {
@@ -155,6 +159,7 @@ class RunningDaemon implements Daemon {
 
   get restartOptions(): KvdOptions {
     const { options } = this.#context;
+    // Without --peers or --join, a replica that has to resync from scratch would not find its cluster.
     if (options.peers !== null || options.join !== null) return options;
     const { id, members } = this.status();
     return { ...options, join: members.filter((each) => each.id !== id).map(({ address }) => address) };
@@ -179,7 +184,8 @@ class RunningDaemon implements Daemon {
       throw error;
     }
     const { dataDirectory } = options;
-    // These two must run before the log is first truncated.
+    // Load the archivers' positions and resume their spool before the log is first truncated, because both determine
+    // which log entries must be retained for `kvctl archive run`.
     this.#periodicTasks.push(
       persistLogReaders(archive.readers, join(dataDirectory, 'log-readers'), systemClock),
     );
@@ -191,9 +197,11 @@ class RunningDaemon implements Daemon {
       scheduleGarbageCollection(systemClock),
       watchAdminRecovery(dataDirectory, access.requesters.forToken(INTERNAL_TOKEN), trace),
     );
+    // Periodically closes the connections of tokens that are no longer valid.
     access.connections.start((token) => replica.refusalOf(ANY_TOKEN, token)?.code !== 'KVD_UNAUTHENTICATED');
     // A replica without a port is the only member, so it has no peers to wait for.
     if (listenAddress === null) replica.campaign();
+    // Check the whole state for corruption in the background. After a read error, verify the LevelDB tables too.
     markers.scrub(() => tableScrubber?.checkNow());
     this.#logStartupWarnings();
     if (listenAddress !== null) void this.#warnIfOnlyLocal(listenAddress);
@@ -240,9 +248,12 @@ class RunningDaemon implements Daemon {
       failure: this.failure,
       stopping: this.#stopping !== null,
       exposure: this.#exposure(),
+      // Null unless the disk has filled up and the replica has released its ballast file.
       roomLeftBytes: diskSpace.freeBytesOnReserve,
+      // Reports of two processes that run on copies of the same data directory.
       twins: mesh.duplicateReports,
       repairs: diskSpace.repairs,
+      // The first slot that is kept in spool files for an archiver that is behind.
       logKeptFrom: archive.spool.firstSpooledSlot,
       stateBytesOf: (id) => peerPoller.stateBytesOf(id),
       clockOffsetMs: peerPoller.clockOffsetMs ?? 0,
@@ -257,11 +268,13 @@ class RunningDaemon implements Daemon {
     const { monitors, meters, metrics, access, clients } = this.#components;
     monitors.live.onChange();
     monitors.hourStats.onChange();
+    // The welcome message tells clients the members and the leader. Leader id 0 means none.
     const welcome = welcomeOf(this.status(), seedPeersOf(directory));
     if (welcome.leaderId !== 0 && welcome.leaderId !== this.#lastLeader) {
       this.#lastLeader = welcome.leaderId;
       const { leader, why: reason } = meters.recorder.leadership;
-      // The campaign reason contains these words after a leadership transfer (peer-inbox.ts in @kvd/replica).
+      // True if this replica won an election that was not a leadership transfer. After a transfer, the reason contains
+      // "handed over" (peer-inbox.ts in @kvd/replica).
       metrics.onLeaderChange(leader === options.id && !reason.includes('handed over'));
       // Deferred, because this is called from within the replica.
       setImmediate(() => access.authorizer.refreshAuthEnabled());

@@ -11,11 +11,15 @@ export function replicaOptions(options: KvdOptions, directory: DataDirectory): R
   const { address, founding, contacts, opened } = directory;
   return {
     ...options,
+    // The initial members of the cluster, and other known replicas to connect to.
     founding,
     contacts,
     fallbackAddresses: options.join ?? [],
+    // A witness votes but keeps no keys.
     witness: opened.state instanceof WitnessState,
+    // Used only if this replica bootstraps a cluster.
     newClusterId: randomBytes(16).toString('hex'),
+    // Whether this replica may take part in bootstrapping ("founding") a cluster.
     mayFound: opened.mayFound,
     address,
   };

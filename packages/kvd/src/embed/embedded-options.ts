@@ -1,6 +1,7 @@
 /**
- * Parses the options of an embedded replica. They are the options of kvd (option-table.ts), with camelCase names. Lists
- * may be given as arrays, and `ID=HOST:PORT,…` as an object.
+ * Parses the options of an embedded replica: one that a host program runs in its own process with startReplica(). They
+ * are the options of kvd (option-table.ts), with camelCase names. Lists may be given as arrays, and `ID=HOST:PORT,…` as
+ * an object.
  */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
@@ -35,6 +36,7 @@ export async function readEmbeddedOptions(
   const data = options.get('data');
   if (typeof data === 'string') await waitUntilDiskResponds(expandHome(data), waitOptions);
   addDerivedOptions(options);
+  // `origin` tells the user, in error messages, where a value came from.
   const sourceOf = (name: string): OptionSource | undefined =>
     options.has(name) ? { value: options.get(name), origin: 'given to startReplica' } : undefined;
   return readOptions(sourceOf);
@@ -59,6 +61,7 @@ function unknownOption(name: string): StartError {
 
 /** Converts a list to the string form that the command-line flag takes. */
 function toFlagValue(name: OptionName, value: unknown): unknown {
+  // `allowed` is the option's help text. For list options it begins with "a list".
   const { kind, allowed } = OPTION_TABLE[name];
   if (kind !== 'text' || !allowed.startsWith('a list') || typeof value !== 'object' || value === null)
     return value;
@@ -89,6 +92,7 @@ function addDerivedOptions(options: Map<string, unknown>): void {
     throw badUsage(
       `--listen ${listen} is not an address that others can connect to: specify --advertise too`,
     );
+  // A new directory: this replica is the only initial member. NO_ADDRESS stands for a replica without a port.
   options.set('peers', `${String(options.get('id'))}=${address ?? NO_ADDRESS}`);
 }
 
@@ -100,6 +104,7 @@ function isStringOrUndefined(value: unknown): value is string | undefined {
 /** Whether the address means all interfaces. */
 function isWildcardAddress(listen: string): boolean {
   try {
+    // Only the host matters here. Port 0 (any free port) is replaced because parseAddress() rejects it.
     return isWildcard(parseAddress(listen.replace(/:0$/, ':1')));
   } catch {
     // The option's parser reports the error.
