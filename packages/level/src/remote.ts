@@ -1,13 +1,16 @@
 /**
- * The calls that a database makes to its cluster, at a given or at the current revision. Throws Level's
- * errors. Prefixes, formats and the order of operations are handled elsewhere.
+ * `@kvd/level` implements Node's Level database API (abstract-level) on a kvd cluster. This file makes its calls to the
+ * cluster through the kvd client, and converts kvd's errors to Level's.
+ *
+ * Keys here are the cluster's keys: keyspace.ts has already added the database's prefix. A parameter named `at` is the
+ * revision to read at.
  */
 import { connect, type ConnectOptions, type Entry, type KvdClient, KvdError, op } from '@kvd/client';
 import { TXN_OPERATIONS_MAX } from '@kvd/protocol';
 import { LevelError, toLevelError } from './errors.js';
 import { onlyKey, type Range } from './keyspace.js';
 
-/** Read the state after this revision. Undefined: the current state, linearizable. */
+/** The revision to read at. Undefined means a linearizable read of the current state. */
 export type ReadRevision = number | undefined;
 
 /** A change of one key. `value` null deletes it. */
@@ -82,7 +85,7 @@ export class Remote {
     }
   }
 
-  /** Returns false when the range is too large for one deletion. Nothing was done then. */
+  /** Returns false when the range is too large for one deletion. In that case no key was deleted. */
   async deleteRange(range: Range): Promise<boolean> {
     try {
       await this.#client.deleteRange(toOptions(range));

@@ -1,6 +1,6 @@
 /**
- * Explicit snapshots. A snapshot is just a revision to read at; neither the client nor the cluster holds any resources
- * for it.
+ * The snapshots that `db.snapshot()` returns in kvd's implementation of the Level API (abstract-level). A snapshot is
+ * just a revision to read at; neither the client nor the cluster holds any resources for it.
  */
 import { AbstractSnapshot } from 'abstract-level';
 import { LevelError } from './errors.js';
@@ -22,7 +22,7 @@ export class KvdSnapshot extends Base {
     super(options);
     this.#database = database;
     this.#revision = revision;
-    // Reads from the snapshot throw the error. If there are none, the rejection would be unhandled.
+    // Reads from the snapshot throw the error. This handler prevents an unhandled rejection if nothing is ever read.
     revision.catch(() => undefined);
   }
 

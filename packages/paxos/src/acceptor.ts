@@ -4,6 +4,10 @@
  *
  * It never responds before the state that it reports is on disk, never retracts a promise, and never forgets an entry
  * that may have been chosen. (Paxos Made Simple, 2.2 and 2.3)
+ *
+ * S1, S2 and so on are the safety rules of PROTOCOL.md; each follows the sentence that states it. A slot is a position
+ * in the log. A configuration is the set of members; it takes effect `alpha` slots after its own slot. Writes and
+ * responses are queued in the outbox, `out`, and carried out later.
  */
 import { compareBallots } from './ballot.js';
 import type { ConfigurationHistory } from './configuration.js';
@@ -54,7 +58,7 @@ export class Acceptor {
   }
 
   /**
-   * Phase 2b.
+   * Phase 2b. `votes` is false if this replica is not a voter: it then stores the value but sends no `accepted`.
    *
    * Rule: accept a ballot at or above the promised one, which becomes the promised one (S2). In a slot that is known to
    *   be chosen, store nothing and respond with the chosen value (S3). In a slot more than alpha ahead of what is known
@@ -70,6 +74,7 @@ export class Acceptor {
       return;
     }
     if (accept.slot <= this.chosenThrough) {
+      // Respond with the chosen value, as if the sender had fetched this slot from our log.
       this.out.fetches.push({ to: from, fromSlot: accept.slot, throughSlot: accept.slot });
       return;
     }
@@ -80,7 +85,8 @@ export class Acceptor {
   }
 
   /**
-   * The acceptor's part of a read round: true if it has promised no ballot above `heartbeat.ballot`. (S7)
+   * The acceptor's part of a read round (Raft: ReadIndex): true if it has promised no ballot above `heartbeat.ballot`.
+   * (S7)
    *
    * Why safe without a write: a promise that is not on disk was never given.
    */
@@ -107,6 +113,7 @@ export class Acceptor {
   }
 
   private mayAcceptIn(slot: Slot): boolean {
+    // Slot 1 holds the initial configuration, so it is the only slot that is voted on while none is known.
     if (slot === 1) return true;
     return this.history.founded && slot <= this.chosenThrough + this.history.alpha;
   }
@@ -132,7 +139,10 @@ export class Acceptor {
     this.out.persistEntry(entry);
   }
 
-  /** The page starts at the requested slot, so that pages of different responses can be joined by slot. */
+  /**
+   * A large promise is sent in pages. Each page starts at the requested slot, so that pages of different responses can
+   * be joined by slot.
+   */
   private promisePage(prepare: Prepare): PromiseMessage {
     const first = Math.max(prepare.fromSlot, this.chosenThrough + 1);
     const slots = [...this.accepted.keys()].filter((slot) => slot >= first).sort((a, b) => a - b);
@@ -140,6 +150,7 @@ export class Acceptor {
     let bytes = 0;
     for (const slot of slots) {
       const entry = this.accepted.get(slot) as LogEntry;
+      // 256 is an estimate for a no-op or a configuration.
       bytes += entry.value.type === 'batch' ? entry.value.bytes.length : 256;
       if (page.length > 0 && (bytes > PROMISE_PAGE_BYTES || page.length >= this.pageEntries)) break;
       page.push(entry);
@@ -148,6 +159,7 @@ export class Acceptor {
       type: 'promise',
       ballot: prepare.ballot,
       fromSlot: prepare.fromSlot,
+      // Null marks the last page.
       throughSlot: page.length === slots.length ? null : (page.at(-1) as LogEntry).slot,
       accepted: page,
       chosenThrough: this.chosenThrough,

@@ -1,6 +1,7 @@
 /**
- * Ballots, ordered by counter, then replica, then incarnation. A replica that lost its disk does not know its
- * last counter; with its new incarnation in the ballot, it cannot use an old ballot again.
+ * Ballots, ordered by counter, then replica, then incarnation. The incarnation is the random id of a replica's data
+ * directory. A replica that lost its disk does not know its last counter, but it has a new incarnation, so it cannot
+ * use an old ballot again.
  */
 import type { Ballot, Identity } from './types.js';
 

@@ -1,8 +1,10 @@
 /**
- * Configurations and quorums: which members vote on a slot, and how many votes are enough. Votes are counted here and
- * nowhere else. They must come from distinct members of the slot's configuration, identified by replica *and*
- * incarnation (S5). A replica that lost its disk, and its promises with it, does not count until a configuration lists
- * its new incarnation.
+ * Configurations and quorums: which members vote on a slot (a log position), and how many votes are enough. A
+ * configuration is the list of members, stored as a value in the log. Votes are counted here and nowhere else.
+ *
+ * A vote counts only if the slot's configuration lists both the voter's replica id and its incarnation, the random id
+ * of its data directory (safety rule S5 in PROTOCOL.md). So a replica that lost its disk, and its promises with it,
+ * does not count until a configuration lists its new incarnation.
  */
 import { invariant } from './invariant.js';
 import type {
@@ -18,10 +20,12 @@ import type {
 /** The replicas that voted, each with the incarnation that cast the vote. */
 export type Votes = ReadonlyMap<ReplicaId, Incarnation>;
 
+/** Includes witnesses, which vote but keep no copy of the data. */
 export function votersOf(configuration: Configuration): Member[] {
   return configuration.members.filter((member) => member.role !== 'learner');
 }
 
+/** `level` is the stored name of the cluster version, which says what features all members support. */
 export function clusterVersionOf(configuration: Configuration | null | undefined): number {
   return configuration?.level ?? 0;
 }
@@ -43,6 +47,7 @@ export function majorityOf(count: number): number {
   return Math.floor(count / 2) + 1;
 }
 
+/** An `acceptQuorum` of 0 means a majority. Any other number is an explicit size, as in Flexible Paxos. */
 export function phase2Size(configuration: Configuration): number {
   return configuration.acceptQuorum || majorityOf(votersOf(configuration).length);
 }
@@ -72,7 +77,10 @@ export function isPhase2Quorum(configuration: Configuration, votes: Votes): bool
   return countVotes(configuration, votes) >= phase2Size(configuration);
 }
 
-/** Drops the configurations that slot `through` + 1 and later ones no longer need. (S9) */
+/**
+ * For log truncation (S9): drops the configurations that govern only slots up to `through`. A configuration governs
+ * from `alpha` slots after its own slot until the next one takes effect.
+ */
 export function trimConfigurations(list: readonly ConfigurationAt[], through: Slot): ConfigurationAt[] {
   const alpha = list[0]?.configuration.alpha ?? 0;
   let first = 0;
@@ -84,7 +92,7 @@ export function trimConfigurations(list: readonly ConfigurationAt[], through: Sl
 /**
  * The configurations chosen so far, and which slots each governs (S11). A configuration takes effect a fixed number of
  * slots, alpha, after it is chosen. So slot s is governed by the last one chosen at or below s - alpha, and slots 2 to
- * alpha by the founding (initial) one.
+ * alpha by the initial configuration, which is chosen in slot 1.
  *
  * Everything through s - alpha is known before anything is proposed or accepted in s. So proposer and
  * acceptors agree about who votes on s.
@@ -100,7 +108,7 @@ export class ConfigurationHistory {
     return this.list;
   }
 
-  /** False until the founding configuration is known. */
+  /** False until this replica knows the initial configuration, that is, knows that the cluster is bootstrapped. */
   get founded(): boolean {
     return this.list.length > 0;
   }
@@ -113,7 +121,7 @@ export class ConfigurationHistory {
     return this.list.at(-1);
   }
 
-  /** The configuration that governs `slot`, or null before the cluster is founded. */
+  /** The configuration that governs `slot`, or null before the cluster is bootstrapped. */
   at(slot: Slot): Configuration | null {
     if (this.list.length === 0) return null;
     const decidedBy = Math.max(1, slot - this.alpha);
@@ -126,8 +134,8 @@ export class ConfigurationHistory {
   }
 
   /**
-   * Adds the configuration chosen in `slot`; slots must ascend. Returns whether it takes effect. It does not if another
-   * configuration was chosen after the one that it replaces. (S11)
+   * Adds the configuration chosen in `slot`; slots must ascend. Returns whether it takes effect. This works like a
+   * compare-and-swap: the configuration is ignored unless its `replaces` is the slot of the latest configuration. (S11)
    */
   add(slot: Slot, configuration: Configuration): boolean {
     const latest = this.latest;
@@ -146,8 +154,9 @@ export class ConfigurationHistory {
   }
 
   /**
-   * Restores configurations that were dropped for a log truncation that never reached the disk. The slots that are
-   * still in the log need them (S9). They are restored only if none is missing between them and the oldest known one.
+   * Undoes `trim()` when the log truncation that it prepared never reached the disk, by restoring the dropped
+   * configurations from `onDisk`. The slots that are still in the log need them (S9). They are restored only if none is
+   * missing between them and the oldest known one.
    */
   restore(onDisk: readonly ConfigurationAt[]): void {
     const [oldest] = this.list;
@@ -155,7 +164,7 @@ export class ConfigurationHistory {
     if (older.at(-1)?.slot === oldest?.configuration.replaces) this.list.unshift(...older);
   }
 
-  /** Adopts the configurations of an installed snapshot. Later configurations are kept. */
+  /** Adopts the configurations of a snapshot taken at slot `through`. Those chosen after that slot are kept. */
   replace(list: readonly ConfigurationAt[], through: Slot): void {
     this.list = [...list, ...this.list.filter((entry) => entry.slot > through)];
   }

@@ -1,5 +1,6 @@
 /**
- * The options of a Paxos node, and the state that its roles share. This file holds no protocol logic.
+ * The options of a Paxos node (node.ts), and the state that its roles (acceptor, learner, proposer) share. This file
+ * holds no protocol logic. A slot is a position in the log, and a configuration is the list of members.
  */
 import type { Acceptor } from './acceptor.js';
 import type { ConfigurationHistory } from './configuration.js';
@@ -20,19 +21,20 @@ export interface FoundingMember {
 
 export interface NodeOptions {
   readonly identity: Identity;
-  /** The founding members, sorted by id; empty for a replica that joins a cluster that others founded. */
+  /** The initial members, sorted by id; empty for a replica that joins an existing cluster. */
   readonly founding: readonly FoundingMember[];
-  /** The cluster's id if this replica founds it. */
+  /** The cluster's id if this replica bootstraps it. */
   readonly newClusterId: ClusterId;
-  /** False after a data directory was quarantined. Such a replica does not take part in founding a cluster. */
-  readonly mayFound: boolean;
   /**
-   * The number of slots after which a configuration takes effect. Used only when the cluster is founded, as is
-   * acceptQuorum.
+   * Whether this replica may help to bootstrap a cluster. False after its data directory was found damaged and moved
+   * aside.
    */
+  readonly mayFound: boolean;
+  /** The number of slots after which a configuration takes effect. Used only at bootstrap. */
   readonly alpha: number;
+  /** The size of a phase-2 quorum; 0 or absent means a majority. Used only at bootstrap. */
   readonly acceptQuorum?: number;
-  /** The cluster version that all founding members support; 0 while one of them is not connected. Defaults to 0. */
+  /** The cluster version that all initial members support; 0 while one of them is not connected. Defaults to 0. */
   readonly foundingVersion?: () => number;
   /**
    * Replicas that may know the membership although no configuration lists them. They are queried while there is no
@@ -40,16 +42,19 @@ export interface NodeOptions {
    */
   readonly contacts?: () => readonly ReplicaId[];
   /**
-   * The highest ballot counter of any batch that the state machine has applied. A new ballot must be above it, or its
-   * batches would have no effect. Phase 1 ensures that as long as members remain, but not after all of them were
-   * replaced.
+   * The highest ballot counter of any batch of commands that the state machine has applied. The state machine ignores
+   * batches of lower ballots, so a new ballot must be above this counter. Phase 1 normally ensures that, but not after
+   * all members were replaced.
    */
   readonly appliedCounter?: () => number;
-  /** False while the state can only be obtained from a peer. Such a replica must not lead. */
+  /**
+   * False while this replica has no usable key-value state and must obtain it from a peer. Such a replica must not
+   * lead.
+   */
   readonly mayServe?: () => boolean;
   /**
-   * True if something on this replica is waiting for the next chosen slot, and the leader supports the `eager-answer`
-   * message.
+   * True if something on this replica, such as a watch, is waiting for the next chosen slot, and the leader supports
+   * the `eager-answer` message, which asks it to announce chosen slots at once.
    */
   readonly wantsChosenNotice?: () => boolean;
   /** True if so much data is in flight to this peer that an accept may take a long time to arrive. */
@@ -77,11 +82,14 @@ export interface PaxosContext {
   /** Null while the role is killed by chaos testing. */
   acceptor: Acceptor | null;
   learner: Learner | null;
-  /** The hash of the state, sent with heartbeats to detect divergence. (S12) */
+  /**
+   * The hash of the state, sent with heartbeats to detect divergence. (Safety rule S12 in PROTOCOL.md: equal logs,
+   * equal states.)
+   */
   digest: Digest;
   /**
-   * True if a peer already knows a cluster. A replica that knows none yet then waits to learn that one instead of
-   * founding another.
+   * True if a peer has reported that the cluster is already bootstrapped. A replica with an empty log then waits to
+   * learn that cluster's configuration instead of bootstrapping a second cluster.
    */
   foundedElsewhere: boolean;
 }

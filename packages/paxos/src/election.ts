@@ -12,8 +12,12 @@ export interface Timing {
   readonly heartbeatTicks: number;
 }
 
+/** The cap on `failures`, the exponent of the backoff. */
 const BACKOFF_MAX = 4;
-/** A message that takes longer than this many election timeouts to arrive is too large for its network link. */
+/**
+ * The longest that a large incoming message may postpone an election, in election timeouts. A message that takes longer
+ * is too large for its network link.
+ */
 export const HOLD_OFF_TIMEOUTS = 25;
 
 export class Election {
@@ -21,9 +25,12 @@ export class Election {
   leaderBallot: Ballot | null = null;
   /** The ballot of the candidate that was promised last. */
   private candidateBallot: Ballot | null = null;
+  /** Ticks since the timer was last restarted. The replica campaigns when they reach `waitTicks`. */
   private silentTicks = 0;
+  /** The total by which `holdOff()` has postponed the current timeout. */
   private heldOffTicks = 0;
   private waitTicks: number;
+  /** Counts timeouts and lost campaigns since a leader was last known. */
   private failures = 0;
 
   constructor(
@@ -50,8 +57,9 @@ export class Election {
   }
 
   /**
-   * Called when our acceptor has promised a candidate, or sends it more pages. The candidate gets as much time as a
-   * leader would. Otherwise replicas with large promises would depose each other, and none would lead.
+   * Called when our acceptor has promised a candidate, or sends it another page of a large promise. The candidate gets
+   * as much time as a leader would. Otherwise replicas with large promises would depose each other, and none would
+   * lead.
    */
   onCandidateMessage(ballot: Ballot): void {
     // A leader also sends prepares, to members that have not promised yet.
@@ -60,6 +68,7 @@ export class Election {
       return;
     }
     if (this.candidateBallot && compareBallots(ballot, this.candidateBallot) === 0) {
+      // The same candidate again. Postpone the timeout, but only up to the bound of `holdOff()`.
       this.holdOff(1);
       return;
     }
@@ -71,7 +80,8 @@ export class Election {
 
   /**
    * Postpones the election timeout while a large message is being received. A leader's message or a promise may be
-   * queued behind it, so the silence does not count. The delay is bounded, because the message may also be unrelated.
+   * queued behind it, so the silence is no sign of a failure. The delay is bounded, because the message may also be
+   * unrelated.
    *
    * @param ticks the number of ticks to count toward that bound; defaults to all since the last sign of life
    */
@@ -135,11 +145,13 @@ export class Election {
     return this.leader === 0 || this.leader === candidate;
   }
 
+  /** One election timeout plus a random part, which doubles with repeated failures. */
   private drawTimeout(): number {
     const base = this.timing.electionTicks * 2 ** Math.max(0, this.failures - 1);
     return Math.ceil(this.timing.electionTicks + this.random() * base);
   }
 
+  /** A short random delay, at first up to a quarter of an election timeout. Also counts a failure. */
   private drawBackoff(): number {
     const base = (this.timing.electionTicks / 4) * 2 ** this.failures;
     this.failures = Math.min(this.failures + 1, BACKOFF_MAX);

@@ -1,4 +1,10 @@
-/** The inputs of a Paxos node: messages, ticks, I/O completions, hints, and commands from its host. */
+/**
+ * The inputs of a Paxos node (node.ts): messages, ticks, I/O completions, hints, and commands from its host, the code
+ * that does the node's I/O.
+ *
+ * A replica numbers its synced log writes 1, 2, 3, and so on. The latest number is its *marker*, which it sends with
+ * every message. Peers use it to detect a data directory that was rolled back to an older copy.
+ */
 import type { Message } from './messages.js';
 import type { ConfigurationAt, Identity, MarkerNumber, ReplicaId, Slot } from './types.js';
 
@@ -15,13 +21,16 @@ export type PaxosInput =
     }
   /** A peer sent a message that is not for the core, together with its marker. */
   | { readonly type: 'marker-heard'; readonly from: Identity; readonly marker: MarkerNumber }
-  /** The write of the last Ready is on disk. */
+  /** The write that the last Ready (the node's output, ready.ts) requested is on disk. */
   | { readonly type: 'persisted'; readonly marker: MarkerNumber }
-  /** Starts a linearizable read under this token, which is later returned as confirmed or refused. */
+  /**
+   * Starts a linearizable read. `token` is the caller's id for the read; a later Ready lists it as confirmed or
+   * refused.
+   */
   | { readonly type: 'read'; readonly token: number }
   /** No upcoming proposal will carry the latest chosen slot to the followers, so notify the waiting ones now. */
   | { readonly type: 'tell-chosen' }
-  /** Requests a write of chosenThrough, even if nothing else needs to be written. */
+  /** Requests a write of chosenThrough (Raft: commit index), even if nothing else needs to be written. */
   | { readonly type: 'persist-chosen-through' }
   /** Writes to the log even if there is nothing to write, to test whether it accepts writes. */
   | { readonly type: 'try-log' }

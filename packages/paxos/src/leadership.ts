@@ -2,6 +2,12 @@
  * The active leader: pipelined phase 2, no-ops for gaps, heartbeats, and read rounds (Raft: ReadIndex). It exists only
  * while it holds the promises of a phase-1 quorum, and proposes in a slot only what those promises allow. (Paxos Made
  * Simple, 3)
+ *
+ * Terms: a slot is a position in the log, and `chosenThrough` is Raft's commit index. A configuration is the list of
+ * members; it takes effect `alpha` slots after its own slot. An incarnation is the random id of a replica's data
+ * directory. A *round* is one numbered broadcast of heartbeats; the responses confirm reads, and show which earlier
+ * messages a member has received. A *notice* tells a follower the new `chosenThrough` between heartbeats. S1, S3 and so
+ * on are the safety rules of PROTOCOL.md; each follows the sentence that states it.
  */
 import { compareBallots } from './ballot.js';
 import { isPhase2Quorum } from './configuration.js';
@@ -18,6 +24,7 @@ import type { Ballot, Configuration, Identity, Incarnation, ReplicaId, Slot, Val
 interface InFlight {
   readonly value: Value;
   readonly votes: Map<ReplicaId, Incarnation>;
+  /** Ticks for which the accept has seemed lost to some member; see `resend()`. */
   waitedTicks: number;
   /** The last round that had begun when the accept was sent. */
   sentInRound: number;
@@ -43,7 +50,7 @@ export class Leadership {
   readonly inFlight = new Map<Slot, InFlight>();
   /**
    * The read barrier. Reads wait until this slot is chosen: the last one that had to be filled after phase 1, with a
-   * reported value or a no-op. (S7)
+   * reported value or a no-op. 0 until the first proposal. (S7)
    */
   private barrier: Slot = 0;
   /** The members that want to be notified at once of the next chosen slot, for instance because they have watches. */
@@ -110,7 +117,7 @@ export class Leadership {
     return this.nextSlot - 1;
   }
 
-  /** See PaxosNode.claimedThrough. */
+  /** The last slot that is taken: by our proposals, by a value that phase 1 reported, or by a chosen value. */
   get claimedThrough(): Slot {
     return Math.max(this.proposedThrough, this.promises.lastReported, this.promises.chosenThrough);
   }
@@ -149,7 +156,7 @@ export class Leadership {
 
   /**
    * Handles a heartbeat response: the member has promised no higher ballot. The response also shows that it receives
-   * the leader's messages.
+   * the leader's messages. `wantsNotice` subscribes the member to notices.
    */
   onHeartbeatAnswer(from: Identity, ballot: Ballot, round: number, wantsNotice = false): void {
     if (compareBallots(ballot, this.ballot) !== 0) return;
@@ -160,8 +167,8 @@ export class Leadership {
   }
 
   /**
-   * A large message is being received from a member. Its responses are queued behind that message, so it counts as
-   * responsive.
+   * A large message is being received from a member. Its responses are queued behind that message, so the member counts
+   * as responsive, for up to HOLD_OFF_TIMEOUTS election timeouts.
    */
   onArriving(peer: ReplicaId): void {
     this.lastBackloggedRound.set(peer, this.reads.round);
@@ -178,6 +185,7 @@ export class Leadership {
     this.noticeSubscribers.delete(peer);
   }
 
+  /** Queues a linearizable read. `token` is the caller's id for it. */
   onRead(token: number): void {
     if (this.reads.add(token, this.chosenThrough, this.established)) this.beginRound();
   }
@@ -186,8 +194,8 @@ export class Leadership {
    * Removes chosen slots from the in-flight set. Returns false if one of them was chosen with a value other than ours,
    * and therefore at a higher ballot. This leader must then send nothing more.
    *
-   * Why it matters: a follower that accepted our value at our ballot takes our chosenThrough to refer to that value.
-   *   (S4)
+   * Why it matters: a follower that accepted our value at our ballot would conclude from our chosenThrough that our
+   *   value was chosen. (S4)
    */
   dropChosenInFlight(): boolean {
     for (const [slot, flight] of this.inFlight) {
@@ -199,7 +207,10 @@ export class Leadership {
     return true;
   }
 
-  /** Proposes what phase 1 left over, and advances pending reads. Called after every input. */
+  /**
+   * Proposes the remaining values that phase 1 reported, and returns the reads that are newly confirmed. Called after
+   * every input.
+   */
   pump(): ConfirmedRead[] {
     this.recover();
     // The voters of the next configuration must also promise and respond. No read is confirmed without them.
@@ -219,8 +230,8 @@ export class Leadership {
     this.ticksSinceQuorum = this.hasQuorumResponded() ? 0 : this.ticksSinceQuorum + 1;
     this.ticksSinceHeartbeat += 1;
     if (this.ticksSinceQuorum > timing.electionTicks * NO_QUORUM_TIMEOUTS) return false;
-    // The member that reported these slots may be gone, and the values with it. Only the promises for a new ballot can
-    // settle that.
+    // A promise may have reported chosen slots whose values we cannot fetch, because that member is gone. Then step
+    // down: only a new phase 1 can determine those values.
     this.ticksUnlearned = this.promises.chosenThrough > this.chosenThrough ? this.ticksUnlearned + 1 : 0;
     if (this.ticksUnlearned > timing.electionTicks * UNLEARNED_TIMEOUTS) return false;
     this.context.election.lead(this.ballot);
@@ -266,8 +277,8 @@ export class Leadership {
   }
 
   /**
-   * A slot's configuration is known when everything through slot - alpha is, and a quorum of its members has
-   * to have promised (S11). Slot 1 has no configuration; for it, phase 1 waited for every founding member.
+   * A slot's configuration is known when everything through slot - alpha is, and a quorum of its members has to have
+   * promised (S11). Slot 1 has no configuration; for it, phase 1 waited for every initial member.
    */
   private mayProposeIn(slot: Slot): boolean {
     const { history } = this.context;
@@ -282,7 +293,7 @@ export class Leadership {
     return slot > 1 && this.mayProposeIn(slot);
   }
 
-  /** The first slot that the latest configuration governs; 0 if that is the founding configuration. */
+  /** The first slot that the latest configuration governs; 0 if that is the initial configuration. */
   private get latestConfigurationStart(): Slot {
     const { latest, alpha } = this.context.history;
     return latest && latest.configuration.replaces > 0 ? latest.slot + alpha : 0;
@@ -311,7 +322,10 @@ export class Leadership {
     this.context.out.sendNow(to, this.acceptOf(slot, value));
   }
 
-  /** Our own vote counts like any other: when its response arrives, after the write. (S1) */
+  /**
+   * Our own vote counts like any other: when its response arrives, after the write. (S1) The argument `true` makes the
+   * acceptor respond with its vote.
+   */
   private acceptLocally(slot: Slot, value: Value): void {
     this.context.acceptor?.onAccept(this.self.replicaId, this.acceptOf(slot, value), true);
   }
@@ -362,6 +376,7 @@ export class Leadership {
       const last = this.lastPrepares.get(id);
       if (last?.fromSlot === fromSlot && !this.hasReceived(id, last.round)) continue;
       this.lastPrepares.set(id, { fromSlot, round });
+      // A page has arrived since the last prepare, so the proposer has already requested the next one.
       if (last && last.fromSlot !== fromSlot) continue;
       this.context.out.sendNow([id], { type: 'prepare', ballot: this.ballot, fromSlot });
     }
@@ -385,9 +400,9 @@ export class Leadership {
   }
 
   /**
-   * Retransmits accepts that were lost: the member has received everything else, and has had time for a write. For any
-   * other member the accept is still in flight. Retransmitting it would only delay later messages, until a slow network
-   * link carries nothing else.
+   * Retransmits accepts that were lost. An accept counts as lost if a member has responded to a later heartbeat, and
+   * has still not voted two heartbeat intervals later, enough time for a write. For any other member the accept is
+   * still in flight. Retransmitting it would only delay later messages, until a slow network link carries nothing else.
    */
   private resend(): void {
     const resendTicks = this.context.options.timing.heartbeatTicks * 2;
@@ -409,6 +424,7 @@ export class Leadership {
     }
   }
 
+  /** The value of slot 1, which bootstraps the cluster: the initial members, with the incarnations that promised. */
   private foundingValue(): Value {
     const { founding, newClusterId, alpha, acceptQuorum = 0, foundingVersion } = this.context.options;
     const votes = this.promises.votes();
@@ -417,6 +433,7 @@ export class Leadership {
       invariant(incarnation !== undefined, 'S11', `founding without a promise of replica ${id}`);
       return { replicaId: id, incarnation, role, address };
     });
+    // `level` is the stored name of the cluster version.
     const level = foundingVersion?.() ?? 0;
     const configuration: Configuration = {
       clusterId: newClusterId,
@@ -429,6 +446,7 @@ export class Leadership {
     return { type: 'configuration', configuration };
   }
 
+  /** The configuration whose votes count in `slot`. In slot 1, that is the proposed initial configuration itself. */
   private configurationFor(slot: Slot, value: Value): Configuration | null {
     if (slot > 1) return this.context.rules.countedBy(this.context.history, slot);
     return value.type === 'configuration' ? value.configuration : null;

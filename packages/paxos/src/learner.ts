@@ -1,9 +1,13 @@
 /**
- * The learner: tracks which values are chosen. It owns chosenThrough and advances it in four ways: by the leader's
- * chosenThrough for a ballot that we accepted, by a quorum that our own proposer counted, by values fetched from a
- * peer, or by a snapshot.
+ * The Paxos learner: tracks which values are chosen. It owns `chosenThrough` (Raft: commit index), the slot up to which
+ * all log positions are known to be chosen. That slot advances in four ways: the leader announces its own
+ * `chosenThrough`, our own proposer counts a quorum, values are fetched from a peer, or a snapshot is installed.
  *
- * It never treats a value as chosen because of its slot number alone. (Paxos Made Simple, 2.3; S4)
+ * Hearing that a slot is chosen is never enough: the learner must also know which value won (Paxos Made Simple, 2.3;
+ * safety rule S4 in PROTOCOL.md, one value for each slot and ballot).
+ *
+ * `history` holds the configurations (member lists). Each takes effect `alpha` slots after its own slot. Writes and
+ * messages are queued in the outbox, `out`.
  */
 import type { Acceptor } from './acceptor.js';
 import { sameBallot, ZERO_BALLOT as ZERO } from './ballot.js';
@@ -30,6 +34,7 @@ interface KnownValue {
 
 /** Ticks after which an unanswered fetch is retried with another peer. The timeout grows if responses take longer. */
 const FETCH_TIMEOUT_TICKS = 10;
+/** The number of slots that one fetch requests. The response is called a page. */
 const FETCH_SLOTS = 512;
 
 export class Learner {
@@ -38,6 +43,7 @@ export class Learner {
   readonly known = new Map<Slot, KnownValue>();
   /** The chosenThrough that each peer has reported. */
   private readonly peers = new Map<ReplicaId, Slot>();
+  /** The one outstanding fetch. `unsent` is set if there was no connection to send it on. */
   private fetching: { readonly from: ReplicaId; readonly timer: RetransmitTimer; unsent: boolean } | null =
     null;
   /** One retransmit timer per peer, so that a dead peer does not lengthen the timeout for the others. */
@@ -48,6 +54,7 @@ export class Learner {
   constructor(
     recovered: RecoveredLog,
     private readonly history: ConfigurationHistory,
+    /** Returns null while the acceptor is down, after a log failure or in chaos testing. */
     private readonly acceptor: () => Acceptor | null,
     private readonly out: Outbox,
     private readonly random: () => number,
@@ -86,12 +93,14 @@ export class Learner {
    * (`ballot` is null).
    */
   learn(slot: Slot, value: Value, ballot: Ballot | null): void {
+    // Before the cluster is bootstrapped, only slot 1 can be learned: it holds the initial configuration.
     const ahead = this.history.founded ? this.history.alpha : 1;
     if (slot <= this.chosenThrough || slot > this.chosenThrough + ahead) return;
     if (!this.known.has(slot)) this.known.set(slot, { value, ballot });
     this.advance();
   }
 
+  /** Handles the response to a fetch. `chosenThrough` is the sender's. */
   onChosen(from: ReplicaId, entries: readonly ChosenEntry[], chosenThrough: Slot): void {
     this.recordPeerProgress(from, chosenThrough);
     const before = this.chosenThrough;
@@ -124,6 +133,7 @@ export class Learner {
     if (this.isBehind) this.fetchMore();
   }
 
+  /** A large message from the peer is still arriving. It may be our response, so pause the fetch's timeout. */
   onArriving(peer: ReplicaId): void {
     if (this.fetching?.from === peer) this.fetching.timer.holdOff();
   }
@@ -154,6 +164,7 @@ export class Learner {
   fetchMore(): void {
     if (this.fetching) return;
     const ahead = [...this.peers].filter(([, slot]) => slot > this.chosenThrough).map(([id]) => id);
+    // If a peer has truncated the next slot, also try replicas that are not known to be ahead.
     const candidates =
       this.truncationReportedAt === this.chosenThrough ? [...new Set([...ahead, ...this.others()])] : ahead;
     const from = candidates[Math.floor(this.random() * candidates.length)];
@@ -190,6 +201,7 @@ export class Learner {
     this.advance();
   }
 
+  /** Moves `chosenThrough` over the values in `known`, up to the first gap. */
   private advance(): void {
     for (
       let next = this.known.get(this.chosenThrough + 1);
@@ -209,6 +221,7 @@ export class Learner {
     const held = this.acceptor()?.acceptedAt(slot);
     const inLog = held !== undefined && ballot !== null && sameBallot(held.ballot, ballot);
     if (!inLog) {
+      // The ballot of an entry that is marked `chosen` has no meaning.
       const at = held?.ballot ?? ballot ?? ZERO;
       this.out.persistEntry({ slot, ballot: at, value, chosen: true });
     }
@@ -221,8 +234,9 @@ export class Learner {
   }
 
   /**
-   * A learner that was rebuilt from disk may see a configuration that is already in the history. It is written again,
-   * because the first write may have been dropped after a log failure.
+   * Adds a chosen configuration to the history and persists the history. A learner that was rebuilt from disk may see a
+   * configuration that is already in the history. It is written again, because the first write may have been dropped
+   * after a log failure.
    */
   private takeConfiguration(slot: Slot, configuration: Configuration): void {
     const isKnown = slot <= (this.history.latest?.slot ?? 0);

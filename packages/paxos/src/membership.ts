@@ -1,11 +1,12 @@
 /**
  * Rules for membership changes: which configuration may follow which, and how many failures a configuration tolerates.
- * These are pure functions; the leader tracks which members are reachable or have caught up
+ * A configuration is the list of members. A member is a voter, a learner (no vote), or a witness (votes, but keeps no
+ * copy of the data). No I/O; the leader tracks which members are reachable or have caught up
  * (packages/replica/src/membership).
  *
- * Safety does not depend on this file. Any configuration that passes `whyInvalid` may follow any other, because S11
- * determines which one governs a slot. This file ensures that a quorum remains, and computes how many disks may be
- * lost.
+ * Safety does not depend on this file. Any configuration that passes `whyInvalid` may follow any other, because
+ * proposers and acceptors always agree on which configuration governs a log slot (safety rule S11 in PROTOCOL.md). This
+ * file ensures that a quorum remains, and computes how many disks may be lost.
  */
 import { clusterVersionOf, phase1Size, phase2Size, votersOf } from './configuration.js';
 import type { Configuration, ConfigurationAt, Member, ReplicaId } from './types.js';
@@ -13,7 +14,9 @@ import type { Configuration, ConfigurationAt, Member, ReplicaId } from './types.
 /** The failures that a configuration tolerates, no matter which members fail. */
 export interface FaultTolerance {
   readonly voters: number;
+  /** The size of a phase-2 quorum. */
   readonly acceptQuorum: number;
+  /** The size of a phase-1 quorum. */
   readonly prepareQuorum: number;
   /**
    * How many voting members may be down at once while a leader can still be elected and get values chosen.
@@ -23,7 +26,9 @@ export interface FaultTolerance {
   readonly lostDisks: number;
 }
 
-/** The configuration that replaces `latest`, with these members. */
+/**
+ * The configuration that replaces the given one, with these members. `level` is the stored name of the cluster version.
+ */
 export function nextConfiguration(
   { slot, configuration }: ConfigurationAt,
   members: readonly Member[],
@@ -47,7 +52,7 @@ export function nextConfiguration(
  *
  * Witnesses alone must not be a quorum of either phase. Then every value was accepted by a data voter (a voter that is
  * not a witness), and every phase-1 quorum includes a data voter, which durably holds what a witness may have
- * truncated. (W1)
+ * truncated. (Witness rule W1 in MEMBERSHIP.md)
  */
 export function whyInvalid(configuration: Configuration): string {
   const { members, acceptQuorum } = configuration;
@@ -64,9 +69,9 @@ export function whyInvalid(configuration: Configuration): string {
 }
 
 /**
- * `voters - prepareQuorum` members may be down: the others are a phase-1 quorum, and also a phase-2 quorum if that is
- * no larger. The same number of disks may be lost: a value is on the disks of a phase-2 quorum, and the remaining
- * voters are a phase-1 quorum, which intersects it.
+ * Crashes: the voters that stay up must form both a phase-1 and a phase-2 quorum. Lost disks: a chosen value is on the
+ * disks of a phase-2 quorum, so at least one of those disks must survive, and the remaining voters must form a phase-1
+ * quorum to find the value.
  */
 export function faultToleranceOf(configuration: Configuration): FaultTolerance {
   const voters = votersOf(configuration).length;
@@ -87,8 +92,8 @@ export function withoutMembers(members: readonly Member[], ...ids: readonly Repl
 }
 
 /**
- * The members without this one. A learner that was to replace it no longer replaces any member, because a later member
- * with the same id would be a different one.
+ * Removes member `id`. A learner's `replaces` names the member to remove when the learner is promoted. If it names
+ * `id`, it is cleared, so that the promotion does not remove a later member that reuses the id.
  */
 export function withoutRemovedMember(members: readonly Member[], id: ReplicaId): Member[] {
   return withoutMembers(members, id).map((member) => {
@@ -110,6 +115,7 @@ export function withMember(members: readonly Member[], member: Member): Member[]
 
 /** The members after promoting the learner to its target role and removing the member that it replaces. */
 export function withPromotion(members: readonly Member[], learner: Member): Member[] {
+  // No member has the id 0, so the default removes none.
   const { replicaId, incarnation, address, promoteTo: role = 'voter', replaces = 0 } = learner;
   return withMember(withoutRemovedMember(members, replaces), { replicaId, incarnation, address, role });
 }

@@ -1,7 +1,14 @@
 /**
- * Dispatches messages from other replicas to the roles that they concern. A message is delivered only if its sender's
- * data directory was not rolled back and, for votes, only if both sender and receiver are voters for the upcoming
- * slots. (S5)
+ * Dispatches incoming Paxos messages to this replica's acceptor, learner and proposer. Any of these roles is null while
+ * it is down, after a log failure or in chaos testing.
+ *
+ * Two checks enforce safety rule S5 of PROTOCOL.md, that votes belong to an incarnation (one data directory of a
+ * replica). First, every message carries its sender's *marker*, the number of its last synced write. If the marker has
+ * gone down, the sender's directory may have been rolled back to an older copy, and its votes are ignored. Second, a
+ * prepare or probe (Raft: pre-vote) is answered only if both sender and receiver are voters.
+ *
+ * `chosenThrough` is Raft's commit index. `history` holds the member lists; `history.founded` means that the cluster is
+ * bootstrapped.
  */
 import { compareBallots } from './ballot.js';
 import { chosenThroughOf, type PaxosContext } from './context.js';
@@ -52,6 +59,7 @@ export class MessageHandler {
         return this.proposer?.onHigherBallot(message.promised);
       case 'heartbeat':
         return this.onHeartbeat(from, message);
+      // An `eager-answer` is a heartbeat response that also asks to be notified at once of newly chosen slots.
       case 'heartbeat-answer':
       case 'eager-answer':
         learner?.recordPeerProgress(from.replicaId, message.chosenThrough);
@@ -72,15 +80,18 @@ export class MessageHandler {
         return;
       case 'chosen':
         return learner?.onChosen(from.replicaId, message.entries, message.chosenThrough);
+      // The sender has truncated its log through `cutThrough`. We need a snapshot if that is beyond our position.
       case 'cut':
         if (message.cutThrough <= this.chosenThrough) return;
         this.snapshotFrom = from.replicaId;
         return learner?.onTruncated(from.replicaId);
+      // Leadership transfer (Raft: TimeoutNow).
       case 'take-over':
         if (acceptor && compareBallots(message.ballot, acceptor.promised) >= 0) this.proposer?.startPrepare();
         return;
       case 'rolled-back':
-        // While a failed log is being reread, its last write may be on disk and known to others, but not yet to us.
+        // `heard` is the highest marker that the peer has seen from us. Ignore it while the acceptor is down: a failed
+        // log is being reread, and its last write may be known to others but not yet counted in `ownMarker`.
         if (acceptor && message.incarnation === this.self.incarnation && message.heard > ownMarker)
           this.rollBack();
         return;
@@ -89,7 +100,7 @@ export class MessageHandler {
 
   /**
    * Returns false if the marker is lower than one seen before. The message is then ignored, and its sender is notified.
-   * (S5)
+   * `message` is null for a message that is not for the Paxos core. (S5)
    */
   isCurrent(from: Identity, marker: MarkerNumber, message: Message | null): boolean {
     const heard = this.rollbackDetector.higherThan(from.incarnation, marker, message);
@@ -119,7 +130,8 @@ export class MessageHandler {
       return acceptor.nack(from.replicaId, accept.ballot);
     }
     this.followLeader(accept.ballot);
-    // The learner goes first: the acceptor takes only slots within alpha of what is known to be chosen. (S11)
+    // The learner goes first: the acceptor takes only slots at most alpha (the delay of a membership change, in slots)
+    // beyond `chosenThrough`. (S11)
     learner?.onLeaderChosenThrough(from.replicaId, accept.ballot, accept.chosenThrough);
     acceptor?.onAccept(from.replicaId, accept, this.mayVote());
   }
@@ -132,8 +144,8 @@ export class MessageHandler {
   }
 
   /**
-   * On a slow network link, a large message blocks all others for longer than any timeout. Meanwhile its sender is not
-   * considered silent.
+   * Called while a large message from `peer` is being received. On a slow network link, such a message blocks all
+   * others for longer than any timeout. Meanwhile its sender is not considered silent.
    */
   onArriving(peer: ReplicaId): void {
     const { acceptor, digest, election, learner, out } = this.context;
@@ -143,8 +155,8 @@ export class MessageHandler {
     if (!ballot || ballot.replicaId !== peer) return;
     election.holdOff();
     if (!acceptor || compareBallots(acceptor.promised, ballot) > 0 || !this.mayVote()) return;
-    // The leader's heartbeats are queued behind the message. This response acknowledges none of them, but shows the
-    // leader that its data is being received.
+    // The leader's heartbeats are queued behind the message. With `round: 0`, this response acknowledges none of them,
+    // but shows the leader that its data is being received.
     const { chosenThrough } = this;
     out.sendNow([peer], { type: this.heartbeatResponseType, ballot, round: 0, chosenThrough, digest });
   }
@@ -166,7 +178,7 @@ export class MessageHandler {
 
   /**
    * Handles a leader's chosenThrough, sent between two heartbeats. Ballot 0 means that the sender no longer leads, so
-   * what we accepted implies nothing about the values that it knows.
+   * none of our entries matches the ballot, and the chosen values are fetched.
    *
    * Rule: as for a heartbeat, an entry counts as chosen only if it was accepted at the leader's ballot. (S4)
    * Why safe after a higher promise, too: the leader of a ballot sends messages only as long as its own values were the
@@ -180,9 +192,9 @@ export class MessageHandler {
   }
 
   /**
-   * Rejects a prepare or probe if this replica or the sender has no vote in the upcoming slots: it is a learner, was
-   * removed, or has an incarnation that no configuration lists. Nothing is promised then. The response carries
-   * chosenThrough, so that a sender that is behind learns why.
+   * Rejects a prepare or probe, and returns true, if this replica or the sender has no vote in the upcoming slots: it
+   * is a learner, was removed, or has an incarnation that no configuration lists. Nothing is promised then. The
+   * response carries chosenThrough, so that a sender that is behind can fetch the membership change that it missed.
    */
   private refusesNonVoter(from: Identity): boolean {
     const { chosenThrough } = this;
@@ -193,7 +205,10 @@ export class MessageHandler {
     return true;
   }
 
-  /** May this incarnation vote at all? (S5) */
+  /**
+   * May this replica vote? Before bootstrap it may if it is an initial member (`founding`) that is allowed to bootstrap
+   * (`mayFound`). (S5)
+   */
   mayVote(): boolean {
     const { acceptor, history, options } = this.context;
     const { identity, founding, mayFound } = options;

@@ -2,8 +2,10 @@
  * The messages between the Paxos cores of two replicas. PROTOCOL.md maps them to the phases of the paper, and WIRE.md
  * gives their encoding.
  *
- * A **vote** (promise, accepted, probe-answer, heartbeat-answer) counts only from an incarnation that the slot's
- * configuration lists (S5). The sender is not part of a message: it is known from the handshake of the connection.
+ * A slot is a position in the log, and `chosenThrough` is Raft's commit index. S4, S5 and so on are the safety rules of
+ * PROTOCOL.md. A **vote** (promise, accepted, probe-answer, heartbeat-answer) counts only if the slot's configuration
+ * (member list) includes the sender's incarnation, the random id of its data directory (S5). The sender is not part of
+ * a message: it is known from the handshake of the connection.
  *
  *     candidate                acceptors                      leader                   acceptors
  *        | probe ----------------> |                            | accept -----------------> |
@@ -26,7 +28,7 @@ export interface Probe {
   readonly ballot: Ballot;
 }
 
-/** Not binding, so nothing is persisted for it. */
+/** The response to a probe. It is not binding, so nothing is persisted for it. */
 export interface ProbeAnswer {
   readonly type: 'probe-answer';
   readonly attempt: number;
@@ -97,6 +99,7 @@ export interface Heartbeat {
   readonly digest: Digest;
 }
 
+/** The response to a heartbeat. `ballot` and `round` echo it; `chosenThrough` and `digest` are the responder's. */
 interface RoundAnswer {
   readonly ballot: Ballot;
   readonly round: number;
@@ -110,8 +113,8 @@ export interface HeartbeatAnswer extends RoundAnswer {
 }
 
 /**
- * A heartbeat response from a replica on which something is waiting for the next chosen slot. The leader sends such a
- * replica a notice immediately.
+ * A heartbeat response from a replica on which something, such as a watch, is waiting for the next chosen slot. The
+ * leader sends such a replica a notice immediately.
  */
 export interface EagerAnswer extends RoundAnswer {
   readonly type: 'eager-answer';
@@ -124,7 +127,10 @@ export interface Notice {
   readonly chosenThrough: Slot;
 }
 
-/** The hash of the state after a slot that is a multiple of 1,024 (S12). Slot 0 and '' before the first. */
+/**
+ * The hash of the state after a slot that is a multiple of 1,024. Replicas compare digests to detect divergence (S12).
+ * Until the first such slot, `slot` is 0 and `hash` is empty.
+ */
 export interface Digest {
   readonly slot: Slot;
   readonly hash: string;
@@ -158,10 +164,11 @@ export interface TakeOver {
 }
 
 /**
- * "I saw marker `heard` from `incarnation`, and now a lower one: its data directory was rolled back." (S5)
+ * "I saw marker `heard` from `incarnation`, and now a lower one: its data directory was rolled back." A marker is the
+ * number of a replica's last synced write, and accompanies each of its messages. (S5)
  *
- * The incarnation is included because the response to a delayed message may reach a replica that has replaced its
- * sender.
+ * The incarnation is included because the offending message may merely have been delayed, and its sender may have a new
+ * data directory by now.
  */
 export interface RolledBack {
   readonly type: 'rolled-back';

@@ -5,6 +5,11 @@
  *
  * It does no I/O and has no clock or randomness of its own: time advances in ticks, and random numbers are injected. At
  * most one write is in flight at a time.
+ *
+ * Terms: a slot is a position in the log, and `chosenThrough` is Raft's commit index. A configuration is the list of
+ * members, and an incarnation is the random id of a replica's data directory. To "found" a cluster is to bootstrap it;
+ * `options.founding` lists the initial members. A role is null while it is down, after a log failure or in chaos
+ * testing. S1, S3 and so on are the safety rules of PROTOCOL.md; each follows the sentence that states it.
  */
 import { Acceptor } from './acceptor.js';
 import { formatBallot, ZERO_BALLOT } from './ballot.js';
@@ -35,10 +40,13 @@ export interface NodeStatus {
   readonly phase: 'idle' | 'probing' | 'preparing' | 'leading';
   /** May this incarnation vote? */
   readonly votes: boolean;
+  /** True once this replica knows the cluster's initial configuration. */
   readonly founded: boolean;
   /** True if any known configuration lists this incarnation. */
   readonly named: boolean;
+  /** 0 when no live leader is known. */
   readonly leader: ReplicaId;
+  /** The promised ballot, as in `3.1` (counter 3, replica 1). */
   readonly ballot: string;
   readonly clusterId: ClusterId;
   readonly chosenThrough: Slot;
@@ -51,7 +59,9 @@ export class PaxosNode {
   private readonly election: Election;
   private readonly messages: MessageHandler;
   proposer: Proposer | null;
+  /** True while the write of a Ready is in flight, or a failed log is being recovered. */
   private persisting = false;
+  /** The number of our last synced write. Peers use it to detect a data directory that was rolled back. */
   private marker: MarkerNumber;
   private leaderlessTicks = 0;
 
@@ -201,18 +211,22 @@ export class PaxosNode {
   }
 
   /**
-   * Everything that was chosen so far is in a slot up to this one, and so is everything that phase 1 found. A leader
+   * The last slot that is taken: by a chosen value, by a value that phase 1 reported, or by our own proposal. A leader
    * proposes new requests above it.
    */
   get claimedThrough(): Slot {
     return Math.max(this.proposer?.leadership?.claimedThrough ?? 0, this.chosenThrough);
   }
 
-  /** The number of rounds that a quorum has confirmed during this leadership. Cluster time advances with it. */
+  /**
+   * The last heartbeat round of this leadership that a quorum has confirmed. Cluster time, the replicated clock by
+   * which leases expire, advances only when this number does.
+   */
   get confirmedRound(): number {
     return this.proposer?.leadership?.reads.confirmed ?? 0;
   }
 
+  /** Sets the hash of the state, which heartbeats carry so that replicas can detect divergence. */
   set digest(digest: Digest) {
     this.context.digest = digest;
   }
@@ -240,9 +254,9 @@ export class PaxosNode {
   }
 
   /**
-   * Called when a peer that already knows a cluster connects. A founding member that lost its disk must not found a
-   * second cluster, which it could if it is alone in its founding list or all others are equally blank. It still votes
-   * if others found one.
+   * Called when a peer that already knows a cluster connects. From then on, this replica does not start a bootstrap.
+   * Otherwise an initial member that lost its disk could create a second cluster, if it is the only initial member or
+   * the others have empty disks too. It still votes in a bootstrap that another replica starts.
    */
   onClusterExists(): void {
     this.context.foundedElsewhere = true;
@@ -291,8 +305,8 @@ export class PaxosNode {
     if (role === 'acceptor') {
       this.history.restore(recovered.configurations);
       context.acceptor = this.buildAcceptor(recovered);
-      // A write of chosenThrough may still be in flight although the learner that knew it is gone. Nothing is accepted
-      // below it. (S4)
+      // `recovered` may be out of date: a killed learner may have submitted a higher chosenThrough for writing
+      // (`submittedThrough`). The new acceptor must not accept values in those slots. (S4)
       context.acceptor.onChosenThrough(Math.max(this.chosenThrough, this.out.submittedThrough));
     } else if (role === 'learner') {
       context.learner = this.buildLearner(recovered);
@@ -384,16 +398,18 @@ export class PaxosNode {
   }
 
   private truncate(upTo: Slot): void {
-    // The state manager requests the truncation again when the acceptor is rebuilt.
+    // Safe to skip: the truncation is requested again when the acceptor is rebuilt.
     if (this.context.acceptor === null) return;
-    // After a crash, the state may be ahead of the log.
+    // After a crash, the stored key-value state may be ahead of the log's chosenThrough.
     const through = Math.min(upTo, this.chosenThrough);
     this.history.trim(through);
     this.out.persistConfigurations(this.history.all);
     this.out.persistTruncation(through);
   }
 
-  /** The other replicas that may know chosen values: the members, or the founding list until the members are known. */
+  /**
+   * The other replicas that may know chosen values: the members, or the initial members until a configuration is known.
+   */
   private peers(): ReplicaId[] {
     const ids = this.history.founded
       ? this.history.replicasFrom(this.chosenThrough + 1)
@@ -401,6 +417,7 @@ export class PaxosNode {
     return ids.filter((id) => id !== this.self.replicaId);
   }
 
+  /** Contacts are replicas that may know the membership although no configuration lists them. */
   private peersAndContacts(): ReplicaId[] {
     return [...new Set([...this.peers(), ...(this.options.contacts?.() ?? [])])];
   }

@@ -1,11 +1,12 @@
 /**
- * The outbox collects the roles' effects until the host takes the next Ready (ready.ts): writes, messages that may be
- * sent immediately, and messages that assert something about this replica's disk. The latter wait for the write that
- * makes them true. (S1)
+ * The outbox collects the effects of the acceptor, learner and proposer until the host (the code that does the I/O)
+ * takes them as a Ready, as in etcd's raft library. There are three kinds: writes, messages that may be sent
+ * immediately, and messages such as votes that assert something about this replica's disk. The last kind waits for the
+ * write that makes it true (safety rule S1 in PROTOCOL.md: persist before sending).
  *
  * Group commit happens here: while one write is in flight, everything that arrives is collected for the next.
  *
- * Messages from a replica to itself, such as its acceptor's votes for its own proposer, never leave the core.
+ * Messages from a replica to itself, such as its acceptor's votes for its own proposer, never reach the network.
  * takeToSelf() returns them, and returns a vote only after the write that makes it true has completed.
  */
 import type { Message } from './messages.js';
@@ -31,14 +32,18 @@ export class Outbox {
   chosen: ChosenEntry[] = [];
   fetches: FetchRequest[] = [];
   confirmedReads: ConfirmedRead[] = [];
+  /** The ids of the reads that this replica cannot serve, because it does not lead. */
   refusedReads: number[] = [];
 
+  // The parts of the next write; null means unchanged. `chosenThrough` is Raft's commit index. `cutThrough` truncates
+  // the log through that slot, and `installedThrough` is the slot of an installed snapshot.
   private promised: Ballot | null = null;
   private entries: LogEntry[] = [];
   private chosenThrough: Slot | null = null;
   private configurations: readonly ConfigurationAt[] | null = null;
   private cutThrough: Slot | null = null;
   private installedThrough: Slot | null = null;
+  /** True if the next write is needed even without a new promise or entry. */
   private forced = false;
   /**
    * The highest chosenThrough that was submitted for writing. A learner that is rebuilt from disk may start below it.
@@ -53,6 +58,7 @@ export class Outbox {
   /** @param self the replica that this outbox belongs to; if omitted, no message is delivered locally */
   constructor(private readonly self: ReplicaId = 0) {}
 
+  /** `to` is either this replica alone or only other replicas, so checking its first element is enough. */
   sendNow(to: readonly ReplicaId[], message: Message): void {
     if (to[0] === this.self) this.toSelf.push(message);
     else if (to.length > 0) this.send.push({ to, message });
@@ -180,14 +186,14 @@ export class Outbox {
   }
 
   /**
-   * Called when the acceptor is killed. Its unwritten state is lost, as in a crash. Entries through `submittedThrough`
-   * are kept, because the pending chosenThrough asserts that the log holds them.
+   * Called when the acceptor is killed, by chaos testing or a log failure. Its unwritten state is lost, as in a crash.
+   * Entries through `submittedThrough` are kept, because the pending chosenThrough asserts that the log holds them.
    */
   dropAcceptor(): void {
     this.promised = null;
     this.entries = this.entries.filter((entry) => entry.chosen || entry.slot <= this.submittedThrough);
     this.afterPersist = withoutRole(this.afterPersist, 'acceptor');
-    // The dropped promise would have put the proposer's own ballot on disk.
+    // Our prepares must go too: they may be sent only once their ballot is on disk, as the promise just dropped.
     this.afterPersist = withoutRole(this.afterPersist, 'proposer');
     this.dropOwnVotes();
   }
@@ -215,6 +221,7 @@ export class Outbox {
     this.ownVotesInFlight = [];
   }
 
+  /** Drops the unsent prepares of an abandoned campaign. */
   dropProposer(): void {
     this.afterPersist = withoutRole(this.afterPersist, 'proposer');
   }

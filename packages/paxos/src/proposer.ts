@@ -4,6 +4,11 @@
  *
  * It never uses a ballot twice: its own acceptor promises the ballot, on disk, before a prepare is sent. It never leads
  * without the complete promises of a phase-1 quorum.
+ *
+ * Terms: a slot is a position in the log, and `chosenThrough` is Raft's commit index. A large promise arrives in
+ * *pages*, each requested by another prepare. A configuration is the list of members; until the cluster is bootstrapped
+ * there is none, and `options.founding` lists the initial members. An incarnation is the random id of a replica's data
+ * directory. S3 and S5 are safety rules of PROTOCOL.md.
  */
 import { compareBallots, ZERO_BALLOT } from './ballot.js';
 import { isPhase1Quorum, isVoterOf } from './configuration.js';
@@ -48,15 +53,19 @@ export class Proposer {
     return this.state.phase === 'leading' ? this.state.leadership : null;
   }
 
-  /** May this replica campaign? It needs an acceptor to persist the ballot, and a state to serve requests from. */
+  /**
+   * May this replica campaign? It needs an acceptor to persist the ballot, and a usable key-value state to serve
+   * requests from.
+   */
   get eligible(): boolean {
     const { acceptor, options } = this.context;
     return acceptor !== null && this.mayLead && (options.mayServe?.() ?? true);
   }
 
   /**
-   * May this replica lead in the next slot? A voter may, and so may a founding member before the cluster is founded, as
-   * long as its learner is alive. (S5)
+   * May this replica lead in the next slot? Its learner role must be running, and it must be a voter (not a witness,
+   * which keeps no data). Before bootstrap, it must be an initial member that is allowed to bootstrap (`mayFound`) and
+   * has not heard of an existing cluster (`foundedElsewhere`). (S5)
    */
   get mayLead(): boolean {
     const { learner, history, options, rules } = this.context;
@@ -135,6 +144,8 @@ export class Proposer {
     if (state.phase === 'idle' || state.phase === 'probing') return;
     const { ballot, promises } = state.phase === 'leading' ? state.leadership : state;
     if (compareBallots(promise.ballot, ballot) !== 0) return;
+    // `next` is the first slot of the next page, or null if the promise is complete. The callback identifies slots for
+    // which a quorum has already promised; a late promise's unchosen entries in those slots are ignored.
     const next = promises.add(
       from,
       promise,
@@ -162,6 +173,7 @@ export class Proposer {
     if (this.state.phase === 'preparing') this.finishPrepare(this.state);
     const leadership = this.leadership;
     if (!leadership) return;
+    // False means that another leader's value won a slot that we proposed in.
     if (leadership.dropChosenInFlight()) this.context.out.confirmedReads.push(...leadership.pump());
     else this.abandonAndBackOff();
   }
@@ -173,6 +185,7 @@ export class Proposer {
     if (own && compareBallots(ballot, own) > 0) this.abandonAndBackOff();
   }
 
+  /** Starts a linearizable read, or refuses it if we do not lead. `token` is the caller's id for the read. */
   onRead(token: number): void {
     const leadership = this.leadership;
     if (leadership) leadership.onRead(token);
@@ -187,7 +200,8 @@ export class Proposer {
   }
 
   /**
-   * Transfers leadership. The target skips the probe, because the others would reject it while they still hear from us.
+   * Transfers leadership to `target`, or to the most up-to-date voter if it is null. The target skips the probe,
+   * because the others would reject it while they still hear from us.
    */
   transferTo(target: ReplicaId | null): void {
     const leadership = this.leadership;
@@ -273,7 +287,7 @@ export class Proposer {
   }
 
   /**
-   * Before the cluster is founded, every founding member must respond, because the founding configuration lists their
+   * To bootstrap the cluster, every initial member must respond, because the initial configuration lists their
    * incarnations.
    */
   private isPhase1Quorum(votes: ReadonlyMap<ReplicaId, Incarnation>): boolean {
@@ -283,6 +297,7 @@ export class Proposer {
     return options.founding.length > 0 && options.founding.every((member) => votes.has(member.id));
   }
 
+  /** A ballot above all that we have promised or seen, and above those of the commands that we have applied. */
   private nextBallot(): Ballot {
     const promised = this.context.acceptor?.promised ?? ZERO_BALLOT;
     const above = compareBallots(promised, this.highestSeen) > 0 ? promised : this.highestSeen;

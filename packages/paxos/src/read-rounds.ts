@@ -1,6 +1,7 @@
 /**
- * Read rounds (Raft: ReadIndex): linearizable reads without a write. On behalf of all waiting reads, one round asks the
- * members whether they have promised a ballot above the leader's. (S7)
+ * Read rounds (Raft: ReadIndex): linearizable reads without a write. A round is one numbered broadcast of the leader's
+ * heartbeat. On behalf of all waiting reads, it asks the members whether they have promised a ballot above the leader's
+ * (safety rule S7 in PROTOCOL.md). leadership.ts sends the heartbeats; this file tracks the reads and the responses.
  *
  * Why safe: if a phase-2 quorum responds no *after* the read arrived, no higher ballot had a phase-1 quorum when it
  *   arrived. So nothing had been chosen at a higher ballot. Everything chosen before is known to this leader: it holds
@@ -15,6 +16,7 @@ interface WaitingRead {
   readonly token: number;
   /** The read is confirmed by this round or a later one. */
   round: number;
+  /** The leader's commit index (`chosenThrough`) when the read was registered. */
   slot: Slot;
 }
 
@@ -27,13 +29,15 @@ export interface ConfirmedRead {
 export class ReadRounds {
   /** The last round begun. Heartbeats and reads share this counter. */
   round = 0;
+  /** The last round that a quorum has responded to. If it equals `round`, no round is in flight. */
   confirmed = 0;
+  /** Each member's latest response, with the incarnation (data directory id) that sent it. */
   private readonly responses = new Map<
     ReplicaId,
     { readonly incarnation: Incarnation; readonly round: number }
   >();
   private waiting: WaitingRead[] = [];
-  /** The tokens of reads that are held back until the leader may serve reads. */
+  /** The tokens of reads that are held back until a new leader knows everything chosen before its ballot. */
   private held: number[] = [];
   private hasNewResponse = false;
   private configuration: Configuration | null = null;
@@ -62,8 +66,9 @@ export class ReadRounds {
   }
 
   /**
-   * Sets the configuration of the slot after the last one that is known to be chosen. When it changes, every waiting
-   * read starts over, because a read must be confirmed by the voters of the slot after *its* own.
+   * Sets the configuration (the members) of the slot after the last one that is known to be chosen. When it changes,
+   * every waiting read starts over, because a read must be confirmed by the voters of the slot that follows the read's
+   * `slot`.
    */
   setConfiguration(configuration: Configuration): void {
     if (this.configuration === configuration) return;

@@ -1,4 +1,7 @@
-/** The output of a Paxos node: the effects that its host must carry out after a series of inputs. */
+/**
+ * The output of a Paxos node: the effects that its host, the code that does the I/O, must carry out after a series of
+ * inputs.
+ */
 import type { Envelope, FetchRequest } from './outbox.js';
 import type { ConfirmedRead } from './read-rounds.js';
 import type { ChosenEntry, Persist, ReplicaId } from './types.js';
@@ -16,7 +19,7 @@ export interface Ready {
   /** Requests from peers for chosen values, to be served from the log. */
   readonly fetches: readonly FetchRequest[];
   readonly confirmedReads: readonly ConfirmedRead[];
-  /** Tokens of reads that this replica cannot serve, because it does not lead. */
+  /** The caller's ids of reads that this replica cannot serve, because it does not lead. */
   readonly refusedReads: readonly number[];
   /** This peer has truncated the slots that we requested: fetch a snapshot from it. */
   readonly snapshotFrom: ReplicaId | null;

@@ -1,9 +1,12 @@
 /**
- * The decisions that safety depends on, as functions of plain values. Each role calls its rule at the one place where
- * it acts on the decision.
+ * The decisions that safety depends on, as functions of plain values. Each Paxos role (acceptor, learner, proposer)
+ * calls its rule at the one place where it acts on the decision.
  *
  * `RULES` are the correct rules, and the only ones that a replica may run with. They can be overridden individually
  * (`NodeOptions.rules`) so that a simulator can break each of them and verify that its invariant checkers detect it.
+ *
+ * S2, S3 and so on are the safety rules of PROTOCOL.md, and P2c is the invariant of "Paxos Made Simple". A slot is a
+ * position in the log. A configuration is the list of members; it *governs* the slots in which its members vote.
  */
 import { ballotAbove, compareBallots, sameBallot } from './ballot.js';
 import { type ConfigurationHistory, isPhase1Quorum, memberOf, type Votes } from './configuration.js';
@@ -33,7 +36,8 @@ export interface Rules {
   outweighs(a: LogEntry, b: LogEntry): boolean;
 
   /**
-   * Have the voters of this configuration reported to the leader what they accepted? `promises` are the complete ones.
+   * Have the voters of this configuration reported to the leader what they accepted? `promises` lists the replicas
+   * whose promise has arrived in full.
    *
    * Must hold: a phase-1 quorum of the configuration promised. Without it, the leader proposes nothing in the slots
    * that the configuration governs, and confirms no read. (S3, S11)
@@ -66,7 +70,7 @@ export interface Rules {
   /**
    * May this replica try to lead in the slots that the configuration governs?
    *
-   * Must hold: only a voter that is listed with this incarnation. (S5)
+   * Must hold: only a voter that is listed with this incarnation, the random id of its data directory. (S5)
    */
   mayLead(configuration: Configuration, self: Identity): boolean;
 }

@@ -1,6 +1,10 @@
 /**
- * What a proposer may propose, decided from promises alone: the pure core of phase 1. (Paxos Made Simple,
- * 2.2, P2c; 2.3 and 3 for many slots at once)
+ * What a proposer may propose, decided from promises alone: the logic of phase 1, without I/O. (Paxos Made Simple, 2.2,
+ * P2c; 2.3 and 3 for many slots at once)
+ *
+ * One promise covers all log slots from `fromSlot` on, so it may be large and arrives in *pages*, each for a range of
+ * slots. A page also reports the acceptor's `chosenThrough` (Raft: commit index). An incarnation is the random id of a
+ * replica's data directory. S3 is the safety rule of PROTOCOL.md that only safe values are proposed.
  */
 import type { PromiseMessage } from './messages.js';
 import { RULES, type Rules } from './rules.js';
@@ -24,6 +28,7 @@ export class PromiseSet {
   chosenThrough: Slot = 0;
   private readonly promises = new Map<ReplicaId, PromiseProgress>();
   private readonly complete = new Map<ReplicaId, Incarnation>();
+  /** For each slot, the reported entry that wins so far: one known to be chosen, or else the highest ballot. */
   private readonly highest = new Map<Slot, LogEntry>();
 
   constructor(
@@ -48,12 +53,14 @@ export class PromiseSet {
     hasPromisesFor: (slot: Slot) => boolean = () => false,
   ): Slot | null {
     let promise = this.promises.get(from.replicaId);
+    // The replica has a new data directory, so its earlier pages no longer count.
     if (promise && promise.incarnation !== from.incarnation) promise = undefined;
     if (!promise) {
       promise = { incarnation: from.incarnation, covered: this.fromSlot - 1 };
       this.promises.set(from.replicaId, promise);
       this.complete.delete(from.replicaId);
     }
+    // An earlier page is missing. Ignore this one and request the missing one.
     if (page.fromSlot > promise.covered + 1) return promise.covered + 1;
     promise.covered = Math.max(promise.covered, page.throughSlot ?? Number.POSITIVE_INFINITY);
     this.chosenThrough = Math.max(this.chosenThrough, page.chosenThrough);
@@ -72,7 +79,7 @@ export class PromiseSet {
     return this.complete.has(id);
   }
 
-  /** The first slot of the next page to request from the acceptor. */
+  /** The first slot of the next page to request from the acceptor; the first page if its promise is complete. */
   nextPageFrom(id: ReplicaId): Slot {
     const covered = this.promises.get(id)?.covered ?? this.fromSlot - 1;
     return covered === Number.POSITIVE_INFINITY ? this.fromSlot : covered + 1;

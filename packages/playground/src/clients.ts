@@ -1,5 +1,8 @@
 /**
  * The requests that simulated clients send when the player makes a put or get move, and the texts that narrate them.
+ *
+ * The playground is a web page on which a player controls a simulated cluster. Clients use a single key, whose value is
+ * a color.
  */
 
 export interface ClientRequest {

@@ -1,6 +1,7 @@
 /**
- * The playground's exercises: the Paxos rules that a player can disable, ordered from easy to hard. Each is named after
- * a planted bug from the simulator's own tests.
+ * The exercises of the playground, a web page on which a player controls a simulated cluster. Each disables one Paxos
+ * rule, and the player tries to cause a safety violation. They are ordered from easy to hard. An exercise's name is
+ * that of a planted bug: a deliberate fault with which the simulator tests its own checks.
  */
 import { type ReplicaOverrides, PLANTED_BUGS } from '@kvd/sim';
 
@@ -14,8 +15,9 @@ export interface Exercise {
   readonly explanation: string;
   readonly replicas: number;
   /**
-   * A minimal sequence of moves that produces the safety violation: no move can be omitted. game.ts describes the
-   * notation.
+   * A minimal sequence of moves that produces the safety violation: no move can be omitted. For example, `put.1` sends
+   * a put to replica 1, `stand.2` makes replica 2 campaign, and `pass.prepare.2.3` delivers the prepare from 2 to 3.
+   * game.ts describes the full notation.
    */
   readonly solution: string;
 }

@@ -1,7 +1,9 @@
 /**
- * A simulated cluster that a player controls move by move. The replicas run the production code. Their messages stay in
- * flight until a move decides what happens to them, and virtual time barely advances between moves. The same moves
- * always produce the same run.
+ * The engine of the playground web page: a simulated cluster that a player controls move by move. The replicas run the
+ * production code inside kvd's simulator, where a `World` is the whole simulation and a `Host` is one machine. The
+ * player tries to get two values chosen in one log slot, or a stale read. Their messages stay in flight until a move
+ * decides what happens to them, and virtual time barely advances between moves. The same moves always produce the same
+ * run.
  *
  * A move is a sequence of words separated by dots. Shared links contain these words, so they cannot be renamed:
  *     put.1 get.1 stand.1 kill.1 start.1 pause.1 wipe.1   act on a replica (stand: campaign)
@@ -26,8 +28,10 @@ const MOVE_MS = 1;
 const START_MS = 50;
 /** The maximum duration of a wait, long enough for an election. */
 const WAIT_MS = 1_500;
+/** The sequence diagram shows at most this many steps (a replica's action or message). */
 const STEPS_MAX = 300;
 const HIDDEN_MESSAGE_TYPES = /heartbeat|answer|report|probe/;
+/** All puts write the same key, with these values in turn: blue, green, orange, blue2, green2, and so on. */
 const COLORS = ['blue', 'green', 'orange'];
 const KEY = Buffer.from('colour');
 
@@ -55,6 +59,7 @@ export class Game {
   readonly world: World;
   /** The view before the first move, and one after each. */
   readonly views: GameSnapshot[] = [];
+  /** Observes what each replica writes to its log, to show its disk and to work out which values are chosen. */
   readonly #disks: DiskViews;
   /** The values that replicas applied as chosen, by slot. */
   readonly #applied = new Map<number, Set<string>>();
@@ -66,6 +71,7 @@ export class Game {
   #inFlight: DeliverableMessage[] = [];
   #narration: string[] = [];
   #puts = 0;
+  /** The id of the newest in-flight message. */
   #lastId = 0;
   /** The latest put that was acknowledged to its client. */
   #lastAcknowledgedPut = { revision: 0, value: '' };
@@ -79,11 +85,14 @@ export class Game {
 
   private constructor(replicas: number, bug: ReplicaOverrides) {
     this.#disks = new DiskViews(replicas);
+    // Hooks into each replica, on top of `bug`, the disabled Paxos rule. `wrap(object, name, f)` replaces a method with
+    // `f(original)`.
     const overrides: ReplicaOverrides = {
       ...bug,
       log: (log, host) => {
         this.#disks.observe(log, host.identity.incarnation);
         wrap(log, 'write', (write) => (batch, done) => {
+          // Queue the write if the disk is stalled; otherwise perform it now.
           if (!this.#stalled.get(host.id)?.push(() => write(batch, done))) write(batch, done);
         });
         bug.log?.(log, host);
@@ -94,6 +103,7 @@ export class Game {
           return apply(slot, value);
         }),
     };
+    // Simulation settings without faults or jitter. The argument is the random seed.
     const plan = lessonPlan(1);
     const fastTiming = {
       networkConditions: { ...plan.networkConditions, delayMs: 0.01 },
@@ -112,6 +122,7 @@ export class Game {
     await game.#run(START_MS / 2);
     await game.#performMove('stand', ['1']);
     await game.#run(WAIT_MS, () => hosts.every(({ state }) => (state?.appliedThrough ?? 0) > 0));
+    // Let the cluster settle before messages are intercepted.
     await game.#run(200);
     wrap(
       network,
@@ -140,6 +151,7 @@ export class Game {
 
   /** Returns a description of what was done, or undefined if the move is not possible. */
   async #performMove(verb: string, operands: readonly string[]): Promise<string | undefined> {
+    // Undefined unless the first operand is a replica id, as in `put.1`.
     const host = this.world.hosts[Number(operands[0]) - 1];
     if (host !== undefined)
       return verb === 'cut' ? this.#toggleLink(host.id, Number(operands[1])) : this.#actOnReplica(host, verb);
@@ -154,6 +166,7 @@ export class Game {
         : this.#inFlight.filter((each) => messageNameOf(each) === `${type}.${from}.${to}`)[Number(skipped)];
     if (message !== undefined) return this.#actOnMessage(message, verb);
     if (verb !== 'wait' && verb !== 'next') return undefined;
+    // `wait`, or `next` with nothing to deliver: advance time until a replica sends a visible message.
     const [{ nowMs }, lastId] = [this.world.clock, this.#lastId];
     await this.#run(WAIT_MS, () => this.#lastId > lastId);
     return `${Math.round(this.world.clock.nowMs - nowMs)} ms pass.`;
@@ -182,6 +195,7 @@ export class Game {
       if (verb === 'kill') host.crash();
       // With an empty disk, the replica must join. Bootstrapping again would create a different cluster.
       else host.replaceDisk();
+      // While this count is above 0, the simulator does not restart the host.
       host.downFaults = 1;
       this.#paused.delete(host.id);
       this.#stalled.delete(host.id);
@@ -205,6 +219,7 @@ export class Game {
     }
     if (verb === 'stall') {
       const writes = this.#stalled.get(host.id);
+      // A toggle. When the disk resumes, its queued writes are performed.
       if (!this.#stalled.delete(host.id)) this.#stalled.set(host.id, []);
       for (const write of writes ?? []) write();
       return `The disk of replica ${host.id} ${writes ? 'resumes' : 'stalls'}.`;
@@ -228,6 +243,7 @@ export class Game {
     const round = Math.floor(this.#puts / COLORS.length);
     const value = verb === 'get' ? '' : `${COLORS[this.#puts++ % COLORS.length]}${round ? round + 1 : ''}`;
     const pending: ClientRequest = { replica, verb, value, result: { type: 'pending' } };
+    // A linearizable read must see at least the put that was acknowledged before it began.
     const previous = this.#lastAcknowledgedPut;
     const onResponse = (_: number, response: Response): void => {
       let result: ClientRequest['result'] = { type: 'unknown' };
@@ -248,6 +264,7 @@ export class Game {
     const handlers = { onResponse, onWelcome: () => undefined, onWatchMessage: () => undefined };
     const client = { id, slowMs: 0, onFrame: (frame: Uint8Array) => decodeServerFrame(frame, handlers) };
     const command = encodeCommand({ type: 'put', origin: NO_ORIGIN, key: KEY, value: Buffer.from(value) });
+    // `revision: 0` reads the current state.
     const request =
       verb === 'put'
         ? ({ type: 'mutate', command } as const)
@@ -300,6 +317,7 @@ export class Game {
     const { hosts } = this.world;
     const replicas = hosts.map((host) => {
       const { id, identity, replica } = host;
+      // Disks are identified by incarnation (the id of a data directory). An empty id stands for a wiped disk.
       const disk = this.#disks.diskOf(host.isDiskLost && !host.isUp ? '' : (identity?.incarnation ?? ''));
       const { role, leader, chosenThrough } = replica?.status() ?? {
         role: 'down',
@@ -310,6 +328,7 @@ export class Game {
         ? 'is paused'
         : (STATES[role] ?? (leader === 0 ? 'waits' : 'follows'));
       const cutFrom = hosts.map((other) => other.id).filter((other) => this.#cutLinks.has(linkOf(id, other)));
+      // `isKnown`: this replica knows that the slot is chosen.
       const log = disk.entries.map((entry) => ({ ...entry, isKnown: entry.slot <= chosenThrough }));
       return { id, state, promised: disk.promised, cutFrom, log };
     });
@@ -323,6 +342,7 @@ export class Game {
     const last = Math.max(...replicas.map(({ log }) => log.at(-1)?.slot ?? 0), ...this.#applied.keys());
     const chosen = Array.from({ length: last }, (_, index) => {
       const slot = index + 1;
+      // The values that a quorum has on disk or that a replica applied. More than one is a safety violation.
       const values = [...new Set([...this.#disks.chosenIn(slot), ...(this.#applied.get(slot) ?? [])])];
       const known = previous === undefined ? values : (previous.chosen[index]?.values ?? []);
       for (const value of values.filter((each) => !known.includes(each)))
@@ -347,7 +367,10 @@ export class Game {
   }
 }
 
-/** The recorded state of a replica, by role. It is hashed into shared links (link.ts), so it must not change. */
+/**
+ * The `state` of a replica in a view, by role. These strings are hashed into shared links (link.ts), so they must not
+ * change.
+ */
 const STATES: Readonly<Record<string, string>> = {
   leader: 'leads',
   candidate: 'stands',

@@ -1,6 +1,7 @@
 /**
- * Encodes a playground run as a URL fragment, for shareable links. The link includes the release and the outcome,
- * because another release may replay the same moves differently.
+ * Encodes a playground run (the moves that a player made on a simulated cluster) as a URL fragment, for shareable
+ * links. The link includes the release and the outcome, a checksum of the final state, because another release may
+ * replay the same moves differently.
  */
 import { crc32 } from 'node:zlib';
 import type { ClientRequest } from './clients.js';
@@ -9,7 +10,10 @@ import { Game, type GameSnapshot } from './game.js';
 
 export interface PlaygroundRun {
   readonly replicas: number;
-  /** The exercise whose rule is disabled, or an empty string for none. Links use this name as a parameter. */
+  /**
+   * The name of the exercise (exercises.ts) whose Paxos rule is disabled, or empty for none. `broken` is also the
+   * parameter's name in links.
+   */
   readonly broken: string;
   readonly moves: readonly string[];
 }
@@ -28,6 +32,7 @@ export function parseRun(link: URLSearchParams): PlaygroundRun {
   return { replicas, broken: link.get('broken') ?? '', moves };
 }
 
+/** `version` is kvd's release, and `last` is the view after the last move. */
 export function linkOf(
   { replicas, broken, moves }: PlaygroundRun,
   version: string,
@@ -42,7 +47,10 @@ export function outcomeOf({ replicas, chosen, clients }: GameSnapshot): string {
   return crc32(Buffer.from(JSON.stringify([replicas, chosen, clients.map(checksumTextOf)]))).toString(16);
 }
 
-/** The fixed encoding of a request in the checksum. It is never displayed. */
+/**
+ * The fixed encoding of a request in the checksum. It is never displayed; the odd wording is kept so that old links
+ * still match.
+ */
 function checksumTextOf({ replica, verb, value, result }: ClientRequest): string {
   const client = `The client that asked replica ${replica} ${verb === 'get' ? 'for the colour' : `to store ${value}`}`;
   switch (result.type) {

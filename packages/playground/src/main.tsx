@@ -1,4 +1,11 @@
-/** The playground's entry point and page layout. */
+/**
+ * The entry point and page layout of the playground, a web page for learning Paxos. A player controls a simulated
+ * cluster with *moves*, such as delivering a message or killing a replica, and may disable one Paxos rule to see what
+ * breaks. A *run* is a list of moves, and `game.views[n]` is what the page shows after n of them.
+ *
+ * The page can also show a *trace*, the recording of a run of the `kvd-sim` simulator. session.ts holds the page's
+ * state.
+ */
 import { DisksView, Tooltip, SequenceDiagram, PlayerButtons, ThemeButton, TraceView } from '@kvd/console';
 import { useSignal } from '@preact/signals';
 import { render } from 'preact';
@@ -21,11 +28,13 @@ import {
   trace,
 } from './session.js';
 
+/** Milliseconds per move during playback. */
 const SPEEDS = { slow: 2_400, normal: 1_200, fast: 300 };
 /** The number of recent moves that are described in text. */
 const NARRATED_MOVES = 4;
 
 function Page() {
+  // Puts the form's seed and scenario in the URL fragment. The `hashchange` listener then runs that simulation.
   const onSeed = (event: SubmitEvent): void => {
     event.preventDefault();
     const form = event.target as HTMLFormElement;
@@ -70,12 +79,15 @@ function Page() {
   );
 }
 
+/** `correct` is the same run replayed with all rules enabled, for comparison after a safety violation. */
 function GameView({ run, game, correct }: DisplayedRun) {
   const moveMs = useSignal(SPEEDS.normal);
   const view = game.views[playbackPosition.value] as GameSnapshot;
   const isAtEnd = playbackPosition.value === run.moves.length;
   useEffect(() => {
     if (!playing.value) return undefined;
+    // Playback steps through the recorded moves. After the last one, it keeps delivering the oldest message (the move
+    // `next`) until a safety violation occurs.
     const timer = setTimeout(() => {
       if (!isAtEnd) playbackPosition.value += 1;
       else if (view.verdict === null) move('next');
@@ -88,6 +100,7 @@ function GameView({ run, game, correct }: DisplayedRun) {
     if (isAtEnd && to > playbackPosition.value) move('next');
     else playbackPosition.value = Math.max(0, to);
   };
+  // `verdict` describes the safety violation, or is null if there is none.
   const correctView = view.verdict === null ? undefined : correct?.views[playbackPosition.value];
   const correctClients = correctView?.clients.map(describeClient);
   return (
@@ -158,6 +171,7 @@ function GameView({ run, game, correct }: DisplayedRun) {
 
 /** Selects the cluster size and the rule to disable, and shows that rule's exercise. */
 function Rules({ run: { replicas, broken } }: { readonly run: PlaygroundRun }) {
+  // `broken` names the disabled rule; it is empty if all rules are enabled.
   const exercise = EXERCISES[broken];
   const disableRule = (name: string): void =>
     startRun({ replicas: EXERCISES[name]?.replicas ?? replicas, broken: name, moves: [] });
@@ -196,6 +210,7 @@ function Rules({ run: { replicas, broken } }: { readonly run: PlaygroundRun }) {
           <button
             type="button"
             onClick={() =>
+              // `true` starts playback at once.
               startRun({ replicas: exercise.replicas, broken, moves: exercise.solution.split(' ') }, true)
             }
           >

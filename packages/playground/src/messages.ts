@@ -1,4 +1,4 @@
-/** Describes the messages between replicas for the player. */
+/** Describes the Paxos messages between replicas in plain sentences, for the player of the playground web page. */
 import { formatBallot, type LogEntry } from '@kvd/paxos';
 import type { PeerMessage } from '@kvd/replica';
 import { valueText } from '@kvd/sim';

@@ -1,4 +1,10 @@
-/** Draws the replicas as a ring with the in-flight messages between them, and the buttons that act on each. */
+/**
+ * The playground's views of a simulated cluster: the replicas drawn as a ring with the in-flight messages between them,
+ * and lists of the messages and replicas with buttons.
+ *
+ * Each click makes a *move*, written as words separated by dots (game.ts). For example, `kill.2` kills replica 2,
+ * `cut.1.2` cuts or restores a link, and `pass.accept.1.2` delivers the oldest accept from replica 1 to replica 2.
+ */
 import { STATE_LABELS } from '@kvd/console';
 import { messageNameOf, type GameSnapshot } from './game.js';
 import type { InFlightMessage } from './messages.js';
@@ -6,12 +12,16 @@ import { move } from './session.js';
 
 const RADIUS = 125;
 
-/** Returns the move that applies `verb` to this particular message. game.ts describes the notation of moves. */
+/**
+ * Returns the move that applies `verb` to this particular message. If older messages have the same type, sender and
+ * receiver, the move ends with the number of them to skip.
+ */
 function moveOf(verb: string, message: InFlightMessage, { inFlight }: GameSnapshot): string {
   const skipped = inFlight.filter((each) => messageNameOf(each) === messageNameOf(message)).indexOf(message);
   return `${verb}.${messageNameOf(message)}${skipped > 0 ? `.${skipped}` : ''}`;
 }
 
+/** `name` is the move to make. `target` tells screen readers what the button acts on. */
 function MoveButton({
   name,
   label,
@@ -38,7 +48,7 @@ export function RingView({ view }: { readonly view: GameSnapshot }) {
     const angle = (2 * Math.PI * (id - 1)) / replicas.length;
     return [RADIUS * Math.sin(angle), -RADIUS * Math.cos(angle)];
   };
-  /** A message is drawn on its direction's side of the link, behind older messages. */
+  /** Messages queue up in front of their receiver, oldest first. Each direction uses its own side of the link. */
   const positionStyleOf = (message: InFlightMessage): Record<string, string> => {
     const [[x, y], [toX, toY]] = [coordinatesOf(message.from), coordinatesOf(message.to)];
     const [dx, dy] = [toX - x, toY - y];
@@ -46,8 +56,11 @@ export function RingView({ view }: { readonly view: GameSnapshot }) {
     const earlierCount = inFlight.filter(
       ({ from, to, id }) => from === message.from && to === message.to && id < message.id,
     ).length;
+    // Both are fractions of the link's length. The oldest message is 46 px from the receiver, each newer one 20 px
+    // further back, and all are 11 px to the side of the link.
     const [along, aside] = [Math.max(0.25, 1 - (46 + 20 * earlierCount) / length), 11 / length];
     return {
+      // The sender's position, for the style sheet.
       '--from': `${x}px ${y}px`,
       translate: `${x + along * dx - aside * dy}px ${y + along * dy + aside * dx}px`,
     };
@@ -55,6 +68,7 @@ export function RingView({ view }: { readonly view: GameSnapshot }) {
   return (
     <svg class="ring" viewBox="-170 -165 340 330" aria-hidden="true">
       {replicas.flatMap(({ id, cutFrom }) =>
+        // Ids start at 1, so these are the replicas with higher ids, and each link is drawn once.
         replicas.slice(id).map((other) => (
           <g
             key={`${id}.${other.id}`}

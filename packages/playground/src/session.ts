@@ -1,4 +1,11 @@
-/** The state of the playground page, and how moves and the URL update it. */
+/**
+ * The state of the playground page, and how moves and the URL update it.
+ *
+ * A player controls a simulated cluster (a `Game`) with *moves*, such as `kill.2`. A *run* is the cluster size, the
+ * disabled Paxos rule (`broken`) and the list of moves. Runs are deterministic, so the URL fragment stores one, and
+ * going back replays it. `game.views[n]` is the state after n moves; its `verdict` describes a safety violation, if
+ * any.
+ */
 import { readTrace, type Trace } from '@kvd/console';
 import { fsErrorReason } from '@kvd/protocol';
 import { planOf, simulate } from '@kvd/sim';
@@ -20,7 +27,7 @@ export const displayedRun = signal<DisplayedRun | null>(null);
 /** The playback position: the number of moves shown. */
 export const playbackPosition = signal(0);
 export const playing = signal(false);
-/** A kvd-sim trace. If set, it is shown instead of the game. */
+/** The recording of a run of the `kvd-sim` simulator. If set, it is shown instead of the game. */
 export const trace = signal<Trace | null>(null);
 export const errorMessage = signal('');
 
@@ -62,6 +69,8 @@ export function move(name: string): void {
     const next = moves.length === run.moves.length ? game : await replayRun({ ...run, moves });
     const { inFlight } = await next.play(name);
     if (
+      // `next` delivers the oldest message. Stop playback if it only let time pass ("N ms pass") and there is still
+      // nothing to deliver.
       name === 'next' &&
       inFlight.every(({ isHeld }) => isHeld) &&
       /ms pass/.test(next.views.at(-1)?.narration[0] ?? '')
@@ -81,6 +90,8 @@ export function openTrace(file: File): void {
 export function openLink(): void {
   const link = new URLSearchParams(location.hash.slice(1));
   enqueueChange('Cannot open this link', async () => {
+    // A link with a `seed` shows a simulator trace. In any case, a default game is shown first if there is none yet, so
+    // that the page has one to fall back on.
     const seed = link.get('seed');
     if (displayedRun.value === null)
       await show(parseRun(new URLSearchParams()), await replayRun(parseRun(new URLSearchParams())));
@@ -100,6 +111,7 @@ export function openLink(): void {
   });
 }
 
+// Keeps the URL in step with the playback position, so that it can be shared at any time.
 effect(() => {
   const view = displayedRun.value?.game.views[playbackPosition.value];
   if (displayedRun.value === null || view === undefined || trace.value !== null) return;
@@ -110,6 +122,7 @@ effect(() => {
     `#${linkOf({ ...run, moves: run.moves.slice(0, playbackPosition.value) }, VERSION, view).toString()}`,
   );
   const { chosen, verdict } = view;
+  // Exposed for browser tests.
   Object.assign(window, {
     playground: { chosen, broken: run.broken || null, verdict, steps: playbackPosition.value },
   });

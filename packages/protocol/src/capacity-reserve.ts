@@ -4,8 +4,11 @@
  *
  * Rule: up to the limit, any client may take more. Above it there is a reserve of one tenth, available to clients that
  *   hold less than the free part of the reserve.
- * Why it works: a client that has exhausted the limit holds more than that, and so does a client that takes half of the
- *   remainder. The others always find capacity. (Dynamic thresholds: Choudhury and Hahne, 1998)
+ * Why it works: a client that has exhausted the limit alone holds more than the whole reserve, so it gets none of it.
+ *   Any other client is stopped once it has taken half of what was free, which leaves capacity for the rest. (Dynamic
+ *   thresholds: Choudhury and Hahne, 1998)
+ *
+ * Example: with a limit of 1,000 the reserve is 100. If client A holds 1,000, A gets no more, B can take 50, and C 25.
  */
 
 /** The limit together with its reserve. */

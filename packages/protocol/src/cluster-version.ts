@@ -1,8 +1,9 @@
 /**
  * Cluster versions (`level` in JSON and on disk). A cluster version defines which commands and configurations a release
  * supports (PROTOCOL, "Cluster versions"). A cluster runs at the highest version that all its members support, which is
- * recorded in the configuration. A command that requires a version enters the log only in a slot whose configuration
- * has that version. By cluster version and release:
+ * recorded in the configuration. The configuration is the member list, which is stored in the log. A command that
+ * requires a version enters the log only once a configuration with that version is in effect. The table lists each
+ * cluster version, the kvd release that introduced it, and what it added:
  *
  *     0   0.1.0   the features of the first release
  *     1   0.2.0   a put that keeps the key's lease
@@ -15,7 +16,7 @@
  *     7   0.5.0   everything since then: each constant of this version documents what requires it
  */
 
-/** The cluster version that tokens require. */
+/** The cluster version that auth tokens require. */
 export const TOKENS_VERSION = 2;
 
 /** From this cluster version on, replicas relay messages between their hosts (the code that runs each replica). */
@@ -28,23 +29,27 @@ export const REVERSE_HISTORY_VERSION = 3;
 export const RANGES_VERSION = 4;
 
 /**
- * From this cluster version on, replicas report in replies how far slots are chosen, and request immediate notification
- * of newly chosen slots.
+ * From this cluster version on, replies between replicas carry the commit index (the last chosen log slot), and a
+ * follower can ask to be notified at once when it advances.
  */
 export const CHOSEN_NOTIFICATION_VERSION = 5;
 
 /** From this cluster version on, replicas accept heartbeats on the connection that they dialed themselves. */
 export const PRIORITY_HEARTBEAT_VERSION = 5;
 
-/** The cluster version of transactions with many ranges, and of batches with more than 16. */
+/** The cluster version of transactions with many ranges, and of batches with more than 16 ranges. */
 export const MANY_RANGES_VERSION = 5;
 
 /**
- * From this cluster version on, each token has its own number, and its holders must leave capacity for other tokens.
+ * From this cluster version on, each token has a unique number, which tells it apart from an earlier token with the
+ * same name. Also, one token cannot use up all sessions or leases (capacity-reserve.ts).
  */
 export const TOKEN_IDENTITY_VERSION = 5;
 
-/** The cluster version of everything that assigns sequence numbers: journals, and the ordering of queues. */
+/**
+ * The cluster version of everything that assigns sequence numbers: journals (append-only lists), and the order of jobs
+ * in queues.
+ */
 export const JOURNALS_VERSION = 5;
 
 /** The cluster version of roles, passwords, and permissions on key ranges. */
@@ -57,7 +62,8 @@ export const VERSION_QUERY_VERSION = 7;
 export const JOBS_VERSION = 6;
 
 /**
- * From this cluster version on, the history of the system keyspace (system-keyspace.ts) has its own compact revision.
+ * From this cluster version on, the history of the system keyspace (the keys below `kvd/`, which hold queues, journals
+ * and locks) has its own compact revision.
  */
 export const SYSTEM_HISTORY_VERSION = 6;
 

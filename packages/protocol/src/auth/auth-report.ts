@@ -7,13 +7,13 @@ export interface AuthReport {
   readonly enabled: boolean;
   /** The name of the requesting token. Empty if there was none, or it was invalid. */
   readonly name: string;
-  /** May the token do everything? */
+  /** Whether the requesting token is an admin token, which may do everything. */
   readonly admin: boolean;
   /** All tokens by name if the request asked for the list; otherwise only the requesting token. */
   readonly tokens: readonly ReportedToken[];
   /**
-   * The roles of these tokens, or all roles if the request asked for all tokens. Absent if not every member supports
-   * this.
+   * The roles of these tokens, or all roles if the request asked for all tokens. Absent if some member of the cluster
+   * is too old to support roles.
    */
   readonly roles?: readonly Role[];
 }
@@ -28,7 +28,7 @@ export interface ReportedToken extends Token {
   readonly more?: ExtendedPermissions;
   /** Whether the token has a password. */
   readonly hasPassword?: boolean;
-  /** The token's quota, and in `used` its usage. Both are absent below QUOTAS_VERSION. */
+  /** The token's quota, and in `used` its usage. Both are absent in clusters older than QUOTAS_VERSION. */
   readonly quota?: Quota;
   readonly used?: TokenStorageUsage;
 }

@@ -1,6 +1,7 @@
 /**
- * Authorization: the single permission check that decides whether a token may do something. It is pure, because every
- * replica authorizes commands when it applies them, and all must reach the same result.
+ * Authorization: the single permission check that decides whether a token (kvd's equivalent of an etcd user) may do
+ * something. It depends only on its arguments, because every replica authorizes commands when it applies them, and all
+ * must reach the same result.
  *
  * A refusal can become the result of a command, which is replicated state. All releases must agree on its message byte
  * for byte, so the messages in this file must not be reworded.
@@ -34,7 +35,10 @@ export interface Principal {
   readonly quota: Quota;
 }
 
-/** Looks up the owners of the sessions and leases in the state machine. */
+/**
+ * Looks up which token owns a session or a lease in the state machine. A session numbers a client's writes, so that a
+ * retry is applied only once.
+ */
 export interface OwnerLookup {
   /** The owner of the session; undefined: it is not open. */
   sessionOwner(session: SessionId): string | undefined;
@@ -53,7 +57,7 @@ export interface Refusal {
   readonly message: string;
 }
 
-/** There is no valid token. kvctl recognizes this message, too. */
+/** There is no valid token. kvctl matches on this message's text. */
 const UNAUTHENTICATED: Refusal = {
   code: 'KVD_UNAUTHENTICATED',
   message: 'this cluster asks for a token, and none came that is valid',
@@ -100,8 +104,8 @@ export function principalOf({
 
 /**
  * Checks the required permissions. Returns why the request is denied, or null if it is allowed. A null principal means
- * that there is no valid token. For a command that is being applied, `clusterVersion` is the cluster version of its
- * slot.
+ * that there is no valid token. For a command that is being applied, `clusterVersion` is the cluster version in effect
+ * at the command's position in the log.
  */
 export function refusalOf(
   requiredPermissions: readonly RequiredPermission[],
@@ -113,6 +117,7 @@ export function refusalOf(
   if (principal === null) return UNAUTHENTICATED;
   if (principal.admin) return null;
   for (const permission of requiredPermissions) {
+    // From this version on, any token may grant a lease, as in etcd. In older clusters it needs some write permission.
     if (permission.type === 'new-lease' && clusterVersion >= ETCD_COMPAT_VERSION) continue;
     const refusal = checkPermission(permission, principal, owners);
     if (refusal !== null) return refusal;
@@ -148,6 +153,7 @@ function checkPermission(
             principal,
             `may not ${permission.access} all keys ${formatRange(permission.from, permission.to)}`,
           );
+    // The state machine will pick a key with this prefix, so the token needs permission for the whole prefix.
     case 'new-key': {
       const { access, prefix } = permission;
       return checkPermission(
@@ -158,6 +164,7 @@ function checkPermission(
     }
     case 'session': {
       const owner = owners.sessionOwner(permission.session);
+      // An unknown session is not a permission problem, so it passes this check.
       if (owner === undefined || owner === principal.owner) return null;
       // The same error as for an expired session, so that the client opens its own.
       return {
@@ -179,6 +186,7 @@ function rangeOfPrefix(from: Uint8Array): { readonly from: Uint8Array; readonly 
 /** A lease from before tokens existed has no owner: a token may use it if it may write all of the lease's keys. */
 function ownsLease(lease: LeaseId, principal: Principal, owners: OwnerLookup): boolean {
   const owner = owners.leaseOwner(lease);
+  // An unknown lease (undefined) is not a permission problem, so it passes this check.
   if (owner !== '') return owner === undefined || owner === principal.owner;
   if (principal.writable.isEmpty) return false;
   for (const key of owners.keysOfLease(lease)) if (!principal.writable.has(key)) return false;

@@ -1,6 +1,6 @@
 /**
  * The permissions that each command type requires. A type without a rule does not compile. commands.ts explains each
- * type.
+ * type. A write's `origin` names the client session that deduplicates its retries; the token must own that session.
  *
  * Rule: everything that a command could do or reveal counts, regardless of what it actually does. Both branches of a
  *   transaction therefore count, and so does each compare: a client that may compare a value can discover it by
@@ -51,24 +51,30 @@ const RULES: Rules = {
   // Only the leader sends this. It expires only leases that are due anyway, so it would be harmless from any other
   // sender.
   'expire-leases': () => NO_PERMISSIONS,
+  // Runs the timers of job queues.
   'tend-queues': () => ADMIN,
   compact: () => ADMIN,
+  // Compacts the history of kvd's own keys, which hold queues, journals and locks.
   'compact-programs': () => ADMIN,
   'set-retention': () => ADMIN,
+  // Sets the retention of a journal, an append-only list of entries.
   'keep-journal': ({ origin, journal }) => [
     ...sessionPermissions(origin.session),
     journalPermission('write', journal),
   ],
+  // Asks whether an earlier write of the session was applied.
   outcome: ({ session }) => [{ type: 'token' }, ...sessionPermissions(session)],
   // Each token has its own idempotency keys, so it can query only its own changes.
   'keyed-outcome': () => ANY_TOKEN,
+  // Wrappers need the permissions of the command inside. `keyed` adds an idempotency key, `noted` an author and a
+  // reason, and `guarded` preconditions.
   keyed: ({ command }) => [{ type: 'token' }, ...requiredPermissionsOfCommand(decodeCommand(command))],
   noted: ({ command }) => requiredPermissionsOfCommand(decodeCommand(command)),
   guarded: ({ origin, command }) => [
     ...sessionPermissions(origin.session),
     ...requiredPermissionsOfCommand(command),
   ],
-  // Authorized according to its inner command. A client cannot send one.
+  // The wrapper in which a replica attaches the client's token to a command. A client cannot send one.
   asked: ({ command }) => requiredPermissionsOfCommand(decodeCommand(command)),
   'token-create': () => ADMIN,
   'token-rotate': () => ADMIN,

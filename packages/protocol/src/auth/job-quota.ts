@@ -1,5 +1,5 @@
 /**
- * Lets a worker end a job even when its token's quota is exhausted.
+ * Lets a worker complete or fail a queue job even when its auth token has exhausted its storage quota.
  *
  * Rule: from cluster version 7 on, a transaction that only moves jobs to another state, each with a short error or
  *   result, is exempt from quotas.
@@ -20,7 +20,10 @@ export function isExemptFromQuota(operations: readonly TxnOperation[]): boolean 
   );
 }
 
-/** Records a failed attempt. If the quota refuses its error, the start of the error is recorded instead. */
+/**
+ * Commits a job's failed attempt, whose error message is `transition.value`. If the quota rejects the write, retries
+ * with the message truncated to the exempt size.
+ */
 export async function failWithinQuota<T>(
   transition: JobTransition,
   commit: (transition: JobTransition) => Promise<T>,

@@ -52,7 +52,7 @@ function isBefore(key: Uint8Array, end: Uint8Array): boolean {
   return end.length === 0 || Buffer.compare(key, end) < 0;
 }
 
-/** Is there a key between the exclusive end `to` and `from`? */
+/** Is there a gap between a range that ends at `to` (exclusive) and the next range, which starts at `from`? */
 function hasGapBefore(from: Uint8Array, to: Uint8Array): boolean {
   return to.length > 0 && Buffer.compare(from, to) > 0;
 }

@@ -2,6 +2,7 @@
 import { KvdError } from '../errors.js';
 import { type Decoded, optional, record, uint } from '../msgpack/codec.js';
 
+// The strings name the fields in decoding errors.
 const [maxKeys, maxBytes, rateBytes] = [uint('most keys'), uint('most bytes'), uint('bytes a second')];
 
 /** `rateBytes` limits the bytes written per second. In each field, 0 means no limit. */

@@ -1,6 +1,6 @@
 /**
- * The permissions that a request can require. command-permissions.ts and requests.ts define which request requires
- * which.
+ * The permissions that a request can require of its auth token. authorize.ts checks them. command-permissions.ts and
+ * requests.ts define which request requires which.
  */
 import type { LeaseId, SessionId } from '../commands/base-types.js';
 import { journalPrefix, JOURNALS_PREFIX } from '../journal/journals.js';
@@ -21,9 +21,12 @@ export type RequiredPermission =
   | { readonly type: 'new-key'; readonly access: 'write'; readonly prefix: Uint8Array }
   /** Write permission on at least one key. */
   | { readonly type: 'some-write' }
-  /** Permission to grant a lease: like `some-write` below ETCD_COMPAT_VERSION, and any token from that version on. */
+  /**
+   * Permission to grant a lease: like `some-write` in clusters older than ETCD_COMPAT_VERSION, and any token from that
+   * version on.
+   */
   | { readonly type: 'new-lease' }
-  /** Ownership of the session: the token must have opened it. */
+  /** Ownership of the client session, which deduplicates retried writes: the token must have opened it. */
   | { readonly type: 'session'; readonly session: SessionId }
   /** Ownership of the lease: it must have been granted to the token. */
   | { readonly type: 'lease'; readonly lease: LeaseId };
@@ -58,7 +61,10 @@ export function sessionPermissions(session: SessionId): readonly RequiredPermiss
   return session === 0 ? NO_PERMISSIONS : [{ type: 'session', session }];
 }
 
-/** Permission for all entries of a journal, or of all journals if the name is empty. */
+/**
+ * Permission for all entries of a journal (an append-only list stored under a key prefix), or of all journals if the
+ * name is empty.
+ */
 export function journalPermission(access: Access, name: string): RequiredPermission {
   const from = Buffer.from(name === '' ? JOURNALS_PREFIX : journalPrefix(name));
   return rangePermission(access, { from, to: prefixEnd(from) });

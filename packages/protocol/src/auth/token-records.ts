@@ -1,5 +1,7 @@
 /**
- * Tokens, roles and permissions, and their encoding in commands, in responses and on disk, which never changes.
+ * Tokens, roles and permissions, and their MessagePack encoding in commands, in responses and on disk. The encoding
+ * never changes. A token is kvd's equivalent of an etcd user: a name, a secret and permissions. The string passed to a
+ * codec, as in `uint('end')`, names the field in decoding errors.
  *
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
  * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
@@ -64,11 +66,11 @@ export function checkTokenName(name: string): void {
 }
 
 /**
- * A name as the log, the state and responses hold it.
+ * The codec of a token or role name in the log, the stored state and responses.
  *
  * Rule: NAME is checked when a request arrives, and never afterwards.
  * Why: what counts as a letter depends on the runtime's version of Unicode. A replica on an older runtime must apply
- *   and load a name that a newer one has admitted.
+ *   and load a name that a replica on a newer runtime has accepted.
  */
 const storedName: Codec<string> = codec(
   (out, name) => out.str(name, TOKEN_NAME_BYTES_MAX),
@@ -79,7 +81,7 @@ const storedName: Codec<string> = codec(
   },
 );
 
-/** A name in a command. */
+/** A token or role name in a command. Unlike `storedName`, it is also validated when it is encoded. */
 export const tokenName: Codec<string> = {
   ...storedName,
   write: (out, name) => {
@@ -95,6 +97,7 @@ export type RangeAccess = Access | 'write-only';
 
 /** Permission for all keys that begin with a prefix. */
 const grant = record('grant', {
+  // The value is encoded as its index in this list; index 0 is unused.
   access: stringEnum<Access>('access', ['', 'read', 'write']),
   prefix: bin('prefix', KEY_BYTES_MAX),
 });
@@ -114,7 +117,7 @@ export const roleRanges = list('ranges', ROLE_GRANTS_MAX, rangeGrant);
 export const roleCodec = record('role', { name: storedName, ranges: roleRanges });
 export type Role = Decoded<typeof roleCodec>;
 
-/** Permissions that members below ROLES_VERSION do not support. Commands and reports call this field `more`. */
+/** Permissions that clusters older than ROLES_VERSION do not support. Commands and reports call this field `more`. */
 export const extendedPermissionsCodec = record('more rights', {
   ranges: list('ranges', TOKEN_GRANTS_MAX, rangeGrant),
   /** Role names. The token has all permissions of each role. */
@@ -145,6 +148,7 @@ export const tokenPermissionsCodec = record('rights', { ...grantFields, endsMs, 
 export type TokenPermissions = Decoded<typeof tokenPermissionsCodec>;
 
 const limits = { endsMs: optional(endsMs), rate: optional(rate) };
+/** A new expiry and rate limit for a token. Null fields are left unchanged. */
 export const limitsUpdate = record('limits', limits);
 
 /** New permissions for a token. Null fields are left unchanged. */
@@ -154,6 +158,7 @@ export type PermissionsUpdate = Decoded<typeof permissionsUpdateCodec>;
 /** A token as the state machine stores it. */
 export const tokenFields = {
   name: storedName,
+  /** The hash of the token's secret (tokens.ts). The secret itself is never stored. */
   id: identifier('token id'),
   rights: tokenPermissionsCodec,
   /** The wall-clock time at which it got its current secret. */

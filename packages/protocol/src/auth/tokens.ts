@@ -1,13 +1,17 @@
-/** How a token is identified: by the hash of its secret, by a certificate, or as an owner of resources (AUTH.md). */
+/**
+ * How an auth token is identified (AUTH.md). A token has a name and usually a secret, such as `kvd_…`. Requests and the
+ * log refer to it by a `TokenId`: the hash of the secret, or of the name if the client presents a TLS certificate
+ * instead. Sessions and leases refer to it by an *owner* string, built from its name.
+ */
 import { createHash } from 'node:crypto';
 import { TOKEN_IDENTITY_VERSION } from '../cluster-version.js';
 import { TOKEN_NAME_BYTES_MAX } from '../limits.js';
 import type { Token } from './token-records.js';
 
-/** The first 16 bytes of a token's SHA-256, as 32 hex digits. */
+/** The first 16 bytes of the SHA-256 of a token's secret, as 32 hex digits. */
 export type TokenId = string & { readonly _flavour?: 'TokenId' };
 
-/** Names of tokens have no control characters. */
+/** Cannot occur in a token's name, because names have no control characters. */
 const OWNER_SEPARATOR = '\x01';
 /** The maximum size of an owner: a name, the separator, and a number below 2^53. */
 export const OWNER_BYTES_MAX = TOKEN_NAME_BYTES_MAX + 17;
@@ -20,9 +24,9 @@ export const INTERNAL_TOKEN: TokenId = '0'.repeat(32);
 export const TOKEN_PREFIX = 'kvd_';
 
 /**
- * The owner of sessions, leases and Idempotency-Keys: a token, identified by its name and number. A later token with
- * the same name therefore owns nothing of the earlier one. Tokens created before TOKEN_IDENTITY_VERSION have the number
- * 0, and are identified by name alone.
+ * The owner of sessions, leases and Idempotency-Keys: a token, identified by its name and by `identity`, a number
+ * unique to the token. A later token with the same name therefore owns nothing of the earlier one. Tokens created in
+ * clusters older than TOKEN_IDENTITY_VERSION have the number 0, and are identified by name alone.
  */
 export function ownerOf(name: string, identity: number): string {
   return identity === 0 ? name : `${name}${OWNER_SEPARATOR}${identity}`;
@@ -51,13 +55,15 @@ export function hasSecret({ name, id }: Pick<Token, 'name' | 'id'>): boolean {
   return id !== certificateIdOf(name);
 }
 
+/** The length of an id, in hex digits. */
 const ID_DIGITS = 32;
+/** In a certificate's id on the wire, this many digits come from the name's hash. The other 12 are a date. */
 const NAME_DIGITS = 20;
 
 /**
- * The id of a certificate, followed by its start of validity in seconds, as 12 hex digits. A certificate that
- * predates the last revocation of the name is rejected. Only the replica that the client is connected to uses this
- * form.
+ * A 44-digit id: `certificateIdOf()`, then the certificate's start of validity in seconds as 12 hex digits. The date
+ * lets kvd reject a certificate issued before a token of that name was last revoked. Only the replica that the client
+ * is connected to uses this form.
  */
 export function datedCertificateIdOf(name: string, validFromMs: number): TokenId {
   const seconds = Math.max(0, Math.floor(validFromMs / 1_000));
@@ -65,8 +71,9 @@ export function datedCertificateIdOf(name: string, validFromMs: number): TokenId
 }
 
 /**
- * The id as it is sent to other replicas. From TOKEN_IDENTITY_VERSION on, the id of a certificate is a prefix of the
- * name's id, followed by the date. Members at lower cluster versions do not support the date.
+ * Shortens a 44-digit certificate id to the 32 digits that are sent to other replicas: 20 digits of the name's hash,
+ * then the date. Clusters older than TOKEN_IDENTITY_VERSION do not support the date, and get the whole hash instead.
+ * Other ids are returned unchanged.
  */
 export function wireIdOf(id: TokenId, clusterVersion: number): TokenId {
   if (id.length <= ID_DIGITS) return id;

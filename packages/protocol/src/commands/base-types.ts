@@ -1,4 +1,8 @@
-/** The basic types that commands, operations and results are built from. */
+/**
+ * The basic types that commands, operations and results are built from.
+ *
+ * `_flavour` is a compile-time tag that keeps the different kinds of numbers from being mixed up.
+ */
 
 /**
  * Number of mutations that have changed something in the cluster. Each such mutation creates a new revision.
@@ -6,8 +10,8 @@
 export type Revision = number & { readonly _flavour?: 'Revision' };
 
 /**
- * The log position at which the session was opened (slot * 2^16 + index in the batch), so an id is never reused. 0: no
- * session.
+ * A session numbers a client's writes, so that a retry is applied only once. Its id is the position of the command that
+ * opened it (log slot * 2^16 + index in that slot's batch of commands), so an id is never reused. 0: no session.
  */
 export type SessionId = number & { readonly _flavour?: 'SessionId' };
 

@@ -7,8 +7,11 @@
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
  * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  *
- * commands.ts explains each command. Four of them wrap another command: `keyed` adds an idempotency key, `noted` an
- * author and a reason, `asked` the token that submitted it, and `guarded` preconditions.
+ * A command is a MessagePack array: its type number, then its fields. When a command gains a field, the new form gets a
+ * new number, so one name may have several numbers. Encoding picks the oldest form that can express the command, so
+ * that clusters of older versions still accept it. commands.ts explains each command. Four of them wrap another
+ * command: `keyed` adds an idempotency key, `noted` an author and a reason, `asked` the token that submitted it, and
+ * `guarded` preconditions.
  */
 import { KvdError } from '../errors.js';
 import {
@@ -95,8 +98,8 @@ const WRAPPER_BYTES_MAX =
 export interface CommandType {
   readonly name: Command['type'];
   /**
-   * How duplicates of the command are handled. 'safe': it is idempotent. 'session': its session deduplicates it.
-   * 'inner': it depends on the inner command.
+   * How duplicates of the command are handled. 'safe': it is idempotent. 'session': its `origin` (client session and
+   * sequence number) identifies a retry. 'inner': it depends on the inner command.
    */
   readonly deduplication: 'safe' | 'session' | 'inner';
   /** The cluster version that this command requires (cluster-version.ts). */
@@ -106,7 +109,7 @@ export interface CommandType {
 
 type CommandOf<Type> = Extract<Command, { readonly type: Type }>;
 
-/** Defines a command type: an entry of TYPES. */
+/** Defines a command type: an entry of TYPES. `table` is a codec for each field, or one codec for all of them. */
 function type<Type extends Command['type']>(
   name: Type,
   deduplication: CommandType['deduplication'],
@@ -116,6 +119,8 @@ function type<Type extends Command['type']>(
   return { name, deduplication, clusterVersion, fields: typed<Command>(name, table) };
 }
 
+// The last argument of `codec()`, here and below, is its width: the number of MessagePack values that it writes.
+// Strings such as 'session' name the field in decoding errors.
 const origin: Codec<Origin> = codec(writeOrigin, readOrigin, 3);
 const session = uint('session');
 const lease = uint('lease');
@@ -153,7 +158,7 @@ const put: Codec<CommandOf<'put'>> = codec(
   5,
 );
 
-/** `leftMs` is written as 0 when it is absent. */
+/** A lease grant with a client-chosen id. `leftMs`, the remaining TTL, is written as 0 when it is absent. */
 const leaseGrantWithId: Codec<CommandOf<'lease-grant'>> = codec(
   (out, { origin: from, ttlMs: ms, id = 0n, leftMs = 0 }) => {
     writeOrigin(out, from);
@@ -181,6 +186,7 @@ const extendedPermissions: Codec<ExtendedPermissions> = {
   },
 };
 const optionalPassword = optional(password);
+/** `token` is the hash of the secret. `rights` holds prefix permissions and limits; `more`, ranges and roles. */
 const createWithRoles: Fields<Omit<CommandOf<'token-create'>, 'type' | 'quota'>> = {
   origin,
   name: tokenName,
@@ -196,7 +202,10 @@ const updateWithRoles = {
   more: extendedPermissions,
 };
 
-/** An outcome query for a mutation, which must have a session. */
+/**
+ * Asks whether the write with this session and sequence number was applied. `lowestUnanswered: 1` is a placeholder, so
+ * that `checkOrigin()` can validate the two fields.
+ */
 const outcome: Codec<CommandOf<'outcome'>> = codec(
   (out, query) => {
     checkOrigin({ ...query, lowestUnanswered: 1 });
@@ -234,6 +243,7 @@ const TYPES: readonly (CommandType | undefined)[] = [
     reason: text('reason', REASON_BYTES_MAX),
     command: inner('noted', 'keyed', 'asked'),
   }),
+  // The argument of `txn()` is the cluster version whose transaction features this form can encode.
   type('txn', 'session', txn(0)),
   type('lease-grant', 'session', { origin, ttlMs }),
   type('lease-revoke', 'session', { origin, lease }),
@@ -339,8 +349,9 @@ const typeNumberAt = (name: Command['type'], clusterVersion: number): number =>
 const TOKEN_WRAPPER_TYPE = newestTypeNumber('asked');
 /** The type numbers of transactions: one for each cluster version that extended them. */
 const TXN_NUMBERS = [...TYPES.keys()].filter((number) => TYPES[number]?.name === 'txn');
-/** The lowest number of each type. */
+/** The lowest type number of each name. The list is reversed because a Map keeps the last entry for a key. */
 const NUMBERS = new Map(TYPES.map((each, number) => [each?.name, number] as const).reverse());
+/** The most elements that a command's array can have: the type number and the fields. */
 const LENGTH_MAX = 1 + Math.max(...TYPES.map((each) => each?.fields.width ?? 0));
 
 const writer = new MsgpackWriter();
@@ -373,7 +384,10 @@ export function decodeCommand(bytes: Uint8Array): Command {
   return decodeFor('request', bytes);
 }
 
-/** As decodeCommand, for a command in the log. The result is the same on every runtime. */
+/**
+ * As decodeCommand, for a command in the log. It skips checks that depend on the runtime's Unicode version, so that all
+ * replicas get the same result.
+ */
 export function decodeLoggedCommand(bytes: Uint8Array): Command {
   return decodeFor('log', bytes);
 }
@@ -397,6 +411,7 @@ interface CommandWithToken {
  * returned unchanged, without a token.
  */
 export function splitToken(bytes: Uint8Array): CommandWithToken {
+  // A quick test: byte 0 is the array header, and byte 1 the type number.
   if (bytes[1] === TOKEN_WRAPPER_TYPE) {
     const reader = new MsgpackReader(bytes, 'request');
     try {
@@ -434,6 +449,7 @@ export function typeOfNumber(number: number): CommandType | undefined {
   return TYPES[number];
 }
 
+/** The number of the oldest form that can express the command. */
 function typeNumberOf(command: Command): number {
   if (command.type === 'open-session' && command.principal) return OPEN_SESSION_WITH_PRINCIPAL;
   if (command.type === 'txn') return typeNumberOfTxn(command);
@@ -441,6 +457,7 @@ function typeNumberOf(command: Command): number {
     return LEASE_GRANT_WITH_ID;
   if (command.type === 'token-create' || command.type === 'token-update') {
     if (command.quota) return newestTypeNumber(command.type);
+    // Range permissions, roles (both in `more`) and passwords need the form of ROLES_VERSION.
     if (command.more ?? (command.type === 'token-create' && command.password))
       return typeNumberAt(command.type, ROLES_VERSION);
   }
@@ -458,7 +475,7 @@ function typeNumberOfTxn(command: TxnCommand): number {
   return number;
 }
 
-/** About how many bytes a command takes, without its numbers. */
+/** About how many bytes a command takes, without OVERHEAD_BYTES. Used only to size the buffer. */
 function payloadBytes(command: Command): number {
   switch (command.type) {
     case 'put':
@@ -485,6 +502,7 @@ function txn(clusterVersion: number): Codec<TxnCommand> {
       parts.write(out, command);
     },
     (reader) => ({ type: 'txn', origin: readOrigin(reader), ...parts.read(reader) }),
+    // The origin takes three values.
     3 + parts.width,
   );
 }
@@ -510,6 +528,7 @@ function inner(...forbiddenTypes: readonly Command['type'][]): Codec<Uint8Array>
     },
     (reader) => {
       const bytes = readInner(reader, forbiddenTypes);
+      // Decoded only to validate it.
       decodeFor(reader.purpose === 'log' ? 'log' : 'request', bytes);
       return bytes;
     },
@@ -539,7 +558,10 @@ function guardable(): Codec<GuardableCommand> {
   );
 }
 
-/** The command inside an `asked` command. It may be as long as any other, apart from the few bytes of the wrapper. */
+/**
+ * The command inside an `asked` command. Encoding skips the size check of `inner()`, because a replica wraps commands
+ * that a client has already sent, up to nearly the full request size.
+ */
 function wrapped(): Codec<Uint8Array> {
   return { ...inner('asked'), write: (out, bytes) => out.bin(bytes) };
 }

@@ -34,7 +34,11 @@ export const GUARDABLE_TYPES = [
   'auth-disable',
 ] as const;
 
-/** The origin of a command without a session. */
+/**
+ * An origin lets the state machine detect a retried write. It holds the client's session, the write's sequence number
+ * in that session, and the lowest sequence number whose response the client still awaits. This is the origin of a
+ * command without a session, which is not deduplicated.
+ */
 export const NO_ORIGIN: Origin = { session: 0, sequence: 0, lowestUnanswered: 0 };
 
 /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: no command may carry this key */

@@ -2,6 +2,10 @@
  * Reads a command's type, session and required cluster version without fully decoding it. Three types of command wrap
  * the bytes of another: `keyed` adds an idempotency key, `noted` an author and a reason, and `asked` the token that
  * submitted it.
+ *
+ * An encoded command is a MessagePack array: its type number, then its fields. Each type declares its `deduplication`:
+ * 'safe' (idempotent), 'session' (the first fields are the client's session and a sequence number, which identify a
+ * retry), or 'inner' (as for the wrapped command; `noted` and `asked`).
  */
 import { PRINCIPAL_BYTES_MAX, REASON_BYTES_MAX } from '../limits.js';
 import { MsgpackReader } from '../msgpack/msgpack-reader.js';
@@ -87,13 +91,17 @@ function nestedClusterVersion(bytes: Uint8Array): number {
   }
 }
 
-/** The bytes of the command inside one of these types. The reader has read the type. */
+/**
+ * The bytes of the command inside an `asked`, `keyed` or `noted` wrapper. `reader` is positioned after the type number.
+ * The lists name the types that may not be nested inside.
+ */
 function readInnerOf(name: Command['type'], reader: MsgpackReader): Uint8Array {
   if (name === 'asked') return readCommandWithToken(reader).command;
   if (name === 'keyed') {
     readIdempotencyKey(reader);
     return readInner(reader, ['keyed', 'asked']);
   }
+  // A `noted` command: skip its author and reason.
   reader.readStr('principal', PRINCIPAL_BYTES_MAX);
   reader.readStr('reason', REASON_BYTES_MAX);
   return readInner(reader, ['noted', 'keyed', 'asked']);

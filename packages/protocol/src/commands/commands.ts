@@ -2,6 +2,10 @@
  * The types of state machine commands and their results. A client encodes a command once, and those bytes go to the
  * log, to the other replicas and to the state machine. command-codec.ts defines the encoding, and packages/state
  * implements the commands.
+ *
+ * A client opens a *session* and numbers its writes in it. A command's `origin` holds the session and that number, so
+ * that a retry is applied only once. A *token* is kvd's equivalent of an etcd user: in the commands, `name` is its name
+ * and `token` is the hash of its secret. Type and field names are released and cannot change.
  */
 import type { ErrorCode } from '../errors.js';
 import type { TxnOperation, TxnOperationResult } from '../operations/operations.js';
@@ -78,7 +82,8 @@ export interface TxnCommand {
 
 /**
  * Applies `command` exactly once, under this origin, if the preconditions hold at its position in the log. The result
- * is that of a transaction, or else `applied`. The etcd API uses it where errors and headers must be exact.
+ * is a transaction result if `command` is a transaction, and otherwise has the type `applied`. kvd's etcd-compatible
+ * API uses this command where its errors and response headers must match etcd's exactly.
  */
 export interface GuardedCommand {
   readonly type: 'guarded';
@@ -100,7 +105,7 @@ export type GuardableCommand = Extract<UnguardedCommand, { readonly type: (typeo
 export interface ScheduleTime {
   readonly queue: string;
   readonly id: string;
-  /** 0: the schedule is new. */
+  /** 0 if the schedule is new, so that no run is due yet. */
   readonly atMs: number;
   readonly nextMs: number;
 }
@@ -150,7 +155,10 @@ type UnguardedCommand =
     }
   /** Compacts the history: discards old versions at or below `revision`. */
   | { readonly type: 'compact'; readonly revision: Revision }
-  /** The same, for the system keyspace only (system-keyspace.ts). "Programs" is its former name. */
+  /**
+   * The same, for the system keyspace only: the keys below `kvd/`, which hold queues, journals and locks. "Programs" is
+   * that keyspace's former name.
+   */
   | { readonly type: 'compact-programs'; readonly revision: Revision }
   /** Sets how much history the cluster keeps. 0: no bound of that kind. */
   | {
@@ -159,7 +167,7 @@ type UnguardedCommand =
       readonly keepRevisions: number;
       readonly keepMs: number;
     }
-  /** Sets how much of a journal the cluster keeps. 0: no bound of that kind. */
+  /** Sets how much of a journal (an append-only list of entries) the cluster keeps. 0: no bound of that kind. */
   | {
       readonly type: 'keep-journal';
       readonly origin: Origin;
@@ -168,9 +176,11 @@ type UnguardedCommand =
       readonly keepMs: number;
     }
   /**
-   * Queries the outcome of an operation. If it has not been applied yet, it never will be (PROTOCOL, "Exactly once").
+   * Queries the outcome of the write with this session and sequence number. If the write has not been applied yet, this
+   * query ensures that it never will be (PROTOCOL, "Exactly once").
    */
   | { readonly type: 'outcome'; readonly session: SessionId; readonly sequence: number }
+  /** Queries the outcome of the write with this idempotency key. */
   | { readonly type: 'keyed-outcome'; readonly idempotencyKey: Uint8Array }
   /** Applies `command` once for all requests with this idempotency key. `command` is not itself keyed. */
   | { readonly type: 'keyed'; readonly idempotencyKey: Uint8Array; readonly command: Uint8Array }
@@ -324,7 +334,7 @@ export type AuthCommand = Extract<
   }
 >;
 
-/** A permission change, as replicas report it in the event rights-changed. */
+/** A permission change, as replicas report it in the log event `rights-changed`. */
 export interface AuthChange {
   readonly what: AuthCommand['type'];
   /** The token that changed; empty: none. */
@@ -337,6 +347,9 @@ export interface AuthChange {
    * A human-readable description of all of the token's permissions from now on, or of the one permission of the role.
    */
   readonly rights?: string;
-  /** The token that requested the change. Empty if the request had no token, or came from the owner of a machine. */
+  /**
+   * The token that requested the change. Empty if the request had no token, or was an admin token recovery on a
+   * replica's machine.
+   */
   readonly by: string;
 }
