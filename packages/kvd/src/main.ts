@@ -1,6 +1,7 @@
 /**
- * The entry point of the `kvd` process, which runs one daemon: parses the command line, prints the ready line, handles
- * signals, and exits with the exit code. Users see no stack trace unless the log level is debug.
+ * The entry point of the `kvd` process, which runs one daemon (a replica with its storage and ports). It parses the
+ * command line, prints the ready line, handles signals, and exits with the exit code. Users see no stack trace unless
+ * the log level is debug.
  */
 import type { Daemon } from './daemon/daemon-types.js';
 import { startDaemon } from './daemon/daemon.js';
@@ -38,6 +39,7 @@ function stopOnSignal(log: DaemonLog, running: () => Daemon | null): void {
     const daemon = running();
     if (signals > 1 || daemon === null) {
       log.flush();
+      // 128 + the signal's number is the shell's convention for a process that a signal has killed.
       process.exit(signals > 1 ? 128 + number : EXIT.clean);
     }
     setTimeout(() => {
@@ -57,8 +59,8 @@ function stopOnSignal(log: DaemonLog, running: () => Daemon | null): void {
 }
 
 /**
- * Stops the daemon when stdin closes. Stdin is a pipe from the parent process, so it closes when the parent exits for
- * any reason.
+ * For --ephemeral, which tests use: stops the daemon when stdin closes. Stdin is a pipe from the parent process, so it
+ * closes when the parent exits for any reason.
  */
 function stopWhenStdinCloses(running: () => Daemon | null): void {
   process.stdin.on('error', () => undefined);
@@ -70,7 +72,9 @@ async function run(options: KvdOptions, version: string): Promise<ExitCode> {
   requireReplicaPlatform();
   const log = await createLog(options.logLevel, { replica: options.id });
   let daemon: Daemon | null = null;
+  // The daemon's dependencies (not network ports). `kvctl cluster` sets KVD_LOCAL_CLUSTER to its cluster's directory.
   const ports = { log, version, localCluster: process.env.KVD_LOCAL_CLUSTER ?? '' };
+  // With --ephemeral, the data directory is marked as disposable after startup, and deleted on exit.
   const ephemeralData = options.ephemeral ? new EphemeralData(options.dataDirectory) : null;
   exitOnUncaughtError(log);
   stopOnSignal(log, () => daemon);
@@ -85,6 +89,7 @@ async function run(options: KvdOptions, version: string): Promise<ExitCode> {
   ephemeralData?.writeMarker();
   if (ephemeralData !== null) stopWhenStdinCloses(() => daemon);
   let exitCode = await daemon.ended;
+  // If the daemon stopped for a reason that a restart fixes without an operator, restart it within this process.
   while (daemon.shouldRestart) {
     const restartOptions = daemon.restartOptions;
     // Until the replica is running again, a signal exits the process immediately.

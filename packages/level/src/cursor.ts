@@ -1,5 +1,6 @@
 /**
- * A cursor over a range at one revision, on which all iterators are built. The page size grows as it advances: an
+ * A cursor over a key range of the kvd cluster, on which all iterators of the Level adapter are built. It reads in
+ * pages, all at the same revision, so an iterator sees a consistent snapshot. The page size grows as it advances: an
  * iterator that is dropped after one entry costs little, and a long one needs few round trips.
  */
 import type { Entry } from '@kvd/client';
@@ -27,13 +28,16 @@ export class Cursor {
   #remaining: number;
   #generator: AsyncGenerator<Entry, void, void> | null = null;
 
+  /**
+   * `remote` is the connection to the cluster. `revision` is the revision to read at, which may still be on its way.
+   */
   constructor(remote: Remote, revision: Promise<number>, options: CursorOptions) {
     this.#remote = remote;
     this.#revision = revision;
     this.#options = options;
     this.#rest = options.range;
     this.#remaining = options.limit;
-    // take() throws the error. If it is never called, the rejection would be unhandled.
+    // If `revision` rejects, take() throws the error. This avoids an unhandled rejection if take() is never called.
     revision.catch(() => undefined);
   }
 
@@ -68,6 +72,7 @@ export class Cursor {
     this.#rest = isIn(range, target) ? fromBound(range, target, reverse) : { from: target, to: target };
   }
 
+  /** Yields the remaining entries as of revision `at`. The first page has room for at least `wanted` entries. */
   async *#pages(at: number, wanted: number): AsyncGenerator<Entry, void, void> {
     const { reverse, keysOnly, signal } = this.#options;
     let rest = this.#rest;

@@ -1,7 +1,7 @@
 /**
- * The database: implements abstract-level's private methods (https://github.com/Level/abstract-level,
- * "Private API") on top of a kvd client (remote.ts). Every read of more than one entry is made at one revision, which
- * provides the snapshot guarantee of Level.
+ * KvdLevel, a Level database that stores its data in a kvd cluster. It implements abstract-level's private methods
+ * (https://github.com/Level/abstract-level, "Private API") on top of a kvd client (remote.ts). Every read of more than
+ * one entry is made at one revision, which provides the snapshot guarantee of Level.
  */
 import { CONNECT_OPTIONS, type ConnectOptions } from '@kvd/client';
 import { checkValue } from '@kvd/protocol';
@@ -63,7 +63,12 @@ type BatchOperation =
  */
 export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, V> {
   readonly #connectOptions: ConnectOptions;
+  /** Adds the database's prefix to keys and ranges. */
   readonly #keyspace: Keyspace;
+  /**
+   * Ensures that a read does not see a later write. `read()` runs an operation that later writes wait for. `write()`
+   * waits for earlier reads. `track()` only makes close() wait for the operation.
+   */
   readonly #order = new OperationOrder();
   #remote: Remote | null = null;
 
@@ -80,10 +85,10 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
         permanence: true,
         signals: { iterators: true },
       },
-      // Hooks see all options except the location of the database.
+      // abstract-level passes these options on to users' hooks: all options except `endpoints` and `prefix`.
       others,
     );
-    // All other options belong to abstract-level, or are for hooks.
+    // Pick the options of the kvd client's connect(). The rest belong to abstract-level, or are for hooks.
     const known = Object.entries(others).filter(([name]) =>
       (CONNECT_OPTIONS as readonly string[]).includes(name),
     );
@@ -144,7 +149,8 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
   }
 
   /**
-   * Writes one transaction. A transaction changes a key once, so only the last operation on each key is sent.
+   * Writes one transaction. A kvd transaction may change each key only once, so only the last operation on each key is
+   * sent.
    */
   async _batch(operations: BatchOperation[]): Promise<void> {
     const writes = new Map<string, Write>();
@@ -160,6 +166,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
     const range = this.#keyspace.range(bounds);
     if (isEmpty(range)) return;
     await this.#order.track(async () => {
+      // Without a limit or snapshot, try one range deletion. It returns false if the range is too large for that.
       const isWholeRange = limit < 0 && !isSnapshotSet(snapshot);
       if (isWholeRange && (await this.#order.write(() => remote.deleteRange(range)))) return;
       const at = await this.#revision(snapshot);
@@ -173,7 +180,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
     const range = this.#keyspace.range(options);
     const order = { reverse, keysOnly: !values, limit: toLimit(limit), signal };
     const cursor = new Cursor(this.#connected(), this.#revision(snapshot, signal), { range, ...order });
-    // The cast is needed depending on what tsc has checked before this file.
+    // Whether tsc needs this cast depends on the order in which it checks files, so keep it even if it looks redundant.
     return new KvdIterator(this as AbstractLevel<Encoded, K, V>, options, cursor, this.#keyspace);
   }
 
@@ -191,6 +198,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
     return this.#order.read(() => remote.revision(signal));
   }
 
+  /** Runs `read` at the snapshot's revision. Without a snapshot it passes undefined, which reads the latest value. */
   #readOne<T>(snapshot: unknown, read: (revision: number | undefined) => Promise<T>): Promise<T> {
     if (!isSnapshotSet(snapshot)) return this.#order.read(() => read(undefined));
     return this.#order.track(async () => read(await KvdSnapshot.revisionOf(snapshot, this)));

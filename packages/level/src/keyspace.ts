@@ -1,8 +1,8 @@
 /**
- * Maps the keys and ranges of a database to those of the cluster, which begin with the database's prefix, and
- * back. Pure. In kvd a range includes its lower and excludes its upper bound, and keys have 1 to 4,096 bytes.
- * In Level each bound may be included or excluded and have any length. Each Level bound is therefore converted to the
- * next possible kvd key.
+ * Maps the keys and ranges of a Level database to those of the kvd cluster, and back. With the prefix `app/`, the Level
+ * key `a` is the cluster key `app/a`. No I/O. In kvd a range includes its lower and excludes its upper bound, and keys
+ * have 1 to 4,096 bytes. In Level each bound may be included or excluded and have any length. Each Level bound is
+ * therefore converted to the next possible kvd key.
  */
 import { checkKey, KEY_BYTES_MAX, prefixEnd } from '@kvd/protocol';
 import { concat, type Encoded, toBytes } from './bytes.js';
@@ -38,7 +38,7 @@ export class Keyspace {
     this.#whole = { from: this.#prefix, to: firstBeyond(this.#prefix) };
   }
 
-  /** @throws LevelError LEVEL_INVALID_KEY */
+  /** Returns the cluster key for a Level key. @throws LevelError LEVEL_INVALID_KEY */
   key(encoded: Encoded): Uint8Array {
     const key = this.locate(encoded);
     try {
@@ -59,7 +59,9 @@ export class Keyspace {
     return key.subarray(this.#prefix.length);
   }
 
-  /** gte wins over gt, and lte over lt, as in all Level databases. */
+  /**
+   * Converts Level's bounds to a range of cluster keys. gte wins over gt, and lte over lt, as in all Level databases.
+   */
   range({ gt, gte, lt, lte }: Bounds): Range {
     let { from, to }: { from: Uint8Array | null; to: Uint8Array | null } = this.#whole;
     if (gte !== undefined) from = firstFrom(this.locate(gte));
@@ -98,12 +100,13 @@ export function beyond(range: Range, key: Uint8Array, reverse: boolean): Range {
 
 /** The first possible key that is not below `bound`. Null when there is none. */
 function firstFrom(bound: Uint8Array): Uint8Array | null {
+  // A bound that is too long to be a key sorts after its own truncation, so take the first key after that.
   return bound.length <= KEY_BYTES_MAX ? bound : firstBeyond(bound.subarray(0, KEY_BYTES_MAX));
 }
 
 /** The first possible key above `bound`. Null when there is none. */
 function firstAfter(bound: Uint8Array): Uint8Array | null {
-  // No key is longer than this one, so no other key has it as a prefix.
+  // Normally the next key is `bound` plus a zero byte. At the maximum key length, no byte can be appended.
   if (bound.length >= KEY_BYTES_MAX) return firstBeyond(bound.subarray(0, KEY_BYTES_MAX));
   return concat(bound, Uint8Array.of(0));
 }
@@ -111,5 +114,6 @@ function firstAfter(bound: Uint8Array): Uint8Array | null {
 /** The first key after all that begin with `prefix`. Null when there is none. */
 function firstBeyond(prefix: Uint8Array): Uint8Array | null {
   const end = prefixEnd(prefix);
+  // prefixEnd() returns no bytes if the prefix is empty or consists only of 0xff bytes.
   return end.length === 0 ? null : end;
 }

@@ -1,8 +1,9 @@
 /**
  * Merges the slot timelines of several replicas: puts all times on one clock, so that no step precedes its cause.
  *
- * A timeline holds the times at which one replica saw each slot reach each stage (slot-times.ts). The replicas' clocks
- * differ, so the raw times could show a follower accepting a value before the leader proposed it. Used by GET
+ * A timeline holds the times at which one replica saw each log slot reach each stage: arrived, proposed, accepted,
+ * durable, chosen, applied. A step is one such event, such as "replica 2 accepted slot 7 at time t". The replicas'
+ * clocks differ, so the raw times could show a follower accepting a value before the leader proposed it. Used by GET
  * /v1/slots.
  */
 import { type SlotStage, StepOrder, type ReportedStep } from '@kvd/replica';
@@ -16,17 +17,22 @@ interface SlotQuery {
   readonly ballot: string | null;
 }
 
+/** The times, in ms, at which one slot reached each stage on one replica. Null for a stage without a record. */
 type Row = Record<SlotStage, number | null>;
 
+/** One replica's report, copied so that its times can be changed. Both arrays have one element for each slot. */
 interface ReplicaTimeline {
   readonly id: number;
+  /** Null if the replica did not respond. A row is null if the replica has no record of that slot. */
   readonly times: (Row | null)[] | null;
+  /** The ids of the replicas whose votes this replica, as leader, had counted when the slot was chosen. */
   readonly votes: SlotTimesReport['votes'];
 }
 
 interface StageStep extends ReportedStep {
   readonly type: SlotStage;
   readonly replica: number;
+  /** The position of the step's slot in the `slots` argument of alignTimelines(). */
   readonly index: number;
 }
 
@@ -46,7 +52,7 @@ const PREVIOUS_STAGE: Readonly<Record<SlotStage, SlotStage>> = {
   applied: 'chosen',
 };
 
-/** @param reports each replica's recorded times, in the order of `slots` */
+/** Returns a copy of `reports` with corrected times. Each report holds one replica's times, in the order of `slots`. */
 export async function alignTimelines(
   slots: readonly SlotQuery[],
   reports: readonly SlotTimesReport[],
@@ -63,6 +69,8 @@ export async function alignTimelines(
     slots.flatMap(({ slot }, index) => stepsOf(timeline, slot, leaders[index] ?? 0, index)).sort(byTime),
   );
   const rows = new Map(timelines.map(({ id, times }) => [id, times]));
+  // StepOrder emits each step after its causes, with a corrected time. It takes the current time only to give up
+  // waiting for a missing cause. Here all steps are added at time 0 and taken at Infinity, so that none waits.
   const order = new StepOrder<StageStep>();
   for (let from = 0; from < steps.length; from += BATCH_STEPS) {
     order.add(steps.slice(from, from + BATCH_STEPS), 0);
@@ -101,14 +109,17 @@ function dropStepsWithoutCause(timelines: readonly ReplicaTimeline[], leader: nu
   const hasUndurableVote = votes
     .map(rowOf)
     .some((voter) => voter !== null && voter.accepted !== null && voter.durable === null);
+  // A voter's report was taken before its vote was on disk, so the leader's `chosen` has no reported cause.
   if (hasUndurableVote) row.chosen = null;
   if (row.chosen !== null) return;
+  // If the leader has not seen the slot chosen, no replica may show it as chosen or applied.
   for (const { times } of timelines) {
     const other = times?.[index];
     if (other) Object.assign(other, { chosen: null, applied: null });
   }
 }
 
+/** Converts one replica's row for one slot into the steps that StepOrder takes. */
 function stepsOf(
   { id, times, votes }: ReplicaTimeline,
   slot: number,
@@ -124,9 +135,11 @@ function stepsOf(
     const at = Math.max(reportedMs, stageTimes[PREVIOUS_STAGE[type]] ?? 0);
     stageTimes[type] = at;
     const step = { type, at, replica: id, slot, index };
-    // Do not link a proposal of an earlier leader: the others last accepted a different value.
+    // An earlier leader's proposal gets no ballot, so that StepOrder does not treat it as the cause of the other
+    // replicas' steps. Those replicas last accepted a different proposal.
     if (type === 'proposed' && id !== leader) return [step];
     const countedVotes = type === 'chosen' ? votes[index] : null;
+    // The ballot only links the steps to the leader's proposal, so its counter is a placeholder.
     return [{ ...step, ballot: `0.${leader}`, ...(countedVotes && { votes: countedVotes }) }];
   });
 }

@@ -1,4 +1,9 @@
-/** Collects the last hour's statistics from all replicas for GET /v1/hour: requests, disk usage and incidents. */
+/**
+ * Builds the response of GET /v1/hour, which the web console charts. Each replica samples its own requests, disk usage
+ * and incidents (such as a time without a leader). The replica that gets the HTTP request asks the others for their
+ * samples. A row holds one replica's request counts and latencies for 15 seconds. Replicas exchange this data with
+ * `sendToHost`, a best-effort message to another replica's process, outside of Paxos.
+ */
 import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
 import type { Clock } from '../time/clock.js';
 import { HourStats, type HourJson, type HourRow, type HourSources, ROWS_PER_HOUR } from './hour-stats.js';
@@ -9,6 +14,7 @@ import { type Incident, IncidentHistory } from './incident-history.js';
 interface HourStatsCollectorSources extends HourSources {
   readonly replica: Pick<ReplicaApi, 'status' | 'sendToHost' | 'slowMs'>;
   readonly clock: Clock;
+  /** The current leader, and why it started its election. */
   readonly leadership: () => Leadership;
   readonly isDiskFull: () => boolean;
 }
@@ -25,7 +31,10 @@ const ROW_TOPIC = 'hour-row';
 const SAMPLE_MS = 1_000;
 /** The response is cached for this long, since computing a new one costs every replica some work. */
 const CACHE_MS = 2_000;
-/** The diagnostics of kvctl and the console use the same threshold. */
+/**
+ * The disk counts as slow while `slowMs`, the latency of log writes and event loop stalls, is above this. The
+ * diagnostics of kvctl and the console use the same threshold.
+ */
 const SLOW_DISK_MS = 200;
 /** A disk must be slow for this many consecutive samples, so that a short stall is not recorded as an incident. */
 const SLOW_SAMPLES = 5;
@@ -35,7 +44,9 @@ export class HourStatsCollector {
   readonly #stats: HourStats;
   readonly #incidents: IncidentHistory;
   readonly #scatterGather: ScatterGather<object, HourReport>;
+  /** Copies of the rows that the other replicas have sent, by replica id. */
   readonly #peerRows = new Map<number, readonly HourRow[]>();
+  /** The time since the last sample. */
   #sinceMs = 0;
   #cached: { readonly atMs: number; readonly response: Promise<object> } | null = null;
   #slowSamples = 0;
@@ -56,8 +67,8 @@ export class HourStatsCollector {
   }
 
   /**
-   * Takes a sample now instead of waiting for the interval. Also called when the leader changes, since most clusters
-   * elect a new one within a second.
+   * Takes a sample now instead of waiting for the interval. Also called when the leader changes, because most elections
+   * take less than SAMPLE_MS and would otherwise be missed.
    */
   onChange(): void {
     this.#sinceMs = 0;
@@ -73,6 +84,7 @@ export class HourStatsCollector {
       },
       nowMs(),
     );
+    // sample() returns true when a row was just completed. Send that row to the peers, unless it counts no requests.
     const row = this.#stats.sample() ? this.#stats.json.rows.at(-1) : undefined;
     if (row === undefined || row.changes + row.reads === 0) return;
     for (const { id, connected } of status.members)
@@ -97,7 +109,8 @@ export class HourStatsCollector {
   async #collect(): Promise<object> {
     const all = new Map(await this.#scatterGather.query({}));
     all.set(this.#sources.replica.status().id, this.#ownReport);
-    // The rows for requests that a replica served before it died or restarted.
+    // A replica that died or restarted has lost its rows. Use our copies of the rows that are older than the first row
+    // it reports now, or all copies if it reports none.
     const lostRows = [...this.#peerRows].flatMap(([id, rows]) =>
       rows.filter(({ at }) => at < (all.get(id)?.rows[0]?.at ?? Number.POSITIVE_INFINITY)),
     );

@@ -46,11 +46,18 @@ export interface HourSources {
 
 export class HourStats {
   readonly #sources: HourSources;
-  /** For each row: its index since 1970, the counts of writes, reads and failures, and the latency buckets. */
+  /**
+   * A ring buffer of rows. Each row holds its row number (its start time divided by SPAN_MS), the counts of writes,
+   * reads and failures, and then the latency buckets.
+   */
   readonly #rows: Float64Array;
+  /** How many numbers one row takes in `#rows`. */
   readonly #width: number;
+  /** A ring buffer of pairs: time in ms, free bytes. Time 0 marks an unused pair. */
   readonly #disk = new Float64Array(DISK_ROWS * 2);
+  /** The running totals when the last row was completed. A row stores the increase since then. */
   #previousCounts: RequestCounts;
+  /** The row number of the interval in progress. */
   #currentRow: number;
 
   constructor(sources: HourSources) {
@@ -81,6 +88,7 @@ export class HourStats {
         at,
         at + this.#width,
       );
+      // Another row number means that this position is unused, or is left over from an earlier hour.
       if (number === row) rows.push({ at: row * SPAN_MS, changes, reads, failed, times });
     }
     const freeBytes: [number, number][] = [];

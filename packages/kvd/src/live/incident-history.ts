@@ -1,6 +1,7 @@
 /**
  * The incident history (leader outages, unreachable members, disk problems) as this replica observed it, for diagnosis
- * after the fact. GET /v1/hour reports it.
+ * after the fact. GET /v1/hour reports it. The caller passes the current problems to sample() about once a second. An
+ * incident opens when a problem first appears in a sample, and closes when the problem is gone.
  */
 
 export interface Incident {
@@ -11,16 +12,19 @@ export interface Incident {
   readonly what: 'no-leader' | 'new-leader' | 'silent' | 'full-disk' | 'slow-disk' | 'started';
   /** The affected replica, or 0 for the whole cluster. */
   readonly replica: number;
+  /** When the incident began, in ms since 1970. */
   readonly at: number;
   /** When it ended, or null if it is ongoing. */
   until: number | null;
-  /** The leader afterward, and why it campaigned, if this replica knows. */
+  /** Set when a `no-leader` incident ends: the new leader. */
   leader?: number;
+  /** For `no-leader` and `new-leader`: why the new leader started its election. Empty if this replica does not know. */
   why?: string;
 }
 
 /** The problems at this moment. */
 export interface ProblemSnapshot {
+  /** The leader's id, or 0 if no leader is known. */
   readonly leader: number;
   /** Why the leader campaigned, if this replica knows. */
   readonly why: string;
@@ -31,7 +35,7 @@ export interface ProblemSnapshot {
 }
 
 const INCIDENTS_MAX = 200;
-/** A problem that recurs within this time counts as the same incident. */
+/** A problem that recurs within this time counts as the same incident, except for `no-leader`. */
 const MERGE_MS = 5_000;
 /** A grace period after startup, during which the replica has not yet connected to the others. */
 const STARTUP_GRACE_MS = 5_000;
@@ -59,12 +63,14 @@ export class IncidentHistory {
     if (leader !== 0 && this.#leader !== 0 && leader !== this.#leader)
       this.#add({ what: 'new-leader', replica: leader, at: nowMs, until: nowMs, why });
     this.#leader = leader;
+    // The current problems, as pairs of `what` and `replica`.
     const ongoing = [
       ...(current.leader === 0 ? [['no-leader', 0] as const] : []),
       ...current.disconnected.map((id) => ['silent', id] as const),
       ...(current.hasFullDisk ? [['full-disk', this.#self] as const] : []),
       ...(current.hasSlowDisk ? [['slow-disk', this.#self] as const] : []),
     ];
+    // For each problem, keep its incident open, reopen an incident that has just ended, or add a new incident.
     for (const [what, replica] of ongoing) {
       const latest = this.#incidents.findLast((each) => each.what === what && each.replica === replica);
       if (
@@ -74,6 +80,7 @@ export class IncidentHistory {
         latest.until = null;
       else this.#add({ what, replica, at: nowMs, until: null });
     }
+    // Close the incidents whose problem is gone.
     for (const incident of this.#incidents) {
       if (incident.until !== null) continue;
       if (ongoing.some(([what, replica]) => what === incident.what && replica === incident.replica)) continue;

@@ -4,14 +4,16 @@
  * subscriptions, which expire after a few seconds. So a replica records and sends nothing unless it has had a
  * subscriber recently.
  *
- * A replica publishes its status and its steps: the protocol events that step-recorder.ts records.
+ * A replica publishes four events: `replica` (its status and load), `steps` (protocol events such as a proposal or a
+ * vote), `elections` (the steps of its latest elections) and `lost` (how many steps it left out). Replicas exchange
+ * them with `sendToHost`, a best-effort message to another replica's process, outside of Paxos.
  */
 import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
 import type { Fields } from '../log/fields.js';
 import type { Clock, Timer } from '../time/clock.js';
 import type { StepRecorder } from './step-recorder.js';
 
-/** Receives the events. It must not block, and may drop what it cannot send. */
+/** The connection of one watcher. It must not block, and may drop events that it cannot send. */
 export interface LiveSink {
   send(event: string, json: string): void;
   end(code: string, message: string): void;
@@ -22,11 +24,13 @@ interface LiveHubPorts {
   readonly recorder: StepRecorder;
   readonly clock: Clock;
   readonly nowMs: () => number;
-  /** Returns the current contents of the `replica` event, without its leading fields. */
+  /** Returns the fields of this replica's `replica` event, except for `id` and `silent`, which the hub adds. */
   readonly describe: () => Fields;
 }
 
+/** How long new steps are collected before they are published as one batch. */
 const STEPS_MS = 100;
+/** The interval for publishing the status and renewing the subscriptions. */
 const STATUS_MS = 1_000;
 /** How long a replica keeps publishing its steps after one subscribe message. */
 const SUBSCRIPTION_TTL_MS = 3_500;
@@ -46,6 +50,7 @@ export class LiveHub {
   readonly #subscribers = new Map<number, number>();
   #stepsTimer: Timer | null = null;
   #statusTimer: Timer | null = null;
+  /** statusDigestOf() of the status that was published last. */
   #lastStatus = '';
 
   constructor(ports: LiveHubPorts) {
@@ -74,10 +79,11 @@ export class LiveHub {
       if (!this.#subscribers.has(from))
         this.#ports.replica.sendToHost(from, 'elections', Buffer.from(this.#elections));
       this.#subscribers.set(from, this.#ports.nowMs() + SUBSCRIPTION_TTL_MS);
+      // Nobody was watching until now, so the periodic publishing has to be started.
       if (isNew) this.#publishAndSubscribe();
       return;
     }
-    // An event must be one line.
+    // Pass a peer's event on to our watchers. Their stream is line-based, so an event with a newline is dropped.
     if (!FORWARDED_TOPICS.has(topic) || this.#sinks.size === 0 || body.includes(NEWLINE)) return;
     this.#lastSeenMs.set(from, this.#ports.nowMs());
     const json = Buffer.from(body.buffer, body.byteOffset, body.length).toString();
@@ -125,6 +131,7 @@ export class LiveHub {
       if (expiresAtMs < nowMs()) this.#subscribers.delete(id);
     recorder.isRecording = this.#isWatched;
     if (!this.#isWatched) {
+      // Discard the steps that nobody will receive.
       recorder.drain();
       return;
     }
@@ -142,6 +149,7 @@ export class LiveHub {
       const lastSeenMs = this.#lastSeenMs.get(id) ?? nowMs();
       this.#lastSeenMs.set(id, lastSeenMs);
       if (isSubscribed && nowMs() - lastSeenMs < SILENT_MS) continue;
+      // Tell the watchers that this peer is unreachable, or has sent nothing for SILENT_MS.
       const silent = JSON.stringify({ id, silent: true, status: null, load: null });
       for (const sink of this.#sinks) sink.send('replica', silent);
     }
@@ -172,7 +180,10 @@ export class LiveHub {
   }
 }
 
-/** The fields whose changes are published immediately. All others are published once a second. */
+/**
+ * Serializes the status fields whose changes are published right away, for comparison with the last published status.
+ * Changes of other fields are published once a second.
+ */
 function statusDigestOf({
   role,
   reason,

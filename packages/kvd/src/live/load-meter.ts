@@ -8,6 +8,7 @@ export interface Load {
   readonly cpu: number;
   readonly residentBytes: number;
   readonly diskFreeBytes: number;
+  /** The size of the files in the data directory. */
   readonly dataBytes: number;
   readonly requestsPerSecond: number;
   /**
@@ -25,11 +26,14 @@ export class LoadMeter {
   readonly #requests: () => number;
   readonly #size: DirectorySize;
   #readAtMs = performance.now();
+  /** The CPU time used as of the last reading. */
   #cpu = process.cpuUsage();
   #requestsBefore = 0;
   #writeStartMs: number | null = null;
+  /** The number of log writes completed since the last reading. `#writingMs` is their total duration. */
   #writes = 0;
   #writingMs = 0;
+  /** The mean duration from the last reading that saw any write. `#syncAtMs` is the time of that reading. */
   #syncMs = 0;
   #syncAtMs = 0;
 
@@ -40,6 +44,7 @@ export class LoadMeter {
     this.#size = new DirectorySize(directory);
   }
 
+  /** Called when a synced write of the Paxos log begins. */
   onWriteStart(): void {
     this.#writeStartMs = performance.now();
   }
@@ -51,6 +56,7 @@ export class LoadMeter {
     this.#writeStartMs = null;
   }
 
+  /** Returns the current load. Rates cover the time since the previous call. */
   read(): Load {
     const nowMs = performance.now();
     const seconds = Math.max(0.001, (nowMs - this.#readAtMs) / 1000);

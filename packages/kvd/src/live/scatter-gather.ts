@@ -1,4 +1,8 @@
-/** Scatter-gather: sends a query to the daemons of all other members, and waits briefly for their responses. */
+/**
+ * Scatter-gather: sends a query to all other replicas, and waits briefly for their responses. It also answers their
+ * queries. Used to collect diagnostics for GET /v1/hour and GET /v1/slots. The messages are JSON, and are sent with
+ * `sendToHost`: a best-effort message to another replica's process, outside of Paxos.
+ */
 import type { ReplicaApi } from '@kvd/replica';
 import type { Clock } from '../time/clock.js';
 
@@ -9,6 +13,7 @@ interface Topics {
 }
 
 interface PendingQuery<Response> {
+  /** The ids of the replicas that have not responded yet. */
   readonly missing: Set<number>;
   readonly responses: Map<number, Response>;
   readonly finish: () => void;
@@ -43,6 +48,7 @@ export class ScatterGather<Request extends object, Response extends object> {
     const id = this.#lastQueryId;
     const body = Buffer.from(JSON.stringify({ ...request, id }));
     const { id: self, members } = this.#replica.status();
+    // Sends the query. sendToHost() returns false if it could not send, and such members are not waited for.
     const recipients = members.filter(
       (member) => member.id !== self && this.#replica.sendToHost(member.id, this.#topics.request, body),
     );
@@ -68,6 +74,7 @@ export class ScatterGather<Request extends object, Response extends object> {
     } else if (topic === this.#topics.response) {
       const response = JSON.parse(Buffer.from(body).toString()) as Response & { readonly id: number };
       const pending = this.#pending.get(response.id);
+      // Ignore a response that is late, repeated, or from a replica that was not asked.
       if (pending?.missing.delete(from) !== true) return;
       pending.responses.set(from, response);
       if (pending.missing.size === 0) pending.finish();

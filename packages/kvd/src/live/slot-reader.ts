@@ -1,4 +1,7 @@
-/** Reads and summarizes the contents of slots from the log, omitting the values of keys. Used by GET /v1/slots. */
+/**
+ * Reads slots from this replica's Paxos log and summarizes them as JSON for GET /v1/slots. A slot usually holds a batch
+ * of client commands. The summaries omit the values that the commands write.
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { formatBallot, type LogEntry } from '@kvd/paxos';
 import { commandSummary, type JsonFields } from '@kvd/protocol';
@@ -24,8 +27,8 @@ export class SlotReader {
   }
 
   /**
-   * Returns the contents of each slot that is still in the log. A value received from another replica may be applied
-   * before it is written to the log; this waits for the write.
+   * Returns the contents of each slot that is still in the log. A chosen value that was received from another replica
+   * may be applied before it is written to the log. For such a slot, this method waits up to a second for the write.
    *
    * @param commandsMax the maximum number of commands reported per batch
    */
@@ -42,6 +45,7 @@ export class SlotReader {
       const isBeingWritten = this.#isBeingWritten(next);
       for await (const [slot, content] of this.#describe(next, throughSlot, commandsMax))
         contents.set(slot, content);
+      // At least one more slot was read, so go on without waiting.
       if (contents.size > next - fromSlot) continue;
       if (!isBeingWritten) break;
       polls += 1;
@@ -50,6 +54,7 @@ export class SlotReader {
     return contents;
   }
 
+  /** True if the slot is known to be chosen, but is not on this replica's disk yet. */
   #isBeingWritten(slot: number): boolean {
     const times = this.#times.timesOf(slot);
     return times !== null && times.chosen !== null && times.durable === null;
@@ -65,6 +70,7 @@ export class SlotReader {
         yield [slot, { slot, ballot: ballotText(ballot), value: value.type, commands: [], bytes: 0 }];
         continue;
       }
+      // A batch records the ballot of the leader that built it. That is the fallback if the log entry has no ballot.
       const { ballot: leader, commands, wallMs } = decodeBatch(value.bytes);
       const header = { slot, ballot: ballotText(ballot) ?? ballotText(leader), value: value.type };
       const summaries = commands.slice(0, commandsMax).map(commandSummary);
@@ -75,7 +81,10 @@ export class SlotReader {
     }
   }
 
-  /** Returns the slot that contains an operation, or null if it is not in the log. */
+  /**
+   * Searches the slots from `newest` back to `oldest` for a client's write. `operation` is the id of the write, made of
+   * its session and sequence number. Returns the slot, or null if the write is not found.
+   */
   async findSlotOf(operation: string, newest: number, oldest: number): Promise<number | null> {
     if (operation === '') return null;
     for (let through = newest; through >= oldest; through -= PAGE_SLOTS) {

@@ -1,6 +1,7 @@
 /**
- * Collects from all replicas the times at which a slot reached each stage (slot-times.ts), for GET /v1/slots. A replica
- * keeps the times of its latest slots only. One that does not respond in time is reported without times.
+ * Collects from all replicas the times at which a log slot reached each stage (arrived, proposed, accepted, durable,
+ * chosen, applied), for GET /v1/slots. A replica keeps the times of its latest slots only. A replica that does not
+ * respond in time is reported without times.
  */
 import type { ReplicaApi } from '@kvd/replica';
 import type { Clock } from '../time/clock.js';
@@ -10,11 +11,11 @@ import { type SlotTimes, STAGES, stageTimes, type StageTimes } from './slot-time
 /** One replica's data for the requested slots, in the order requested. */
 export interface SlotTimesReport {
   readonly id: number;
-  /** Null if the replica did not respond. */
+  /** Null if the replica did not respond. An element is null if the replica has no record of that slot. */
   readonly times: readonly (StageTimes | null)[] | null;
   /**
-   * For each slot, the votes that the replica had counted when it saw the slot chosen. Null if it was not the leader
-   * then, or does not report them.
+   * For each slot, the ids of the voters that this replica had counted when it saw the slot chosen. Null if this
+   * replica was not the leader then, or does not report votes.
    */
   readonly votes: readonly (readonly number[] | null)[];
 }
@@ -26,9 +27,11 @@ interface SlotTimesRequest {
 }
 
 interface SlotTimesResponse {
+  /** For each requested slot, its times as an array in the order of STAGES. */
   readonly times: readonly (readonly (number | null)[] | null)[];
   /** Absent in responses from release 0.1.0. */
   readonly votes?: readonly (readonly number[] | null)[];
+  /** The slot that produced the requested revision. Null if unknown, or if no revision was requested. */
   readonly slot: number | null;
 }
 

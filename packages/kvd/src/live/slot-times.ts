@@ -1,7 +1,8 @@
 /**
- * Records when the latest slots reached each stage on this replica, from the arrival of a request to apply. Recording
- * is always on, so it uses a flat ring buffer of numbers: a slot takes 72 bytes (a little more on the leader), and each
- * record costs one clock read.
+ * Records when the latest log slots reached each stage on this replica, for GET /v1/slots and the live view. The stages
+ * are: arrived (the slot's first request reached the leader), proposed, accepted, durable (on this replica's disk),
+ * chosen and applied. Recording is always on, so it uses a flat ring buffer of numbers with one row for each slot. A
+ * row takes 72 bytes (a little more on the leader), and each record costs one clock read.
  */
 import type { SlotStage } from '@kvd/replica';
 
@@ -11,7 +12,7 @@ export type StageTimes = Readonly<Record<SlotStage, number | null>>;
 const RING_SLOTS = 16_384;
 /** The number of columns in a row. */
 const WIDTH = 9;
-/** The column of each stage in a row. Column 0 holds the slot number. */
+/** The column of each stage in a row. Column 0 holds the slot number. A time of 0 means "not reached". */
 const COLUMNS: Readonly<Record<SlotStage, number>> = {
   arrived: 8,
   proposed: 1,
@@ -22,20 +23,23 @@ const COLUMNS: Readonly<Record<SlotStage, number>> = {
 };
 /** The column of the state's revision after the slot, plus one. 0 means unknown. */
 const REVISION_COLUMN = 6;
-/** The column of the sampling decision: 0 not decided, 1 sampled, 2 not sampled. */
+/**
+ * The column that says whether the live view, which samples under load, shows this slot's events: 0 not decided, 1
+ * sampled, 2 not sampled.
+ */
 const SAMPLED_COLUMN = 7;
 /** The names of the stages, in the order in which they come. */
 export const STAGES = ['arrived', 'proposed', 'accepted', 'durable', 'chosen', 'applied'] as const;
 
 export class SlotTimes {
   readonly #rows = new Float64Array(RING_SLOTS * WIDTH);
-  /** For each row, the votes that this replica had counted when the slot was chosen. */
+  /** By row offset: the ids of the voters that this replica, as leader, had counted when the slot was chosen. */
   readonly #votes = new Map<number, readonly number[]>();
 
-  /** @param revision the state's revision after the slot is applied */
+  /** Records that `slot` reached `stage`. `revision`, given with `applied`, is the store's revision after the slot. */
   mark(stage: SlotStage, slot: number, atMs: number, revision?: number): void {
     const row = this.#rowFor(slot);
-    // A later leader proposes the slot again. That does not change when it was chosen.
+    // A later leader may propose a chosen slot again. Keep the times from when the slot was first chosen.
     if (stage === 'accepted' && this.#rows[row + COLUMNS.chosen] !== 0) return;
     if (stage === 'durable' && this.#rows[row + COLUMNS.durable] !== 0) return;
     // Accepted again, at a higher ballot: what is on disk is the old value.
@@ -84,13 +88,14 @@ export class SlotTimes {
 
   /** The slot that produced a revision, or null if unknown. */
   slotOf(revision: number): number | null {
+    // Find the lowest slot that ended at `revision` or later. The column holds revision + 1, hence `>`.
     let found: number | null = null;
     for (let row = 0; row < this.#rows.length; row += WIDTH) {
       const slot = this.#rows[row] ?? 0;
       if ((this.#rows[row + REVISION_COLUMN] ?? 0) > revision && (found === null || slot < found))
         found = slot;
     }
-    // A slot's revisions begin after the last revision of the previous slot.
+    // That slot produced `revision` only if the previous slot is known to have ended at a lower revision.
     const before = found === null ? null : this.revisionOf(found - 1);
     return before !== null && before < revision ? found : null;
   }
@@ -102,11 +107,13 @@ export class SlotTimes {
     return this.#rows[index] === 1;
   }
 
+  /** Returns the offset of the slot's row in `#rows`, or null if the slot has no row. */
   #find(slot: number): number | null {
     const row = (slot % RING_SLOTS) * WIDTH;
     return slot > 0 && this.#rows[row] === slot ? row : null;
   }
 
+  /** Returns the offset of the slot's row. If another slot occupies that row, the row is cleared and reused. */
   #rowFor(slot: number): number {
     const row = (slot % RING_SLOTS) * WIDTH;
     if (this.#rows[row] !== slot) {

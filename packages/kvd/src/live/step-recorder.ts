@@ -1,19 +1,20 @@
 /**
- * Records this replica's protocol steps (trace events such as a proposal, a vote or an apply) while the live view has
- * watchers. The stage times of the latest slots are always recorded.
+ * Records this replica's protocol steps (trace events such as a proposal, a vote or an apply) for the live view (GET
+ * /v1/live). Steps are buffered only while a client is watching, and live-hub.ts collects them with drain(). Even
+ * without watchers, it records when the latest slots were proposed, chosen, applied and so on (`times`).
  *
- * Under load it samples only some requests and slots, but records every step of those. So if a slot lacks the step
- * `durable`, it is not on disk; the step was not dropped.
+ * Under load it samples only some requests and slots, but it records every step of a sampled one. So if a sampled slot
+ * lacks the step `durable`, that slot is really not on disk yet.
  */
 import type { JsonFields } from '@kvd/protocol';
 import { type Recorder, type SlotStage, type Step, stepJson } from '@kvd/replica';
 import { SlotTimes } from './slot-times.js';
 
-/** The maximum numbers of requests and steps recorded between two calls of drain(). */
+/** The maximum numbers of requests, slots and steps recorded between two calls of drain(). */
 interface RecorderLimits {
   readonly requests: number;
   readonly slots: number;
-  /** Bounds the steps of elections, and of the few requests and slots that have many steps. */
+  /** A cap on all steps. It matters during elections, and when a sampled request or slot has unusually many steps. */
   readonly steps: number;
 }
 
@@ -28,19 +29,21 @@ const LIMITS: RecorderLimits = { requests: 20, slots: 32, steps: 1_000 };
 
 interface RecordedSteps {
   readonly steps: readonly JsonFields[];
-  /** The number of requests, and of steps of slots, that were dropped. */
+  /** How much was left out: each unsampled request counts once, and so does each dropped step. */
   readonly lost: number;
 }
 
 export interface Leadership {
   /** 0 if no leader is known. */
   readonly leader: number;
+  /** When this replica learned of the leader, in ms since 1970. */
   readonly since: number;
   /** Why the leader campaigned. Empty on other replicas, since only the leader knows. */
   readonly why: string;
 }
 
 export class StepRecorder implements Recorder {
+  /** Set by live-hub.ts while a client is watching. */
   isRecording = false;
   readonly times = new SlotTimes();
   leadership: Leadership = { leader: 0, since: 0, why: '' };
@@ -52,10 +55,13 @@ export class StepRecorder implements Recorder {
   #elections: JsonFields[] = [];
   #dropped = 0;
   #hasNotified = false;
+  /** The number of requests seen since drain(). */
   #requests = 0;
+  /** The number of slots sampled since drain(). */
   #slots = 0;
   /** One slot in this many is reported. A power of two, so that all replicas mostly choose the same slots. */
   #stride = 1;
+  /** The number of slots seen since drain(), sampled or not. */
   #slotsSeen = 0;
 
   /** @param onNewSteps called when the first new data becomes available after drain() */
@@ -66,6 +72,7 @@ export class StepRecorder implements Recorder {
     this.#limits = limits;
   }
 
+  /** Called once for each request. Only the first requests after each drain() are sampled. */
   shouldSampleRequest(): boolean {
     this.#requests += 1;
     if (this.#requests <= this.#limits.requests) return true;
@@ -73,6 +80,7 @@ export class StepRecorder implements Recorder {
     return false;
   }
 
+  /** Records that a slot reached a stage. `revision` is the store's revision after the slot was applied. */
   mark(stage: SlotStage, slot: number, revision?: number, atMs = this.#nowMs()): void {
     this.times.mark(stage, slot, atMs, revision);
   }
@@ -112,6 +120,7 @@ export class StepRecorder implements Recorder {
   /** Returns what has happened since the last call. */
   drain(): RecordedSteps {
     const drained = { steps: this.#steps, lost: this.#dropped };
+    // Choose the smallest stride at which as many slots as were just seen would stay within the limit.
     while (this.#slotsSeen > this.#limits.slots * this.#stride) this.#stride *= 2;
     while (this.#stride > 1 && this.#slotsSeen * 2 <= this.#limits.slots * this.#stride) this.#stride /= 2;
     this.#steps = [];

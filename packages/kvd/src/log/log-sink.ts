@@ -45,8 +45,8 @@ export class LogSink {
   }
 
   /**
-   * Writes the buffered lines before the process exits. Gives up quickly if the reader is not consuming. A write
-   * already in progress on the thread pool is completed as the process exits.
+   * Writes the buffered lines before the process exits. Gives up quickly if the reader is not consuming. Bytes already
+   * handed to fs.write() are not written again here: that write completes as the process exits.
    */
   flush(): void {
     const deadlineMs = performance.now() + FLUSH_MS;
@@ -58,6 +58,7 @@ export class LogSink {
         rest = rest.subarray(writeSync(this.#fd, rest));
       } catch (error) {
         if (!wouldBlock(error) || performance.now() > deadlineMs) return;
+        // A synchronous sleep, because the event loop will not run again.
         Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, FLUSH_RETRY_MS);
       }
     }
@@ -93,6 +94,7 @@ export class LogSink {
     if (this.#current !== null) return this.#writeCurrent();
     const dropped = this.#dropped;
     this.#dropped = 0;
+    // The callback logs a line, which may itself start the next write. Hence the check of `#current` after it.
     if (dropped > 0) this.#onRecovered(dropped);
     if (this.#current === null) this.#writeNext();
   };
@@ -102,7 +104,7 @@ export class LogSink {
       setTimeout(this.#writeCurrent, RETRY_MS).unref();
       return;
     }
-    // The disk is full, or the reader is gone. The next line tries again.
+    // The disk is full, or the reader is gone. Drop these lines. The next call of write() tries again.
     for (const byte of this.#current as Buffer) if (byte === NEWLINE) this.#dropped += 1;
     this.#current = null;
   }

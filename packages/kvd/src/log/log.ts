@@ -12,7 +12,7 @@ export interface DaemonLog {
   flush(): void;
 }
 
-/** @param level a pino level, or `silent` */
+/** `level` is a pino level, or `silent`. `bindings` are fields added to every line, such as the replica's id. */
 export async function createLog(
   level: string,
   bindings: Readonly<Record<string, unknown>>,
@@ -34,7 +34,10 @@ export async function createLog(
   return { logger, flush: () => sink.flush() };
 }
 
-/** Pipes never block in Node.js. A terminal does after Ctrl-S, so it is reopened in non-blocking mode. */
+/**
+ * Returns a file descriptor for stderr that does not block. Node.js makes pipes non-blocking already. A terminal blocks
+ * after Ctrl-S, so it is reopened in non-blocking mode.
+ */
 function openNonBlockingStderr(): number {
   if (!process.stderr.isTTY) return STDERR;
   try {
@@ -45,12 +48,15 @@ function openNonBlockingStderr(): number {
 }
 
 async function prettyLines(): Promise<(line: string) => string> {
-  // In the bundle (scripts/bundle.mjs) it has no named exports.
+  // In the bundle (scripts/bundle.mjs) pino-pretty has no named exports.
   const { default: pretty } = await import('pino-pretty');
   return pretty.prettyFactory({ colorize: true, ignore: 'replica' });
 }
 
-/** Writes the events of replica, store and transport as log lines. `event` is their stable name. */
+/**
+ * Returns a Trace, the logging interface of replica, store and transport, that writes to `logger`. The field `event` of
+ * each line holds the event's stable name.
+ */
 export function traceTo(logger: Logger): Trace {
   return {
     event(level, name, fields) {

@@ -1,6 +1,6 @@
 /**
- * Measures event loop lag using the daemon's ticks. perf_hooks.monitorEventLoopDelay has its own timer, which would
- * wake up an idle process.
+ * Measures event loop lag for the metrics, as the lateness of the periodic timer (tick) that drives the replica.
+ * perf_hooks.monitorEventLoopDelay has its own timer, which would wake up an idle process.
  */
 // Not a named import: a runtime without createHistogram must get as far as the platform check in platform.ts.
 import * as perfHooks from 'node:perf_hooks';
@@ -24,7 +24,7 @@ export class LoopLag {
   #previous: perfHooks.RecordableHistogram = perfHooks.createHistogram();
   #windowAtMs: number;
 
-  /** `onLag` gets every delay. */
+  /** `onLag` is called with each measured delay, in seconds. */
   constructor(onLag: (seconds: number) => void = () => undefined, nowMs = performance.now()) {
     this.#onLag = onLag;
     this.#sampledAtMs = nowMs;
@@ -40,6 +40,7 @@ export class LoopLag {
       this.#current.reset();
       this.#windowAtMs = nowMs;
     }
+    // The histogram rejects values below 1.
     this.#current.record(Math.max(1, Math.round(lagMs * NANOSECONDS_PER_MS)));
     this.#onLag(lagMs / 1e3);
   }

@@ -1,6 +1,7 @@
 /**
- * The Prometheus metrics served at /metrics. Each daemon has its own registry, so that several can run in one process.
- * Values that change often are counted in plain numbers. Values owned by other components are read at each scrape.
+ * The Prometheus metrics served at /metrics. Each replica has its own registry, so that several replicas can run in one
+ * process. Counters that change often are kept in plain numbers, and copied to prom-client at each scrape. Values owned
+ * by other components are read at each scrape.
  *
  * The etcd API port serves a separate page, with the names that etcd's dashboards and alerts use.
  */
@@ -19,19 +20,21 @@ import type { ByteTotals } from './socket-bytes.js';
 /** Values that are read at each scrape. */
 export interface MetricSources {
   readonly status: () => ReplicaStatus;
+  /** How often fault injection ("chaos", the --chaos-* flags) has stopped a Paxos role of this replica. */
   readonly chaosKills: () => number;
+  /** The number of HTTP requests in flight. */
   readonly httpRequests: () => number;
   /** The traffic of WebSocket clients. */
   readonly clients: () => ByteTotals & { readonly connections: number };
   readonly peers: () => readonly PeerStats[];
-  /** The value of ReplicaApi.slowMs. */
+  /** How slow this replica is: the latency of its synced log writes, or its longest recent event loop stall. */
   readonly slowMs: () => number;
   /** The lag of the event loop in the last minute or two. */
   readonly recentLag: () => LagSeconds;
   readonly diskSpace: () => DiskSpace;
-  /** Undefined on a witness, which has no keys. */
+  /** The number of keys. Undefined on a witness, a replica that votes but stores no keys. */
   readonly keys?: () => number;
-  /** Returns null if no other replica has reported its time. */
+  /** How far this machine's clock is ahead of the others. Null if no other replica has reported its time. */
   readonly clockOffsetMs: () => number | null;
   /** The traffic on the etcd API port, or undefined if there is no such port. */
   readonly etcdBytes: () => ByteTotals | undefined;
@@ -39,7 +42,10 @@ export interface MetricSources {
   readonly tls?: () => TlsStatus;
 }
 
-/** A value, or nested readings keyed by the values of the next label. Undefined counts as 0. */
+/**
+ * What a metric's `read` function returns: a value, or one level of nested objects for each label. With the labels
+ * `peer direction`, `{ 2: { in: 5 } }` becomes `{peer="2",direction="in"} 5`. Undefined counts as 0.
+ */
 type Reading = number | boolean | undefined | { readonly [label: string]: Reading };
 
 /**
@@ -48,8 +54,10 @@ type Reading = number | boolean | undefined | { readonly [label: string]: Readin
  */
 type MetricDefinition = readonly [names: string, help: string, read: (status: ReplicaStatus) => Reading];
 
+/** The values of the label of `kvd_role`. `founding` means that the replica is bootstrapping a new cluster. */
 const ROLES = ['leader', 'follower', 'candidate', 'learner', 'witness', 'founding', 'stopped'];
 const MEMBER_ROLES = ['voter', 'learner', 'witness'];
+/** The two stores of a replica: the Paxos log, and the state (the keys that result from applying the log). */
 const PARTS = ['log', 'state'];
 const SLOWNESS_HELP = 'Latency of synced log writes, including event loop stalls';
 const BUSIEST_HELP = 'per second of the five busiest tokens on this replica';
@@ -73,6 +81,7 @@ export class Metrics {
     'etcd_disk_backend_commit_duration_seconds',
     'Latency of synced flushes of the state',
   );
+  /** Totals since startup: leader changes, elections won, log entries and bytes written, and failures by store. */
   readonly #counts = { leaders: 0, elections: 0, entries: 0, bytes: 0, failures: { log: 0, state: 0 } };
   /** The status of the replica at this scrape. */
   #scrapedStatus: ReplicaStatus;
@@ -286,6 +295,7 @@ export class Metrics {
     this.#register(
       [this.#etcdRegistry],
       [
+        // Where a help text below is the name of a kvd metric, the etcd metric has the same value as that metric.
         ['etcd_server_id server_id', 'Always 1', () => ({ [replicaId.toString(16)]: 1 })],
         ['etcd_server_has_leader', '1 when a leader is known', (status) => status.leader !== 0],
         ['etcd_server_is_leader', '1 if this replica is the leader', (status) => status.leader === status.id],
@@ -348,7 +358,7 @@ export class Metrics {
     this.#lags.observe(seconds);
   }
 
-  /** Renders the metrics page of a port. */
+  /** Renders the metrics page of kvd's own port, or of the etcd API port. */
   text(port: 'own' | 'etcd' = 'own'): Promise<string> {
     this.#scrapedStatus = this.#status();
     return (port === 'own' ? this.#registry : this.#etcdRegistry).metrics();
@@ -376,6 +386,7 @@ export class Metrics {
   #register(registers: Registry[], rows: readonly MetricDefinition[]): void {
     for (const [names, help, read] of rows) {
       const [name = '', ...labelNames] = names.split(' ');
+      // Flattens nested readings. collect() resets the metric first, so inc() sets the value, even of a counter.
       const emit = (reading: Reading, labels: readonly string[]): void => {
         if (typeof reading === 'object')
           for (const [label, each] of Object.entries(reading)) emit(each, [...labels, label]);
@@ -396,6 +407,7 @@ export class Metrics {
   }
 }
 
+/** Returns a `read` function that reports `field` for each of the busiest auth tokens. `heldBack` means throttled. */
 function byToken(field: 'requestsPerSecond' | 'bytesPerSecond' | 'heldBack'): MetricDefinition[2] {
   return ({ busiest = [] }) => Object.fromEntries(busiest.map((usage) => [usage.token, usage[field]]));
 }

@@ -1,13 +1,16 @@
 /**
- * Counts and times the requests to a replica, by type and result. It sits on the hot path between every client
- * connection and the replica, so it stores only two numbers per request and allocates no object. prom-client's own
- * histogram would sort and join label names on every call.
+ * Counts and times the requests to a replica, by type and result, for the histogram `kvd_request_seconds`. RequestMeter
+ * wraps the replica: it notes when each request arrives, and intercepts the response on its way to the client's
+ * ReplySink (the object that receives the responses for one connection). This is the hot path, so it stores only two
+ * numbers per request and allocates no object. prom-client's own histogram would sort and join label names on every
+ * call.
  */
 import { performance } from 'node:perf_hooks';
 import { NO_TOKEN, type Request, type Response, type TokenId } from '@kvd/protocol';
 import type { ReplicaApi, ReplySink } from '@kvd/replica';
 import { Histogram } from 'prom-client';
 
+/** The values of the label `type`: the request types of the client protocol. `mutate` is any write. */
 const TYPES = [
   'mutate',
   'get',
@@ -40,6 +43,7 @@ const HELP = 'Latency of client requests on this replica, from arrival to respon
 
 type LabelName = 'type' | 'result';
 
+/** The histogram for one combination of type and result. */
 interface Series {
   readonly labels: Readonly<Record<LabelName, string>>;
   /** The count of each bucket. The last one counts the requests above the last bound. */
@@ -86,6 +90,7 @@ class RequestHistogram extends Histogram<LabelName> {
     );
   }
 
+  /** `type` and `result` are indexes into TYPES and RESULTS. */
   record(type: number, result: number, seconds: number): void {
     const series = this.#series[type * RESULTS.length + result];
     if (series === undefined) return;
@@ -159,6 +164,7 @@ export class RequestMeter implements Pick<ReplicaApi, 'request' | 'dropRequests'
     this.#replica.request(timed, requestId, request);
   }
 
+  /** Abandons one request of a client, or all of its requests if `requestId` is omitted. They are not counted. */
   dropRequests(sink: ReplySink, requestId?: number): void {
     const timed = this.#sinks.get(sink);
     if (timed === undefined) return;
@@ -168,8 +174,9 @@ export class RequestMeter implements Pick<ReplicaApi, 'request' | 'dropRequests'
   }
 }
 
-/** Reads the time only once per turn of the event loop, because one frame carries many requests. */
+/** Reads the time only once per turn of the event loop, because one WebSocket frame carries many requests. */
 class CachedClock {
+  /** The cached time in microseconds, or 0 if the clock has to be read again. */
   #now = 0;
   readonly #invalidate = (): void => {
     this.#now = 0;
@@ -184,14 +191,17 @@ class CachedClock {
   }
 }
 
-/** Times the requests of one client. Request ids are consecutive, so the low bits of an id serve as its table index. */
+/**
+ * Wraps one client's ReplySink to time its requests. Two parallel arrays, whose length is a power of two, form a table
+ * of the requests in flight. Request ids are consecutive, so the low bits of an id serve as its index.
+ */
 class TimedSink implements ReplySink {
   readonly #sink: ReplySink;
   readonly #histogram: RequestHistogram;
   readonly #clock: CachedClock;
   /** The request id + 1 at each index, or 0 if the entry is free. */
   #ids = new Float64Array(CAPACITY_MIN);
-  /** Microseconds at arrival * TYPE_COUNT + type. */
+  /** Two values packed into each number: (arrival time in microseconds) * TYPE_COUNT + (index into TYPES). */
   #startTimes = new Float64Array(CAPACITY_MIN);
 
   constructor(sink: ReplySink, histogram: RequestHistogram, clock: CachedClock) {
@@ -247,7 +257,7 @@ class TimedSink implements ReplySink {
   }
 }
 
-/** The index into RESULTS. */
+/** Returns the index into RESULTS: 0 ok, 1 refused, 2 unknown. A write whose result is an error counts as refused. */
 function resultOf(response: Response): number {
   if (response.type === 'error') return response.outcome === 'unknown' ? 2 : 1;
   return response.type === 'result' && response.result.type === 'error' ? 1 : 0;

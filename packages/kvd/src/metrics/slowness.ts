@@ -41,8 +41,8 @@ export class Slowness {
   }
 
   /**
-   * Each write is weighted by the time since the previous one, so that a burst of writes counts only in proportion to
-   * its duration.
+   * Adds the write's latency to the moving average. Each write is weighted by the time since the previous one, so that
+   * a burst of writes counts only in proportion to its duration.
    */
   onWriteEnd(nowMs: number): void {
     if (this.#writeStartMs === null) return;
@@ -75,8 +75,8 @@ export class Slowness {
 }
 
 /**
- * Calls `report` with the slowness several times a second. It is driven by the daemon's ticks, because a timer of its
- * own would wake up the process.
+ * Calls `report` with the slowness several times a second. The replica's periodic timer (tick) calls sample(), because
+ * a separate timer would wake up an idle process more often.
  */
 export class SlownessMeter {
   readonly #slowness = new Slowness(performance.now());

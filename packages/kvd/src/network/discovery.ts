@@ -1,6 +1,7 @@
 /**
- * Cluster discovery: asks other replicas which cluster they belong to and who its members are. The responses only
- * determine which replicas to connect to. The authoritative membership is in the log.
+ * Cluster discovery: asks other replicas which cluster they belong to and who its members are. A starting replica uses
+ * it for --join, and to check --peers. The responses only determine which replicas to connect to. The authoritative
+ * membership is in the log.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { errorMessage, foundingMembers, matchesMembers } from '@kvd/protocol';
@@ -19,6 +20,7 @@ const MEMBERS_TIMEOUT_MS = 10_000;
 /** The fields of GET /v1/status that are needed. */
 const STATUS = v.object({
   clusterId: v.pipe(v.string(), v.regex(/^([0-9a-f]{32})?$/, 'is not a cluster id')),
+  // `ready` is described in DiscoveredCluster. `clusterId` is empty while the replica belongs to no cluster.
   ready: v.optional(v.boolean(), false),
   members: v.array(
     v.object({
@@ -36,13 +38,18 @@ export interface DiscoveredCluster {
   /** Whether the responding replica knows a leader with a quorum. */
   readonly ready: boolean;
   readonly members: readonly (PeerAddress & {
+    /** Identifies the member's data directory. It changes when the member loses its disk. */
     readonly incarnation: string;
+    /** Whether the responding replica is connected to this member. */
     readonly connected: boolean;
     readonly role: string;
   })[];
 }
 
-/** Polls until some replica knows the cluster. Each distinct problem is logged once. */
+/**
+ * Polls, without a time limit, until a replica at one of `addresses` reports its cluster. Each distinct problem is
+ * logged once. `certificates` is null without TLS.
+ */
 export async function findCluster(
   addresses: readonly string[],
   trace: Trace,
@@ -54,8 +61,9 @@ export async function findCluster(
 }
 
 /**
- * Whether `peers` are the current members. Queries all replicas except this one, which has been offline. Also returns
- * false if none of them can say in time.
+ * Whether `peers`, the list from --peers, names the cluster's current members. It asks the other replicas in the list,
+ * because this replica has been offline and its own log may be outdated. Also returns false if none of them gives a
+ * definite answer in time.
  */
 export async function matchesCurrentMembers(
   peers: readonly FoundingMember[],
@@ -65,6 +73,8 @@ export async function matchesCurrentMembers(
 ): Promise<boolean> {
   const addresses = peers.filter(({ id }) => id !== self).map(({ address }) => address);
   const list = foundingMembers(formatPeers(peers));
+  // A match counts from any replica. A mismatch counts only from a ready replica, since others may be out of date. Null
+  // means "ask again".
   const decide = ({ members, ready }: DiscoveredCluster): boolean | null =>
     matchesMembers(
       list,
@@ -75,7 +85,7 @@ export async function matchesCurrentMembers(
   return matches === true;
 }
 
-/** Polls with exponential backoff until `decide` returns a result for the response. Returns null on timeout. */
+/** Polls with exponential backoff until `decide` returns something other than null. Returns null on timeout. */
 async function pollUntil<T>(
   addresses: readonly string[],
   trace: Trace,
@@ -99,8 +109,8 @@ async function pollUntil<T>(
 }
 
 /**
- * Queries all addresses in parallel. Returns null if none knows the cluster, or if they belong to different clusters.
- * `onProblem` receives every problem.
+ * Queries all addresses in parallel. Returns one response, preferably from a ready replica. Returns null if no replica
+ * belongs to a cluster, or if they belong to different clusters. `onProblem` receives every problem.
  */
 export async function queryAll(
   addresses: readonly string[],
@@ -128,7 +138,7 @@ export async function queryAll(
   return clusters.find(({ ready }) => ready) ?? clusters[0] ?? null;
 }
 
-/** @throws Error if the replica does not know the cluster */
+/** Queries one replica. @throws Error if it does not respond properly, or belongs to no cluster yet */
 export async function queryCluster(
   address: string,
   certificates: Certificates | null,

@@ -4,7 +4,11 @@ import type { HostPort } from '../options/addresses.js';
 import type { TlsSettings } from '../tls/tls-settings.js';
 import { isLoopback } from './loopback.js';
 
-/** Returns a warning about the address that a replica is bound to, or an empty string. */
+/**
+ * Returns a warning about the address that a replica is bound to, or an empty string. "It" in the warning is the
+ * replica. `needsToken` means that authentication is enabled. `tls` is null without TLS; its mode `accept` also allows
+ * plaintext connections.
+ */
 export function exposureOf(
   bound: HostPort,
   tls: Pick<TlsSettings, 'mode' | 'clients'> | null,

@@ -1,8 +1,9 @@
 /**
- * Periodically polls the other replicas for their wall-clock time, the size of their state, and their log readers. Data
- * safety does not depend on it. The times detect clock skew, which would put wrong timestamps in the history. The size
- * is used to estimate how long a snapshot transfer will take. The readers determine how much log is retained for an
- * archiver that may connect here next.
+ * Periodically polls the other replicas for their wall-clock time, the size of their state, and the positions of log
+ * readers. A log reader is an archiver: a backup process that copies the Paxos log through any one replica. Data safety
+ * does not depend on this polling. The times reveal clock skew, which would put wrong timestamps in the history of
+ * keys. The size is used to estimate how long a snapshot transfer will take. The positions tell this replica how much
+ * log to retain, in case an archiver connects here next.
  */
 import type { LogReaders, ReaderReport } from '../archive/log-readers.js';
 import type { Clock, Timer } from '../time/clock.js';
@@ -10,8 +11,9 @@ import type { Clock, Timer } from '../time/clock.js';
 interface PeerPollerPorts {
   /** The replicas that are connected now. */
   readonly peers: () => readonly number[];
+  /** Sends a best-effort message to another replica's process, outside of Paxos. */
   readonly sendToHost: (to: number, topic: string, body: Uint8Array) => boolean;
-  /** The size of the local state. */
+  /** The size of this replica's key-value data, or 0 until it has been measured. */
   readonly stateBytes: () => number;
   readonly readers: LogReaders;
   readonly clock: Clock;
@@ -56,7 +58,7 @@ export class PeerPoller {
     this.#timer = this.#ports.clock.after(delayMs, () => {
       this.#poll();
       const sizes = [...this.#samples.values()].map(({ stateBytes }) => stateBytes);
-      // Poll again soon if a size is missing: it is measured in the background, after the first request for it.
+      // Poll again soon if a size is missing. A peer reports 0 at first, while it measures its size in the background.
       this.start(sizes.length === 0 || sizes.includes(0) ? FAST_POLL_MS : POLL_MS);
     });
   }
@@ -68,6 +70,7 @@ export class PeerPoller {
   /** How far this clock is ahead of the cluster's median clock, or null if no peer has responded. */
   get clockOffsetMs(): number | null {
     if (this.#samples.size === 0) return null;
+    // The 0 stands for this replica's own clock. `medians` is the middle value, or the two middle values.
     const sorted = [0, ...[...this.#samples.values()].map(({ offsetMs }) => offsetMs)].sort((a, b) => a - b);
     const middle = sorted.length / 2;
     const medians = sorted.slice(Math.ceil(middle) - 1, Math.floor(middle) + 1);
@@ -96,6 +99,7 @@ export class PeerPoller {
       } = JSON.parse(Buffer.from(body).toString()) as PollResponse;
       const now = nowMs();
       readers.merge(reportedReaders);
+      // As in NTP, assume that the peer read its clock halfway through the round trip.
       if (now - askedMs <= ROUND_TRIP_MS_MAX)
         this.#samples.set(from, { stateBytes: bytes, offsetMs: (askedMs + now) / 2 - wallMs });
     }

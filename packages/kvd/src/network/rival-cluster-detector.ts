@@ -1,8 +1,8 @@
 /**
  * Detects that this replica has bootstrapped a new cluster by mistake, although it is a member of another one. That
- * happens when a single replica founds a cluster, the cluster grows, and the founder then loses its disk. If it is
- * restarted with --peers while the others are down, it cannot know about them. They later connect to it, expecting
- * their member at that id and address.
+ * happens when a single replica bootstraps a cluster, the cluster grows, and that first replica then loses its disk. If
+ * it is restarted with its original --peers, which lists only itself, while the others are down, it cannot know about
+ * them. They later connect to it, expecting their member at that id and address.
  *
  * Rule: it yields (shuts down, to rejoin the other cluster) only if it is the sole member of its cluster, and the other
  *   cluster has a leader and is missing this member.
@@ -26,7 +26,7 @@ export class RivalClusterDetector {
 
   constructor(private readonly ports: RivalClusterDetectorPorts) {}
 
-  /** Called when a replica of another cluster has connected to this one as one of its members. */
+  /** Called when a replica of another cluster has connected, expecting this replica to be a member of that cluster. */
   async onRivalConnected({ address, clusterId }: PeerHandshake): Promise<void> {
     const { id, members } = this.ports.status();
     if (this.#isQuerying || members.length !== 1) return;

@@ -1,6 +1,6 @@
 /**
- * Parses HOST:PORT, the list ID=HOST:PORT,… of --peers, and the list HOST:PORT,… of --join. Pure: it resolves
- * no names. Errors name the part that is wrong.
+ * Parses HOST:PORT, the list ID=HOST:PORT,… of --peers, and the list HOST:PORT,… of --join. No I/O: host names are not
+ * resolved. Errors name the part that is wrong.
  */
 import { ADDRESS_BYTES_MAX, MEMBERS_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
 
@@ -16,14 +16,14 @@ export interface PeerAddress {
   readonly address: string;
 }
 
-/** A founding member (etcd: a member of the initial cluster), as --peers lists it. */
+/** An initial member of a cluster, as --peers lists it. A witness votes but stores no keys. */
 export interface FoundingMember extends PeerAddress {
   readonly role: 'voter' | 'witness';
 }
 
 /**
- * The placeholder address of a replica that opens no port, as an embedded one may. RFC 2606 reserves the name, so no
- * host can ever have it.
+ * The placeholder address of a replica that opens no port, such as one embedded in an application. RFC 2606 reserves
+ * the name, so no host can ever have it.
  */
 export const NO_ADDRESS = 'none.invalid:1';
 
@@ -55,14 +55,15 @@ export function formatAddress({ host, port }: HostPort): string {
 }
 
 /**
- * Returns why no client can connect to an address, as the end of a sentence, or null if clients can. The parser accepts
- * such addresses, because data directories of earlier versions may contain them.
+ * Returns why no client can connect to an address, as the end of a sentence, or null if clients can. parseAddress()
+ * accepts such addresses, because data directories of earlier versions may contain them.
  */
 export function unreachableReasonOf(address: string): string | null {
   const { host } = parseAddress(address);
   const [, zone] = host.split('%');
   if (zone !== undefined) return `%${zone} is a zone id, which is valid on one machine only`;
   if (URL.canParse(`http://${address}/`) && !host.includes('..')) return null;
+  // URL parsers treat a host whose last label is a decimal or hexadecimal number as an IPv4 address.
   return /(^|\.)(\d+|0x[\da-f]*)\.?$/i.test(host)
     ? `a host that ends in a number must be an IPv4 address, and "${host}" is not`
     : `"${host}" is not a host name`;
@@ -112,7 +113,8 @@ export function parsePeers(text: string): FoundingMember[] {
 }
 
 /**
- * Parses `2=127.0.0.1:25001,3=127.0.0.1:25002` and sorts the entries by id.
+ * Parses --dial, which overrides the addresses of peers, such as `2=127.0.0.1:25001,3=127.0.0.1:25002`. Sorts the
+ * entries by id.
  * @throws Error naming the entry that is malformed or given twice
  */
 export function parseDial(text: string): PeerAddress[] {

@@ -7,9 +7,10 @@ import yargs from 'yargs';
 
 const HELP_COLUMNS = 80;
 const MAIN_GROUP = 'Options:';
-/** The rate for -f without a number. */
+/** -f is short for --chaos-fail-rate, the probability of an injected failure. This is its value without a number. */
 const DEFAULT_FAIL_RATE = 0.25;
 
+/** Returns the heading under which --help lists an option. */
 function groupOf(name: OptionName): string {
   if (name.startsWith('chaos-')) return 'Fault injection, for tests:';
   return TUNING.includes(name) ? 'Tuning:' : MAIN_GROUP;
@@ -28,14 +29,17 @@ const TUNING: readonly OptionName[] = [
   'snapshot-slots',
 ];
 
-/** Returns the text of each given flag, or the text of --help or --version. @throws StartError (exit 2) */
+/**
+ * Returns a map from the name of each given flag to its unparsed value. For --help or --version, returns the text to
+ * print instead. Throws a StartError (exit code 2) for bad usage.
+ */
 export async function readFlags(
   argv: readonly string[],
   version: string,
 ): Promise<Map<string, string> | string> {
   let parser = withPlainHelp(yargs())
     .scriptName('kvd')
-    // English in every locale, because half of the text is ours.
+    // English in every locale, because yargs would translate only its own messages and not kvd's.
     .locale('en')
     .usage(
       '$0 --id N --data DIRECTORY --peers ID=HOST:PORT,…\n' +
@@ -69,6 +73,7 @@ export async function readFlags(
     .strict()
     .wrap(HELP_COLUMNS)
     .exitProcess(false);
+  // Every flag is read as a string, and options.ts converts it. A `switch` is a boolean flag, which needs no value.
   for (const name of OPTION_NAMES) {
     parser = parser.option(name, {
       type: 'string',
@@ -91,6 +96,7 @@ export async function readFlags(
   const flags = new Map<string, string>();
   for (const name of [...OPTION_NAMES, 'config']) {
     const rawValue = parsed[name];
+    // yargs returns an array for a repeated flag. Only list options may be repeated.
     const value = Array.isArray(rawValue) && isList(name) ? rawValue.join(',') : rawValue;
     if (Array.isArray(value)) throw badUsage(`--${name} is given ${value.length} times`);
     if (typeof value === 'string') flags.set(name, value);

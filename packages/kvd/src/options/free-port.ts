@@ -11,8 +11,8 @@ interface RawOption {
 }
 
 /**
- * Finds the options that give this replica port 0, and returns them by name with a free port substituted. All get the
- * same port.
+ * Finds the options that give this replica port 0, and returns their new values by name, all with the same free port.
+ * `sourceOf` returns the unparsed value of an option.
  */
 export async function withFreePort(
   sourceOf: (name: string) => RawOption | undefined,
@@ -21,6 +21,7 @@ export async function withFreePort(
     const value = sourceOf(name)?.value;
     return typeof value === 'string' ? value : '';
   };
+  // Matches this replica's entry in --peers if its port is 0, such as `2=host:0`. Group 1 is all before the port.
   const peersEntryPattern = new RegExp(`((?:^|,)\\s*${Number(sourceOf('id')?.value)}=[^,]*:)0(?=[,/]|$)`);
   const optionsWithPortZero = OWN_ADDRESS.filter((name) => textOf(name).endsWith(':0'));
   const isInPeers = peersEntryPattern.test(textOf('peers'));

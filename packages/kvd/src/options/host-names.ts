@@ -1,6 +1,6 @@
 /**
  * Parses host names and page origins in the form that browsers use, for the `Host` and `Origin` headers and the options
- * --allow-host and --allow-origin. Pure.
+ * --allow-host and --allow-origin. No I/O.
  */
 const HOST_NAME = /^[a-z0-9_]([a-z0-9_.-]*[a-z0-9_])?$/;
 

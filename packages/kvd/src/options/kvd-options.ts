@@ -4,14 +4,17 @@ import type { TlsSettings } from '../tls/tls-settings.js';
 import type { FoundingMember, HostPort, PeerAddress } from './addresses.js';
 import type { OptionValue } from './option-table.js';
 
+/** Fault injection for tests (the --chaos-* flags). */
 export interface ChaosSettings {
   /** The probability that a Paxos role (acceptor, learner or proposer) fails, at each interval. */
   readonly failRate: number;
   readonly intervalMs: number;
+  /** How long a failed role stays down. */
   readonly downMs: number;
   readonly roles: readonly PaxosRole[];
 }
 
+/** The port that serves the etcd v3 API. */
 export interface EtcdOptions {
   readonly listen: HostPort;
   /** The HOST:PORT advertised to clients. */
@@ -21,13 +24,13 @@ export interface EtcdOptions {
 export interface KvdOptions {
   readonly id: number;
   /**
-   * The founding members, sorted by id. Null when not given, as for a replica that joins, or whose data
-   * directory was used before.
+   * The initial members of the cluster (--peers), sorted by id. Null when not given, as for a replica that joins, or
+   * whose data directory was used before.
    */
   readonly peers: readonly FoundingMember[] | null;
   /**
-   * HOST:PORT of the replicas to query for the membership, excluding this one. Null if this replica founds the cluster
-   * or does not need discovery.
+   * HOST:PORT of the replicas to query for the membership, excluding this one. Null if this replica bootstraps the
+   * cluster or does not need discovery.
    */
   readonly join: readonly string[] | null;
   /** The address to bind, or null for this replica's own address. */
@@ -38,19 +41,20 @@ export interface KvdOptions {
   readonly etcd: EtcdOptions | null;
   /** Addresses of other replicas that override those in the log. */
   readonly dialOverrides: readonly PeerAddress[];
-  /** Host names accepted in requests over loopback, in addition to the replica's own. */
+  /** Host names accepted in the `Host` header of requests over loopback, in addition to the replica's own. */
   readonly allowHosts: readonly string[];
-  /** Origins whose pages may use this replica. */
+  /** Origins whose web pages may send requests to this replica (CORS). */
   readonly allowOrigins: readonly string[];
   /** Whether this replica is a witness, which votes but stores no keys. Null means as stored in the data directory. */
   readonly witness: boolean | null;
   readonly dataDirectory: string;
   /** Null without TLS. */
   readonly tls: TlsSettings | null;
+  /** The period of the timer that drives heartbeats and timeouts. */
   readonly tickMs: number;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
-  /** How members that lost their disk are readmitted. */
+  /** Whether a member that lost its disk becomes a voter again automatically, or only by `kvctl member readmit`. */
   readonly readmit: 'auto' | 'manual';
   /** How long a leader may be much slower than the others before it transfers leadership. 0: no limit. */
   readonly slowLeaderMs: number;
@@ -60,13 +64,17 @@ export interface KvdOptions {
   readonly alpha: number;
   /** The FOUNDING_OPTIONS that were given explicitly at this start. */
   readonly foundingOptions: ReadonlyMap<FoundingOption, number>;
+  /** How many log slots the leader may propose at the same time. */
   readonly inFlightSlots: number;
+  /** The most bytes of commands in one slot. `batchCommands` limits their number. */
   readonly batchBytes: number;
   readonly batchCommands: number;
   /** The number of applied slots that the log retains. */
   readonly snapshotSlots: number;
+  /** How long, and up to what size, old revisions of keys are retained. */
   readonly history: HistoryBounds;
   readonly logLevel: OptionValue<'log-level'>;
+  /** Whether to write an audit log line for each read by a client. */
   readonly logReads: boolean;
   /** For tests: the data is deleted when the replica exits. */
   readonly ephemeral: boolean;
@@ -75,6 +83,6 @@ export interface KvdOptions {
   readonly chaosSeed: number | null;
 }
 
-/** Options that take effect only when a cluster is founded. */
+/** Options that take effect only when a cluster is bootstrapped. */
 export const FOUNDING_OPTIONS = ['alpha', 'accept-quorum'] as const;
 export type FoundingOption = (typeof FOUNDING_OPTIONS)[number];

@@ -1,10 +1,10 @@
-/** Validates the options that depend on each other. Every error is a StartError (exit 2). */
+/** Validates the command-line options of kvd that depend on each other. Every error is a StartError (exit code 2). */
 import { whyInvalid } from '@kvd/paxos';
 import { badUsage } from '../process/exit-codes.js';
 import { formatPeers, formatAddress, type FoundingMember } from './addresses.js';
 import type { KvdOptions } from './kvd-options.js';
 
-/** Checks options that depend on each other. */
+/** `alpha` is the delay, in slots, after which a membership change takes effect. It limits the slots in flight. */
 export function checkCombinations(options: KvdOptions): void {
   const { tickMs, heartbeatMs, electionTimeoutMs, alpha, inFlightSlots } = options;
 
@@ -28,6 +28,7 @@ function checkUsage(condition: boolean, message: string): void {
   if (!condition) throw badUsage(message);
 }
 
+/** Checks the options of a replica that bootstraps a cluster with --peers. A witness votes but stores no keys. */
 function checkFounding(
   { id, join, witness, alpha, acceptQuorum }: KvdOptions,
   peers: readonly FoundingMember[],
@@ -48,10 +49,12 @@ function checkFounding(
     address,
     role,
   }));
+  // Validate the would-be first configuration. Fields that are not known yet have empty placeholders.
   const reason = whyInvalid({ clusterId: '', alpha, replaces: 0, members, acceptQuorum });
   checkUsage(reason === '', `invalid initial cluster configuration: ${reason}`);
 }
 
+/** Checks the options of a replica that joins a cluster. An `acceptQuorum` of 0 means that the flag was not given. */
 function checkJoining({ address, listen, acceptQuorum }: KvdOptions, join: readonly string[]): void {
   checkUsage(
     join.length > 0,

@@ -62,6 +62,7 @@ export interface OptionSpec<T = unknown> {
 const LOG_LEVELS = ['trace', 'debug', 'info', 'warn', 'error', 'fatal', 'silent'] as const;
 export const PAXOS_ROLES: readonly PaxosRole[] = ['acceptor', 'learner', 'proposer'];
 
+/** An integer option from `min` to `max`. Without `defaultValue`, `defaultDescription` is shown in --help. */
 function integer(
   describe: string,
   min: number,
@@ -116,7 +117,7 @@ function parsed<T>(
 
 const file = (describe: string): OptionSpec<string> => parsed(describe, 'the path of a file', parsePath);
 
-/** An address that others connect to. */
+/** An option for an address that others connect to. */
 const advertised = (describe: string, defaultDescription: string): OptionSpec<HostPort> =>
   parsed(
     describe,
@@ -179,6 +180,10 @@ function parsePath(text: string): string {
 
 export const CHAOS_MS_MAX = 3_600_000;
 
+/**
+ * The options by flag name. The numbers passed to integer() are the minimum, the maximum and the default. In the help
+ * texts, to "found" a cluster is to bootstrap it, and a slot is a position in the Paxos log.
+ */
 export const OPTION_TABLE = {
   id: integer('set the id of this replica, unique in the cluster', 1, REPLICA_ID_MAX),
   data: parsed('store the data in this directory', 'the path of a directory', parsePath),
@@ -342,7 +347,7 @@ export function isList(name: string): boolean {
   return table[name]?.kind === 'list';
 }
 
-/** The default as a user would write it, or empty. */
+/** The default as a user would write it, without JSON's quotes and brackets. Empty if there is no default. */
 function defaultText(name: OptionName): string {
   const { defaultValue }: OptionSpec = OPTION_TABLE[name];
   return defaultValue === undefined ? '' : JSON.stringify(defaultValue).replaceAll(/["[\]]/g, '');
@@ -351,6 +356,7 @@ function defaultText(name: OptionName): string {
 /** The help text of an option: its description, allowed range and default. */
 export function helpText(name: OptionName): string {
   const { describe, allowed, defaultDescription }: OptionSpec = OPTION_TABLE[name];
+  // Extracts "1 to 1000" from "an integer from 1 to 1000".
   const [, range] = /from (.*)/.exec(allowed) ?? [];
   const defaultValue = defaultDescription ?? defaultText(name);
   return [

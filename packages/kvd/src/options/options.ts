@@ -37,8 +37,9 @@ type OptionValues = { [N in OptionName]?: OptionValue<N> };
 
 const CONFIG_BYTES_MAX = 1024 * 1024;
 /**
- * The default intervals. They shrink if the election timeout, or the heartbeat interval, is set lower. Every tick wakes
- * up an idle replica.
+ * The default intervals. A shorter election timeout shortens both, and a shorter heartbeat shortens the tick. The tick
+ * is the timer that drives heartbeats and timeouts. It is no shorter by default because each tick wakes up an idle
+ * replica.
  */
 const HEARTBEAT_MS = 100;
 const TICK_MS = 50;
@@ -74,8 +75,10 @@ export async function parseCommandLine(
  * @throws StartError (exit 2)
  */
 export async function readOptions(sourceOf: (name: string) => OptionSource | undefined): Promise<KvdOptions> {
+  // New values for the address options in which port 0 was replaced by a free port.
   const ports = await withFreePort(sourceOf);
   const values: OptionValues = {};
+  // The explicitly given options that apply only when a cluster is bootstrapped. They cause a warning if ignored.
   const foundingOptions = new Map<FoundingOption, number>();
   for (const name of OPTION_NAMES) {
     const value = ports.get(name);
@@ -84,7 +87,7 @@ export async function readOptions(sourceOf: (name: string) => OptionSource | und
     const foundingOption = FOUNDING_OPTIONS.find((option) => option === name);
     if (foundingOption !== undefined && source !== undefined)
       foundingOptions.set(foundingOption, required(values, foundingOption));
-    // A small --alpha on its own must not be rejected, so it caps the default of --in-flight-slots.
+    // --in-flight-slots must not exceed --alpha. Lower its default, so that giving only a small --alpha is no error.
     if (name === 'in-flight-slots' && source === undefined) {
       values[name] = Math.min(required(values, name), required(values, 'alpha'));
     }
@@ -102,6 +105,7 @@ function fromText(name: string, text: string): string | number | boolean {
     case 'number':
       return /^-?\d+(\.\d+)?$/.test(text) ? Number(text) : text;
     case 'switch':
+      // A flag without a value means true. Any other text is left for the schema to reject.
       return text === '' || text === 'true' ? true : text === 'false' ? false : text;
     case 'text':
     case 'list':
@@ -142,6 +146,7 @@ function readConfig(path: string): Map<string, OptionSource> {
   return config;
 }
 
+/** Stores the validated value of an option in `values`, or its default if `source` is undefined. */
 function assignValue<N extends OptionName>(
   values: OptionValues,
   name: N,
@@ -155,6 +160,7 @@ function assignValue<N extends OptionName>(
   const result = v.safeParse(spec.schema, source.value);
   if (!result.success) {
     const issue = result.issues[0];
+    // A `raw_transform` issue comes from one of kvd's own parsers, whose message is meant for the user.
     const reason =
       issue.type === 'raw_transform' ? `${issue.message}` : `not ${JSON.stringify(source.value)}`;
     throw badUsage(`--${name} must be ${spec.allowed}: ${reason} (${source.origin})`);
@@ -212,7 +218,7 @@ function toOptions(values: OptionValues, foundingOptions: KvdOptions['foundingOp
   return options;
 }
 
-/** A fraction of `ms`, capped at `msMax`, so that a user who shortens one interval need not shorten the others. */
+/** Returns `ms / parts`, capped at `msMax`, so that a user who shortens one interval need not shorten the others. */
 function fractionOf(ms: number, parts: number, msMax: number): number {
   return Math.max(1, Math.min(msMax, Math.floor(ms / parts)));
 }
@@ -225,7 +231,10 @@ function required<N extends OptionName>(values: OptionValues, name: N): NonNulla
   return value;
 }
 
-/** This replica's address as given at this start. --listen is used only if no other option specifies it. */
+/**
+ * This replica's address as given at this start. It is --advertise, else the replica's entry in --peers, else (only
+ * with --join) --listen. Null if none of them gives an address.
+ */
 function addressOf({ advertise, listen, peers, join }: OptionValues, id: number): string | null {
   const ownEntry = peers?.find((peer) => peer.id === id);
   if (advertise !== undefined) return formatAddress(advertise);
@@ -268,6 +277,10 @@ function tlsOf(values: OptionValues): TlsSettings | null {
   throw badUsage(`--${first} requires ${missing.join(' and ')}`);
 }
 
+/**
+ * Whether this replica is a witness, which votes but stores no keys. Null if none of --witness, --peers and --join
+ * says, so that the role stored in the data directory applies.
+ */
 function witnessOf({ witness = false, peers, join }: OptionValues, id: number): boolean | null {
   const ownEntry = peers?.find((peer) => peer.id === id);
   if (ownEntry !== undefined) return witness || ownEntry.role === 'witness';

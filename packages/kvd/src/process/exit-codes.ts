@@ -6,7 +6,7 @@
 export const EXIT = {
   clean: 0,
   /**
-   * Invalid flags, environment or configuration file, or a list of founding members that differs from the stored one.
+   * Invalid flags, environment or configuration file, or a --peers list that differs from the stored one.
    */
   badUsage: 2,
   /** The data directory belongs to another replica or cluster, has a newer format, or is locked. */

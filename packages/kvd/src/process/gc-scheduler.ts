@@ -1,7 +1,8 @@
 /**
  * Triggers garbage collection so that memory is released soon after use. V8 collects only when its heap grows, so it
  * would otherwise retain the buffers of large values, which are off-heap, and everything that a burst of requests left
- * behind.
+ * behind. A check runs every second, and collects in two cases: when off-heap buffers take much memory, and when the
+ * process has become idle after its memory grew.
  */
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
@@ -9,9 +10,12 @@ import { MIB } from '../options/units.js';
 import { type Clock, every, type Timer } from '../time/clock.js';
 
 const CHECK_MS = 1_000;
-/** This much growth since the last collection justifies another one. */
+/** Collect when the off-heap buffers have grown by this much since the last collection. */
 const GROWTH_BYTES = 128 * MIB;
-/** After this many checks another collection may help, since what was live at the last one may be garbage now. */
+/**
+ * While the buffers stay above GROWTH_BYTES, collect again even without growth, because buffers that were live may be
+ * garbage now. The wait is from CHECKS_MIN to CHECKS_MAX checks.
+ */
 const CHECKS_MIN = 3;
 const CHECKS_MAX = 600;
 /** A collection pauses the process for about 1 ms per MiB of heap. For a larger heap, the decision is left to V8. */
@@ -22,7 +26,10 @@ const IDLE_CPU_FRACTION = 0.2;
 const IDLE_CHECKS = [5, 70];
 /** When idle, this much growth since the last collection justifies another one. */
 const IDLE_GROWTH_BYTES = 32 * MIB;
-/** After a burst most of the heap is garbage, which adds nothing to the pause. */
+/**
+ * The heap limit for a collection when idle. It is higher because after a burst most of the heap is garbage, which adds
+ * nothing to the pause.
+ */
 const IDLE_HEAP_BYTES_MAX = 4 * HEAP_BYTES_MAX;
 
 export function scheduleGarbageCollection(clock: Clock): Timer {
@@ -30,6 +37,7 @@ export function scheduleGarbageCollection(clock: Clock): Timer {
   setFlagsFromString('--expose-gc');
   const collect = runInNewContext('gc') as () => void;
   const checkIdle = collectWhenIdle(collect);
+  /** The smallest size of the off-heap buffers since the last collection. */
   let baselineBytes = 0;
   let checks = 0;
   /** Doubled after a collection that freed little and was not triggered by growth. */
@@ -50,7 +58,7 @@ export function scheduleGarbageCollection(clock: Clock): Timer {
   });
 }
 
-/** Returns the function to call on each check. */
+/** Returns a function to call on each check. It collects if the process is idle and its memory has grown. */
 function collectWhenIdle(collect: () => void): () => void {
   let baseline = process.memoryUsage();
   let cpu = process.cpuUsage();
@@ -58,6 +66,7 @@ function collectWhenIdle(collect: () => void): () => void {
   return () => {
     const { user, system } = process.cpuUsage(cpu);
     cpu = process.cpuUsage();
+    // CPU times are in microseconds.
     idleChecks = user + system < IDLE_CPU_FRACTION * CHECK_MS * 1_000 ? idleChecks + 1 : 0;
     if (!IDLE_CHECKS.includes(idleChecks)) return;
     const now = process.memoryUsage();

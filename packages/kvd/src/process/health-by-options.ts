@@ -1,5 +1,6 @@
 /**
- * Runs a health check against kvd, finding its address as kvd does: from its flags, environment and configuration file.
+ * Sends the HTTP request of the Docker health check (health.ts). It finds kvd's address as kvd itself does: from its
+ * flags, environment and configuration file.
  */
 import { httpGet } from '../network/http-get.js';
 import { formatAddress, type HostPort, isWildcard, parseAddress } from '../options/addresses.js';

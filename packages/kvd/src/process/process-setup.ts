@@ -8,8 +8,8 @@ import type { DaemonLog } from '../log/log.js';
 export const STOP_DEADLINE_MS = 4_800;
 
 /**
- * V8 marks the whole heap when heap and external buffers have grown to a few times the live heap. Here the
- * live heap is small and large data lies in buffers, so without this V8 would mark several times a second
+ * V8 starts a full garbage collection when heap and off-heap buffers have grown by a multiple of the live heap. kvd's
+ * live heap is small and its large values are in buffers, so with the default V8 would collect several times a second
  * when values are large.
  */
 const HEAP_GROWING_PERCENT = 400;

@@ -1,10 +1,11 @@
 /**
- * A client session that the daemon holds on behalf of its HTTP clients, used for HTTP writes without an
- * Idempotency-Key. A write with a sequence number in a session can be retried safely when the leader fails, because it
- * is applied at most once (safety rule S8), so HTTP clients get a response even across a leader change.
+ * A client session that the server holds on behalf of its HTTP clients, for writes without an Idempotency-Key header. A
+ * session numbers its writes, and the replicas retain each result until the session acknowledges it. So a write can be
+ * retried when the leader fails, and is still applied at most once (safety rule S8 in PROTOCOL.md). HTTP clients
+ * therefore get a response even across a leader change.
  *
- * Writes are numbered like those of clients (session.ts), but the replica does the retrying. No client can ask about
- * these numbers later, so a number counts as acknowledged as soon as its request has ended.
+ * Writes are numbered as in kvd's client library (session.ts), but here the replica does the retrying. No client can
+ * ask about these numbers later, so a number counts as acknowledged as soon as its request has ended.
  */
 import {
   encodeCommand,
@@ -22,8 +23,8 @@ import type { Socket } from 'node:net';
 import { onClientDisconnect } from './client-disconnect.js';
 
 /**
- * A new session is opened above this many retained results. The replicas retain all results from the lowest
- * unacknowledged number on. One slow request must not use up the window for the others.
+ * The replicas retain all results from a session's lowest unacknowledged number on, up to a limit. One slow request
+ * could use up that limit and block later writes, so a new session is opened above this many retained results.
  */
 const UNACKNOWLEDGED_MAX = SESSION_IN_FLIGHT_MAX / 2;
 /**
@@ -50,8 +51,9 @@ export class GatewaySession {
   }
 
   /**
-   * Sends the command that `encode` builds with its sequence number, so that it is executed at most once. Never
-   * rejects: errors are returned as responses. Gives up shortly after `client` disconnects.
+   * Sends a write. `encode` builds the command from its origin: the session id and sequence number that ensure it is
+   * executed at most once. Never rejects: errors are returned as responses. Gives up shortly after `client`
+   * disconnects.
    */
   async mutate(
     timeoutMs: number,
@@ -59,6 +61,7 @@ export class GatewaySession {
     client?: Socket,
   ): Promise<Response> {
     const startMs = this.#now();
+    // Open a session if there is none, if it has been unused for too long, or if it retains too many results.
     if (this.#session?.isStale(startMs) !== false || this.#session.retainedResults > UNACKNOWLEDGED_MAX) {
       this.#session = null;
       const refusal = await this.#open(timeoutMs, client);
@@ -73,6 +76,7 @@ export class GatewaySession {
     const command = encode(session.reportOrigin());
     const sequenceNumber = session.nextSequenceNumber();
     const response = await this.#send(remainingMs, command, client);
+    // Acknowledges the number whatever the response was, so that the replicas may discard its result.
     sequenceNumber.state = 'known';
     if (errorIn(response)?.code !== 'KVD_SESSION_EXPIRED') {
       if (response.type === 'result') session.recordUse(nowMs);
@@ -105,6 +109,7 @@ export class GatewaySession {
     const response = await Promise.race([this.#opening, aborted]);
     cleanUp();
     if (response.type !== 'error') return null;
+    // Even if the outcome of opening the session is unknown, the client's write was never sent.
     return response.outcome === 'not-done'
       ? response
       : notDone('it is not known whether a session was opened');

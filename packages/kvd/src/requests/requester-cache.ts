@@ -1,6 +1,7 @@
 /**
- * An LRU cache of Requesters (requester.ts), which send requests to the replica: one per auth token, and one for
- * requests without a token.
+ * An LRU cache of Requesters (requester.ts), which pass the requests of HTTP clients to the replica. There is one for
+ * each auth token, and one for requests without a token. A Requester may hold a session, which makes retried writes
+ * apply only once.
  */
 import { NO_TOKEN, type TokenId } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/replica';

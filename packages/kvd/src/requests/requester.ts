@@ -31,10 +31,13 @@ export class Requester implements ReplySink {
   readonly #auditLog: ReadAuditLog | null;
   readonly #pending = new Map<number, (response: Response) => void>();
   #lastId = 0;
-  /** The session for writes without an Idempotency-Key. */
+  /** Numbers the writes that have no Idempotency-Key header, so that they apply only once even if retried. */
   readonly session = new GatewaySession((request, client) => this.request(request, client));
 
-  /** `token` is sent with all requests, so the session is usable only by this token. */
+  /**
+   * `token` identifies the auth token for all requests, including those of `session`. `auditLog` logs reads, if
+   * enabled.
+   */
   constructor(
     replica: Pick<ReplicaApi, 'request' | 'dropRequests'>,
     token: TokenId = NO_TOKEN,
@@ -51,7 +54,7 @@ export class Requester implements ReplySink {
 
   /**
    * Sends a request. Never rejects: errors are returned as responses. Gives up shortly after `client` disconnects
-   * (client-disconnect.ts). `auditSocket` supplies the client's address for the log.
+   * (client-disconnect.ts). `auditSocket` only supplies the client's address for the audit log.
    */
   request(request: Request, client?: Socket, auditSocket = client): Promise<Response> {
     this.#auditLog?.onRequest(this.token, auditSocket?.remoteAddress ?? '', request);
@@ -73,6 +76,7 @@ export class Requester implements ReplySink {
     });
   }
 
+  /** Called by the replica with its response. Only the first response to a request counts. */
   reply(requestId: number, response: Response): void {
     this.#pending.get(requestId)?.(response);
   }

@@ -1,7 +1,9 @@
 /**
- * Opens the data directory, and determines from it and from the options this replica's identity and its peers. Maps
- * errors to exit codes, and warns about everything that was quarantined (moved aside because it is corrupt). The layout
- * of the directory and the detection of corruption are in @kvd/directory.
+ * Opens the data directory at startup, and determines this replica's address and peers. There are four sources: the
+ * flags; the initial members ("founding list" or "founders"), stored when --peers bootstrapped the cluster; the latest
+ * configuration (membership) in the Paxos log; and the replicas named in --join. Maps errors to exit codes, and warns
+ * about everything that was quarantined (moved aside because it is corrupt). The layout of the directory and the
+ * detection of corruption are in @kvd/directory.
  */
 import { isIP } from 'node:net';
 import { openDirectory, type OpenedDirectory } from '@kvd/directory';
@@ -25,8 +27,8 @@ import type { Certificates } from '../tls/certificates.js';
 export interface DataDirectory {
   readonly opened: OpenedDirectory;
   /**
-   * The founding members (etcd: the initial cluster), sorted by id, with the addresses given at this start. Null if
-   * other replicas founded the cluster.
+   * The initial members, sorted by id, with the addresses given at this start. Null if this replica joined an existing
+   * cluster.
    */
   readonly founding: readonly FoundingReplica[] | null;
   /**
@@ -60,14 +62,17 @@ export async function openDataDirectory(
   startupListener: Pick<StartupListener, 'onWait' | 'step'>,
 ): Promise<DataDirectory> {
   const { id: replicaId, peers, join, witness, ephemeral } = options;
+  // The initial members for openDirectory(): a list with --peers, '' with --join, and null if neither is given.
   const founding = peers !== null ? formatPeers(peers) : join !== null ? '' : null;
   const diskWait = { onWait: startupListener.onWait };
+  // `reserve` keeps a ballast file that can be deleted to free space when the disk is full.
   const request = { replicaId, reserve: !ephemeral, diskWait, ...(witness !== null && { witness }) };
   const open = (list: string | null): Promise<OpenedDirectory> =>
     openDirectory(options.dataDirectory, { ...request, founding: list });
   const opened = await open(founding)
     .catch(async (error: unknown) => {
-      // The membership may have changed while this replica was offline.
+      // --peers matches neither the stored list nor the log, but the membership may have changed while this replica was
+      // offline. If the other replicas confirm --peers, open the directory without a list to compare.
       const differs = error instanceof DirectoryError && error.kind === 'founding-differs';
       if (differs && (await matchesCurrentMembers(peers ?? [], replicaId, trace, certificates)))
         return open('');
@@ -93,6 +98,7 @@ export async function openDataDirectory(
   }
 }
 
+/** Works out this replica's address and the peers to contact. Discovers the cluster of --join if necessary. */
 async function resolveMembership(
   opened: OpenedDirectory,
   options: KvdOptions,
@@ -113,6 +119,7 @@ async function resolveMembership(
   const founding = storedFounders?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
   warnAboutIgnoredOptions(options, configuration, trace);
   warnAboutOldAddress(options, address, trace);
+  // An incarnation identifies one data directory. If the log lists this one as a member, no discovery is needed.
   const cluster =
     member?.incarnation === identity.incarnation
       ? null
@@ -143,6 +150,8 @@ function advertisedAddressOf(
   foundingAddress: string | undefined,
   known: string | undefined,
 ): string {
+  // Precedence: the address from the flags; --listen, unless this is an initial member that has an address; the log;
+  // the founding list. NO_ADDRESS, the placeholder of a replica without a port, is used only without --listen.
   const isFounder = foundingAddress !== undefined && foundingAddress !== NO_ADDRESS;
   const candidate = [isFounder ? null : connectableAddressOf(listen), known, foundingAddress].find(
     (each) => each && each !== NO_ADDRESS,
@@ -157,7 +166,7 @@ function advertisedAddressOf(
   );
 }
 
-/** Warns about options that take effect only at founding, if the cluster has different values. */
+/** Warns about options that take effect only when a cluster is bootstrapped, if the cluster has different values. */
 function warnAboutIgnoredOptions(
   options: KvdOptions,
   configuration: Configuration | undefined,
@@ -175,8 +184,8 @@ function warnAboutIgnoredOptions(
 }
 
 /**
- * Only warns, because --listen may be the internal address of a forwarded port. Only the operator knows whether the
- * replica has moved.
+ * Warns if --listen differs from the stored IP address that peers connect to. This is no error, because --listen may be
+ * the internal address of a forwarded port. Only the operator knows whether the replica has moved.
  */
 function warnAboutOldAddress({ id, address, listen }: KvdOptions, storedAddress: string, trace: Trace): void {
   const bound = connectableAddressOf(listen);
@@ -192,8 +201,8 @@ function warnAboutOldAddress({ id, address, listen }: KvdOptions, storedAddress:
 }
 
 /**
- * Discovers the cluster of --join. A replica that already knows other members does not wait for it. Otherwise a cluster
- * whose replicas are all started with --join at the same time would never start.
+ * Discovers the cluster of --join. A replica that already knows other members asks only once, and goes on without an
+ * answer. Otherwise a cluster whose replicas are all started with --join at the same time would never start.
  */
 async function clusterToJoin(
   { join, dataDirectory }: KvdOptions,

@@ -1,6 +1,7 @@
 /**
  * Writes marker files that record in the data directory what the next start must know: the cluster that it belongs to,
- * corruption, and the removal of this replica. All but the first also stop this daemon.
+ * corruption, and the removal of this replica. After corruption or removal, the daemon (the running replica) also
+ * stops. "The state" is the key-value data in LevelDB, which results from applying the Paxos log.
  */
 import type { OpenedDirectory } from '@kvd/directory';
 import type { ReplicaStatus, Trace } from '@kvd/replica';
@@ -29,6 +30,7 @@ export class DirectoryMarkers {
     this.#ports = ports;
   }
 
+  /** Records the cluster's id. Stops the daemon if the directory belongs to another cluster, or the write fails. */
   setCluster(clusterId: string): void {
     try {
       this.#directory.setClusterId(clusterId);
@@ -38,6 +40,7 @@ export class DirectoryMarkers {
     }
   }
 
+  /** Makes the next start quarantine the data (move it aside). The caller stops the daemon. */
   markLogCorrupt(reason: string): void {
     this.#writeMarker(() => this.#directory.markLogCorrupt(reason));
   }
@@ -51,13 +54,15 @@ export class DirectoryMarkers {
   }
 
   /**
-   * Handles a replica that founded its own cluster although it is a member of the given one. Returns true if the next
-   * start rejoins that cluster. Data that clients have written here is never quarantined automatically.
+   * Stops this replica because it bootstrapped its own cluster by mistake, although it is a member of the given one.
+   * Returns true if the next start rejoins that cluster. If clients have written data here, it returns false, and the
+   * operator must decide what happens to the data.
    */
   yieldToCluster({ clusterId, members }: DiscoveredCluster): boolean {
     const { id, address, revision, needsToken, clusterId: ownClusterId } = this.#ports.status();
     const others = members.filter((member) => member.id !== id).map((member) => member.address);
     const problem = `replica ${id} founded cluster ${ownClusterId} on an empty directory, but it is a member of cluster ${clusterId}`;
+    // No key was ever written and authentication is off, so nothing is lost by discarding this cluster.
     if (revision === 0 && !needsToken) {
       this.#writeMarker(() => this.#directory.leaveCluster(problem));
       this.#ports.shutDown(`${problem}: rejoining that cluster`, EXIT.removed);
@@ -74,6 +79,8 @@ export class DirectoryMarkers {
   onStateDamage({ message }: StoreError): void {
     const { id, members, cutThrough } = this.#ports.status();
     const others = members.some((member) => member.id !== id && member.role !== 'witness');
+    // The state can be copied from another member (a witness has no keys), or be replayed from the log if the log was
+    // never truncated (`cutThrough` is the last deleted slot).
     const canRebuild = others || cutThrough === 0;
     if (canRebuild) this.#writeMarker(() => this.#directory.markStateCorrupt(message));
     const next = canRebuild ? 'the next start rebuilds it' : 'no other replica has it';
@@ -81,8 +88,8 @@ export class DirectoryMarkers {
   }
 
   /**
-   * Scrubs the whole state in the background, because LevelDB alone does not detect every flipped bit. `checkTablesNow`
-   * is called if a part cannot be read, so that the table checksums are verified soon.
+   * Reads and verifies the whole state in the background, because LevelDB alone does not detect every flipped bit.
+   * `checkTablesNow` is called if a part cannot be read, so that the table checksums are verified soon.
    */
   scrub(checkTablesNow: () => void): void {
     const { isNew, state } = this.#directory;
@@ -93,15 +100,15 @@ export class DirectoryMarkers {
         this.#ports.trace.event('info', 'state-scrubbed', {});
         return;
       }
-      // All other errors are caused by a reload of the state or by the shutdown, not by the disk.
+      // Errors other than the two kinds below are caused by a reload of the state or by the shutdown, not by the disk.
       if (error instanceof StoreError && error.kind === 'damaged') this.onStateDamage(error);
       else if (isUnreadable(error)) checkTablesNow();
     }, scrubThrottle(state));
   }
 
   /**
-   * Releases the reserve file (preallocated disk space) first, so that this works on a full disk. If it still fails,
-   * the next start detects the condition again.
+   * Runs `write`, which writes a marker file. Releases the reserve file (preallocated disk space) first, so that this
+   * works on a full disk. If the write still fails, the next start detects the condition again.
    */
   #writeMarker(write: () => void): void {
     try {

@@ -36,7 +36,7 @@ export class DirectorySize {
       }
       this.#bytes = bytes;
     } catch {
-      // The file is gone or cannot be read. Errors are reported by the code that needs it.
+      // The directory is gone or cannot be read. Keep the last size; the stores report such errors themselves.
     }
   }
 }

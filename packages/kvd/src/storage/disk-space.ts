@@ -39,6 +39,7 @@ export class DiskSpaceMonitor {
     return this.#hasReserve() ? null : (this.disk?.freeBytes ?? 0);
   }
 
+  /** `dataBytes` is measured in the background, so it lags, and is 0 at the first call. */
   read(): DiskSpace {
     const dataBytes = this.#size.read(performance.now());
     return { disk: this.disk, dataBytes, isReserveReleased: !this.#hasReserve(), repairs: this.repairs };

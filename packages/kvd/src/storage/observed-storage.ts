@@ -1,5 +1,6 @@
 /**
- * Reports the writes, flushes and failures of a replica's stores to the metrics.
+ * Reports the writes, flushes and failures of a replica's two stores to the metrics. The stores are the Paxos log and
+ * the state (the key-value data).
  */
 import { performance } from 'node:perf_hooks';
 import type { Persist, RecoveredLog } from '@kvd/paxos';
@@ -15,6 +16,7 @@ export interface StorageObserver {
   onFailure(part: StorePart, error: Error): void;
 }
 
+/** Wraps the log store and passes every call through, timing the writes. */
 export class ObservedLog implements LogStore {
   readonly #log: LogStore;
   readonly #observer: StorageObserver;
@@ -55,7 +57,10 @@ export class ObservedLog implements LogStore {
   }
 }
 
-/** Returns the listener through which a replica reports operations on its state store. */
+/**
+ * Returns a listener that the replica calls when an operation on its state store begins. The listener returns a
+ * function, which the replica calls when that operation ends.
+ */
 export function stateListener(observer: StorageObserver): NonNullable<ReplicaListeners['onStateWork']> {
   return (work) => {
     const startMs = performance.now();

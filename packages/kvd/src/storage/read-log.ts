@@ -3,7 +3,7 @@ import type { LogEntry, Slot } from '@kvd/paxos';
 import type { LogStore } from '@kvd/replica';
 import { asPromise } from '@kvd/storage';
 
-/** Reads about `bytesMax` of log entries, and at least one if the log contains slot `from`. */
+/** Reads about `bytesMax` of log entries from slot `from` on, and at least one if the log contains slot `from`. */
 export function readLog(
   log: Pick<LogStore, 'read'>,
   from: Slot,

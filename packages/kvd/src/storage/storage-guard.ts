@@ -1,9 +1,10 @@
 /**
- * Decides how to handle storage failures. If the log runs out of space, the guard releases the reserve (a ballast file
- * that is kept for this case), and then reopens and verifies the log with backoff until a write succeeds. Reads keep
- * working in the meantime. If the log fails in any other way, the process exits: the log may have lost a Paxos promise,
- * and only the verification at startup can tell. A failed state store is rebuilt by the replica itself, which does not
- * affect its vote. The guard never accesses a store directly; recoverLog() belongs to the replica.
+ * Decides how to handle failures of a replica's two stores: the Paxos log and the state (the key-value data). If the
+ * log runs out of space, the guard releases the reserve (a ballast file that is kept for this case), and then reopens
+ * and verifies the log with backoff until a write succeeds. Reads keep working in the meantime. If the log fails in any
+ * other way, the process exits: the log may have lost a Paxos promise, and only the verification at startup can tell.
+ * The replica rebuilds a failed state store by itself, and can keep voting meanwhile. The guard never accesses a store
+ * directly: it asks the replica to reopen the log with recoverLog().
  */
 import type { ReplicaApi, ReplicaFailure } from '@kvd/replica';
 import { StoreError, type StoreErrorKind } from '@kvd/storage';
@@ -13,14 +14,15 @@ const BACK_OFF_MIN_MS = 250;
 const BACK_OFF_MAX_MS = 10_000;
 const RESERVE_CHECK_MS = 10_000;
 /**
- * The maximum backoff between attempts to reallocate the reserve. It matters where the file system does not report how
- * little space is left (a quota).
+ * The maximum backoff between attempts to reallocate the reserve. Under a disk quota, the file system reports free
+ * space that cannot be used. Reallocating the reserve then makes the next write fail again, so the interval doubles
+ * each time.
  */
 const RESERVE_CHECK_MS_MAX = 3_600_000;
-/** With less free space than this, the stores need the space more than the reserve does. */
+/** The reserve is not allocated while less than this is free, because the stores need the space. */
 const FREE_BYTES_MIN = 96 * 1024 * 1024;
 
-/** Space for one large accepted value, plus the database's own overhead. */
+/** Space for one large accepted value, plus the database's own overhead. With less, the disk counts as full. */
 const VOTE_BYTES = 4 * 1024 * 1024;
 
 export interface StorageGuardPorts {
@@ -46,6 +48,7 @@ export class StorageGuard {
   #retryTimer: { cancel(): void } | null = null;
   #reserveTimer: { cancel(): void } | null = null;
   #reserveCheckMs = RESERVE_CHECK_MS;
+  /** Whether the last periodic check allocated the reserve. If space then runs out, the check interval doubles. */
   #wasReserveReallocated = false;
   #stopped = false;
 
@@ -75,8 +78,9 @@ export class StorageGuard {
   }
 
   /**
-   * The log may have lost promises, so it is treated as lost (safety rule S5): it is kept, but never used to vote
-   * again.
+   * Peers have seen newer writes from this replica than its disk holds, for example because the disk was restored from
+   * a copy. The log may lack promises, so it is kept but never used to vote again (safety rule S5 in PROTOCOL.md: votes
+   * belong to one incarnation of the data directory).
    */
   #onRolledBack(): void {
     const reason =
@@ -85,7 +89,7 @@ export class StorageGuard {
     this.#shutDown(`${reason}; the next start quarantines it and resyncs from the peers`);
   }
 
-  /** Called with the error of a store before the replica handles it. */
+  /** Called with a store's error before the replica handles it. Releases the reserve if the disk is full. */
   onStoreError(error: Error): void {
     if (this.#stopped || kindOf(error) !== 'no-space') return;
     if (this.#wasReserveReallocated)
@@ -137,11 +141,12 @@ export class StorageGuard {
     this.#ports.shutDown(reason);
   }
 
-  /** Reallocates the reserve, but never while the log needs the space. */
+  /** Reallocates the reserve, but never while the log needs the space. Returns true if the reserve was allocated. */
   #allocateReserve(): boolean {
     if (this.#stopped || this.#attempts > 0) return false;
     const held = this.#ports.freeBytes() >= FREE_BYTES_MIN && this.#setReserve(true);
-    // Reported here because an idle replica may write nothing for a long time, and would notice a full disk too late.
+    // The disk is full if the reserve is released and even so less than VOTE_BYTES is free. This is set here because an
+    // idle replica may write nothing for a long time, and would notice a full disk too late.
     this.#ports.replica.isDiskFull = (this.#ports.freeBytesOnReserve() ?? VOTE_BYTES) < VOTE_BYTES;
     if (!held) this.#checkReserveLater();
     return held;

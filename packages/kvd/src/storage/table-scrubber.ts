@@ -1,7 +1,8 @@
 /**
- * Verifies the checksums of the state's LevelDB tables once a day, as is done at startup. A disk may corrupt old data
- * (bit rot) without LevelDB noticing. The check also runs right after a read error, to find out whether the error is
- * permanent. It runs in a separate process, with low CPU and disk load. The daemon decides what to do about corruption.
+ * Verifies the checksums of the LevelDB table files that hold the keys. The check that runs at startup is repeated here
+ * once a day. A disk may corrupt old data (bit rot) without LevelDB noticing. The check also runs right after a read
+ * error, to find out whether the error is permanent. It runs in a separate process, with low CPU and disk load. The
+ * daemon decides what to do about corruption.
  */
 import type { Random } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';

@@ -3,9 +3,10 @@
  * skew and clock jumps: a machine whose clock is an hour ahead must not start jobs early, and clocks get set backward
  * and forward.
  *
- * It therefore advances with the monotonic clock, and follows the wall clocks of the majority of replicas, or the local
- * wall clock if no other replica is reachable. A jump is adopted only once it has lasted for a while: peers are polled
- * every few seconds, and a replica on its own has no other clock to compare with.
+ * This clock therefore advances with the monotonic clock, and follows a target: the median of the replicas' wall
+ * clocks, or the local wall clock if no other replica is reachable. If the target jumps, this clock follows only after
+ * the difference has lasted for JUMP_DELAY_MS, because the peers' clocks are polled only every few seconds. A replica
+ * without peers has no other clock to compare with, and waits for JUMP_DELAY_ALONE_MS.
  */
 import { type Clocks, SYSTEM_CLOCKS } from './wall-clock.js';
 

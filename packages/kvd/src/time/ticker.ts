@@ -4,7 +4,10 @@
  */
 import type { ReplicaApi } from '@kvd/replica';
 
-/** Called each time the timer fires, with the scheduled interval since the previous time. */
+/**
+ * A monitor, such as that of event loop lag. It is called each time the timer fires, with the scheduled interval since
+ * the previous time.
+ */
 interface TickMeter {
   sample(intervalMs: number): void;
 }
@@ -13,6 +16,7 @@ export class Ticker {
   readonly #tickMs: number;
   readonly #replica: Pick<ReplicaApi, 'tick' | 'isIdle'>;
   readonly #meters: readonly TickMeter[];
+  /** The wall-clock time, corrected to agree with the other replicas' clocks (agreed-clock.ts). */
   readonly #agreedMs: () => number;
   #timer: NodeJS.Timeout | null = null;
 
@@ -34,7 +38,7 @@ export class Ticker {
     // Ticks missed while the process was stalled are not made up.
     this.#timer = setTimeout(() => {
       for (const meter of this.#meters) meter.sample(intervalMs);
-      // A request may have arrived since the last tick, and must not see two ticks at once.
+      // If a request has arrived since the last tick, deliver only one tick. Two would age the request too fast.
       const ticks = wasIdle && this.#replica.isIdle ? 2 : 1;
       this.start();
       for (let i = 0; i < ticks; i += 1) this.#replica.tick(Date.now(), this.#agreedMs());

@@ -33,6 +33,7 @@ export class WallClock {
     const beforeMs = this.#clocks.monotonicMs();
     const wallMs = this.#clocks.wallMs();
     const afterMs = this.#clocks.monotonicMs();
+    // Clamp the offset to the range that the readings allow. `wallMs` is rounded down, hence the + 1.
     this.#offsetMs = Math.min(wallMs + 1 - beforeMs, Math.max(wallMs - afterMs, this.#offsetMs));
   }
 }

@@ -33,6 +33,7 @@ import type { TlsReport, TlsSettings } from './tls-settings.js';
  */
 const POLL_MS = 1_000;
 
+/** Construct it, await loadRevocations(), and call startWatching() once the replica's address is known. */
 export class Certificates implements PeerTls {
   readonly settings: TlsSettings;
   #credentials: Credentials;
@@ -54,6 +55,7 @@ export class Certificates implements PeerTls {
   #revocations: Revocations | null = null;
   /** The text of the revocation list that was loaded last. */
   #crl = '';
+  /** The open connections whose peer presented a certificate. */
   readonly #certified = new CertifiedConnections((socket, reason) => {
     this.#trace.event('warn', 'tls-connection-ended', { remoteAddress: socket.remoteAddress, reason });
   });
@@ -116,6 +118,7 @@ export class Certificates implements PeerTls {
     });
   }
 
+  /** True with `--tls accept`, which also allows plaintext connections while a cluster migrates to TLS. */
   get acceptsPlain(): boolean {
     return this.settings.mode === 'accept';
   }
@@ -124,7 +127,10 @@ export class Certificates implements PeerTls {
     return this.#credentials.pems;
   }
 
-  /** Warns if others will reject the certificate, and starts watching the files. */
+  /**
+   * Warns if others will reject the certificate, and starts watching the files. `onRenewed` gets the contents of new
+   * files once they are in use.
+   */
   startWatching(replicaId: number, address: string, trace: Trace, onRenewed: (pems: Pems) => void): void {
     this.#host = parseAddress(address).host;
     this.#trace = trace;
@@ -144,8 +150,10 @@ export class Certificates implements PeerTls {
     if (this.#timer !== null) clearInterval(this.#timer);
   }
 
+  /** The TLS options for connecting to a peer. */
   connectionOptions(): ConnectionOptions {
-    // Skip the host name check here: the peer's hello message determines which host its certificate must name.
+    // Skip the host name check here: the peer states its address in its first message, and whyNotReplica() then checks
+    // the certificate against that address.
     return { ...this.dialWithHostCheck(), checkServerIdentity: () => undefined };
   }
 
@@ -171,6 +179,7 @@ export class Certificates implements PeerTls {
     return expiryOf(this.#credentials);
   }
 
+  /** The TLS section of GET /v1/status. `problem` is the most important current problem, or empty. */
   report(): TlsReport {
     const { mode, clients } = this.settings;
     const { certMs, caMs } = this.expiry();
@@ -208,6 +217,7 @@ export class Certificates implements PeerTls {
     const text = failed?.message ?? JSON.stringify({ cert, key, ca });
     const isStable = text === this.#lastRead;
     this.#lastRead = text;
+    // Act only on contents that were read twice in a row, and only once.
     if (!isStable || text === this.#evaluated) return;
     this.#evaluated = text;
     try {
@@ -220,7 +230,10 @@ export class Certificates implements PeerTls {
     }
   }
 
-  /** A partially written list has no valid signature, and is read again at the next poll. */
+  /**
+   * Reloads --tls-crl if it has changed. A partially written list has no valid signature, and is read again at the next
+   * poll.
+   */
   async #pollRevocations(): Promise<void> {
     const { crl } = this.settings.paths;
     if (crl === undefined) return;
@@ -238,7 +251,7 @@ export class Certificates implements PeerTls {
     }
   }
 
-  /** @throws Error if the files are unusable, or have a problem that the current ones do not */
+  /** Switches to new files. Throws if they are unusable, or have a kind of problem that the current ones do not. */
   #install(pems: Pems): void {
     const next = parseCredentials(pems, this.settings.paths);
     const currentKinds = new Set(this.#problems().map(({ kind }) => kind));

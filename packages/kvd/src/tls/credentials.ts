@@ -21,13 +21,14 @@ export interface TlsPaths {
   readonly crl?: string;
 }
 
-/** The contents of the first three files. */
+/** The contents, not the paths, of the `cert`, `key` and `ca` files. */
 export type Pems = Omit<TlsPaths, 'crl'>;
 
 export interface Credentials {
   readonly pems: Pems;
   /** The replica's certificate first, then the intermediate certificates. */
   readonly chain: readonly [X509Certificate, ...X509Certificate[]];
+  /** The trusted CA certificates, from --tls-ca. */
   readonly authorities: readonly X509Certificate[];
 }
 
@@ -37,6 +38,7 @@ export interface CertificateProblem {
   readonly reason: string;
 }
 
+/** The most certificates followed in a chain of issuers. It also stops a cycle. */
 const CHAIN_MAX = 10;
 /** `kvctl cert` writes the name of a client after this URI prefix. */
 const CLIENT_URI = 'urn:kvd:client:';
@@ -83,6 +85,7 @@ export function certificateProblemsOf(
   else if (nowMs < notBeforeMs)
     add('dates', `the certificate is not valid before ${new Date(notBeforeMs).toISOString()}`);
   if (issuerOf(credentials) === null) add('issuer', 'the certificate was not issued by the CA in --tls-ca');
+  // A replica is a TLS server when it accepts connections, and a TLS client when it connects to peers.
   if (!isForServers(leaf) || !isForClients(leaf))
     add('purpose', 'the certificate must be for servers and for clients (extended key usage)');
   if (!matchesHost(leaf, host)) add('host', hostMismatchMessage(leaf, host));
@@ -94,10 +97,14 @@ export function certificateProblemsOf(
  */
 export function replicaCertificateProblemOf(certificate: X509Certificate, host: string): string | null {
   if (!isForServers(certificate)) return 'its certificate is for clients only';
+  // The message is about a peer, so "the certificate" becomes "its certificate".
   return matchesHost(certificate, host) ? null : hostMismatchMessage(certificate, host).replace('the', 'its');
 }
 
-/** Returns the client name in a certificate, or null if it names none or is also a server certificate. */
+/**
+ * Returns the client name in a certificate: from its CLIENT_URI alternative name, or else its common name. Null if it
+ * names none or is also a server certificate.
+ */
 export function clientNameOf(certificate: X509Certificate): string | null {
   if (isForServers(certificate)) return null;
   const leaf = parseAltNames(certificate.subjectAltName).find((name) => name.startsWith(CLIENT_URI));

@@ -16,7 +16,10 @@ interface RevocationList {
 }
 
 const PEM = /-----BEGIN X509 CRL-----([^-]*)-----END X509 CRL-----/g;
-/** The hash of each signature algorithm, by OID. Null if the algorithm has a built-in hash. */
+/**
+ * The hash of each signature algorithm, by OID. The OIDs are those of RSA (three), ECDSA (three) and Ed25519, whose
+ * hash is built in and therefore null.
+ */
 const HASHES: Readonly<Record<string, string | null>> = {
   '1.2.840.113549.1.1.11': 'sha256',
   '1.2.840.113549.1.1.12': 'sha384',

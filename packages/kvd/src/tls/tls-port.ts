@@ -14,7 +14,7 @@ import type { Pems } from './credentials.js';
 const TLS_HANDSHAKE_BYTE = 0x16;
 /**
  * The error message for a plaintext connection when TLS is required. It must not change: replicas of other releases
- * match it (insecure-members.ts).
+ * recognize it by its text (insecure-members.ts).
  */
 export const TLS_REQUIRED_MESSAGE = 'this port takes only TLS';
 /** Each address that connects without TLS is logged once, up to this many addresses. */
@@ -33,10 +33,12 @@ interface TlsPortOptions {
 
 export class TlsPort {
   readonly #options: TlsPortOptions;
+  /** Performs the handshakes. It never listens itself: #detectProtocol() hands connections to it. */
   readonly #tls: TlsServer;
   /** Connections that have not been passed to the HTTP server yet, by remote endpoint. */
   readonly #pending = new Map<string, Socket>();
   readonly #loggedAddresses = new Set<string>();
+  /** Connections that have already been passed to the HTTP server. */
   readonly #served = new WeakSet<Socket>();
   #plainConnections = 0;
 
@@ -73,7 +75,7 @@ export class TlsPort {
     };
     server.removeAllListeners('connection');
     server.on('connection', (socket: Socket) => {
-      // The HTTP server emits a connection again when it ignores a protocol upgrade.
+      // The HTTP server emits a connection again when it ignores an `Upgrade` header. Do not inspect it twice.
       if (this.#served.has(socket)) serve(socket);
       else this.#detectProtocol(socket, serve);
     });
@@ -101,6 +103,7 @@ export class TlsPort {
     }
     const revoked = this.#options.certificates.revocationReasonOf(certificate);
     if (socket.authorized && revoked === null) return null;
+    // The reasons begin with "its certificate". This message goes to the client itself, so it says "your".
     const message = (revoked ?? describeCertificateError(String(socket.authorizationError))).replace(
       /^its/,
       'your',
@@ -130,6 +133,7 @@ export class TlsPort {
       clearTimeout(timer);
       socket.off('end', onError);
       socket.pause();
+      // Put the bytes back, for the TLS or HTTP server to read.
       socket.unshift(first);
       if (first[0] === TLS_HANDSHAKE_BYTE) {
         socket.allowHalfOpen = false;
