@@ -1,6 +1,7 @@
 /**
- * The Unix socket through which the host program connects to its embedded replica. It is in a directory that only the
- * current user can access, which keeps others out. There may be any number of connections.
+ * An application (the host program) can embed a replica, which then runs as its child process. This file is the Unix
+ * socket on which that replica accepts the host's client connections, any number of them. The socket's directory is
+ * accessible only to the current user, which keeps other users out.
  */
 import { mkdirSync, rmSync, utimes } from 'node:fs';
 import { createServer, type Server } from 'node:http';
@@ -34,8 +35,10 @@ export class HostSocket {
   }
 
   /**
-   * The socket directory is named after `incarnation`, so that the next start removes what a killed process left
-   * behind. It is created in the first usable parent: a temporary directory, or else one of `fallbackParents`.
+   * Creates the socket's directory in the first usable parent: a temporary directory, or else one of `fallbackParents`.
+   * The directory is named after `incarnation`, the id of the replica's data directory. The name is thus the same after
+   * a restart, which removes what a killed process left behind.
+   * @param onClient receives each WebSocket upgrade request
    */
   static async open(
     incarnation: string,

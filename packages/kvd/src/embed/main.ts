@@ -1,6 +1,7 @@
 /**
- * The entry point of the child process that runs an embedded replica. Its threads, memory and crashes are isolated from
- * the host program. It takes commands from the host over IPC, and exits when the host does, however the host ends.
+ * The entry point of the child process that runs a replica embedded in an application (the host program). A separate
+ * process isolates the host from the replica's threads, memory and crashes. The process takes commands from the host
+ * over IPC (messages.ts), and exits when the host exits or is killed.
  */
 import type { DiskWaitListener } from '@kvd/directory';
 import type { Daemon } from '../daemon/daemon-types.js';
@@ -21,6 +22,7 @@ import { flagsToCamelCase, readEmbeddedOptions } from './embedded-options.js';
 import { HostSocket } from './host-socket.js';
 import type { FromReplica, EmbeddedOptions, ToReplica } from './messages.js';
 
+/** Null until startup has finished. `pipe` is the Unix socket for the host's client connections. */
 let running: { readonly daemon: Daemon; readonly pipe: HostSocket } | null = null;
 
 function sendToHost(message: FromReplica): Promise<void> {
@@ -30,6 +32,7 @@ function sendToHost(message: FromReplica): Promise<void> {
   });
 }
 
+/** Reports the reason to the host and exits. The host knows options by their camelCase names, not as flags. */
 async function fail(exitCode: ExitCode, reason: string): Promise<never> {
   await sendToHost({ type: 'failed', exitCode, reason: flagsToCamelCase(reason) });
   process.exit(exitCode);
@@ -40,7 +43,7 @@ function failWith(error: unknown): Promise<never> {
   return fail(error instanceof StartError ? error.exitCode : EXIT.internal, reason);
 }
 
-/** Until the replica is running, exiting immediately loses nothing. */
+/** Shuts the replica down. During startup the process exits at once, which loses nothing. */
 function stop(): void {
   if (running === null) process.exit(EXIT.clean);
   setTimeout(() => process.exit(EXIT.clean), STOP_DEADLINE_MS);
@@ -51,18 +54,21 @@ function stop(): void {
 
 async function run(hostOptions: EmbeddedOptions): Promise<never> {
   requireReplicaPlatform();
+  // Called with a reason while startup waits for the disk, and with null when the wait is over.
   const onWait: DiskWaitListener = (reason) => {
     if (reason !== null) void sendToHost({ type: 'waits', reason });
   };
   const options = await readEmbeddedOptions(hostOptions, { onWait });
   const log = await createLog(options.logLevel, { replica: options.id });
   exitOnUncaughtError(log);
+  // An ephemeral data directory is marked as such, and deleted when the replica stops.
   const ephemeralData = options.ephemeral ? new EphemeralData(options.dataDirectory) : null;
   const daemon = await startWhenUnlocked(options, { log, version: buildVersion(), isEmbedded: true, onWait });
   ephemeralData?.writeMarker();
   const { incarnation } = daemon.status();
   const pipe = await HostSocket.open(incarnation, daemon.acceptClient, [options.dataDirectory]);
   running = { daemon, pipe };
+  // The host may have exited during startup.
   if (!process.connected) stop();
   const address = daemon.address === NO_ADDRESS ? null : daemon.address;
   void sendToHost({ type: 'ready', id: options.id, address, pipe: pipe.path });

@@ -1,6 +1,7 @@
 /**
- * The advertised etcd API address of each member. Replicas broadcast theirs to each other, so that a client that knows
- * one member can discover the rest.
+ * The advertised etcd API address of each member. Replicas broadcast their own address, so that an etcd client that
+ * knows one member can discover the rest. The broadcasts are "host messages": messages between the daemons that host
+ * the replicas, which Paxos does not interpret.
  */
 import type { ReplicaApi } from '@kvd/replica';
 

@@ -2,6 +2,9 @@
  * The etcd listener: serves the etcd API on its own port (--etcd). The protocol is implemented in @kvd/etcd, which is
  * loaded only if the API is enabled. This file binds the port, and connects that package to the replica, TLS and
  * authentication.
+ *
+ * A "token" is kvd's credential: each request is authorized by the id of its token. An etcd client may also log in with
+ * a name and password, or present a client certificate.
  */
 import type { IncomingMessage } from 'node:http';
 import type { Server, Socket } from 'node:net';
@@ -37,26 +40,31 @@ const HANDSHAKE_MS = 10_000;
 const REFUSAL_LOG_INTERVAL_MS = 1_000;
 const LOGGED_METHOD_MAX = 200;
 
+/** What the listener needs from the rest of the daemon ("ports" as in dependencies, not TCP ports). */
 export interface EtcdListenerPorts {
   readonly replica: ReplicaApi;
+  /** Provides, for each token, an object that sends requests to the replica with that token's permissions. */
   readonly requesters: RequesterCache;
+  /** Null if reads are not audited. */
   readonly auditLog: ReadAuditLog | null;
   /** Null without TLS. */
   readonly certificates: Certificates | null;
+  /** The process's structured log. */
   readonly trace: Trace;
   readonly dataDirectory: string;
-  /** Null on a witness, which has no state. */
+  /** The state machine. Null on a witness, a member that votes but stores no keys. */
   readonly state: Pick<KvState, 'hashKeys' | 'keyChangesAt' | 'logins' | 'authState'> | null;
   readonly isDiskFull: () => boolean;
   /** Renders the /metrics page. */
   readonly metrics: () => Promise<string>;
   readonly authorizer: Authorizer;
-  /** The origin check for HTTP/1.1 requests. */
+  /** The hosts and origins that browsers may use (CSRF and DNS rebinding protection), for HTTP/1.1 requests. */
   readonly originRules: OriginRules;
   readonly connections: ConnectionLimiter;
 }
 
 export class EtcdListener {
+  /** Counts the traffic of this port's connections. */
   readonly bytes = new SocketBytes();
   readonly #server: EtcdServer;
   readonly #tls: TlsPort | null;
@@ -86,7 +94,10 @@ export class EtcdListener {
     this.#logins = logins;
   }
 
-  /** @throws StartError when the port cannot be bound */
+  /**
+   * Binds `listen`, and advertises `address` to clients.
+   * @throws StartError when the port cannot be bound
+   */
   static async open({ listen, address }: EtcdOptions, ports: EtcdListenerPorts): Promise<EtcdListener> {
     const { EtcdServer: Server } = await import('@kvd/etcd');
     const { replica, requesters, auditLog, certificates, trace, originRules } = ports;
@@ -94,19 +105,23 @@ export class EtcdListener {
     const addresses = new EtcdAddresses(replica, address);
     const fullDisks = new FullDiskTracker(replica, ports.isDiskFull);
     const size = new DirectorySize(ports.dataDirectory);
+    // The first read starts measuring the directory, before any client asks for its size.
     size.read(performance.now());
     const tls = certificates === null ? null : createTlsPort(certificates, trace);
     const scheme = certificates === null ? 'http' : 'https';
+    // INTERNAL_TOKEN is the identity of the replica's own requests.
     const logins = new LoginManager(() => ports.state?.logins ?? null, requesters.forToken(INTERNAL_TOKEN));
     const server = new Server({
       replica,
       replicaClientOf: (token) => requesters.forToken(token),
       logins: {
+        // Maps the credential from an earlier login to the id of its token.
         idOf: (credential) => (credential.startsWith(LOGIN_PREFIX) ? logins.idOf(credential) : null),
         logIn: (name, password, caller) => logins.logIn(name, password, passwordClientOf(caller)),
         newPassword: (password, caller) => logins.newPassword(password, passwordClientOf(caller)),
       },
       hasTls: certificates !== null,
+      // Authentication protects nothing while a member on another machine accepts connections without TLS.
       authIneffectiveReason: async () => {
         const insecure = await insecureMembers(replica.status().members);
         return insecure.length === 0 ? null : insecureMembersMessage(insecure);
@@ -120,9 +135,11 @@ export class EtcdListener {
         const etcdAddress = addresses.addressOf(member);
         return etcdAddress === undefined ? [] : [`${scheme}://${etcdAddress}`];
       },
+      // A refusal is the reason for denying a request, or null if it is allowed. ANY_TOKEN: any valid token will do.
       refusalOf: (token) => ports.authorizer.refusalOf(ANY_TOKEN, token),
       adminRefusalOf: (token) => ports.authorizer.refusalOf(ADMIN, token),
       onRefused: (remoteAddress, method, reason, isAuthenticated) => {
+        // Null: skip this line. Otherwise the number of lines that were skipped since the last one.
         const suppressed = refusalLogLimiter.admit(
           isAuthenticated ? `${remoteAddress} ${method}` : remoteAddress,
         );
@@ -136,6 +153,7 @@ export class EtcdListener {
       diskBytes: () => size.read(performance.now()),
       diskFreeBytes: () => freeBytes(ports.dataDirectory),
       membersWithFullDisk: () => fullDisks.members(),
+      // For etcd's HashKV call.
       hashKeys: (revision, isWanted) => hashKeys(ports.state, { revision, isWanted }),
       keyChangesAt: (query) =>
         new Promise((resolve) => {
@@ -168,7 +186,7 @@ export class EtcdListener {
     this.#tls?.renew(pems);
   }
 
-  /** Handles a message from the daemon of another replica. */
+  /** Handles a message from the daemon of another replica: its etcd address, or a report that its disk is full. */
   onHostMessage(from: number, topic: string, body: Uint8Array): void {
     this.#addresses.onHostMessage(from, topic, body);
     this.#fullDisks.onHostMessage(from, topic);
@@ -188,6 +206,7 @@ export class EtcdListener {
   }
 }
 
+/** Identifies the sender of a password to the login manager. */
 function passwordClientOf(caller: Caller): PasswordClient {
   const { remoteAddress: address, connection } = caller;
   return { address, connection, onDisconnect: (callback) => void caller.onDisconnect(callback) };

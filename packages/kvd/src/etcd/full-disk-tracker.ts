@@ -1,6 +1,7 @@
 /**
  * Tracks which members have a full disk. Such a member broadcasts the fact, so that every member can report it to etcd
- * clients, as the NOSPACE alarm.
+ * clients, as the NOSPACE alarm. The broadcasts are "host messages": messages between the daemons that host the
+ * replicas, which Paxos does not interpret.
  */
 import type { ReplicaApi } from '@kvd/replica';
 

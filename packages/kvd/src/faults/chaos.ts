@@ -1,8 +1,10 @@
 /**
- * Fault injection for drills and demos. Every intervalMs, one of the replica's Paxos roles (acceptor, learner or
- * proposer) fails with probability failRate, and is rebuilt from disk after downMs. A role that is down does not fail
- * again. Off by default (failRate 0). The replica itself drops and rebuilds its roles. No disk or network faults are
- * injected here.
+ * Fault injection for failure tests and demos, configured by flags or PUT /v1/chaos. It crashes single Paxos roles
+ * (acceptor, learner or proposer) of this replica while the process keeps running.
+ *
+ * Every `intervalMs`, with probability `failRate`, a random role that is up is killed: the replica discards the role's
+ * in-memory state. After `downMs` the replica rebuilds the role from disk. Off by default (`failRate` 0). No disk or
+ * network faults are injected here.
  */
 import type { PaxosRole, Random, ReplicaApi } from '@kvd/replica';
 import type { Fields } from '../log/fields.js';
@@ -68,7 +70,7 @@ export class Chaos {
     this.#ports.replica.restoreRole(role);
   }
 
-  /** Makes this replica campaign for leadership now, skipping the probe (Raft: pre-vote). Two replicas then compete. */
+  /** Starts an election now, skipping the probe (Raft: pre-vote), so that this replica competes with the leader. */
   campaign(): void {
     this.#ports.replica.campaign();
   }

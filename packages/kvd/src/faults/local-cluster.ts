@@ -1,7 +1,7 @@
 /**
- * Controls the local development cluster, managed by `kvctl cluster`, that this replica belongs to: its processes can
- * be killed, started, paused, wiped and partitioned. kvctl does the work, in a separate process that is started on
- * demand.
+ * Lets the web console kill, start, pause, wipe and partition the replicas of a local development cluster: one that
+ * `kvctl cluster` started on this machine, and that this replica belongs to. The routes at /v1/local pass their
+ * commands here. A separate kvctl process, started on demand, executes them.
  */
 import { type ChildProcessByStdio, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
@@ -34,11 +34,12 @@ export class LocalCluster {
   request(command: Fields): Promise<Fields> {
     this.#idleTimer?.cancel();
     this.#idleTimer = this.#clock.after(IDLE_MS, () => this.close());
+    // Start a kvctl process if there is none, or if it has exited.
     if (this.#control?.hasExited !== false) this.#control = new ControlProcess(this.#directory);
     return this.#control.request(command);
   }
 
-  /** Runs another command of kvctl. */
+  /** Spawns a separate `kvctl ARGS…` with JSON output, for example to run a failure test. */
   run(...args: readonly string[]): ChildProcessByStdio<null, Readable, Readable> {
     return spawn(process.execPath, [KVCTL, '-o', 'json', ...args], { stdio: ['ignore', 'pipe', 'pipe'] });
   }
@@ -81,6 +82,7 @@ class ControlProcess {
   }
 
   #onResponse(line: string): void {
+    // `refused`: kvctl rejected the command as invalid. `failed`: kvctl could not carry it out.
     const { id, refused, failed, ...response } = JSON.parse(line) as Fields;
     const pending = this.#pending.get(Number(id));
     this.#pending.delete(Number(id));

@@ -5,8 +5,8 @@
 import { hasCapacityFor, type TokenId, UsageByOwner } from '@kvd/protocol';
 
 /**
- * Once `max` is reached, a reserve of another 10% remains for tokens that use little of the resource
- * (hasCapacityFor()).
+ * Up to `max`, every request is admitted. Beyond `max` there is a reserve of another 10%, on which a token may draw
+ * only while it holds less than what is left of the reserve.
  */
 export class CapacityLimiter {
   readonly #usageByToken = new UsageByOwner();
@@ -15,10 +15,11 @@ export class CapacityLimiter {
   constructor(readonly max: number) {}
 
   hasCapacity(token: TokenId, size = 1): boolean {
+    // hasCapacityFor() decides about one more unit, so ask as if all units but the last were already held.
     return hasCapacityFor(this.#usageByToken.get(token) + size - 1, this.#totalUsage + size - 1, this.max);
   }
 
-  /** Acquires capacity and returns the function that releases it. */
+  /** Acquires capacity without checking the limit, and returns the function that releases it. */
   acquire(token: TokenId, size = 1): () => void {
     const adjust = (delta: number): void => {
       this.#totalUsage += delta;

@@ -28,6 +28,7 @@ const SWEEP_MS = 1_000;
 const REVOKED_GRACE_MS = 5_000;
 
 class PortUsage {
+  /** The number of open connections on this TCP port. */
   open = 0;
 
   /** The connections beyond their token's quota. */
@@ -39,6 +40,7 @@ class PortUsage {
 interface TrackedConnection {
   /** The socket as accepted. With TLS, several socket objects represent one connection. */
   readonly socket: Socket;
+  /** The remote address, remote port and local port, which identify the connection. */
   readonly endpoints: string;
   readonly port: PortUsage;
   readonly acceptedAtMs: number;
@@ -54,11 +56,12 @@ export class ConnectionLimiter {
   readonly #onEvicted: () => void;
   readonly #unauthenticatedMax: number;
   readonly #byEndpoints = new Map<string, TrackedConnection>();
+  /** Caches the lookups in #byEndpoints, for the socket objects on which requests arrive. */
   readonly #bySocket = new WeakMap<Socket, TrackedConnection>();
   readonly #ports = new Map<number, PortUsage>();
   /** Oldest first. */
   readonly #unauthenticated = new Set<TrackedConnection>();
-  /** When each owner's token was last known here to be valid. */
+  /** For each token with connections, when a sweep last found it valid. Infinity if no sweep has. */
   #lastValidMs: ReadonlyMap<TokenId, number> = new Map();
   #timer: NodeJS.Timeout | null = null;
 
@@ -124,8 +127,9 @@ export class ConnectionLimiter {
   }
 
   /**
-   * Marks a connection as authenticated, with a valid token or as a replica (INTERNAL_TOKEN). When authentication is
-   * disabled, any message suffices.
+   * Records that `token` owns the connection, which protects the connection from eviction if the token is within its
+   * quota. Other replicas use INTERNAL_TOKEN, which is exempt from the quota. When authentication is disabled, any
+   * message counts as authentication.
    */
   markAuthenticated(socket: Socket, token: TokenId): void {
     const connection = this.#bySocket.get(socket) ?? this.#byEndpoints.get(endpointsOf(socket));
@@ -141,8 +145,8 @@ export class ConnectionLimiter {
   }
 
   /**
-   * Closes the connections of revoked and expired tokens. The local state may not know a new token yet, so this closes
-   * only the connections of tokens that were valid before.
+   * Closes the connections of tokens that have been revoked or expired for REVOKED_GRACE_MS. A token that was never
+   * seen to be valid is spared: it may be so new that this replica has not applied its creation yet.
    */
   closeRevoked(isValid: (token: TokenId) => boolean, nowMs: number): void {
     const validMs = new Map<TokenId, number>();
@@ -151,6 +155,7 @@ export class ConnectionLimiter {
       if (owner === null || owner === NO_TOKEN || owner === INTERNAL_TOKEN) continue;
       if (!validMs.has(owner)) {
         const lastMs = isValid(owner) ? nowMs : this.#lastValidMs.get(owner);
+        // Infinity (never seen valid) makes the elapsed time below negative, so the connection stays open.
         validMs.set(owner, lastMs ?? Number.POSITIVE_INFINITY);
       }
       if (nowMs - (validMs.get(owner) ?? nowMs) >= REVOKED_GRACE_MS) this.#close(connection);
@@ -166,6 +171,10 @@ export class ConnectionLimiter {
     return port;
   }
 
+  /**
+   * Evicts unauthenticated connections, oldest first. Above half the port limit, any of them is evicted. Above
+   * #unauthenticatedMax, only those that have had AUTH_GRACE_MS to authenticate are.
+   */
   #evictUnauthenticated(): void {
     const hardMax = Math.floor(this.#max / 2);
     const graceCutoffMs = performance.now() - AUTH_GRACE_MS;

@@ -8,9 +8,9 @@ import type { Fields } from '../log/fields.js';
 import { type Clock, every, type Timer } from '../time/clock.js';
 
 /**
- * The file descriptors reserved for the stores. LevelDB memory-maps 1,000 tables without keeping their files open, and
- * opens further ones as files, up to a fifth of the limit. The rest is for the files that it writes, for peers and for
- * the process.
+ * The file descriptors that connections must leave free, mostly for the LevelDB stores. LevelDB memory-maps its first
+ * 1,000 table files, which needs no descriptors. It keeps further table files open, using up to a fifth of the
+ * process's limit. The rest of this number is for files being written, peer connections and the process itself.
  */
 const STORE_FILES = 3_200;
 

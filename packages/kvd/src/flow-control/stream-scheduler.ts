@@ -9,6 +9,7 @@ const waiting: (() => void)[] = [];
 
 export function yieldToOtherStreams(): Promise<void> {
   return new Promise((resolve) => {
+    // push() returns the new length. If others were already waiting, resumeNext() is already scheduled.
     if (waiting.push(resolve) === 1) setImmediate(resumeNext);
   });
 }

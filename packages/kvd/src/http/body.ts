@@ -3,6 +3,8 @@
  *
  * All large bodies that are still being received share a fixed memory budget. Those that do not fit wait and are not
  * read in the meantime (backpressure). The time limit for a body is in HttpLimits (requestMs).
+ *
+ * The budget is accounted per auth token, so that one client cannot use all of it.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { KvdError } from '@kvd/protocol';
@@ -35,7 +37,7 @@ export function readBody(
   largeBodies: ConcurrencyGate = LARGE_BODIES,
 ): Promise<Buffer> {
   return new Promise((resolve, reject) => {
-    // Unknown for a chunked body.
+    // 0 for a chunked body, whose length is unknown. `declared || …` below falls back to a bound for that case.
     const declared = Number(request.headers['content-length'] ?? 0);
     let body = Buffer.allocUnsafe(Math.min(declared, SMALL_BYTES));
     let length = 0;
@@ -73,6 +75,7 @@ export function readBody(
       }
       chunk.copy(body, length);
       length = neededBytes;
+      // Reserve memory once the body turns out to be large, unless all of it has already arrived.
       if (!hasRequestedMemory && neededBytes > SMALL_BYTES && neededBytes !== declared)
         reserveMemory().catch(fail);
     };

@@ -1,4 +1,7 @@
-/** The request context passed to route handlers: what the client sent, and access to the replica on its behalf. */
+/**
+ * HttpCall, the context that the router passes to each HTTP route handler. It parses the request's query and body,
+ * sends reads to the replica with the client's auth token, and sends the response.
+ */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import {
@@ -23,7 +26,10 @@ const SMALL_BODY_BYTES_MAX = 64 * 1024;
 
 type SuccessResponse = Exclude<Response, { type: 'error' }>;
 
-/** A read request. By default it uses the call's timeout and is linearizable. */
+/**
+ * A request to the replica in which `timeoutMs` and `consistency` are optional. They default to the HTTP request's
+ * timeout and to linearizable. (`R extends Request` applies this to each member of the union.)
+ */
 type Read<R = Request> = R extends Request ? Omit<R, 'timeoutMs' | 'consistency'> & Partial<R> : never;
 
 export class HttpCall {
@@ -36,6 +42,7 @@ export class HttpCall {
     readonly requester: Requester,
     /** The key or id from the path, still percent-encoded. */
     readonly rawKey: string,
+    /** The text after '?'. Mutable, because point-in-time.ts replaces times in it with revisions. */
     public rawQuery: string,
   ) {}
 
@@ -72,7 +79,7 @@ export class HttpCall {
     }
   }
 
-  /** The body, which must be a JSON object. */
+  /** Reads the body, which must be a JSON object. Errors call it "the body", and name its fields without a prefix. */
   async fields(): Promise<JsonObject> {
     return new JsonObject(await this.json(), 'the body', '');
   }
@@ -96,6 +103,7 @@ export class HttpCall {
   }
 }
 
+/** Checks a parsed body against a valibot schema. `hint` is appended to the error message. */
 export function validateBody<T>(schema: v.GenericSchema<unknown, T>, body: unknown, hint = ''): T {
   const parsed = v.safeParse(schema, body);
   if (parsed.success) return parsed.output;
@@ -113,6 +121,7 @@ export function expectResponse<Type extends SuccessResponse['type']>(
 ): Extract<SuccessResponse, { type: Type }> {
   if (response.type === 'error') {
     const { code, message } = response;
+    // Status 504 stands for errors such as "outcome unknown", which for a read is just a timeout.
     throw new KvdError(ERRORS[code].httpStatus === 504 ? 'KVD_TIMEOUT' : code, message, 'not-done');
   }
   if (response.type !== type)

@@ -1,6 +1,13 @@
 /**
  * The HTTP server on a replica's single port, built on node:http. It limits every resource that a client can hold, and
  * passes WebSocket upgrades at /peer and /client to their handlers. The routes are in http/router.ts.
+ *
+ * Other replicas connect at /peer, and the client library at /client. An ordinary request passes, in order: the limits
+ * on pipelining, the origin check (CSRF, DNS rebinding), the client certificate check, authorization, and the
+ * concurrency limits. The concurrency limits are accounted per auth token, so that one client cannot starve the others.
+ *
+ * A "listing" is a request that reads many entries, such as a scan. Listings have a lower concurrency limit of their
+ * own. A "refusal" is the reason for rejecting a request; null means that the request is allowed.
  */
 import {
   createServer,
@@ -34,7 +41,7 @@ import { type RouteTargets, route } from './router.js';
 
 /** The number of refused connections between two log lines. */
 const DROPS_PER_LINE = 1_000;
-/** A scan may have three keys, and the longest key has 12 KiB when it is percent-encoded. */
+/** A scan's URL may hold three keys (prefix, from, to), each up to 12 KiB when percent-encoded. */
 const HEADER_BYTES_MAX = 48 * 1024;
 
 /** Paths for process supervisors and monitoring, exempt from the limit on concurrent requests. */
@@ -56,15 +63,18 @@ const LOGGED_URL_MAX = 200;
 const UPGRADE_HEADERS = new Set(['connection', 'http2-settings', 'upgrade']);
 
 /**
- * Since version 25, Node.js consumes the body of an upgrade request itself, so #reparseWithoutUpgrade cannot read it
- * again. Such a request is therefore not treated as an upgrade.
+ * An upgrade to anything but WebSocket is ignored by parsing the request again (#reparseWithoutUpgrade). Since version
+ * 25, Node.js consumes the body of an upgrade request, so the body cannot be parsed again. On those versions, Node.js
+ * is told not to treat such a request as an upgrade if it has a body.
  */
 const NODE_READS_UPGRADE_BODIES = Number.parseInt(process.versions.node, 10) >= 25;
 
 /** Takes over the socket of an upgrade. */
 export type UpgradeHandler = (request: IncomingMessage, socket: Duplex, head: Buffer) => void;
 
+/** The server's dependencies ("ports" does not mean TCP ports here). */
 export interface HttpServerPorts {
+  /** The objects that the route handlers use. */
   readonly targets: RouteTargets;
   /** The handlers by path: `/peer` and `/client`. */
   readonly upgrades: ReadonlyMap<string, UpgradeHandler>;
@@ -91,7 +101,9 @@ export class HttpServer {
   readonly #refusalLog: RefusalLog;
   /** The in-flight requests of authorized clients. */
   readonly #inFlight: CapacityLimiter;
+  /** The number of unfinished requests, including those that are queued or not yet authorized. */
   #active = 0;
+  /** The number of connections that node:http has refused because of the connection limit. */
   #dropped = 0;
 
   constructor(ports: HttpServerPorts, limits: HttpLimits = DEFAULT_HTTP_LIMITS) {
@@ -223,8 +235,10 @@ export class HttpServer {
     response.once('close', () => {
       exchange.end();
       if (response.statusCode === 401) this.#logRefusal(request, 'no valid credentials');
+      // A 403 after the origin check means that the token is valid but lacks a permission.
       if (response.statusCode === 403) this.#logRefusal(request, 'permission denied', passedOriginCheck);
     });
+    // The pipelined requests on this connection that must finish before this one starts.
     const earlier = this.#sockets.get(request.socket)?.add(exchange) ?? [];
     if (this.#closeLongestPipeline(request.socket)) return;
     const path = pathOf(request);
@@ -236,6 +250,7 @@ export class HttpServer {
       if (earlier.length > 0) await allFinished(earlier);
       // The client disconnected while the request was waiting.
       if (request.socket.destroyed) return;
+      // The router runs the callback once the request is authorized, before the handler.
       await route(this.#ports.targets, request, response, expectsContinue, (token) => {
         this.#ports.connections?.markAuthenticated(request.socket, token);
         if (!UNLIMITED_PATHS.has(path)) this.#acquireRequestSlot(exchange, token);
@@ -248,8 +263,8 @@ export class HttpServer {
   }
 
   /**
-   * Bounds the memory used by pending requests by closing the connection with the most. Returns true if it closed this
-   * one.
+   * Bounds the memory used by pipelined requests. Closes `socket` if it has too many pending, or else, if the server as
+   * a whole has too many, the connection with the most. Returns true if `socket` was closed.
    */
   #closeLongestPipeline(socket: Socket): boolean {
     const { pendingPerConnection, pendingTotal } = this.#limits;
@@ -259,12 +274,13 @@ export class HttpServer {
       if (this.#active <= pendingTotal) return false;
       for (const candidate of this.#sockets.keys())
         if (lengthOf(candidate) > lengthOf(longest)) longest = candidate;
-      // Connections with one request each are already bounded in number. One that is already closed frees its requests
-      // shortly.
+      // Connections with a single request are bounded by the connection limit. A connection that is already closed will
+      // free its requests shortly.
       if (lengthOf(longest) < 2 || longest.destroyed) return false;
     }
     const { remoteAddress = '' } = longest;
     const reason = `${lengthOf(longest)} pipelined requests are pending on one connection`;
+    // At most 1 line per second for this address; '' is the deduplication key.
     this.#refusalLog.record(remoteAddress, 1, '', { remoteAddress, reason });
     longest.destroy();
     return longest === socket;
@@ -320,7 +336,7 @@ export class HttpServer {
       if (refusal !== null || handler === undefined) return sendRawError(socket, refusal ?? NO_WEBSOCKET);
       socket.off('error', onError);
       this.#sockets.delete(request.socket);
-      // Peers authenticate with their hello message.
+      // Other replicas authenticate later, with the first message on the WebSocket (the hello).
       if (path !== '/peer') this.#ports.connections?.markAuthenticated(request.socket, tokenOf(request));
       handler(request, socket, head);
     };
@@ -330,7 +346,7 @@ export class HttpServer {
     else void authenticated.then(finish);
   }
 
-  /** Checks the credentials of a connecting client. Null, returned directly or through the promise, means success. */
+  /** Checks that a connecting client has a valid token. Null, returned directly or through the promise, means yes. */
   #authenticateClient(request: IncomingMessage): Promise<RawHttpError | null> | null {
     const authenticated = this.#ports.targets.authorizer.refusalOf(ANY_TOKEN, tokenOf(request));
     if (authenticated === null) return null;
@@ -341,7 +357,11 @@ export class HttpServer {
     });
   }
 
-  /** `isAuthenticated` means that the token is valid but lacks permission. */
+  /**
+   * Logs a rejected request. RefusalLog.record() takes the client to rate-limit, its lines per second, and a key by
+   * which duplicates are dropped.
+   * @param isAuthenticated the token is valid but lacks permission
+   */
   #logRefusal(request: IncomingMessage, reason: string, isAuthenticated = false): void {
     const { method, socket } = request;
     const url = (request.url ?? '').slice(0, LOGGED_URL_MAX);
@@ -389,7 +409,10 @@ function offersWebSocket({ headers }: IncomingMessage): boolean {
   return headers.upgrade?.toLowerCase() === 'websocket';
 }
 
-/** Whether the response is a finite list of many entries. */
+/**
+ * Whether the response is a finite list of many entries. A read of a journal (an append-only sequence of entries)
+ * counts, unless `?follow` makes the response endless.
+ */
 function isListing(path: string, { url = '' }: IncomingMessage): boolean {
   return LISTINGS.has(path) || (path.startsWith('/v1/journals/') && !/[?&]follow\b(?!=false)/.test(url));
 }

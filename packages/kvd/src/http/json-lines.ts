@@ -15,14 +15,18 @@ const LINE_END = 0x0a;
 const BUFFER_BYTES_MAX = 1024 * 1024;
 
 /**
- * Returns pages of lines, starting from the beginning on each call. A later call may yield additional lines at the end.
+ * Generates the response as pages (batches) of lines. It may be called twice for an HTTP/1.0 client, and must then
+ * yield the same lines again. The second call may yield additional lines at the end.
  */
 export type LineSource = () => Pages;
 /** A line is an object, or its JSON. */
 type Line = object | string;
 type Pages = AsyncIterable<Iterable<Line>> | Iterable<Iterable<Line>>;
 
-/** Sends the lines, which reflect `revision`. The status is always 200, so all validation must be done beforehand. */
+/**
+ * Sends the lines. The status is always 200, so all validation must be done beforehand.
+ * @param revision the revision at which the lines were read, for the Kvd-Revision header; null: no such header
+ */
 export async function sendJsonLines(
   { request, response }: HttpCall,
   revision: Revision | null,
@@ -48,8 +52,9 @@ export async function sendJsonLines(
 }
 
 /**
- * Responds to an HTTP/1.0 client, which nginx is by default. Such a client treats a response without a length as
- * complete when the connection closes, even if it was aborted. So the length is computed first.
+ * Responds to an HTTP/1.0 client, such as nginx with its default proxy settings. Without a Content-Length, such a
+ * client cannot tell an aborted response from a complete one. So a first pass measures the lines, and a second pass
+ * sends exactly that many bytes: from the buffer if they fit, or else by generating the lines again.
  */
 async function sendWithContentLength(
   response: ServerResponse,
@@ -68,7 +73,7 @@ async function sendWithContentLength(
   response.writeHead(200, { ...headers, 'Content-Length': remainingBytes });
   for await (const chunk of remainingBytes <= BUFFER_BYTES_MAX ? buffered : chunksOf(lines())) {
     const part = chunk.subarray(0, remainingBytes);
-    // Some of the lines that were measured have since been compacted.
+    // The second pass differs from the first, because history was compacted in between. Abort the response.
     if (part.at(-1) !== LINE_END) break;
     remainingBytes -= part.length;
     await writeChunk(response, part);

@@ -1,8 +1,10 @@
 /**
- * Submits all writes that arrive over HTTP: applies the request headers to the command, and converts the result to a
- * response. A write without an Idempotency-Key gets a sequence number in this process's session (gateway-session.ts),
- * so it can be retried when the leader fails. Its outcome is unknown (504) only if this replica never learns the
- * result.
+ * Submits the writes (mutations) of all HTTP routes to the replica, and converts their results to HTTP responses.
+ *
+ * A write is applied at most once, even if it is resubmitted after a leader failure. It is deduplicated by the client's
+ * Idempotency-Key header, if there is one. Otherwise this process numbers the write in a client session that it keeps
+ * on behalf of its HTTP clients (gateway-session.ts). The outcome is unknown (504) only if this replica never learns
+ * the result.
  */
 import type { IncomingMessage } from 'node:http';
 import {
@@ -31,8 +33,9 @@ const renderFullResult: ResultRenderer = (result) =>
   jsonResponse(200, result.type === 'done' ? { status: 'ok' } : resultJson(result));
 
 /**
- * Validates the headers of a write before its body is read, and returns a function that submits a command with them.
- * `render` converts a successful result to a response. Error results are converted here.
+ * Validates the headers of a write before its body is read, and returns a function that submits the command. That
+ * function's `render` converts a successful result to a response; errors are converted here.
+ * @param reasonOf maps the client's Kvd-Reason header to the reason that the history records for the change
  */
 export function prepareMutation(
   { requester, request }: HttpCall,
@@ -46,7 +49,7 @@ export function prepareMutation(
   const client = request.socket;
   return async (mutation, render = renderFullResult) => {
     const encode = (origin: Origin): Uint8Array => {
-      // A `noted` command wraps the write with its author and reason, and a `keyed` one with its idempotency key.
+      // A `noted` command wraps the write with its author (`principal`) and reason, if the client gave either.
       const command = encodeCommand({ ...mutation, origin });
       return principal + reason === ''
         ? command
@@ -54,6 +57,7 @@ export function prepareMutation(
     };
     if (idempotencyKey === undefined)
       return renderOutcome(await requester.session.mutate(timeoutMs, encode, client), render);
+    // A `keyed` command wraps the write with its idempotency key, so the write needs no session (NO_ORIGIN).
     const command = encodeCommand({ type: 'keyed', idempotencyKey, command: encode(NO_ORIGIN) });
     return renderOutcome(await requester.request({ type: 'mutate', timeoutMs, command }, client), render);
   };

@@ -20,13 +20,13 @@ import type { KvdOptions } from '../options/kvd-options.js';
 import { COMMON_HEADERS } from './respond.js';
 
 export interface OriginRules {
-  /** The names of this replica and those of --allow-host, as hostIn() returns them. */
+  /** This replica's own host names and those given with --allow-host, normalized by hostIn(). */
   readonly hosts: ReadonlySet<string>;
-  /** The origins of --allow-origin, as originIn() returns them. */
+  /** The origins given with --allow-origin, normalized by originIn(). */
   readonly origins: ReadonlySet<string>;
   /**
-   * Whether this is the origin of a page served by a member. If that member dies, its page fails over to another one.
-   * Absent if there are no other members.
+   * Whether a cluster member serves pages at this origin. The web console of one member may call the others, so that it
+   * can fail over when its own member dies. Absent if there are no other members.
    */
   readonly isMemberOrigin?: (origin: string) => boolean;
 }
@@ -35,6 +35,7 @@ export interface OriginRules {
 export interface RequestOrigin {
   readonly method: string;
   readonly path: string;
+  /** Whether the connection comes from this machine. Only then is `Host` checked. */
   readonly overLoopback: boolean;
   readonly host: string | undefined;
   readonly origin: string | undefined;
@@ -54,10 +55,10 @@ export type OriginDecision =
   | { readonly type: 'refused'; readonly message: string };
 
 /**
- * Non-browser clients may use any host name for these paths over loopback. A tunnel that ends on this machine makes
- * peers use the tunnel's name, and a supervisor would restart a replica whose health check it cannot reach. A page
- * gains nothing from them: browsers send `Origin` with every WebSocket, and health checks reveal nothing about the
- * data.
+ * The paths for which a non-browser client may send any `Host`, even over loopback. Other replicas that connect to
+ * /peer through a tunnel send the tunnel's host name. A supervisor whose health check was rejected would restart the
+ * replica. A malicious page gains nothing: it cannot open a WebSocket without sending `Origin`, and health checks
+ * reveal nothing about the data.
  */
 const ANY_HOST_PATHS = new Set(['/peer', '/livez', '/readyz']);
 
@@ -99,7 +100,7 @@ export function createOriginRules(
   return { hosts: new Set(hosts), origins: new Set(allowOrigins), isMemberOrigin };
 }
 
-/** A page on the same machine as its replica may have been opened as `localhost`. */
+/** The origins of the pages that the member at `address` serves. A loopback address also counts as `localhost`. */
 function originsOf(scheme: string, address: string): readonly (string | null)[] {
   const { host, port } = parseAddress(address);
   const local = isLoopback(host) ? [`${scheme}://localhost:${port}`] : [];
@@ -114,6 +115,7 @@ export function checkOrigin(request: RequestOrigin, rules: OriginRules): OriginD
     if (message !== null) return { type: 'refused', message };
   }
   if (!isFromPage) return { type: 'taken' };
+  // The normalized origin of the requesting page, or '' if `Origin` is missing or invalid.
   const page = originIn(origin ?? '') ?? '';
   const isMemberOrigin = rules.isMemberOrigin?.(page) === true && !isSameOrigin(request);
   if (origin !== undefined && (rules.origins.has(page) || isMemberOrigin)) {
@@ -133,6 +135,7 @@ function hostRefusalOf(host: string | undefined, { hosts }: OriginRules): string
   const name = hostIn(host);
   if (name === null) return `${JSON.stringify(host)} is not a valid host`;
   const isAddress = name.startsWith('[') || isIPv4(name);
+  // DNS rebinding needs a domain name that the attacker controls, so IP addresses and names without a dot pass.
   if (isAddress || !name.includes('.') || hosts.has(name)) return null;
   return `${name} is not a name of this replica: to use it, start kvd with --allow-host ${name}`;
 }
@@ -141,6 +144,7 @@ function hostRefusalOf(host: string | undefined, { hosts }: OriginRules): string
 function isSameOrigin({ host = '', origin, site }: RequestOrigin): boolean {
   // The browser did the comparison, so this also holds behind a proxy that rewrites `Host`.
   if (site === 'same-origin') return true;
+  // 'none' means that the user started the request, by typing the address or opening a bookmark.
   if (site !== undefined && site !== 'none') return false;
   if (origin === undefined) return true;
   const page = originIn(origin);

@@ -25,8 +25,9 @@ const LIMIT_MAX = 2 ** 31 - 1;
 export const badRequest = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
 
 /**
- * Extracts `key` from a query string. Returns the key as it would appear in a path, and the remaining query.
- * @throws KvdError KVD_BAD_REQUEST if it is given twice
+ * Extracts the parameter `key` from a query string, for /v1/kv?key=K. Returns the key encoded as it would be in a path
+ * (undefined if there is none), and the remaining query.
+ * @throws KvdError KVD_BAD_REQUEST if `key` is given twice
  */
 export function splitKey(raw: string): { readonly rawKey: string | undefined; readonly rest: string } {
   const parts = raw.split('&');
@@ -37,6 +38,7 @@ export function splitKey(raw: string): { readonly rawKey: string | undefined; re
   return { rawKey: key?.slice('key='.length).replaceAll('+', '%20'), rest };
 }
 
+/** The keys from `from` up to, but not including, `to`. An empty `to` means no upper bound. */
 export type KeyRange = Pick<ScanRequest, 'from' | 'to'>;
 
 export class Query {
@@ -101,14 +103,14 @@ export class Query {
     return value === undefined ? undefined : parseInteger(name, value, min, max);
   }
 
-  /** A name of letters, digits, - and _. */
+  /** Reads a parameter whose value must be an identifier: letters, digits, - and _. */
   name(name: string): string | undefined {
     const value = this.text(name);
     if (value === undefined || /^[\w-]{1,64}$/.test(value)) return value;
     throw badRequest(`${name} must have 1 to 64 letters, digits, - and _`);
   }
 
-  /** The range defined by whichever of `prefix`, `from` and `to` are given. An empty `to` means no upper bound. */
+  /** The keys that satisfy all of the parameters `prefix`, `from` and `to` that are given. */
   range(): KeyRange {
     const prefix = this.bytes('prefix') ?? new Uint8Array(0);
     const from = this.bytes('from');
@@ -119,8 +121,8 @@ export class Query {
   }
 
   /**
-   * The range of a single key, or else range().
-   * @throws KvdError KVD_BAD_REQUEST if both are given
+   * The range that holds only the parameter `key`, if that is given. Otherwise range().
+   * @throws KvdError KVD_BAD_REQUEST if `key` is combined with `prefix`, `from` or `to`
    */
   keyOrRange(): KeyRange {
     const key = this.bytes('key');
@@ -132,6 +134,7 @@ export class Query {
     return rangeOfKey(key);
   }
 
+  /** The parameter `lease`, or 0 for no lease. */
   lease(): LeaseId {
     const value = this.text('lease');
     return value === undefined ? 0 : leaseOf(value);
@@ -189,6 +192,7 @@ export function lastEventIdOf(request: IncomingMessage): Revision | undefined {
 export function idempotencyKeyOf(request: IncomingMessage): Uint8Array | undefined {
   const value = singleHeader(request, 'idempotency-key');
   if (value === undefined) return undefined;
+  // Node.js decodes headers as latin1, so this recovers the bytes that were sent.
   const bytes = Buffer.from(value, 'latin1');
   if (bytes.length < 1 || bytes.length > IDEMPOTENCY_KEY_BYTES_MAX) {
     throw badRequest(
@@ -198,7 +202,10 @@ export function idempotencyKeyOf(request: IncomingMessage): Uint8Array | undefin
   return bytes;
 }
 
-/** Reads Kvd-Principal and Kvd-Reason: who makes the change, and why. Empty when not given. */
+/**
+ * Reads Kvd-Principal and Kvd-Reason: who makes the change, and why. The history stores both with the change, as its
+ * "note". Each is empty when not given.
+ */
 export function noteOf(request: IncomingMessage): { readonly principal: string; readonly reason: string } {
   return {
     principal: textHeader(request, 'Kvd-Principal', PRINCIPAL_BYTES_MAX),

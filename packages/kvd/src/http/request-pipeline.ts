@@ -1,4 +1,7 @@
-/** HTTP pipelining: orders the requests of one connection, and aborts them when it closes. */
+/**
+ * HTTP pipelining: a client may send many requests on one connection without waiting for the responses. This file tells
+ * the HTTP server which earlier requests each one must wait for, and aborts them all when the connection closes.
+ */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 
 const READS = new Set(['GET', 'HEAD', 'OPTIONS']);
@@ -73,6 +76,7 @@ export class RequestPipeline {
    */
   abort(): void {
     for (const { response } of this.exchanges) {
+      // Only the response that is currently being sent has a socket.
       if (response.socket !== null) continue;
       response.destroy();
       response.emit('close');

@@ -8,8 +8,8 @@ import { TLSSocket } from 'node:tls';
 import { ERRORS, type ErrorCode, KvdError, MESSAGE_TEXT_BYTES_MAX } from '@kvd/protocol';
 
 /**
- * The body of a rejected request is read and discarded for this long, and up to this size, so that the client receives
- * the response.
+ * When a request is rejected before its body has arrived, the body is still read and discarded, for at most this time
+ * and size (see endAfterLinger()).
  */
 const LINGER_MS = 1_000;
 const LINGER_BYTES_MAX = 8 * 1024 * 1024;
@@ -61,20 +61,21 @@ export function exceptionResponse(error: unknown): HttpResponse {
   return httpErrorResponse('KVD_INTERNAL', 'internal error: see the log of this replica');
 }
 
+/** Sends a complete response. If another response has already begun, aborts the connection instead. */
 export function sendResponse(
   request: IncomingMessage,
   response: ServerResponse,
   httpResponse: HttpResponse,
 ): void {
   if (response.destroyed || response.headersSent) {
-    // An HTTP/1.0 client would mistake an orderly close for the end of the response, so reset the connection. TLS
-    // distinguishes the two, and its sockets cannot be reset.
+    // An HTTP/1.0 client would mistake an orderly close for the end of the response, so send a TCP reset. With TLS the
+    // client can tell an abort from an orderly close anyway, and a TLS socket cannot be reset.
     const { httpVersionMinor, socket } = request;
     if (httpVersionMinor === 0 && !(socket instanceof TLSSocket)) socket.resetAndDestroy();
     else response.destroy();
     return;
   }
-  // Node sends a string body together with the headers, but a binary body separately.
+  // A string body is not converted to bytes, because Node then sends it in one write with the headers.
   const { body } = httpResponse;
   const length = typeof body === 'string' ? Buffer.byteLength(body) : body.length;
   const headers = { ...COMMON_HEADERS, 'Content-Length': length, ...httpResponse.headers };

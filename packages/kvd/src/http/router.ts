@@ -1,6 +1,10 @@
 /**
- * The HTTP routing table: the required permissions, the methods and the handlers of each path. Paths are not
- * normalized, so that every key can be addressed.
+ * The HTTP routing table (ROUTES), and route(), which authorizes a request and calls its handler. Paths are not
+ * normalized, so that keys containing `//` or `..` can be addressed.
+ *
+ * A client authenticates with a token. Routes require NO_PERMISSIONS (open to all), ANY_TOKEN (any valid token),
+ * ANY_WRITE (write access to some key), BACKUP or ADMIN. refusalOf() returns why a token is denied, or null if it is
+ * allowed.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import {
@@ -64,6 +68,7 @@ import type { WatchStreams } from './routes/kv/watch-routes.js';
 /** The objects that the routes use. */
 export interface RouteTargets {
   readonly replica: Pick<ReplicaApi, 'status' | 'chargeRateLimit' | 'refusalOf'>;
+  /** Provides, for each token, an object that sends requests to the replica with that token's permissions. */
   readonly requesters: RequesterCache;
   readonly authorizer: Pick<Authorizer, 'refusalOf'>;
   /** Whether this replica requires TLS. */
@@ -72,12 +77,17 @@ export interface RouteTargets {
   readonly auditLog?: ReadAuditLog | null;
   readonly watches: WatchStreams;
   readonly snapshots: SnapshotStreams;
+  /** Streams the Paxos log to backup archives. */
   readonly log: LogStreams;
+  /** Streams the replicas' activity to the web console. */
   readonly live: LiveStreams;
+  /** Shows what a log slot contains, and when each replica processed it. */
   readonly slots: SlotRoutes;
+  /** Statistics of the last hour. */
   readonly hourStats: Pick<HourStatsCollector, 'json'>;
   /** Null unless kvctl runs this replica in a cluster on this machine. */
   readonly local?: LocalRoutes | null;
+  /** Fault injection: kills and restores this replica's Paxos roles. */
   readonly chaos: Chaos;
   readonly metrics: { text(): Promise<string> };
   readonly daemonInfo: () => DaemonInfo;
@@ -95,13 +105,13 @@ interface Route {
   readonly POST?: RouteHandler;
   readonly DELETE?: RouteHandler;
   /**
-   * The permissions required for routes that this process serves by itself. Other requests go to the replica, which
-   * authorizes them based on their content (AUTH.md).
+   * Set for routes that the daemon answers itself, without a request to the replica. Other routes need only a valid
+   * token here: the replica then authorizes each request by the keys that it touches (AUTH.md).
    */
   readonly requiredPermissions?: readonly RequiredPermission[];
   /**
-   * The minimum permissions for a write. The replica authorizes every write that can be parsed. For one that cannot, a
-   * client that lacks these gets a permission error instead of the validation error.
+   * The least that a token needs for any write on this route. Used only to choose the error for a malformed write,
+   * which never reaches the replica's authorization: a client without these gets "forbidden" instead of "bad request".
    */
   readonly writePermissions?:
     | readonly RequiredPermission[]
@@ -118,11 +128,12 @@ interface Route {
 const withoutQuery =
   (handler: RouteHandler): RouteHandler =>
   (call, targets) => {
+    // query() throws for every parameter that is not among its arguments.
     call.query();
     return handler(call, targets);
   };
 
-/** Wraps a read that may specify a point in time. */
+/** Wraps a read handler so that the query may give a time instead of a revision, as in `?at=2026-01-31T12:00:00Z`. */
 const pointInTime =
   (handler: RouteHandler): RouteHandler =>
   async (call, targets) => {
@@ -170,7 +181,8 @@ const ROUTES: Readonly<Record<string, Route>> = {
     isStream: true,
     GET: (call, { auditLog, snapshots, requesters }) => {
       auditLog?.onBackup(call.token, call.remoteAddress);
-      // Authorization was checked above. A backup token need not have permission to read keys.
+      // A backup token need not have permission to read keys, so the snapshot's own reads use the identity of the
+      // replica itself. route() has already checked the client's BACKUP permission.
       return snapshots.serve(call, requesters.forToken(INTERNAL_TOKEN));
     },
   },
@@ -284,8 +296,10 @@ function requiredPermissionsOfRoute(method: string, path: string): readonly Requ
 }
 
 /**
- * Serves a request, or throws an error for exceptionResponse(). `admit` is called with the token of an authorized
- * client, and its result is awaited before the body is read.
+ * Serves a request, or throws an error that the HTTP server turns into a response.
+ * @param expectsContinue the client sent "Expect: 100-continue"
+ * @param admit applies the server's concurrency limits. It is awaited after authorization and before the body is read,
+ *   except on routes that are open to all.
  */
 export async function route(
   targets: RouteTargets,
@@ -299,13 +313,15 @@ export async function route(
   const path = mark < 0 ? target : target.slice(0, mark);
   const rawQuery = mark < 0 ? '' : target.slice(mark + 1);
   const method = request.method === 'HEAD' ? 'GET' : (request.method ?? '');
+  // The web console's static files need no token.
   const page = method === 'GET' ? await pageResponse(path, request.headers) : null;
   if (page !== null) return sendResponse(request, response, page);
   const token = tokenOf(request);
   const requiredPermissions = requiredPermissionsOfRoute(method, path);
   const refusal = await targets.authorizer.refusalOf(requiredPermissions, token);
   if (refusal !== null) {
-    // Prometheus would report a replica that rejects its token as down.
+    // /v1/status and /metrics have a reduced response for clients without a token. Prometheus gets it even with a bad
+    // token, because it would otherwise report the replica as down.
     const isScrape = path === '/metrics' && 'x-prometheus-scrape-timeout-seconds' in request.headers;
     const anonymous =
       method === 'GET' && (token === NO_TOKEN || isScrape) ? anonymousResponse(targets, path, request) : null;
@@ -313,6 +329,7 @@ export async function route(
     return sendResponse(request, response, anonymous);
   }
   const [matchedRoute, tail] = findRoute(path);
+  // The replica rate-limits the requests that reach it. Those that the daemon answers itself are charged here.
   const rateLimitMessage =
     matchedRoute?.requiredPermissions !== undefined ? targets.replica.chargeRateLimit(token) : null;
   if (rateLimitMessage !== null) throw new KvdError('KVD_OVERLOADED', rateLimitMessage);
@@ -339,6 +356,7 @@ export async function route(
     const httpResponse = await handler(call, targets);
     if (httpResponse !== undefined) call.send(httpResponse);
   } catch (error) {
+    // For a malformed write, prefer a permission error to the validation error (see `writePermissions`).
     const { writePermissions = NO_PERMISSIONS } = selectedRoute;
     if (method === 'GET' || !(error instanceof KvdError && BAD_REQUESTS.includes(error.code))) throw error;
     const denial = await targets.authorizer.refusalOf(
@@ -358,6 +376,7 @@ function anonymousResponse(
   path: string,
   request: IncomingMessage,
 ): HttpResponse | null {
+  // mayJoin(): the client could join as a replica, so it may see the members' addresses.
   if (path === '/v1/status') return anonymousStatus(replica.status(), mayJoin(request, requiresTls));
   return path === '/metrics' ? anonymousMetrics(replica.status()) : null;
 }

@@ -1,7 +1,7 @@
 /**
- * The startup listener: responds on the port of a replica that is still starting. A large data directory takes time to
- * open, and a disk may come up later than the machine. This keeps supervisors from considering the process dead, and
- * shows clients what it is waiting for.
+ * A temporary HTTP server on the port of a replica that is still starting. Startup can be slow: a large data directory
+ * takes time to open, and a disk may come up later than the machine. Meanwhile /livez returns 200, so that a supervisor
+ * does not restart the process. Every other request gets 503, with a message that says what startup is waiting for.
  */
 import { createServer } from 'node:http';
 import type { DiskWaitListener } from '@kvd/directory';
@@ -13,7 +13,7 @@ import { TlsPort } from '../tls/tls-port.js';
 import { sendRawError, refusePlaintext } from './refuse.js';
 import { type HttpResponse, jsonResponse, OK, sendResponse } from './respond.js';
 
-/** Most starts finish within this time, and then the port is bound only once. */
+/** The port is bound only after this delay. Most starts finish sooner, and never need this server. */
 const BIND_DELAY_MS = 2_000;
 const CONNECTIONS_MAX = 256;
 const HANDSHAKE_MS = 10_000;
@@ -24,9 +24,10 @@ export class StartupListener {
   readonly #trace: Trace;
   readonly #notify: DiskWaitListener;
   readonly #timer: NodeJS.Timeout | undefined;
-  /** The current startup step, worded to follow "it" in the status message. */
+  /** Set by the startup code. It completes the message "this replica is starting: it …". */
   step = 'is reading its data directory';
   #binding: Promise<void> | null = null;
+  /** Why and since when startup has been waiting for the disk, or null if it is not waiting. */
   #diskWait: { readonly reason: string; readonly sinceMs: number } | null = null;
 
   /** Every call of onWait is forwarded to `notify`. */
@@ -61,7 +62,7 @@ export class StartupListener {
     if (listenAddress === null) return;
     this.#timer = setTimeout(() => {
       this.#binding = new Promise((resolve) => {
-        // The port is in use, or the machine does not have the address yet. The main startup path reports that.
+        // Ignore errors, such as a port in use. The real server reports them when it binds the port.
         server.on('error', () => resolve());
         server.listen(listenAddress, resolve);
       });
@@ -72,6 +73,7 @@ export class StartupListener {
   readonly onWait: DiskWaitListener = (reason, alreadyWaitedMs = 0) => {
     this.#notify(reason, alreadyWaitedMs);
     const nowMs = performance.now();
+    // Keep the start time of a wait that is already in progress.
     const { sinceMs = nowMs - alreadyWaitedMs } = this.#diskWait ?? {};
     const waitedMs = Math.round(nowMs - sinceMs);
     if (reason !== null) this.#trace.event('warn', 'disk-waits', { reason, waitedMs });
@@ -88,7 +90,7 @@ export class StartupListener {
     this.#tls?.close();
   }
 
-  /** `starting` in the body means that nothing is wrong so far. */
+  /** The body has `starting: true` during a normal start, but not while the disk is unresponsive. */
   #unavailableResponse(): HttpResponse {
     const body = {
       code: 'KVD_UNAVAILABLE',

@@ -1,6 +1,9 @@
 /**
- * Per-replica endpoints for operators and drills: status, health checks, metrics and fault injection (chaos). None of
- * them goes through the log.
+ * Builds the responses of the endpoints that describe or control this one replica: /v1/status, /livez, /readyz,
+ * /metrics and /v1/chaos (fault injection). None of them goes through the Paxos log.
+ *
+ * A ReplicaStatus is the replica's view of itself and the cluster. Its `needsToken` means that authentication is
+ * enabled, and a `leader` of 0 that no leader is known.
  */
 import type { Repair } from '@kvd/directory';
 import type { ReplicaStatus } from '@kvd/replica';
@@ -28,13 +31,14 @@ export interface DaemonInfo {
    * preallocates for this case). Otherwise null (the default).
    */
   readonly roomLeftBytes?: number | null;
-  /**
-   * Duplicate incarnations: replica ids under which two processes run on copies of one data directory. Default: none.
-   */
+  /** Replica ids under which two processes are running, on copies of one data directory. Default: none. */
   readonly twins?: readonly DuplicateIncarnationReport[];
   /** Corruption that was found at startup and repaired from other replicas. Default: none. */
   readonly repairs?: readonly Repair[];
-  /** The first slot in the archive spool, or Infinity (the default) if the spool is empty. */
+  /**
+   * The first slot in the archive spool, which keeps truncated log entries until a backup archive has fetched them.
+   * Infinity (the default) if the spool is empty.
+   */
   readonly logKeptFrom?: number;
   /** How far this replica's clock is ahead of the others. Default: 0. */
   readonly clockOffsetMs?: number;
@@ -59,8 +63,8 @@ const CHAOS_SETTINGS = v.strictObject({
 });
 
 /**
- * Builds the response of GET /v1/status. `reachable` is for tools that query many replicas and add rows for those that
- * do not respond.
+ * Builds the response of GET /v1/status. `reachable` is always true here. Tools that query many replicas add rows with
+ * `reachable: false` for those that do not respond.
  */
 export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
   const {
@@ -97,7 +101,10 @@ export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
   };
 }
 
-/** The status for a non-admin token, which must not learn the keys or the author of another client's command. */
+/**
+ * The status for a non-admin token. `applyFailure.details` describes a command that could not be applied, including its
+ * keys and author, so it is removed.
+ */
 export function withoutAdminDetails(status: ReplicaStatus): ReplicaStatus {
   if (status.applyFailure === undefined) return status;
   const { details: _details, ...applyFailure } = status.applyFailure;
@@ -105,8 +112,8 @@ export function withoutAdminDetails(status: ReplicaStatus): ReplicaStatus {
 }
 
 /**
- * The progress of a snapshot transfer from another replica (the field `copying`). The total size `ofBytes` and the
- * remaining time `leftMs` are estimates, or null if unknown.
+ * The progress of a snapshot transfer (the field `copying`): `bytes` were received from replica `from` in `ms`. The
+ * total size `ofBytes` and the remaining time `leftMs` are estimates, or null if unknown.
  */
 function transferProgressOf(
   { from, bytes, ms }: NonNullable<ReplicaStatus['copying']>,
@@ -153,6 +160,7 @@ export function livenessResponse({ needsToken }: ReplicaStatus, { failure }: Dae
 /** The readiness check: linearizable requests can be served, here or by the leader, and the replica is caught up. */
 export function readinessResponse(status: ReplicaStatus, info: DaemonInfo): HttpResponse {
   if (info.stopping) return httpErrorResponse('KVD_UNAVAILABLE', 'this replica is stopping');
+  // `catchingUp` is a message, present only while the replica lags behind.
   const { catchingUp } = status;
   if (status.ready && catchingUp === undefined) return OK;
   if (status.needsToken) return httpErrorResponse('KVD_UNAVAILABLE', 'not ready');

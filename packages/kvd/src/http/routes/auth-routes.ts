@@ -15,6 +15,13 @@
  * limits but no permission fields leaves the permissions unchanged.
  *
  * `id` is the first 16 bytes of the token's SHA-256, in hex. The token itself stays with the client that generated it.
+ *
+ * A token is the secret with which a client authenticates. "rate" limits its requests per second, and "rateBytes" its
+ * bytes per second. "maxKeys" and "maxBytes" limit what it may store.
+ *
+ * In commands and reports, a token has three parts: `rights` (admin flag, prefix permissions called `grants`,
+ * expiration time and "rate"), `more` (range permissions and roles) and `quota` (the other three limits). For a limit
+ * or expiration time, 0 means none, and null in an update means unchanged.
  */
 import {
   type AuthReport,
@@ -60,9 +67,11 @@ export async function postAuth(
   const send = prepareMutation(call);
   const body = new JsonObject(await call.json(), 'request', '');
   const mutation = readAuthMutation(body);
+  // end() rejects any field that has not been read. Its argument lists the valid fields for the error message.
   body.end('one of enable, disable, create, update, rotate, revoke');
-  // If authentication is already enabled, the state machine rejects the request. An unauthenticated client must not be
-  // able to make this replica connect to others.
+  // Authentication protects nothing while a member on another machine accepts connections without TLS, so each member
+  // is contacted before it is enabled. If it is already enabled (`needsToken`), the state machine rejects the request
+  // anyway. The check is then skipped, so that an unauthenticated client cannot make this replica open connections.
   const insecure = mutation.type === 'auth-enable' && !needsToken ? await insecureMembers(members) : [];
   if (insecure.length > 0) throw badRequest(insecureMembersMessage(insecure));
   return send(mutation);
@@ -107,6 +116,8 @@ function readTokenUpdate(fields: JsonObject): Mutation {
   const rest = { ...readRangesAndRoles(fields), ...readQuota(fields) };
   fields.end(`name, ${TOKEN_FIELDS}`);
   const { endsMs, rate } = rights;
+  // `token-update` replaces the permissions. `token-limit` keeps them, and is for a request that has a rate or quota
+  // but no permission fields.
   if (hasPermissions || (rate === null && rest.quota === undefined))
     return { type: 'token-update', name, rights, ...rest };
   return { type: 'token-limit', name, limits: { endsMs, rate }, quota: rest.quota ?? UNCHANGED_QUOTA };
@@ -117,6 +128,7 @@ function readPermissions(fields: JsonObject): PermissionsUpdate {
   const prefixes = (access: Grant['access']): Grant[] =>
     listIn(fields, access, (prefix, path) => ({
       access,
+      // Wrapped in an object only to reuse JsonObject's parsing of byte strings.
       prefix: new JsonObject({ prefix }, path).bytes('prefix'),
     }));
   return {
@@ -127,7 +139,7 @@ function readPermissions(fields: JsonObject): PermissionsUpdate {
   };
 }
 
-/** Omitted if no quota is given, because older members do not support the field. */
+/** Reads the command's field `quota`. Omitted if no quota is given, because older members do not support it. */
 function readQuota(fields: JsonObject): { readonly quota?: QuotaUpdate } {
   const [maxKeys = null, maxBytes = null, rateBytes = null] = QUOTA_FIELDS.map((name) =>
     numberIn(fields, name),
@@ -178,9 +190,10 @@ function readId(fields: JsonObject): TokenId {
   return /^[0-9a-f]{32}$/.test(id) ? id : rejectField(fields.pathOf('id'), 'must be 32 hex digits');
 }
 
+/** @param list whether the report lists all tokens, or describes only the requesting one */
 function reportJson({ enabled, name, tokens, roles = [] }: AuthReport, list: boolean): object {
   const nameField = name === '' ? {} : { name };
-  // Members running older releases do not report the token's permissions.
+  // Without `list`, `tokens` holds just the requesting token, or nothing if an older release answered.
   const [ownToken] = tokens;
   if (!list)
     return {

@@ -2,6 +2,9 @@
  * Serves /v1/journals. A journal is a named append-only sequence of entries. POST /v1/journals/NAME appends an entry.
  * GET /v1/journals/NAME returns entries as JSON lines, and with `follow` streams new ones as they are appended. GET
  * /v1/journals lists all journals.
+ *
+ * Entries are numbered by an `index`, and each is stored as a key: the journal's prefix followed by the index in
+ * sortable digits. A page of entries has `more` if further entries exist, and `last`, the journal's latest index.
  */
 import {
   checkJournalName,
@@ -29,6 +32,7 @@ const FOLLOW_TIMEOUT_MS = 60_000;
 
 interface JournalReadParams {
   readonly request: JournalRequest;
+  /** The maximum number of entries, or 0 for no limit. */
   readonly limit: number;
   readonly follow: boolean;
   readonly details: boolean;
@@ -57,6 +61,7 @@ export async function readEntries(call: HttpCall, watches: WatchStreams): Promis
     timeoutMs: call.timeoutMs,
     consistency: query.consistency(),
     journal,
+    // 0: from the journal's first entry.
     from: query.integer('from') ?? 0,
     limit: Math.min(limit || PAGE_ENTRIES, PAGE_ENTRIES),
   };
@@ -64,13 +69,19 @@ export async function readEntries(call: HttpCall, watches: WatchStreams): Promis
   // HTTP/1.0 does not support streaming responses.
   if (params.follow && (call.request.method === 'HEAD' || call.request.httpVersionMinor === 0))
     throw badRequest('follow requires GET and HTTP/1.1');
+  // An endless response counts against the limit on open watches.
   if (params.follow) watches.acquireStream(call);
   const first = await call.read('journal', request, call.request.socket);
   const lines: LineSource = () => linesOf(pagesOf(watches, call, params, first), params, first.last);
+  // The header keeps nginx from buffering the stream.
   await sendJsonLines(call, first.revision, lines, { 'X-Accel-Buffering': 'no' });
 }
 
-/** Works like the client's readJournal(). read-journal.ts explains why no entry is missed or duplicated. */
+/**
+ * Yields the pages, starting with `first`. With `follow`, at the end of the journal it watches the keys of future
+ * entries, from the revision after the last page, and then reads on. The client's readJournal() works the same way;
+ * read-journal.ts explains why no entry is missed or duplicated.
+ */
 async function* pagesOf(
   watches: WatchStreams,
   call: HttpCall,
@@ -82,8 +93,10 @@ async function* pagesOf(
   const prefix = journalPrefix(request.journal);
   let page = first;
   let from = request.from;
+  // The index of the new entry that ended the last wait, or null if unknown.
   let appendedIndex: number | null = null;
   for (;;) {
+    // Continue after the page's last entry. An empty page leaves `from` unchanged.
     from = (page.entries.at(-1)?.index ?? from - 1) + 1;
     yield page;
     if (!page.more) {
@@ -104,6 +117,7 @@ async function* pagesOf(
     const readOptions = follow ? ({ timeoutMs: FOLLOW_TIMEOUT_MS, consistency: 'stale' } as const) : {};
     const read = (first: number): Promise<JournalPage> =>
       call.read('journal', { ...request, ...readOptions, from: first }, socket);
+    // Throws KVD_COMPACTED if entries were deleted before they could be read.
     page = await readJournalAcrossGap(read, from, appendedIndex);
   }
 }

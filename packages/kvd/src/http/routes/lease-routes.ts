@@ -37,6 +37,7 @@ export async function listLeases(call: HttpCall): Promise<void> {
   const first = await readLeases(call, 0, 0);
   async function* lines(): AsyncGenerator<readonly object[]> {
     for (let page = first; ; ) {
+      // `false`: without the keys.
       yield page.leases.map((lease) => leaseJson(lease, false));
       const last = page.leases.at(-1);
       if (!page.more || last === undefined) return;
@@ -60,6 +61,7 @@ export async function showLease(call: HttpCall): Promise<HttpResponse> {
     const message = `lease ${id} has expired, was revoked or never existed`;
     throw new KvdError('KVD_LEASE_NOT_FOUND', message);
   }
+  // `true`: with the keys. `more` means that the lease has more keys than are listed.
   return jsonResponse(200, { ...leaseJson(lease, true), ...(more ? { more } : {}) });
 }
 
@@ -74,6 +76,7 @@ export function keepLeaseAlive(call: HttpCall): Promise<HttpResponse> {
   return sendIdempotent(call, { type: 'lease-keep-alive', lease: leaseOf(call.rawKey) });
 }
 
+/** Reads the one lease `lease`, or if that is 0, a page of the leases with ids above `after`. */
 function readLeases(call: HttpCall, lease: LeaseId, after: LeaseId): Promise<LeasesPage> {
   return call.read('leases', {
     type: 'leases',

@@ -1,15 +1,18 @@
 /**
- * Log shipping. GET /v1/log?from=SLOT streams the chosen log entries from that slot on, indefinitely, in the archive
- * format (log-format.ts). Without `from` it starts at the next slot. For a named `reader`, the log is retained while
- * the reader is offline.
+ * Log shipping, for continuous backup (`kvctl archive run`). GET /v1/log?from=SLOT streams the chosen log entries from
+ * that slot on, indefinitely, in the archive format (log-format.ts). Without `from` it starts at the next slot. A
+ * client that names itself with `reader=NAME` has its position recorded, and the entries that it still needs are
+ * retained while it is offline.
  *
  * Rule: a slot is sent only if this log knows it to be chosen and its effects are in the on-disk state. (Safety rule
- *   S4)
+ *   S4 of PROTOCOL.md: a replica serves only values that are durably known to be chosen.)
  * Why safe: beyond that point, the log may hold values that were accepted but never chosen. Also, the state hash is
  *   known at the last slot of the on-disk state, so a client that replays the log can compare hashes.
  *
- * Once a second, the leader is asked how far the log is chosen. When everything up to there has been sent, the client
- * is notified that its copy is complete up to that time. This lets it detect a partitioned replica.
+ * The stream has three kinds of items: `entry` (one slot), `state` (the state hash after a slot) and `complete`. Once
+ * a second, the leader is asked how far the log is chosen. When everything up to there has been sent, a `complete`
+ * item tells the client that it has all writes up to that moment. A replica that is cut off from the leader sends
+ * none.
  */
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -33,17 +36,18 @@ import { MINIMAL_READ, requireState } from './snapshot-routes.js';
 /** Each reader costs this process CPU time and disk reads. */
 const READERS_MAX = 4;
 const PAGE_BYTES = 256 * 1024;
-/** The state is flushed every 100 ms. */
+/** How often to look for new entries. They become available when the state is flushed, every 100 ms. */
 const POLL_MS = 50;
 const LEADER_CHECK_MS = 1_000;
 const LEADER_CHECK_TIMEOUT_MS = 5_000;
 
 interface LogPorts extends LogSource {
-  /** Null when this replica keeps no state. */
+  /** The state machine, whose `durable` describes what is on disk. Null on a witness, which keeps no state. */
   readonly state: Pick<KvState, 'durable'> | null;
 
   /** The archive spool: chosen slots that were truncated from the log and are retained for archivers. */
   readonly spool: Pick<ArchiveSpool, 'has' | 'read'>;
+  /** The first slot that each named reader still needs. */
   readonly readers: Pick<LogReaders, 'setPosition' | 'positionOf'>;
 
   /** Sends a request on behalf of this process. */
@@ -70,14 +74,15 @@ export class LogStreams {
     const state = requireState(this.ports.state);
     if (this.#openStreams >= READERS_MAX)
       throw new KvdError('KVD_OVERLOADED', `too many concurrent log readers (limit: ${READERS_MAX})`);
-    // Like every read, this is rejected while the state may be corrupt.
+    // A trivial read, made only because it fails if this replica's state may be corrupt.
     expectResponse(await request({ ...MINIMAL_READ, timeoutMs: LEADER_CHECK_TIMEOUT_MS }), 'page');
     const firstSlot = from ?? state.durable.slot + 1;
     const { cutThrough } = storedSlots();
     // The log has been truncated up to and including `cutThrough`.
     if (firstSlot <= cutThrough && !spool.has(firstSlot))
       throw new KvdError('KVD_COMPACTED', `the log of this replica begins with slot ${cutThrough + 1}`);
-    // What the reader received on its previous connection may not be on its disk yet.
+    // A reader that reconnects may not have saved what it last received, so its recorded position is not advanced to
+    // `from`. The checkpoint estimates from elapsed time how much the reader has saved.
     const savedFrom = from === undefined || reader === undefined ? firstSlot : readers.positionOf(reader);
     const checkpoint = new ReaderCheckpoint(Math.min(firstSlot, savedFrom), performance.now());
     const savePosition = (): void => {
@@ -95,15 +100,16 @@ export class LogStreams {
   }
 }
 
+/** One response of GET /v1/log. */
 class LogStream {
   /**
-   * The last slot that the leader reported as chosen, and when. Null if the client has already been notified, or if no
-   * leader has responded.
+   * The last slot that the leader reported as chosen, and when it was asked. Once that slot has been sent, a `complete`
+   * item follows and this is reset to null. Also null until a leader has responded.
    */
   #completenessTarget: { readonly slot: Slot; readonly atMs: number } | null = null;
   /** The last slot for which the state hash was sent. */
   #lastHashedSlot: Slot = 0;
-  /** Whether the origin block has been sent, which marks the following entries as coming from this replica's log. */
+  /** Whether the origin block has been sent: a header that names the cluster and replica whose entries follow. */
   #hasSentOrigin = false;
 
   constructor(
@@ -130,7 +136,7 @@ class LogStream {
       while (!response.destroyed && (await this.#sendNextPage()));
     } finally {
       for (const timer of timers) timer.cancel();
-      // Close the connection. A client that wants to continue sends a new request, and then gets the error.
+      // Errors cannot be reported in the stream. The client learns the cause from the response when it reconnects.
       response.destroy();
     }
   }
@@ -153,6 +159,7 @@ class LogStream {
       this.nextSlot += entries.length;
       if (!response.write(Buffer.concat(blocks))) await drained(response);
     }
+    // The state hash is known only for the last slot of the on-disk state, so send it when the stream is there.
     if (this.nextSlot - 1 === slot && this.#lastHashedSlot !== slot) {
       this.#lastHashedSlot = slot;
       response.write(encodeLogItem({ type: 'state', slot, revision, stateHash }));
@@ -167,7 +174,7 @@ class LogStream {
     return true;
   }
 
-  /** Sends one part from the archive spool. Returns false if the spool does not have the next slot. */
+  /** Sends entries that were truncated from the log from the archive spool. Returns false if it lacks the next slot. */
   async #sendFromSpool(): Promise<boolean> {
     const { response, nextSlot } = this;
     let page: Buffer[] = [];
@@ -189,6 +196,7 @@ class LogStream {
     return this.nextSlot > nextSlot;
   }
 
+  /** Ends the stream if it may no longer be served, and asks the leader how far the log is chosen. */
   async #checkWithLeader(): Promise<void> {
     const { response, ports, token } = this;
     const atMs = performance.now();
@@ -196,6 +204,7 @@ class LogStream {
     const page = await ports.request({ ...MINIMAL_READ, timeoutMs });
     // By now the token may have been revoked, or the state may no longer be trusted.
     if (page.type !== 'page' || ports.refusalOf(token) !== null) response.destroy();
+    // The leader answers a request for the member list, and its report includes the last chosen slot.
     const members = await ports.request({ type: 'members', timeoutMs, ...LIST_MEMBERS });
     // Keep the first target until it is reached: a newer one might always stay ahead of a slow disk.
     if (members.type === 'members') this.#completenessTarget ??= { slot: members.report.chosenThrough, atMs };

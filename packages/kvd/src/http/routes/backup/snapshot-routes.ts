@@ -2,10 +2,11 @@
  * GET /v1/snapshot streams a backup of the state (docs/BACKUP.md) from this replica's disk. It is read and sent in
  * chunks, with backpressure, while the replica keeps serving. Later writes do not appear in it.
  *
- * By default it contains everything that was acknowledged before the request: the replica asks the leader how far the
- * log is chosen, and waits until its on-disk state has reached that slot. It does not wait for a revision, because
- * leases, sessions and stored responses have none. With ?consistency=stale it contains whatever this replica has, even
- * without a quorum. With ?archive=true, the log can be replayed on top of it (log-routes.ts).
+ * By default the backup contains everything that was acknowledged before the request: the replica asks the leader how
+ * far the log is chosen, and waits until its on-disk state has reached that slot. Waiting for a revision would not do,
+ * because leases, client sessions and stored responses have no revision. With ?consistency=stale the backup contains
+ * whatever this replica has, even without a quorum. With ?archive=true it can serve as the base of a continuous
+ * backup, on which the log from GET /v1/log is replayed.
  */
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -25,18 +26,22 @@ import { LIST_MEMBERS } from '../member-routes.js';
 const SNAPSHOTS_MAX = 2;
 /** The number of bytes that are checked and sent at once. This blocks all other work, so it is small. */
 const PART_BYTES = 128 * 1024;
-/** The state is flushed every 100 ms, or every second if only counters changed, so the wait is short. */
+/**
+ * How often to check whether the on-disk state has caught up. The state is flushed every 100 ms, or every second if
+ * only counters changed.
+ */
 const POLL_MS = 10;
 
-/** A read of negligible cost. It is rejected if the state may be corrupt. */
+/** A trivial read. It is sent only to find out whether it is rejected, as all reads are if the state may be corrupt. */
 export const MINIMAL_READ: ScanRequest = { ...PLAIN_SCAN, limit: 1, keysOnly: true };
 
-/** @throws KvdError KVD_UNAVAILABLE if this replica has no state */
+/** @throws KvdError KVD_UNAVAILABLE on a witness, a member that votes but keeps no state */
 export function requireState<State>(state: State | null): State {
   if (state === null) throw new KvdError('KVD_UNAVAILABLE', 'this replica is a witness and keeps no state');
   return state;
 }
 
+/** The on-disk state: the last slot that it includes, and a way to open a snapshot of it. */
 export type BackupState = Pick<KvState, 'durableThrough' | 'openDurable'>;
 
 export interface SnapshotPorts {
@@ -56,6 +61,7 @@ export class SnapshotStreams {
 
   /**
    * Streams a snapshot until it is complete or the client disconnects.
+   * @param requester sends the preparatory reads as the replica itself, since a backup token may be unable to read keys
    * @throws KvdError before anything is sent
    */
   async serve(call: HttpCall, requester: Requester): Promise<void> {
@@ -87,6 +93,7 @@ export class SnapshotStreams {
    */
   async #catchUp(state: BackupState, timeoutMs: number, requester: Requester): Promise<void> {
     const deadline = performance.now() + timeoutMs;
+    // The leader answers a request for the member list, and its report includes the last chosen slot.
     const { report } = expectResponse(
       await requester.request({ type: 'members', timeoutMs, ...LIST_MEMBERS }),
       'members',
@@ -103,11 +110,13 @@ export class SnapshotStreams {
   async #openBackup(state: BackupState, forArchive: boolean): Promise<BackupWriter> {
     const { version, status, wallMs } = this.ports;
     const { id: replicaId, clusterId } = status();
+    // 'present': the current data, without the history of keys.
     const snapshot = await asPromise<StateSnapshot>((done) => state.openDurable('present', done)).catch(
       (error: unknown) => {
         throw new KvdError('KVD_UNAVAILABLE', `the state cannot be read: ${messageOf(error)}`);
       },
     );
+    // A configuration is a set of members. A replica that has none has not joined a cluster yet.
     if (snapshot.configurations.length > 0)
       return new BackupWriter(snapshot, { version, clusterId, replicaId, wallMs: wallMs() }, forArchive);
     snapshot.close();

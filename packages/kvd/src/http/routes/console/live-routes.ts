@@ -1,6 +1,7 @@
 /**
- * GET /v1/live streams the replicas' activity as server-sent events until the client disconnects (LIVE.md). The events
- * are for display only: a client that reads too slowly misses some, and receives the number that were dropped.
+ * GET /v1/live streams the replicas' activity to the web console, as server-sent events, until the client disconnects
+ * (LIVE.md). A LiveHub produces the events and passes them to each registered sink; here, a sink is one response. The
+ * events are for display only: a client that reads too slowly misses some, and a `lost` event tells it how many.
  */
 import type { ServerResponse } from 'node:http';
 import { KvdError, type Refusal, type TokenId } from '@kvd/protocol';
@@ -46,6 +47,7 @@ export class LiveStreams {
 
 class LiveStream implements LiveSink {
   #droppedEvents = 0;
+  /** Since when the buffer has been full, or null if it is not. */
   #fullSinceMs: number | null = null;
 
   constructor(

@@ -1,7 +1,10 @@
 /**
- * /v1/local injects faults into a cluster on this machine and heals them, for users who want to see what happens
- * (LIVE.md). It exists only on replicas run by `kvctl cluster` or `npm start`, and only while no other machine can
- * reach them.
+ * The routes with which the web console injects faults into a development cluster on this machine (LIVE.md). They exist
+ * only on replicas run by `kvctl cluster` or `npm start`, and only while no other machine can reach them.
+ *
+ * POST /v1/local takes an action on any replica, such as {"do":"kill","replica":2}, and passes it to a kvctl process.
+ * kvctl signals processes itself. For faults inside a replica (network, disk, Paxos roles), kvctl calls PUT
+ * /v1/local/faults on that replica. POST /v1/local with {"drill":NAME} runs a scripted failure test instead.
  */
 import type { ServerResponse } from 'node:http';
 import { createInterface } from 'node:readline';
@@ -26,6 +29,7 @@ const DRILL_SECONDS_MAX = 600;
 /** A drill loads the machine so heavily that two at once would distort each other's results. */
 const DRILLS_MAX = 1;
 
+// Valibot schemas of the body fields. `replica` is a replica id, and a `side` is one side of a partition.
 const replica = integerIn(1);
 const role = v.picklist(PAXOS_ROLES);
 const slowMs = integerIn(0, SLOW_MS_MAX);
@@ -76,7 +80,9 @@ const TERMINATING_ACTIONS: ReadonlySet<string> = new Set(['kill', 'restart', 'pa
 
 interface LocalRoutesPorts {
   readonly replicaId: number;
+  /** Runs kvctl. */
   readonly cluster: LocalCluster;
+  /** The connections to the other replicas. */
   readonly mesh: Pick<PeerMesh, 'isIsolated'>;
   readonly linkFaults: LinkFaults;
   readonly slowLog: SlowLog;
@@ -101,6 +107,7 @@ export class LocalRoutes {
     return true;
   }
 
+  /** GET /v1/local. An empty command asks kvctl for the state of the cluster. */
   async show(): Promise<HttpResponse> {
     return jsonResponse(200, await this.ports.cluster.request({}));
   }
@@ -133,12 +140,14 @@ export class LocalRoutes {
     });
   }
 
+  /** POST /v1/local. */
   async runAction(call: HttpCall): Promise<HttpResponse | void> {
     const { request, response } = call;
     const body = await call.json();
     if (typeof body === 'object' && body !== null && 'drill' in body)
       return this.#runDrill(response, validateBody(DRILL, body));
     const action = validateBody(ACTION, body);
+    // kvctl gets the client's credentials for the requests that it makes to the replicas.
     const { authorization } = request.headers;
     const command: Fields = { ...action, ...(authorization !== undefined && { authorization }) };
 
@@ -147,7 +156,8 @@ export class LocalRoutes {
       action.replica === this.ports.replicaId &&
       TERMINATING_ACTIONS.has(action.do)
     ) {
-      // The action terminates this replica, so it is forwarded after the response. If that fails, the reason is logged.
+      // The action terminates this replica, so respond first and pass it to kvctl afterward. A failure can then only be
+      // logged.
       response.once('close', () => void this.ports.cluster.request(command).catch(() => undefined));
       return { ...OK, headers: { ...OK.headers, Connection: 'close' } };
     }
@@ -155,7 +165,10 @@ export class LocalRoutes {
     return OK;
   }
 
-  /** The drill is killed when the client disconnects. */
+  /**
+   * Runs a drill and streams JSON lines: {"progress":…} for each message, then {"verdict":…,"report":…}. The drill is
+   * killed when the client disconnects.
+   */
   #runDrill(response: ServerResponse, { drill: name, seconds }: v.InferOutput<typeof DRILL>): void {
     if (this.#drills.size >= DRILLS_MAX)
       throw new KvdError('KVD_OVERLOADED', 'another drill is running: wait until it has finished');

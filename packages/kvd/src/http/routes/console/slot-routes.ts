@@ -1,6 +1,10 @@
 /**
  * GET /v1/slots traces slots (log positions) through the replicas: what each slot contains, and when each replica
  * accepted it, made it durable, learned that it was chosen, and applied it (LIVE.md).
+ *
+ * The response has one JSON line per slot. One query parameter selects the slots: `last=N` (the newest N), `slot=N`,
+ * `revision=N` (the slot that created the revision), `key=K` (the slot that last changed the key), or
+ * `operation=SESSION.NUMBER` (the slot of the write with that client session and sequence number).
  */
 import { bytesField, type JsonFields, KvdError, noteJson, parseOperationId, rangeOfKey } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
@@ -20,8 +24,11 @@ const PARAMETERS = ['last', 'slot', 'revision', 'key', 'operation'];
 
 interface SlotSources {
   readonly status: () => ReplicaStatus;
+  /** The times that this replica has recorded for recent slots. */
   readonly times: SlotTimes;
+  /** Fetches the recorded times from all replicas. */
   readonly collector: SlotTimesCollector;
+  /** Reads the contents of slots from this replica's log. */
   readonly reader: SlotReader;
 }
 
@@ -45,6 +52,7 @@ export class SlotRoutes {
     if (operation !== undefined) {
       if (parseOperationId(operation) === null)
         throw badRequest('operation must be the id of an operation, SESSION.NUMBER');
+      // Search the whole log, which has been truncated up to and including `cutThrough`.
       const slot = await reader.findSlotOf(operation, newest, status().cutThrough + 1);
       if (slot === null)
         throw new KvdError(
@@ -59,6 +67,8 @@ export class SlotRoutes {
       const last = query.integer('last', 1, SLOT_COUNT_MAX) ?? DEFAULT_SLOT_COUNT;
       return this.#describe(Math.max(1, newest - last + 1), newest);
     }
+    // `change` is a revision. If no replica remembers its slot, get the operation id from the history and search the
+    // log for it. If that fails too, respond with what the history knows.
     const recordedSlot = await collector.slotOf(change);
     if (recordedSlot !== null) return this.#describe(recordedSlot, recordedSlot, change);
     const historyEntry = await historyOf(call, change);
@@ -66,7 +76,10 @@ export class SlotRoutes {
     return found === null ? [historyEntry.line] : this.#describe(found, found, change);
   }
 
-  /** @param revision the requested revision, if any */
+  /**
+   * Builds the lines of the slots from `from` to `through`, inclusive.
+   * @param revision the revision that the client asked about, shown instead of the slot's last revision
+   */
   async #describe(from: number, through: number, revision?: number): Promise<readonly JsonFields[]> {
     const { collector, reader, times } = this.sources;
     const slots = Array.from({ length: through - from + 1 }, (_, index) => from + index);
@@ -74,6 +87,7 @@ export class SlotRoutes {
     const commandsMax = slots.length === 1 ? Number.POSITIVE_INFINITY : COMMANDS_SHOWN;
     const contents = await reader.read(from, through, commandsMax);
     const queries = slots.map((slot) => ({ slot, ballot: ballotOf(contents.get(slot)) }));
+    // Each replica recorded its times by its own clock, so put them on one timeline.
     const aligned = await alignTimelines(queries, reports);
     return slots.map((slot, index) => ({
       ...(contents.get(slot) ?? { slot, ballot: null, value: null, commands: [], bytes: null }),
@@ -109,6 +123,7 @@ async function lastChangeRevision(call: HttpCall, key: Uint8Array): Promise<numb
   if (key.length === 0) throw badRequest('the key is empty');
   const { entry } = await call.read('entry', { type: 'get', key, revision: 0 });
   if (entry !== null) return entry.modRevision;
+  // The key does not exist, so look for its deletion: read the history backward from its end (revision 0).
   const before = { revision: 0, index: 0 };
   const page = await call.read('history', { type: 'history-back', ...rangeOfKey(key), before, limit: 1 });
   const [last] = page.revisions;
@@ -117,19 +132,21 @@ async function lastChangeRevision(call: HttpCall, key: Uint8Array): Promise<numb
 }
 
 /**
- * Reads from the history what a revision did, when no replica remembers its slot. Also returns the id of the
- * operation, if it had one.
+ * Builds a substitute line for a revision whose slot is unknown, from the history of the keys. Also returns the id of
+ * the operation that created the revision, or '' if it had none.
  */
 async function historyOf(
   call: HttpCall,
   revision: number,
 ): Promise<{ readonly line: JsonFields; readonly operation: string }> {
+  // Empty bounds select all keys.
   const all = { from: new Uint8Array(0), to: new Uint8Array(0) };
   const start = { revision, index: 0 };
   const page = await call.read('history', { type: 'history', ...all, start, limit: 1 });
   const [historyEntry] = page.revisions;
   if (historyEntry?.revision !== revision)
     throw new KvdError('KVD_NOT_FOUND', `revision ${revision} is not in the history`);
+  // A revision's `note` holds its time, author, reason and operation id.
   const { time, ...attribution } = noteJson(historyEntry.note);
   const commands = historyEntry.events.slice(0, COMMANDS_SHOWN).map((event) => {
     const key = event.type === 'put' ? event.entry.key : event.key;

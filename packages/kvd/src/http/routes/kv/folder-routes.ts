@@ -2,6 +2,9 @@
  * GET /v1/folders lists keys as if they were paths, like an S3 listing with a delimiter: the keys directly in a folder,
  * and one line per subfolder. The contents of subfolders are skipped, so the cost does not depend on how many keys they
  * hold.
+ *
+ * With the keys `a/x`, `a/b/1` and `a/b/2`, ?prefix=a/ returns a line for the subfolder `a/b/` and one for the key
+ * `a/x`.
  */
 import { isUtf8 } from 'node:buffer';
 import { bytesField, type Entry, entryJson, prefixEnd, type ScanPage, type ScanRequest } from '@kvd/protocol';
@@ -12,9 +15,9 @@ import { badRequest } from '../../query.js';
 import { scanOf, rangeParamsOf, readNextPage } from './scan-routes.js';
 
 /**
- * Adaptive page size. After a large subfolder, only a few keys are read next, since they may all be in another
- * subfolder. If a page yielded more than one line, the next page is larger: a request costs as much as reading a
- * hundred keys.
+ * The bounds of the scan's page size, in keys. A page that yields at most one line lay in a single subfolder and was
+ * mostly wasted, so the next page has PAGE_MIN keys. Otherwise the size doubles, because each request costs as much as
+ * reading a hundred keys.
  */
 const PAGE_MIN = 128;
 const PAGE_MAX = 1024;
@@ -23,7 +26,7 @@ const CHUNK_LINES = 256;
 
 interface FolderListingParams {
   readonly scan: ScanRequest;
-  /** The offset in a key at which the names in the folder begin. */
+  /** The length of the prefix. The search for the delimiter in a key starts at this offset. */
   readonly start: number;
   readonly delimiter: Buffer;
   /** The maximum number of lines. */
@@ -61,7 +64,7 @@ async function* folderLines(
   let page = firstPage;
   let remaining = limit;
   let pageSize = scan.limit;
-  /** The first key after the last folder. */
+  /** The end of the most recently listed subfolder. Keys below this bound are in that subfolder, and are skipped. */
   let after: Uint8Array = new Uint8Array(0);
   let lines: object[] = [];
   for (;;) {
@@ -77,6 +80,7 @@ async function* folderLines(
       found += 1;
       const folder = folderOf(entry, start, delimiter);
       if (folder === null)
+        // `true` omits the value. With ?details, values are read only to report their size and format.
         lines.push({ ...entryJson(entry, true), ...(!scan.keysOnly && detailsOf(entry.value)) });
       else {
         lines.push(bytesField('folder', folder));
@@ -92,12 +96,16 @@ async function* folderLines(
     }
     if (page.next === null || isLast) return;
     pageSize = found > 1 ? Math.min(pageSize * 2, PAGE_MAX) : PAGE_MIN;
+    // `page.next` is where the scan would continue. Jump past the subfolder if that is further.
     const from = Buffer.compare(page.next, after) < 0 ? after : page.next;
     page = await readNextPage(call, { ...scan, from, limit: pageSize, revision: page.revision });
   }
 }
 
-/** @param after the first key after a folder; empty if there is none, as after a prefix of 0xff bytes */
+/**
+ * Whether the scan's range has no keys after a subfolder.
+ * @param after the end of the subfolder; empty if no key can follow it, as with a prefix of 0xff bytes
+ */
 function isBeyond(after: Uint8Array, { to }: ScanRequest): boolean {
   return after.length === 0 || (to.length > 0 && Buffer.compare(after, to) >= 0);
 }
@@ -111,6 +119,7 @@ function folderOf({ key }: Entry, start: number, delimiter: Buffer): Uint8Array 
 /** The size of a value, and a guess at its format. */
 function detailsOf(value: Uint8Array): object {
   const isText = isUtf8(value) && !value.includes(0);
+  // Starts like a JSON object or array.
   const isJson = /^\s*(\{\s*["}]|\[)/.test(asBuffer(value).toString('utf8', 0, 64));
   return { valueBytes: value.length, kind: !isText ? 'bytes' : isJson ? 'json' : 'text' };
 }

@@ -1,6 +1,9 @@
 /**
  * GET /v1/history returns the changes to the keys of a range, with their author and reason, as JSON lines in revision
  * order or newest first. POST /v1/compact controls how much history the cluster retains.
+ *
+ * The replica returns the history in pages. A position in it is a revision and the index of an event (a put or delete)
+ * within that revision. A page's `next` is the position at which to continue, or null at the end.
  */
 import {
   type HistoryBackRequest,
@@ -18,7 +21,7 @@ import type { HttpResponse } from '../../respond.js';
 
 interface HistorySelection {
   readonly request: HistoryRequest | HistoryBackRequest;
-  /** The requested range of revisions. */
+  /** The requested range of revisions, inclusive. `oldest` is 0 and `newest` is Infinity if not given. */
   readonly oldest: Revision;
   readonly newest: Revision;
 }
@@ -43,6 +46,7 @@ export async function getHistory(call: HttpCall): Promise<void> {
     ...query.keyOrRange(),
     limit: query.limit(),
   };
+  // `history-back` reads backward from just before a position. Revision 0 stands for the end of the history.
   const request: HistorySelection['request'] = query.flag('reverse')
     ? {
         ...common,
@@ -60,8 +64,9 @@ export async function getHistory(call: HttpCall): Promise<void> {
 }
 
 /**
- * A revision with many events may span several pages. It is then sent as several lines with the same revision number,
- * because merging them could use unbounded memory. It counts once against the limit and is always sent completely.
+ * Yields one line per revision. A revision with many events may span several pages. It is then sent as several lines
+ * with the same revision number, because merging them could use unbounded memory. Such a revision counts once against
+ * the limit (0: none), and is always sent completely.
  */
 async function* linesOf(
   call: HttpCall,
@@ -70,6 +75,7 @@ async function* linesOf(
 ): AsyncGenerator<Iterable<object>> {
   let page = firstPage;
   let remaining = request.limit === 0 ? Number.POSITIVE_INFINITY : request.limit;
+  // The revision of the last line.
   let last = 0;
   for (;;) {
     const lines: RevisionEvents[] = [];
@@ -85,10 +91,13 @@ async function* linesOf(
     yield lines.map(revisionJson);
     const { next } = page;
     if (next === null) return;
+    // Whether the next page continues the last revision.
     const isSplit = next.index > 0 && next.revision === last;
+    // Whether the next page would lie outside the requested revisions.
     const isBeyond =
       request.type === 'history' ? next.revision > newest : next.revision <= oldest && next.index === 0;
     if ((remaining === 0 && !isSplit) || isBeyond) return;
+    // One extra, because the rest of a split revision may come first.
     const limit = request.limit === 0 ? 0 : remaining + 1;
     const nextRequest =
       request.type === 'history' ? { ...request, start: next } : { ...request, before: next };

@@ -1,4 +1,8 @@
-/** Serves /v1/kv: reads and writes of single keys, conditional or not, and the deletion of a prefix. */
+/**
+ * The HTTP handlers for /v1/kv: GET, PUT and DELETE of one key, and DELETE of a prefix. A write with a condition or a
+ * lease is submitted as a transaction with one operation. As in etcd, lease 0 means no lease, revision 0 means the
+ * current revision, and an absent key has mod revision 0.
+ */
 import {
   type Compare,
   type Entry,
@@ -36,6 +40,7 @@ export async function putKey(call: HttpCall): Promise<HttpResponse> {
   const lease = query.lease();
   const keepLease = query.flag('keep_lease');
   if (keepLease && lease !== 0) throw badRequest('lease and keep_lease are mutually exclusive');
+  // Validates the request's headers, and returns the function that submits the write and builds the response.
   const mutate = prepareMutation(call);
   const value = await call.body(VALUE_BYTES_MAX);
   if (condition === null && lease === 0 && !keepLease) return mutate({ type: 'put', key, value });
@@ -84,6 +89,7 @@ export async function deletePrefix(call: HttpCall): Promise<HttpResponse> {
     // A retry would delete the next batch of keys.
     throw badRequest('a DELETE with a limit cannot have an Idempotency-Key: repeat it until "more" is false');
   }
+  // Count `limit` keys to find `next`, the first key to keep. It is null if no key remains.
   const { next } = await call.read(
     'page',
     scanOf(call, { from, to, limit, keysOnly: true, countOnly: true }),
@@ -140,6 +146,7 @@ function readCondition(query: Query): Revision | null {
   return 0;
 }
 
+/** Wraps `operation` in a transaction that checks `condition`, as readCondition() returns it. */
 function conditional(key: Uint8Array, condition: Revision | null, operation: TxnOperation): Mutation {
   const compares: Compare[] =
     condition === null ? [] : [{ key, target: 'mod-revision', comparison: '=', number: condition }];

@@ -1,6 +1,7 @@
 /**
- * Point-in-time reads may give a time instead of a revision: `at` instead of `revision`, and `from_time` and `to_time`
- * for the history. The `Kvd-Time` response header has the time of the change that was found.
+ * Lets HTTP reads name a time instead of a revision, as in `GET /v1/kv/KEY?at=2026-01-31T12:00:00Z`. Before the handler
+ * runs, the query is rewritten: `at` becomes `revision`, and for the history, `from_time` and `to_time` become
+ * `from_revision` and `to_revision`. The `Kvd-Time` response header says when the chosen revision was created.
  */
 import { parseTime, type Revision } from '@kvd/protocol';
 import type { HttpCall } from '../../call.js';
@@ -35,11 +36,13 @@ export async function resolveTimesToRevisions(call: HttpCall): Promise<void> {
  * @throws KvdError KVD_BAD_REQUEST if the time is invalid or could mean several revisions; KVD_COMPACTED
  */
 export async function revisionAt(call: HttpCall, time: string, isBefore = false): Promise<Revision> {
+  // The time must end in a time zone: Z or an offset.
   const atMs = /(Z|[+-]\d\d:?\d\d)$/.test(time) ? parseTime(time) : null;
   if (atMs === null)
     throw badRequest(`invalid time ${JSON.stringify(time)}: expected a time such as 2026-01-31T12:00:00Z`);
   const found = await call.read('revision-at', {
     type: 'revision-at',
+    // The caller's current time; 0 means unknown.
     nowMs: 0,
     atMs: atMs - (isBefore ? 1 : 0),
   });

@@ -1,6 +1,11 @@
 /**
  * POST /v1/restore restores the keys of a range to their state at a revision (restore.ts in @kvd/protocol). With `plan`
  * it is a dry run that only shows what would change.
+ *
+ * A restore scans the range twice: at the target revision (the past), and at a base revision called `since` (the
+ * present, or `ifUnchangedSince`). restoreParts() turns the differences into transactions of puts and deletes. A
+ * transaction fails if one of its keys has changed after `since`. There is a single transaction, unless the request
+ * allows `parts`.
  */
 import {
   changedSince,
@@ -33,7 +38,7 @@ import { firstPage, followPages, scanOf } from './scan-routes.js';
 interface RestoreParams {
   readonly range: KeyRange;
   readonly revision: Revision;
-  /** Keys that were modified after this revision are not overwritten. 0 means the current revision. */
+  /** The restore fails if a key of the range was modified after this revision. 0: not given. */
   readonly ifUnchangedSince: Revision;
   /** A dry run. */
   readonly plan: boolean;
@@ -51,6 +56,7 @@ export async function restore(call: HttpCall): Promise<HttpResponse | void> {
 
 async function readParams(call: HttpCall): Promise<RestoreParams> {
   const fields = await call.fields();
+  // take() reads a field. end() below rejects all fields that were not read.
   const flag = (name: string): boolean => {
     const value = fields.take(name) ?? false;
     return typeof value === 'boolean' ? value : rejectField(name, 'must be true or false');
@@ -80,7 +86,10 @@ function rangeOf(fields: JsonObject): KeyRange {
   return rangeOfKey(key);
 }
 
-/** Reads the first page at each of the two revisions, which verifies that both are readable. */
+/**
+ * Reads the first page at the target revision and at the base revision, so that a compacted revision fails before the
+ * response begins. Returns the base revision, and `read`, which starts both scans from the beginning on each call.
+ */
 async function openSource(
   call: HttpCall,
   { range, revision, ifUnchangedSince }: RestoreParams,
@@ -88,6 +97,7 @@ async function openSource(
   const scanAt = (at: Revision): ScanRequest => scanOf(call, { ...range, revision: at });
   const past = await firstPage(call, scanAt(revision));
   const current = await firstPage(call, scanAt(ifUnchangedSince));
+  // Whether a lease of the past still exists, so that a restored key can be attached to it.
   const hasLease = async (lease: number): Promise<boolean> => {
     const { requester, timeoutMs } = call;
     const response = await requester.request({
@@ -130,6 +140,7 @@ async function* keysChanged(
       if (idempotencyKey !== undefined && Buffer.compare(note.idempotencyKey, idempotencyKey) === 0) return;
       keys.push(...events.map((event) => (event.type === 'put' ? event.entry.key : event.key)));
     }
+    // With an idempotency key, hold the keys back: a later page may still show that this request is a retry.
     if (idempotencyKey === undefined) yield* keys.splice(0);
     start = page.next;
   }
@@ -140,6 +151,7 @@ async function* keysChanged(
 async function* linesOf(source: RestoreSource, since: Revision): AsyncGenerator<Iterable<object>> {
   const counts = emptyRestoreCounts();
   let transactions = 0;
+  // `true`: a dry run may always plan several transactions.
   for await (const { keys } of restoreParts(source, counts, true)) {
     transactions += 1;
     yield keys.map(restoreChangeJson);
@@ -157,6 +169,7 @@ async function applyRestore(
   if (idempotencyKeyOf(call.request) !== undefined && (parts || ifUnchangedSince === 0))
     throw badRequest('an Idempotency-Key requires ifUnchangedSince, and cannot be combined with parts');
   const mutate = prepareMutation(call, (clientReason) => clientReason || restoreReason(targetRevision));
+  // The error response that names the keys changed after `since`, or null if there are none.
   const refusal = async (): Promise<HttpResponse | null> => {
     const changed = await changedSince(since, keysChanged(call, range, since));
     return changed === null ? null : httpErrorResponse('KVD_CONDITION_FALSE', `${changed}; nothing was done`);
@@ -188,6 +201,7 @@ async function applyRestore(
 const CONFLICT_MESSAGE = 'one of the keys was changed since the plan was made; this transaction did nothing';
 
 function partialFailureResponse(response: HttpResponse, transactions: number): HttpResponse {
+  // The code may be any error code; the cast only satisfies the compiler.
   const { code, message } = JSON.parse(response.body.toString()) as { code: 'KVD_INTERNAL'; message: string };
   return httpErrorResponse(
     code,

@@ -2,6 +2,9 @@
  * Range scans. GET /v1/kv streams the entries of a range as JSON lines, page by page, with backpressure. All pages are
  * read at the revision of the first (Kvd-Revision), so the client sees one consistent state, unless that revision is
  * compacted in the meantime.
+ *
+ * Other routes reuse the paging helpers. In a scan request, a `limit` of 0 means no limit. In a page, `next` is the key
+ * at which the scan continues, or null at the end.
  */
 import { entryJson, type ScanPage, type ScanRequest } from '@kvd/protocol';
 import { PLAIN_SCAN } from '@kvd/state';
@@ -50,7 +53,10 @@ export function rangeParamsOf(query: Query): Partial<ScanRequest> {
   return { consistency: query.consistency(), ...query.range(), revision: query.revision() };
 }
 
-/** `remaining` is the number of entries still wanted, or 0 for all. */
+/**
+ * The request for one page. A count returns no entries, so it needs no page size.
+ * @param remaining the number of entries still wanted, or 0 for all
+ */
 function pageRequestOf(scan: ScanRequest, remaining: number): ScanRequest {
   return scan.countOnly
     ? { ...scan, limit: remaining }
@@ -62,7 +68,7 @@ export function firstPage(call: HttpCall, scan: ScanRequest): Promise<ScanPage> 
   return call.read('page', pageRequestOf(scan, scan.limit));
 }
 
-/** Yields the first page and the following ones, until the end or the limit. */
+/** Yields `firstPage` and then the following pages of the scan `first`, until its end or its limit. */
 export async function* followPages(
   call: HttpCall,
   first: ScanRequest,
@@ -92,8 +98,8 @@ function* jsonOf(entries: ScanPage['entries'], keysOnly: boolean): Generator<obj
 }
 
 /**
- * Reads a further page at the revision of the first. Tries a local read first: this replica usually has that revision,
- * which saves a round trip to the leader per page.
+ * Reads a further page of a scan whose revision is already fixed. A local ("stale") read at that revision gives the
+ * same result and saves a round trip to the leader, so it is tried first. It fails if this replica is behind.
  */
 export async function readNextPage(call: HttpCall, scan: ScanRequest): Promise<ScanPage> {
   const localPage = await call.requester.request({ ...scan, consistency: 'stale' });

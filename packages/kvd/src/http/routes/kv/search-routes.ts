@@ -1,6 +1,9 @@
 /**
  * GET /v1/search finds a byte string in keys and values. It reads page by page, scheduled fairly with other streaming
  * responses, and stops after a bounded amount of work, returning the key to continue from.
+ *
+ * `?text=T` is the string to find. With `words`, T is split at spaces, and an entry must contain every word. `in`
+ * restricts the search to keys or to values. The response has one JSON line per matching entry (a "hit").
  */
 import {
   bytesField,
@@ -74,6 +77,8 @@ function readSearch(call: HttpCall): SearchParams {
   const texts = isWords ? wordsIn(text).sort((a, b) => b.length - a.length) : [text];
   const findLongest = matcherOf(texts[0] ?? text, ignoresCase);
   const matchers = [findLongest, ...texts.slice(1).map((each) => matcherOf(each, ignoresCase))];
+  // Lets the scan skip entries that lack the longest word. A page's `entries` are therefore only candidates, while its
+  // `count` is the number of keys examined.
   const prefilter: ScanPrefilter = {
     inKeys: scope !== 'values',
     inValues: scope !== 'keys',
@@ -114,6 +119,7 @@ async function* linesOf(
   let page = initialPage;
   let { from } = scan;
   let remaining = limit;
+  // The keys examined and the bytes read so far.
   let keys = 0;
   let bytes = 0;
   for (;;) {
@@ -125,9 +131,11 @@ async function* linesOf(
       hits.push(hit);
       remaining -= 1;
       if (remaining > 0) continue;
+      // The limit is reached. The client continues at the next hit in this page, or else at the next page.
       const nextHit = page.entries.slice(i + 1).find((each) => hitIn(each, params) !== null);
       const next = nextHit?.key ?? page.next;
       if (next === null) return yield hits;
+      // If the search stops inside the page, count only the keys before that point as examined.
       const before = { ...scan, from, to: next, revision: page.revision, countOnly: true, limit: 0 };
       const { count } = nextHit === undefined ? page : await readNextPage(call, before);
       return yield [...hits, continuationLine(next, keys + count)];
@@ -149,10 +157,12 @@ function continuationLine(next: Uint8Array, keys: number): object {
 }
 
 /**
- * Returns the entry without its value, plus an excerpt around the match if that is in the value. Returns null if the
- * entry does not match.
+ * Returns the line for a hit: the entry without its value, plus an excerpt if a match is in the value. With
+ * `showsValues`, a hit that matches only in its key gets the start of its value. Returns null if the entry does not
+ * match.
  */
 function hitIn(entry: Entry, { scope, matchers, showsValues }: SearchParams): object | null {
+  // For each word, where it occurs in the value, or null.
   const inValue = scope === 'keys' ? [] : matchers.map((find) => find(entry.value));
   const isHit = matchers.every(
     (find, i) => (inValue[i] ?? null) !== null || (scope !== 'values' && find(entry.key) !== null),

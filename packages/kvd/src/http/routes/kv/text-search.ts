@@ -1,4 +1,4 @@
-/** Pure functions that find text in bytes and extract an excerpt around it. */
+/** Finds text in keys and values, and extracts an excerpt around a match, for GET /v1/search. No I/O. */
 import { isAscii, isUtf8 } from 'node:buffer';
 import { asBuffer } from '@kvd/storage';
 import { badRequest } from '../../query.js';
@@ -23,6 +23,7 @@ export function matcherOf(needle: Uint8Array, ignoreCase: boolean): Matcher {
     };
   }
   if (!isUtf8(needle)) throw badRequest('ignore_case requires UTF-8 text');
+  // Escape the characters that are special in a regular expression.
   const pattern = asBuffer(needle)
     .toString('utf8')
     .replaceAll(/[\\^$.*+?()[\]{}|/]/g, String.raw`\$&`);
@@ -42,6 +43,7 @@ function regExpMatcher(pattern: RegExp, encoding: 'latin1' | 'utf8'): Matcher {
   };
 }
 
+/** An excerpt starts this far before the match. */
 const BEFORE_BYTES = 40;
 const EXCERPT_BYTES = 200;
 

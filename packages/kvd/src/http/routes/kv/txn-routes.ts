@@ -16,9 +16,11 @@ export async function postTxn(call: HttpCall): Promise<HttpResponse> {
   return mutate({ type: 'txn', ...parts });
 }
 
+/** The body has `idempotencyKey`, or `operation`: the write's client session and sequence number, SESSION.NUMBER. */
 export async function postOutcome(call: HttpCall): Promise<HttpResponse> {
   const fields = await call.fields();
   const idempotencyKey = fields.hasBytes('idempotencyKey') ? fields.bytes('idempotencyKey') : null;
+  // take() marks a field as read, and end() rejects unread fields. A body with both fields is therefore rejected.
   const operation = idempotencyKey ?? fields.take('operation');
   fields.end('operation or idempotencyKey');
   if (idempotencyKey !== null) return sendIdempotent(call, { type: 'keyed-outcome', idempotencyKey });

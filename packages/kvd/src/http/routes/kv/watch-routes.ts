@@ -4,9 +4,9 @@
  * that reconnects with Last-Event-ID misses nothing. When a revision has several events, only the last one has the id,
  * so after a disconnect in the middle all of them are sent again.
  *
- * Progress notifications report how far everything has been sent while no changes occur. They are comments with an id.
- * Some clients, such as the package eventsource, take an id only from an event, so clients that explicitly accept
- * text/event-stream get events of type `progress`.
+ * While no changes occur, progress notifications report the revision up to which everything has been sent. Each is an
+ * SSE comment line with an id. Some clients, such as the npm package eventsource, ignore an id without an event. So a
+ * client that sends `Accept: text/event-stream` also gets an event of type `progress`.
  *
  * If the replica rejects the watch before anything is sent, the response is an ordinary error. If the watch ends later,
  * an event of type `ended` is sent.
@@ -29,10 +29,13 @@ import type { HttpCall } from '../../call.js';
 import { lastEventIdOf } from '../../query.js';
 import { disconnectIfStalled, EVENT_STREAM_HEADERS, httpErrorResponse, jsonResponse } from '../../respond.js';
 
-/** Each watch counts as an in-flight request. Most of that capacity is left for other requests. */
+/** Each watch also counts against the server's limit on in-flight requests, so this leaves room for other requests. */
 const STREAMS_MAX = 512;
 
-/** Every stream is its own sink, with a single watch. */
+/**
+ * The replica delivers watch messages to a "sink", one client connection, which numbers its watches. Here each HTTP
+ * response is a sink with a single watch, so the id is constant.
+ */
 const WATCH_ID = 1;
 
 type EventsMessage = Extract<WatchMessage, { type: 'events' }>;
@@ -63,8 +66,8 @@ export class WatchStreams {
   }
 
   /**
-   * Resolves with the first changes in the range. Resolves with none if they have been compacted, or if the client has
-   * disconnected.
+   * Opens a temporary watch, and resolves with its first events. Used to wait for new journal entries. Resolves with no
+   * events if the start revision has been compacted, or if the client has disconnected.
    * @throws KvdError if the watch was rejected or ended
    */
   async nextChange({ token, response }: HttpCall, request: WatchRequest): Promise<readonly KvEvent[]> {
@@ -144,6 +147,7 @@ class WatchStream implements WatchSink {
     this.#response.write(`: ${text}\nid: ${revision}\n${event}\n`);
   }
 
+  /** `resumeRevision` tells the client from which revision to watch again. */
   #end({ code, message, resumeRevision }: EndedMessage): void {
     const ending = { code, message, resumeRevision };
     if (!this.#response.headersSent) {
@@ -166,6 +170,7 @@ function eventsText({ events, more }: EventsMessage): string {
   for (const [i, event] of events.entries()) {
     const revision = revisionOf(event);
     const next = events[i + 1];
+    // Whether this is the last event of its revision. `more` means that the revision continues in the next message.
     const isLast = next === undefined ? !more : revisionOf(next) !== revision;
     text += `${isLast ? `id: ${revision}\n` : ''}data: ${JSON.stringify(eventJson(event))}\n\n`;
   }
@@ -183,7 +188,9 @@ function readWatch(call: HttpCall): WatchRequest {
     const message = `the start of the range has ${range.from.length} bytes; the limit for a key is ${KEY_BYTES_MAX}`;
     throw new KvdError('KVD_TOO_LARGE', message);
   }
+  // 0: only changes from now on.
   const requestedRevision = query.integer('from_revision') ?? 0;
+  // Whether events include the key's previous value (etcd: prev_kv).
   const previous = query.flag('previous');
   // A client that reconnects repeats its query, and reports in this header how far it got.
   const lastEventId = lastEventIdOf(call.request);

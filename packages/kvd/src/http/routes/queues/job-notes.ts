@@ -1,9 +1,13 @@
 /**
- * Stores the progress and the step results of a job that a worker has claimed over HTTP (JOBS.md, "Keys").
+ * Stores the progress and the step results of a job that a worker is running over HTTP (JOBS.md, "Keys"). A step is a
+ * named checkpoint: later attempts receive its stored result and need not repeat the work.
  *
- * A step is a named checkpoint: later attempts receive its stored result and need not repeat it. A job's "notes" are a
- * JSON object in the key `notes/ID`. They hold the progress, and below STRICT_QUEUES_VERSION also the steps. From that
- * cluster version on, each step has its own key.
+ * A job's "notes" are a JSON object in the queue's key `notes/ID`, and hold the job's `progress`. In clusters older
+ * than STRICT_QUEUES_VERSION they also hold `steps`, an object of results by step name. In newer clusters each step has
+ * its own numbered key, with the value {"name":…,"result":…}.
+ *
+ * When the replica returns a job, it adds to `job.notes` the number of step keys (`storedSteps`), and either their
+ * contents (in `steps`) or, if they exceed 1 MiB, the flag `stepsOmitted`.
  */
 import {
   type Compare,
@@ -29,7 +33,7 @@ const jsonMembersOf = (value: Uint8Array): Map<string, string> => jsonMembers(Bu
 export async function stepsOf(queue: QueueCall, job: StoredJob): Promise<Map<string, string>> {
   const notes = jsonMembersOf(job.notes);
   const steps = jsonMembers(notes.get('steps') ?? '');
-  // `stepsOmitted` means that the replica left out the steps that have their own keys, so they are read here.
+  // If the steps were too large to be included, read their keys.
   if (!notes.has('stepsOmitted')) return steps;
   const from = Buffer.from(queue.keys.steps(job.id));
   const scan = scanOf(queue.call, { from, to: prefixEnd(from) });
@@ -63,6 +67,7 @@ export async function storeStep(
   if (number > JOB_STEPS_MAX)
     throw new KvdError('KVD_TOO_LARGE', `a job can have at most ${JOB_STEPS_MAX} steps`);
   const value = joinJsonMembers(Object.entries({ name: writeJson(name, 'name'), result }));
+  // 0: the step's key must not exist yet.
   return putUnlessChanged(queue, job, queue.keys.step(job.id, number), value, 0);
 }
 
@@ -71,6 +76,7 @@ async function hasStepKeys({ call }: QueueCall): Promise<boolean> {
   try {
     return (await call.read('cluster-version', { type: 'cluster-version' })).version >= STRICT_QUEUES_VERSION;
   } catch (error) {
+    // This error code means that the cluster version is too old even for this request.
     if (error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW') return false;
     throw error;
   }
@@ -90,7 +96,8 @@ async function updateNotes(
 }
 
 /**
- * Compare-and-swap: does not overwrite what another request has written since `modRevision` (0: the key was absent).
+ * Puts `key` only if the worker still holds the job (its `claim` identifies this dispatch of the job), and if the key's
+ * mod revision is still `modRevision` (0: the key is absent).
  */
 async function putUnlessChanged(
   queue: QueueCall,

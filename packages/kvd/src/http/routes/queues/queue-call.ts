@@ -1,4 +1,8 @@
-/** The request context and shared helpers of the queue routes, /v1/queues/NAME/… and /v1/schedules/NAME/…. */
+/**
+ * QueueCall, the request context of the routes under /v1/queues/NAME and /v1/schedules/NAME. A queue is stored as
+ * ordinary keys, so a route changes it by committing a transaction (TxnParts: compares, success and failure
+ * operations).
+ */
 import {
   JOB_DATA_BYTES_MAX,
   type JobsPage,
@@ -15,6 +19,7 @@ import { percentDecode, type Query } from '../../query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 
 export class QueueCall {
+  /** Builds the names of this queue's keys, and the transactions that change them. */
   readonly keys: QueueKeys;
   /** The path segments after the queue name. */
   readonly path: readonly string[];
@@ -44,9 +49,13 @@ export class QueueCall {
   }
 
   /**
-   * Reads jobs. `of` selects one job, those in a state or those of a worker, and `name` is the job id, cursor or
-   * worker. By default it reads the job named in the path.
-   * @throws KvdError KVD_LEVEL_TOO_LOW if the cluster version does not support job dispatch
+   * Reads jobs; by default, the one job named in the path. `of` says what to read, and sets the meaning of `name`:
+   *
+   * - 'one': the job with the id `name`.
+   * - a job state: a page of the jobs in that state, starting at the cursor `name`.
+   * - 'worker': the jobs dispatched to the worker `name`.
+   *
+   * @throws KvdError KVD_LEVEL_TOO_LOW if the cluster version is too old for queues
    */
   async readJobs(overrides: Partial<JobsRequest> = {}): Promise<JobsPage> {
     const { call, keys, id } = this;
@@ -62,8 +71,9 @@ export class QueueCall {
   }
 
   /**
-   * Commits the transaction and responds with `json`. If a condition is false and `resourceName` is given, responds
-   * with 404 instead.
+   * Commits the transaction and responds with `json`.
+   * @param resourceName such as 'job'. If given, a transaction whose compares fail gets 404, "there is no job …".
+   * @param reason maps the client's Kvd-Reason header to the reason that the history records
    */
   async commitAndRespond(
     parts: TxnParts,
@@ -72,7 +82,7 @@ export class QueueCall {
     reason?: (clientReason: string) => string,
   ): Promise<HttpResponse> {
     const mutate = prepareMutation(this.call, reason);
-    // Check the cluster version first, because older replicas would not honor the write.
+    // This read fails if the cluster version is too old for queues, in which case the write would not be honored.
     await this.readJobs();
     return mutate({ type: 'txn', ...parts }, (result) =>
       resourceName === '' || succeeded(result) ? jsonResponse(200, json) : this.notFound(resourceName),
@@ -103,6 +113,7 @@ export class QueueCall {
 
 const succeeded = (result: SuccessResult): boolean => result.type === 'txn' && result.succeeded;
 
+/** A 200 response whose body is already JSON text. */
 export const rawJsonResponse = (json: string): HttpResponse => ({
   ...jsonResponse(200, {}),
   body: `${json}\n`,

@@ -1,6 +1,10 @@
 /**
  * The HTTP routes for queues and schedules: enqueuing, inspecting and managing jobs. The routes for workers are in
  * worker-routes.ts.
+ *
+ * A schedule adds a job to its queue repeatedly, by cron expression or interval, like a BullMQ job scheduler. Queues
+ * and schedules are stored as ordinary keys. Methods such as `queue.keys.retry(id)` only build a transaction on those
+ * keys, which the handler then commits. A bare `queue.query()` rejects any query parameter.
  */
 import {
   checkUnambiguousZone,
@@ -52,6 +56,7 @@ const QUEUES: Readonly<Record<string, QueueHandler>> = {
   'POST /retry': retryAll,
   'GET /ID': getJob,
   'DELETE /ID': (queue) =>
+    // `cancellationReason` makes the history record the deletion as a cancellation.
     queue.commitAndRespond(queue.keys.remove(queue.id), { id: queue.id }, 'job', cancellationReason),
   'POST /ID/retry': retry,
   'POST /ID/finish': finishJob,
@@ -67,12 +72,15 @@ const SCHEDULES: Readonly<Record<string, QueueHandler>> = {
     queue.commitAndRespond(queue.keys.unschedule(queue.id), { id: queue.id }, 'schedule'),
 };
 
+/** Builds the handler that dispatches to one of the two tables above. */
 const routeBy =
   (handlers: typeof QUEUES) =>
   async (call: HttpCall): Promise<HttpResponse | void> => {
     const queue = new QueueCall(call);
     const method = call.request.method === 'HEAD' ? 'GET' : call.request.method;
+    // Builds a table key such as 'POST /take', or just 'GET' for the queue itself.
     const handlerFor = (path: readonly string[]) => handlers[`${method} ${['', ...path].join('/')}`.trim()];
+    // Try the literal path first, and then treat its first segment as an id.
     const handler = handlerFor(queue.path) ?? handlerFor(['ID', ...queue.path.slice(1)]);
     if (handler !== undefined) return handler(queue);
     const routes = Object.keys(handlers).join(', ');
@@ -85,9 +93,10 @@ export const scheduleRoute = routeBy(SCHEDULES);
 /** With wait_ms, waits until the job has ended. */
 async function getJob(queue: QueueCall): Promise<HttpResponse> {
   const waitMs = queue.query('wait_ms').integer('wait_ms', 1, TIMEOUT_MS_MAX);
-  // For a single job, a nonzero `after` makes the read wait until the job has ended.
+  // For a single job, `after` acts as a flag: nonzero makes the read wait until the job has ended.
   const { jobs, next } = await queue.readJobs(waitMs === undefined ? {} : { after: 1, timeoutMs: waitMs });
   if (jobs[0] !== undefined) return rawJsonResponse(jobJson(jobs[0]));
+  // With no job in the result, `next` is null if the job does not exist, and set if the wait timed out.
   return next === null
     ? queue.notFound('job')
     : httpErrorResponse('KVD_TIMEOUT', `job '${queue.id}' has not finished yet`);
@@ -99,6 +108,7 @@ async function listJobs(queue: QueueCall): Promise<void> {
   if (state !== undefined && !LISTED_STATES.includes(state))
     throw new KvdError('KVD_BAD_REQUEST', `state must be one of ${LISTED_STATES.join(', ')}`);
   const [maxJobs, consistency] = [query.limit() || Number.POSITIVE_INFINITY, query.consistency()];
+  // This read only provides the revision for the response header, and fails before the response has begun.
   const { revision } = await queue.readJobs({ consistency });
   await sendJsonLines(queue.call, revision, async function* lines() {
     let remaining = maxJobs;
@@ -119,6 +129,7 @@ async function* pagesOf(
   jobState: JobState,
   overrides: Partial<JobsRequest> = {},
 ): AsyncGenerator<readonly StoredJob[]> {
+  // `name` is the paging cursor: '' for the first page, null after the last.
   for (let name: string | null = ''; name !== null; ) {
     const page: JobsPage = await queue.readJobs({ of: jobState, name, ...overrides });
     yield page.jobs;
@@ -182,6 +193,7 @@ function setRateLimit(queue: QueueCall): Promise<HttpResponse> {
 /** Returns all schedules of the queue in one response. */
 async function listSchedules(queue: QueueCall): Promise<HttpResponse> {
   const consistency = queue.query('consistency').consistency();
+  // The key `schedule/ID` holds a schedule's timing and options, and `scheduled/ID` the data of its jobs.
   const valuesOf = async (kind: 'schedule' | 'scheduled'): Promise<ReadonlyMap<string, string>> => {
     const from = Buffer.from(queue.keys.keyOf(kind));
     const scan = scanOf(queue.call, { from, to: prefixEnd(from), consistency });
@@ -214,7 +226,9 @@ async function putSchedule(queue: QueueCall): Promise<HttpResponse> {
   const key = Buffer.from(keys.keyOf('schedule', id));
   const { entry } = await queue.call.read('entry', { type: 'get', key, revision: 0 });
   const stored = entry === null ? undefined : Buffer.from(entry.value).toString();
+  // Rejects an ambiguous time zone abbreviation, unless the stored schedule already uses it.
   checkUnambiguousZone(timetable as Timetable, stored);
+  // The upsert leaves an unchanged schedule alone. A schedule that has ended must be reopened first to start again.
   const reopen = keys.reopenSchedule(id, stored);
   if (reopen !== null) await queue.commit(reopen);
   return queue.commitAndRespond(upsert, { id });

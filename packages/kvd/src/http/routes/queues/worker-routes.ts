@@ -1,7 +1,13 @@
 /**
- * The HTTP routes for workers: taking jobs by long poll, and reporting on them. Each take request registers a worker
- * with a concurrency of one (JOBS.md), whose key is attached to a lease. A claim identifies one dispatch of a job to a
- * worker, like a BullMQ lock token. The `claim` string of this API combines the job's claim and that lease.
+ * The HTTP routes for queue workers: taking a job by long poll, and then finishing, failing or reporting on it
+ * (JOBS.md).
+ *
+ * Workers do not pick jobs: the cluster dispatches jobs to registered workers that have free concurrency. So each take
+ * request grants a lease and registers a temporary worker, a key attached to that lease, with a concurrency of one. If
+ * the lease expires, the worker loses its job.
+ *
+ * A claim is a number that identifies one dispatch of a job, like a BullMQ lock token. The client receives the string
+ * `CLAIM.LEASE`, and passes it as `?claim=` in its later requests about the job.
  *
  * Rule: a worker's concurrency is above zero only while its request is waiting.
  * Why: a job dispatched to it later would never be delivered, which would cost the job an attempt.
@@ -42,16 +48,20 @@ export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('wait_ms', 'ttl_ms');
   const deadlineMs = performance.now() + (query.integer('wait_ms', 0, TIMEOUT_MS_MAX) ?? 0);
   const ttlMs = query.integer('ttl_ms', LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX) ?? DEFAULT_TTL_MS;
+  // This read fails if the cluster version is too old for queues.
   await queue.readJobs();
   const granted = await queue.mutate({ type: 'lease-grant', ttlMs });
   const lease = granted.type === 'lease' ? granted.lease : 0;
   for (;;) {
     const job = await nextJob(queue, lease, ttlMs, deadlineMs);
     if (job === undefined) break;
+    // The client has disconnected, so return the job to the queue.
     if (queue.call.response.destroyed) {
       await releaseJob(queue, job, { to: 'waiting' });
       break;
     }
+    // A job that was dispatched again after its last allowed attempt lost its worker. It is failed below instead.
+    // countedAttempt() leaves out attempts that ended in a crash that another job may have caused.
     if (countedAttempt(job) <= recordOf(job).attempts) {
       const stored = await stepsOf(queue, job);
       const steps = stored.size === 0 ? undefined : new JsonText(joinJsonMembers(stored));
@@ -73,6 +83,7 @@ async function nextJob(
   ttlMs: number,
   deadlineMs: number,
 ): Promise<StoredJob | undefined> {
+  // Selects this worker's jobs in readJobs(). A worker is named after its lease id, in hex.
   const worker = { of: 'worker', name: lease.toString(16) } as const;
   const setConcurrency = (concurrency: number) => {
     const success = [
@@ -83,31 +94,35 @@ async function nextJob(
   };
   const renew = () => sendIdempotent(queue.call, { type: 'lease-keep-alive', lease });
   const registered = await setConcurrency(1);
+  // The read below waits for jobs that were dispatched after this revision.
   let after = registered.type === 'txn' ? registered.revision - 1 : 0;
   while (performance.now() < deadlineMs && !queue.call.response.destroyed) {
+    // Wake up in time to renew the lease.
     const timeoutMs = Math.max(1, Math.ceil(Math.min(deadlineMs - performance.now(), ttlMs / 3)));
-    // Even after an error, the worker must reset its concurrency to zero.
+    // An error only ends the wait, because the concurrency must still be reset to zero below.
     const page = await queue
       .readJobs({ ...worker, after, timeoutMs, consistency: 'stale' })
       .catch(() => null);
+    // WORKER_GONE: the worker's key no longer exists.
     if (page === null || page.jobs.length > 0 || page.next === WORKER_GONE) break;
     if (page.next !== null) await renew();
     after = Math.max(after, page.revision);
   }
   await Promise.all([setConcurrency(0), renew()]);
+  // No more jobs can be dispatched now, so this linearizable read is final.
   const [job] = (await queue.readJobs(worker)).jobs;
   if (job === undefined || job.record.length > 0) return job;
   // The job's record was omitted because it is too large for the response, so read the job by its id.
   return (await queue.readJobs({ name: job.id })).jobs.find(({ claim }) => claim === job.claim);
 }
 
-/** A record that was corrupted by a manual edit is treated as having no attempts. */
+/** Parses the job's stored data and options. A record that a manual edit has corrupted allows no attempts. */
 function recordOf({ record }: StoredJob): JobRecord {
   const fields = (parseRecordJson(Buffer.from(record).toString()) ?? {}) as JobRecord;
   return hasValidOptions(fields) ? fields : { data: null, attempts: 0, backoffMs: 0 };
 }
 
-/** Releases the worker's claim on the job. Returns false if the worker had already lost it. */
+/** Moves the job to the state `transition.to`, if the claim still holds. Returns false if the worker had lost it. */
 function releaseJob(queue: QueueCall, { id, claim }: StoredJob, transition: JobTransition): Promise<boolean> {
   const { keys } = queue;
   const { to, ...options } = transition;
@@ -150,6 +165,7 @@ const claimLostError = ({ id }: QueueCall): KvdError =>
     `job '${id}' is no longer claimed by this worker: the claim expired, or the job was canceled`,
   );
 
+/** Releases the job, revokes the temporary worker's lease and builds the response. */
 async function endAttempt(
   queue: QueueCall,
   { job, lease }: ClaimedJob,
@@ -174,9 +190,11 @@ export async function failJob(queue: QueueCall): Promise<HttpResponse> {
   const claimed = await claimedJob(queue);
   const error = typeof body === 'string' ? body : body.text;
   const failure = afterFailure(recordOf(claimed.job), countedAttempt(claimed.job), error);
+  // If the error text exceeds the token's storage quota, only its beginning is stored.
   return failWithinQuota(failure, (transition) => endAttempt(queue, claimed, transition));
 }
 
+/** POST …/ID/keep-alive?claim=C: renews the worker's lease, so that it keeps the job. */
 export async function keepJobAlive(queue: QueueCall): Promise<HttpResponse> {
   const { lease } = await claimedJob(queue);
   return sendIdempotent(queue.call, { type: 'lease-keep-alive', lease }, (result) =>
@@ -184,7 +202,7 @@ export async function keepJobAlive(queue: QueueCall): Promise<HttpResponse> {
   );
 }
 
-/** POST …/ID/progress?claim=C: sets the progress that `get` shows for a running job. */
+/** POST …/ID/progress?claim=C. The body is the progress, which GET …/ID then shows. */
 export async function setJobProgress(queue: QueueCall): Promise<HttpResponse> {
   const json = writeJson((await queue.body()) ?? null, 'progress');
   return storeProgress(queue, (await claimedJob(queue)).job, json);
