@@ -2,11 +2,13 @@
  * The system keyspace: the keys under `kvd/`, which hold jobs, locks, elections, journals and permits. They change
  * constantly, so their history is retained for a shorter time than that of other keys, and has its own compact
  * revision.
+ *
+ * FROM and TO bound the range of these keys: `0` is the character after `/`.
  */
 const FROM = 'kvd/';
 const TO = 'kvd0';
 
-/** The ranges of all other keys. */
+/** The ranges of all keys outside the system keyspace. An empty `to` means no upper bound. */
 export const NON_SYSTEM_RANGES = [
   { from: '', to: FROM },
   { from: TO, to: '' },

@@ -1,6 +1,10 @@
 /**
  * The interface between a replica and its host, the program that runs it (the daemon or the simulator): options, ports,
- * status, events and methods.
+ * status, events and methods. Ports are the interfaces through which the replica does all its I/O.
+ *
+ * Terms used below: the state is the database that results from applying the log, and a flush writes its changes to
+ * disk. A witness is a member that votes but keeps no state. An incarnation is the unique id of a data directory, which
+ * changes when the disk is lost. A token is the credential that authenticates a client.
  */
 import type {
   ClusterId,
@@ -55,18 +59,16 @@ export interface WatchSink {
 /** A member of the initial cluster. "Founding" is kvd's word for bootstrapping a new cluster. */
 export interface FoundingReplica {
   readonly id: ReplicaId;
-  /** The replica's address as it was given at this start. */
+  /** The replica's address, from the options with which this process was started. */
   readonly address: string;
   /** Defaults to 'voter'. */
   readonly role?: 'voter' | 'witness';
 }
 
 export interface ReplicaOptions {
-  /** The founding members, sorted by id; null: this replica joins a cluster that others founded. */
+  /** The initial members of a new cluster, sorted by id. Null if this replica joins an existing cluster. */
   readonly founding: readonly FoundingReplica[] | null;
-  /**
-   * The current addresses of replicas, as given at this start. They may know a configuration that this replica lacks.
-   */
+  /** Other replicas to contact, from this process's startup options. They may know a newer configuration than we do. */
   readonly contacts?: readonly { readonly id: ReplicaId; readonly address: string }[];
   /** Addresses where any member may be found. */
   readonly fallbackAddresses?: readonly string[];
@@ -77,41 +79,42 @@ export interface ReplicaOptions {
    * log.
    */
   readonly dialOverrides?: readonly { readonly id: ReplicaId; readonly address: string }[];
-  /** The size of a phase-2 quorum; 0 means a majority. Used only when the cluster is founded. */
+  /** The size of a phase-2 quorum; 0 means a majority. Used only when the cluster is bootstrapped. */
   readonly acceptQuorum?: number;
   /** Whether a leader automatically readmits a member that has lost its disk. */
   readonly readmit?: 'auto' | 'manual';
   /** True if the directory keeps no state. Then this replica can only be a witness. */
   readonly witness?: boolean;
-  /** The cluster's id if this replica founds it. */
+  /** The cluster's id if this replica bootstraps it. */
   readonly newClusterId: ClusterId;
-  /** False after a data directory was quarantined. Such a replica does not take part in founding a cluster. */
+  /** Whether this replica may take part in bootstrapping a cluster. False once its damaged data was moved aside. */
   readonly mayFound: boolean;
   /** HOST:PORT where peers reach this replica. */
   readonly address: string;
-  /** The number of slots after which a new configuration takes effect. Used only when the cluster is founded. */
+  /** The number of slots after which a new configuration takes effect. Used only when the cluster is bootstrapped. */
   readonly alpha: number;
   readonly tickMs: number;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
   /** The pipelining limit: the number of slots in which new values may be in flight at once. */
   readonly inFlightSlots: number;
+  /** The limits of a batch (the commands in one slot), in bytes and, below, in commands. */
   readonly batchBytes: number;
   readonly batchCommands: number;
   /** How many applied slots stay in the log for replicas that lag. */
   readonly snapshotSlots: number;
   /** The history retention that applies until another one is set. Defaults to one week, limited to half a GiB. */
   readonly history?: HistoryBounds;
-  /** The maximum number of entries in one page of a promise. Defaults to 1,024. */
+  /** The maximum number of entries in one promise (phase 1b) message; more are sent in pages. Defaults to 1,024. */
   readonly promiseEntries?: number;
   /**
-   * The highest cluster version that this replica supports. Defaults to `CLUSTER_VERSION`. The simulator uses it to
-   * emulate older releases.
+   * The highest cluster version (feature level) that this replica supports. Defaults to `CLUSTER_VERSION`. The
+   * simulator uses it to emulate older releases.
    */
   readonly supportedVersion?: number;
   /**
-   * State digests are compared at slots that are multiples of this. All replicas need the same value. Defaults to
-   * DIGEST_SLOTS.
+   * Replicas compare hashes of their states, to detect divergence, at slots that are multiples of this. All replicas
+   * need the same value. Defaults to DIGEST_SLOTS.
    */
   readonly digestSlots?: number;
   /** Changes to the state are flushed when they reach this age. Defaults to FLUSH_MS. */
@@ -123,14 +126,14 @@ export interface ReplicaPorts {
   readonly state: StateMachine;
   readonly transport: Transport;
   readonly trace: Trace;
-  /** If absent, this replica's steps are never recorded. */
+  /** Records the replica's protocol steps for live tracing. If absent, they are never recorded. */
   readonly recorder?: Recorder;
   readonly random: Random;
   /** Evaluates cron expressions for job schedules. If absent, cron schedules add no jobs. */
   readonly nextTime?: NextTime;
   /**
    * Calls `task` after all inputs that arrived together have been delivered. Requests of one event loop turn thus share
-   * a slot or a read round, instead of the first one getting its own.
+   * a slot or a read round (Raft's ReadIndex), instead of the first one getting its own.
    */
   readonly endOfTurn: (task: () => void) => void;
   readonly listeners?: ReplicaListeners;
@@ -206,7 +209,7 @@ export interface ReplicaListeners {
   readonly onChange?: () => void;
   /** Called when the cluster's id becomes known. The host persists it with the directory's identity. */
   readonly onCluster?: (clusterId: ClusterId) => void;
-  /** The log or the state failed, or the directory was rolled back. */
+  /** The log or the state failed, or the data directory turned out to be an older copy of itself. */
   readonly onFailure?: (failure: ReplicaFailure) => void;
   /** Called when a flush or reload of the state begins. Returns a function that is called when it ends. */
   readonly onStateWork?: (work: 'flush' | 'reload') => (error: Error | null) => void;
@@ -221,7 +224,10 @@ export type ReplicaFailure =
   | { readonly kind: 'log'; readonly error: Error }
   /** The state could not be read or written. The replica keeps voting, and repairs the state automatically. */
   | { readonly kind: 'state'; readonly error: Error }
-  /** A peer has seen a newer write than this directory holds, so the directory is considered lost. (S5) */
+  /**
+   * A peer has seen a newer write than this directory holds, so the directory is considered lost. Safety rule S5 of
+   * PROTOCOL.md: a replica that has forgotten its votes must not vote under the same incarnation.
+   */
   | { readonly kind: 'rolled-back' }
   /** The configuration of `slot` does not include this replica, and it is no longer needed. It must stop. */
   | { readonly kind: 'removed'; readonly slot: Slot };
@@ -231,12 +237,14 @@ export interface ReplicaApi {
   /** Starts the replica. Called once, after the host has stored its reference to the replica, and before any input. */
   start(): void;
   /**
-   * Called every tickMs, or twice on every second tick while isIdle. `wallMs` is the wall-clock time. `agreedMs` is
-   * the time recorded in the log, which is shown to users and determines when jobs start. It defaults to `wallMs`.
+   * Called every tickMs. While isIdle, the host may instead call it twice in a row every 2 × tickMs. `wallMs` is the
+   * wall-clock time. `agreedMs` is the time recorded in the log, which is shown to users and determines when jobs
+   * start. It defaults to `wallMs`.
    */
   tick(wallMs: number, agreedMs?: number): void;
   /**
-   * True if there has been nothing but heartbeats and reports for a while. Then no urgent work is waiting for a tick.
+   * True if there has been nothing but heartbeats and the members' periodic status reports for a while. Then no urgent
+   * work is waiting for a tick.
    */
   readonly isIdle: boolean;
   request(sink: ReplySink, requestId: number, request: Request): void;

@@ -1,6 +1,9 @@
 /**
- * Detects changes in the Paxos core (a new leader, new members, or a data directory that was rolled back), and notifies
- * the replica's components and its host.
+ * Detects changes in the Paxos core (a new leader, new members, or a data directory that turned out to be an older copy
+ * of itself), and notifies the replica's components and its host, the daemon or simulator that runs it. It polls the
+ * core (`node`), and compares with what it saw last.
+ *
+ * `tracer` writes log lines, and `steps` records protocol steps for live tracing.
  */
 import { clusterVersionOf, type ReplicaId } from '@kvd/paxos';
 import type { ReplicaComponents } from './components.js';
@@ -14,7 +17,7 @@ export type ChangeNotifierDependencies = Pick<
 export class ChangeNotifier {
   private wasLeading = false;
   private knownLeader: ReplicaId = 0;
-  /** The last known leader, even if it no longer leads. Requests may be in flight to it. */
+  /** Like knownLeader, but not reset to 0 while there is no leader. Forwarded requests may be in flight to it. */
   private lastLeader: ReplicaId = 0;
   private rollbackReported = false;
   private knownConfiguration: unknown = null;
@@ -56,8 +59,8 @@ export class ChangeNotifier {
   }
 
   /**
-   * If the state machine has applied a batch of a higher ballot than ours, our batches would have no effect. This
-   * leader then campaigns for a new ballot.
+   * Each batch of commands carries its leader's ballot, and the state machine ignores a batch with a lower ballot than
+   * the highest it has applied (`state.leader`). If our ballot is lower, we campaign for a new one.
    */
   private checkForHigherBallot(): void {
     const { leadingBallot } = this.deps.node;
@@ -90,7 +93,7 @@ export class ChangeNotifier {
     this.notifyHost();
   }
 
-  /** The first successful write after a failure makes the replica ready again. */
+  /** Tells the host when writing to the log fails or works again, because the replica's readiness depends on it. */
   private checkLog(): void {
     const { isWritable } = this.deps.logDriver;
     if (isWritable === this.wasWritable) return;
@@ -101,6 +104,7 @@ export class ChangeNotifier {
   private checkForRollback(): void {
     if (!this.deps.node.rolledBack || this.rollbackReported) return;
     this.rollbackReported = true;
+    // `marker` is the number of the log's latest write.
     this.deps.tracer.event('error', 'rolled-back', { marker: this.deps.logDriver.marker });
     this.deps.ports.listeners?.onFailure?.({ kind: 'rolled-back' });
   }

@@ -1,7 +1,8 @@
 /**
- * The replica context plus the components that do a replica's work. Code above the components, such as the main loop
- * and the status report, declares its dependencies as a `Pick` of this type. The components themselves pick from
- * ReplicaContext (replica-context.ts).
+ * The type through which a replica's parts are wired together: ReplicaContext (what all parts share, such as options,
+ * I/O interfaces and the Paxos core) plus the components that do the replica's work. Code above the components, such as
+ * the main loop and the status report, declares its dependencies as a `Pick` of this type. The components themselves
+ * pick from ReplicaContext (replica-context.ts).
  */
 import type { ReplicaContext } from './replica-context.js';
 import type { CatchUpServer } from './log/catch-up.js';

@@ -1,11 +1,16 @@
-/** Creates a replica's Paxos core, and supplies its options and callbacks. */
+/**
+ * Creates a replica's Paxos core (the consensus logic, without I/O) from the replica's options and its stored log.
+ * NodeOptions in @kvd/paxos documents each option. "Founding" means bootstrapping a new cluster: `founding` lists the
+ * initial members, and `mayFound` allows this replica to take part.
+ */
 import { PaxosNode } from '@kvd/paxos';
 import type { ReplicaContext } from './replica-context.js';
 
 export interface CoreDependencies
   extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'versions' | 'neighbors' | 'toTicks'> {
-  /** See NodeOptions. */
+  /** False while this replica can get its state only from a peer. It must not lead then. */
   readonly mayServe: () => boolean;
+  /** True if something here waits for the next chosen slot, so that the leader should announce it at once. */
   readonly wantsChosenNotice: () => boolean;
 }
 
@@ -21,9 +26,12 @@ export function createCore(deps: CoreDependencies): PaxosNode {
       newClusterId: options.newClusterId,
       mayFound: options.mayFound,
       alpha: options.alpha,
+      // 0 means a majority.
       acceptQuorum: options.acceptQuorum ?? 0,
+      // The cluster version (feature level) that all initial members support.
       foundingVersion: () => versions.ofFounders(founding),
       contacts: () => [...neighbors.ids, ...contacts.map(({ id }) => id)],
+      // The highest ballot counter that the state machine has applied. A new ballot must be above it.
       appliedCounter: () => ports.state.leader.counter,
       mayServe,
       wantsChosenNotice,

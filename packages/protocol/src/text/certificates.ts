@@ -1,4 +1,4 @@
-/** Helpers for X.509 certificates: extracts them from PEM, and reads their names and key usages. Pure. */
+/** Helpers for X.509 certificates: extracts them from PEM, and reads their names and key usages. No I/O. */
 import type { X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 
@@ -12,7 +12,10 @@ export function certificatesIn(text: string): readonly string[] {
   return text.match(PEM) ?? [];
 }
 
-/** Node.js writes 'DNS:a, IP Address:127.0.0.1, URI:"…"'. It puts quotes around what could be misread. */
+/**
+ * Returns the names in a subjectAltName, without their types. Node.js writes 'DNS:a, IP Address:127.0.0.1, URI:"…"'. It
+ * puts quotes around a name that could be misread.
+ */
 export function parseAltNames(subjectAltName = ''): readonly string[] {
   return [...subjectAltName.matchAll(/[^:,]+:("(?:[^"\\]|\\.)*"|[^,]*)(?:, |$)/g)].map(([, name = '']) =>
     name.startsWith('"') ? name.slice(1, -1) : name,
@@ -24,7 +27,10 @@ export function commonNameIn(distinguishedName = ''): string | null {
   return /^CN=(.+)$/m.exec(distinguishedName)?.[1] ?? null;
 }
 
-/** `host` is a name or an IP address. Only the subjectAltName counts: a common name may be that of a client. */
+/**
+ * `host` is a name or an IP address. Only the subjectAltName counts: the common name (CN) may be a client's name, not a
+ * host's.
+ */
 export function matchesHost(certificate: X509Certificate, host: string): boolean {
   const named =
     isIP(host) === 0 ? certificate.checkHost(host, { subject: 'never' }) : certificate.checkIP(host);

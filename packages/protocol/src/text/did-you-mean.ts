@@ -1,9 +1,10 @@
-/** "Did you mean" suggestions: finds the known name closest to a misspelled one, for error messages. Pure. */
+/** "Did you mean" suggestions: finds the known name closest to a misspelled one, for error messages. No I/O. */
 
 /** Undefined when no name is similar enough. */
 export function closestName(typed: string, known: Iterable<string>): string | undefined {
   const word = typed.toLowerCase();
-  // A short word may have one typo, a longer one two. Any prefix of a name also matches.
+  // A short word may have one typo, a longer one two. The limits are exclusive, hence the halves. A prefix of three
+  // letters or more also matches: its distance of 0.5 ranks it between an exact match and one typo.
   let bestDistance = word.length < 5 ? 1.5 : 2.5;
   let found: string | undefined;
   for (const name of known) {

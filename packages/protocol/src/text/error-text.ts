@@ -1,12 +1,12 @@
 /**
- * Describes what was thrown, together with its causes. Node.js often has the real reason only in `cause` (fetch) or in
- * `errors` (a host with several addresses). Pure, and never throws.
+ * Turns a thrown value and its causes into text for messages and log lines. Node.js often has the real reason only in
+ * `cause` (fetch) or in `errors` (a host with several addresses). No I/O, and never throws.
  */
 import { inspect } from 'node:util';
 
 /** The maximum number of errors described from a chain or tree of causes. */
 const ERRORS_MAX = 12;
-/** Characters kept of a message that has causes or is one, so that a long message does not push out the others. */
+/** When several messages are joined, each is cut to this length, so that a long one does not push out the others. */
 const MESSAGE_LENGTH_MAX = 1_000;
 /** Bounds the walk along `cause`, which may form a cycle, or be generated endlessly by a getter. */
 const CHAIN_LINKS_MAX = 100_000;
@@ -37,20 +37,21 @@ export function errorReport(thrown: unknown): string {
   }
 }
 
-/** Not only instanceof: node:vm and test runners have realms with an Error of their own. */
+/** `instanceof` is not enough: node:vm contexts and test runners have their own Error class. */
 export function isError(thrown: unknown): thrown is Error {
   return thrown instanceof Error || Object.prototype.toString.call(thrown) === '[object Error]';
 }
 
 function framesOf({ stack, message }: Error): string {
   if (typeof stack !== 'string') return '';
-  // A message may quote another stack.
+  // Look for the `at …` lines only after the message, which may itself quote another stack.
   const messageAt = stack.indexOf(message);
   const rest = messageAt < 0 ? stack : stack.slice(messageAt + String(message).length);
   const start = rest.search(/\n\s+at /);
   return start < 0 ? '' : rest.slice(start);
 }
 
+/** `seen` holds the errors described so far, to stop at a cycle and at ERRORS_MAX. */
 function describe(thrown: unknown, seen: Set<unknown>): string {
   const isOutermost = seen.size === 0;
   seen.add(thrown);
@@ -91,7 +92,7 @@ function ownMessage(thrown: unknown): string {
   return message === '' ? code : `${message} (${code})`;
 }
 
-/** `error` and `suppressed` are those of a SuppressedError. */
+/** `error` and `suppressed` are the fields of a SuppressedError, which `using` throws if disposal fails too. */
 function causesOf(thrown: unknown): readonly unknown[] {
   if (!isError(thrown)) return [];
   const { cause, errors, error, suppressed } = thrown as unknown as Record<string, unknown>;

@@ -1,4 +1,8 @@
-/** Rejects unknown options, in the client, kvd/replica and kvd/test. All functions throw KVD_BAD_REQUEST. */
+/**
+ * Rejects unknown options, so that a typo is not silently ignored. Used by kvd's public libraries: the client,
+ * kvd/replica and kvd/test. All checks throw KVD_BAD_REQUEST. `call` is the name of the API function that received the
+ * options, for the error message.
+ */
 import { KvdError } from '../errors.js';
 
 const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
@@ -16,7 +20,7 @@ export function checkOptionNames<T extends object>(
   throw bad(`${call} has no option '${unknown}'; valid options: ${names.join(', ')}`);
 }
 
-/** For a call without options. `argument` is the one after its last parameter. */
+/** For a call without options. `argument` is the extra argument in which a user may have passed some anyway. */
 export function checkNoOptions(call: string, argument: unknown): void {
   const [name] = isPlainObject(argument) ? Object.keys(argument) : [];
   if (name !== undefined) throw bad(`${call} has no option '${name}'; it takes no options`);

@@ -1,6 +1,6 @@
 /**
  * Detects artifacts of copying from a web page, a chat or a word processor: spaces other than U+0020, and Markdown code
- * fences. Error messages point them out, because the former are invisible and the latter are easily overlooked. Pure.
+ * fences. Error messages point them out, because such spaces are invisible and fences are easily overlooked. No I/O.
  */
 
 /** Matches a character that looks like a space, or like nothing, and that parsers do not skip. */

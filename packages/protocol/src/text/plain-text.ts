@@ -1,6 +1,7 @@
 /**
  * Detects and normalizes the encoding of text files: UTF-8 or UTF-16, with or without a byte-order mark, and with LF,
- * CRLF or CR line endings. kvd and kvctl read all files this way, so a file means the same however it was saved. Pure.
+ * CRLF or CR line endings. kvd and kvctl read all files this way, so a file means the same however it was saved. No
+ * I/O.
  */
 import { isUtf8 } from 'node:buffer';
 import { TextDecoder } from 'node:util';
@@ -27,10 +28,11 @@ const [CR, LF] = [13, 10];
  * byte-order mark and with LF line endings.
  */
 export class TextNormalizer {
+  /** The first bytes, buffered until there are enough to detect the encoding. */
   private head = Buffer.alloc(0);
   /** Undefined until the encoding has been detected. Null for UTF-8, which needs no decoding. */
   private decoder: TextDecoder | null | undefined;
-  /** The last piece ended with CR. An LF at the start of the next one belongs to the same line end. */
+  /** The previous chunk ended with CR. An LF at the start of the next one belongs to the same line end. */
   private endedWithCr = false;
 
   /** `keepsLineEnds`: preserve the file's line endings. */
@@ -43,7 +45,7 @@ export class TextNormalizer {
     return this.head.length < HEAD_BYTES ? Buffer.alloc(0) : this.begin();
   }
 
-  /** Returns the rest. @throws TextError The bytes are not text */
+  /** Call after the last chunk. Returns the output that was still buffered. @throws TextError The bytes are not text */
   end(): Buffer {
     const rest = this.decoder === undefined ? this.begin() : Buffer.alloc(0);
     return Buffer.concat([rest, this.convert(Buffer.alloc(0), false)]);
@@ -68,12 +70,12 @@ export class TextNormalizer {
     if (bytes.length === 0 || this.keepsLineEnds) return bytes;
     const rest = this.endedWithCr && bytes[0] === LF ? bytes.subarray(1) : bytes;
     this.endedWithCr = bytes.at(-1) === CR;
-    // As latin1 every byte is one character, which makes this the fastest way to replace some.
+    // As latin1 every byte is one character, which makes this the fastest way to replace the line endings.
     return rest.includes(CR) ? Buffer.from(rest.toString('latin1').replace(/\r\n?/g, '\n'), 'latin1') : rest;
   }
 }
 
-/** Characters of the bytes from 0x80 on. Those after the last one are as in latin1. */
+/** The Windows-1252 characters of the bytes 0x80 to 0x9f (`?`: unassigned). Higher bytes are as in latin1. */
 const WINDOWS_1252 = '€?‚ƒ„…†‡ˆ‰Š‹Œ?Ž??‘’“”•–—˜™š›œ?žŸ';
 
 const SAVE_AS_UTF8 = 'save it as UTF-8';
@@ -95,7 +97,7 @@ export function decodePlain(plain: Buffer): string {
   }
 }
 
-/** Explains a line that is not UTF-8. Most of them were saved in the code page of Western Windows. */
+/** Explains a line that is not UTF-8. Most such files are in Windows-1252, so the bad byte is shown in that. */
 export function describeInvalidUtf8(line: Uint8Array): string {
   const byte = line[firstInvalidOffset(line)] ?? 0;
   // Not TextDecoder: some versions of Node.js decode Windows-1252 as latin1.
@@ -108,7 +110,7 @@ function firstInvalidOffset(bytes: Uint8Array): number {
   const text = new TextDecoder('utf-8', { ignoreBOM: true }).decode(bytes);
   let at = 0;
   for (const [index, part] of text.split(REPLACEMENT).entries()) {
-    // The text may contain a real replacement character.
+    // The decoder turned each invalid sequence into U+FFFD. Skip a U+FFFD (3 bytes) that the input really contained.
     if (index > 0) {
       if (!isReplacement(bytes.subarray(at, at + 3))) return at;
       at += 3;

@@ -1,4 +1,7 @@
-/** Translates the TLS errors of Node.js and OpenSSL into plain explanations of why a connection failed. */
+/**
+ * Translates the TLS errors of Node.js and OpenSSL into plain explanations of why a connection failed. In the
+ * explanations, "it" is the other end of the connection.
+ */
 
 const UNTRUSTED_CA = 'its certificate is not signed by a trusted CA';
 

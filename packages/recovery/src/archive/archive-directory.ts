@@ -1,6 +1,8 @@
 /**
- * The directory layout of an archive. Every file except `progress.json` is written once under a temporary name, synced,
- * and then renamed. So other programs can copy the directory at any time.
+ * Reads and writes the files of an archive. An archive is a directory of full backups and of the replicated log that
+ * follows them, kept for point-in-time recovery. The command `kvctl archive run` fills it from a running cluster. Every
+ * file except `progress.json` is written once under a temporary name, synced, and then renamed. So other programs can
+ * copy the directory at any time.
  *
  *     archive.json                 the cluster id, and a unique name for this archive
  *     base-SLOT.backup             base backup: the state after this slot (backup-format.ts)
@@ -63,7 +65,7 @@ export class ArchiveDirectory {
 
   /**
    * The cluster that the archive belongs to; null if the directory is empty or new.
-   * @throws ArchiveError no-archive, newer-format
+   * @throws ArchiveError of kind no-archive, damaged or newer-format
    */
   async clusterId(): Promise<ClusterId | null> {
     const text = await this.#identity();
@@ -89,7 +91,10 @@ export class ArchiveDirectory {
     await this.write(IDENTITY, [Buffer.from(`${JSON.stringify(identity)}\n`)]);
   }
 
-  /** The archive's unique name. Replicas spool the log entries that it has not received yet under this name. */
+  /**
+   * The archive's unique name. Replicas use it to identify the archive, when they keep log entries on disk that the
+   * archive has not received yet.
+   */
   async name(): Promise<string> {
     const { name, clusterId } = parseJsonObject((await this.#identity()) ?? '');
     return String(name ?? clusterId);
@@ -143,7 +148,8 @@ export class ArchiveDirectory {
 
   /**
    * Rethrows the error of reading a file, but reports a dangling symbolic link as damage. Readers take ENOENT to mean
-   * that the file was merged or deleted, and list the directory again. They would find such a link there forever.
+   * that the file was merged or deleted, and list the directory again. A dangling link would still be listed, so they
+   * would retry forever.
    */
   async #rethrow(name: string, error: unknown): Promise<never> {
     const entry = isMissing(error) ? await lstat(join(this.path, name)).catch(ifMissing(null)) : null;
@@ -261,6 +267,7 @@ export function isMissing(error: unknown): boolean {
   return error instanceof Error && 'code' in error && error.code === 'ENOENT';
 }
 
+/** Returns a `catch` handler that turns ENOENT into `value`, and rethrows any other error. */
 function ifMissing<T>(value: T): (error: unknown) => T {
   return (error) => {
     if (isMissing(error)) return value;

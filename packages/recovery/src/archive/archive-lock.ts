@@ -1,6 +1,6 @@
 /**
- * A lock that allows only one writer per archive. It is the file lock of an empty LevelDB, so the operating system
- * releases it however the process exits.
+ * A lock that allows only one writer per archive (a directory of backups and log files for point-in-time recovery). It
+ * is the file lock of an empty LevelDB, so the operating system releases it however the process exits.
  */
 import { join } from 'node:path';
 import { ArchiveError, asPromise, asStoreError, LevelStore } from '@kvd/storage';

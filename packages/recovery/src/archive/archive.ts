@@ -1,6 +1,8 @@
 /**
- * Inspection, retention and verification of an archive. An archive consists of base backups and log segments (`.part`
- * files).
+ * Inspection, retention and verification of an archive. An archive is the directory that `kvctl archive run` fills for
+ * point-in-time recovery. It consists of base backups (the full state as of one slot) and log segments (`.part` files,
+ * each with the chosen values of a range of slots). A recovery window is a stretch of log without gaps that starts at a
+ * base backup: any point in it can be restored.
  */
 import type { ClusterId, Slot } from '@kvd/paxos';
 import { fsErrorReason } from '@kvd/protocol';
@@ -39,7 +41,10 @@ export function readArchive(directory: ArchiveDirectory): Promise<ArchiveReport>
   return retryIfFileRemoved(() => readOnce(directory));
 }
 
-/** Retries if `archive run` has just merged some files, which would look like a gap. */
+/**
+ * Runs `read` again if a file vanished while it ran. A concurrent `archive run` merges small segments and deletes the
+ * originals, which would otherwise look like a gap in the log.
+ */
 export async function retryIfFileRemoved<T>(read: () => Promise<T>): Promise<T> {
   for (;;) {
     try {
@@ -79,8 +84,8 @@ async function readOnce(directory: ArchiveDirectory): Promise<ArchiveReport> {
 
 /**
  * Deletes the files that are not needed to restore any point in the last `keepMs`, and merges small files. The caller
- * must hold the lock. The current time is capped at the latest time that the replicas reported, so that a fast local
- * clock cannot cause the archive to be deleted. Returns the last slot in the archive.
+ * must hold the archive's lock (archive-lock.ts). The current time is capped at the latest time that the replicas
+ * reported, so that a fast local clock cannot cause the archive to be deleted. Returns the last slot in the archive.
  */
 export async function maintainArchive(
   directory: ArchiveDirectory,
@@ -157,6 +162,7 @@ export async function readBase(
   return { name, slot, wallMs, version, revision: head.revision, bytes: await directory.size(name) };
 }
 
+/** Describes a segment from its last block, which summarizes the file. */
 async function readEnd(directory: ArchiveDirectory, segment: SegmentName): Promise<ArchiveSegment> {
   const { latestMs, completeMs, revision } = await endOfSegment(directory, segment);
   return { ...segment, latestMs, completeMs, revision, bytes: await directory.size(segment.name) };

@@ -1,5 +1,7 @@
 /**
- * The binary format of the committed (chosen) log, as replicas stream it (GET /v1/log) and as archives store it:
+ * The binary format of the committed (chosen) log, as replicas stream it (GET /v1/log) and as archives (directories for
+ * point-in-time recovery) store it. A block has a kind, a body and a checksum. Numbers in parentheses are sizes in
+ * bytes. A batch is a slot's value that holds commands, with the time at which the leader proposed it.
  *
  *     magic (8): "kvd log\n"
  *     block, block, … (blocks.ts); the bodies are MessagePack, except that of the end:
@@ -49,6 +51,7 @@ const LOG_FORMAT = 1;
 
 const TEXT_BYTES_MAX = 64;
 
+/** The end block has this many numbers before its hash. Each is a U53: a safe integer stored in 8 bytes. */
 const END_NUMBERS = 4;
 const END_BODY_BYTES = END_NUMBERS * U53_BYTES + SHA256_BYTES;
 /** The length of the last block of a file. */
@@ -64,6 +67,7 @@ interface LogOrigin {
   readonly firstSlot: Slot;
 }
 
+/** The body of a `state` block: what the sending replica's state was after applying `slot`. */
 export interface StateCheckpoint {
   readonly slot: Slot;
   readonly revision: Revision;
@@ -163,7 +167,7 @@ export function decodeLogItem({ kind, body }: Block): LogItem {
         return { type: 'end', ...endOf(body) };
     }
   } catch (error) {
-    // The checksum was valid, so this is not corruption.
+    // The block's checksum was valid, so a body that cannot be decoded comes from a newer kvd, not from corruption.
     if (error instanceof KvdError) throw newerFormatError(error.message);
     throw error;
   }

@@ -1,6 +1,11 @@
 /**
  * Archive retention and compaction, which keep the number of files small: deletes expired files and merges small log
- * segments. A merged segment is removed only after its replacement is on disk. Only the holder of the lock may do this.
+ * segments. The small segments are removed only after the merged file is on disk. Only the holder of the archive's lock
+ * may do this.
+ *
+ * An archive, kept for point-in-time recovery, holds base backups (the full state at `slot`, taken at `wallMs`) and log
+ * segments (slots `first` to `last`). A segment's `completeMs` is the time up to which it makes the archive complete. A
+ * recovery window is a run of segments without gaps, together with its base backups.
  */
 import { createHash, type Hash } from 'node:crypto';
 import { type ArchiveDirectory, segmentName } from './archive-directory.js';
@@ -15,7 +20,7 @@ const MERGED_BYTES_MAX = 64 * 1024 * 1024;
 const SMALL_BYTES = 16 * 1024 * 1024;
 /**
  * Segments that cover less than a minute are merged first, then those that cover less than an hour. So each byte is
- * written three times.
+ * written three times: once when it is archived, and once in each merge.
  */
 const SPANS_MS = [60_000, 3_600_000];
 
@@ -29,14 +34,15 @@ export function expiredFilesOf(
   oldestMs: number,
 ): string[] {
   const ascending = [...bases].sort((a, b) => a.slot - b.slot);
-  // A replica with a slow clock must not make its base backup, and everything before it, look expired. So the archive's
-  // clock is considered too.
+  // A replica with a slow clock must not make its base backup, and everything before it, look expired. So a backup
+  // counts as no older than the backups before it, and than the segment that contains its slot.
   let latestMs = 0;
   const isOld = ascending.map(({ slot, wallMs }) => {
     const segment = segments.find(({ first, last }) => first <= slot && slot <= last);
     latestMs = Math.max(latestMs, wallMs, segment?.completeMs ?? 0);
     return latestMs <= oldestMs;
   });
+  // The first backup to keep is the newest one taken by `oldestMs`: a restore to `oldestMs` starts from it.
   const first = ascending[isOld.lastIndexOf(true)] ?? ascending[0];
   if (first === undefined) return [];
   const old = bases.filter(({ slot }) => slot < first.slot);
@@ -48,6 +54,7 @@ export function segmentsToMerge({ segments, bases }: RecoveryWindow): readonly A
   for (const spanMs of SPANS_MS) {
     let group: ArchiveSegment[] = [];
     let bytes = 0;
+    // Where the time span of the next segment begins: at the end of the previous segment.
     let sinceMs = bases[0]?.wallMs ?? 0;
     for (const segment of segments) {
       const isSmall = segment.bytes < SMALL_BYTES && segment.completeMs - sinceMs < spanMs;
@@ -79,6 +86,7 @@ export async function mergeSegments(
 ): Promise<void> {
   const [first, last] = [segments[0], segments.at(-1)];
   if (first === undefined || last === undefined || first === last) return;
+  // `joined` is only the temporary name; commit() sets the final one.
   const file = await directory.createFile('joined');
   const hash: Hash = createHash('sha256');
   const write = async (bytes: Buffer): Promise<void> => {

@@ -1,4 +1,10 @@
-/** Point-in-time recovery (PITR): restores the state as of a revision or a time, and creates a new cluster from it. */
+/**
+ * Point-in-time recovery (PITR): restores the state as of a revision or a time, and creates a new cluster from it.
+ *
+ * The source is an archive: a directory of base backups (full copies of the state) and of the log that follows them.
+ * The state is built in a scratch directory, by installing a base backup and replaying the log up to the target. A
+ * recovery window is a stretch of archived log without gaps, together with its base backups.
+ */
 import { randomBytes } from 'node:crypto';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -59,6 +65,8 @@ export async function restoreFromArchive(
     const report = await readArchive(directory);
     return { report, at: await slotsAt(directory, report.windows, atMs) };
   });
+  // If a leader's clock was wrong, several slots may match the time. Restore each candidate. The time is unambiguous
+  // only if all of them yield the same revision, and no other candidate lies outside the archive (`mayBeOlder`).
   const timesByRevision = new Map<Revision, number | null>();
   let restored: RestoredState | undefined;
   for (const slot of at.slots) {
@@ -72,6 +80,7 @@ export async function restoreFromArchive(
   throw new ArchiveError('ambiguous', ambiguousTimeMessage(atMs, candidates));
 }
 
+/** `timeOf` converts the timestamps of a log entry to a wall-clock time, which it may correct for wrong clocks. */
 async function restoreToTarget(
   directory: ArchiveDirectory,
   { windows, clusterId }: ArchiveReport,
@@ -132,8 +141,9 @@ async function replayFrom(
 }
 
 /**
- * Creates a new cluster from the restored state, as `restoreBackup` does from a backup.
- * @param revisionStep default: the same step as for a backup, counted from the end of the archive
+ * Creates a new cluster from the restored state, as `restoreBackup` does from a backup. Its revisions and slots start
+ * far above the old cluster's, so that none is used twice.
+ * @param revisionStep added to the state's revision. The default yields DEFAULT_REVISION_STEP above the archive's end
  * @throws BackupError, StoreError
  */
 export async function bootstrapFromRestoredState(
@@ -143,6 +153,7 @@ export async function bootstrapFromRestoredState(
   revisionStep = DEFAULT_REVISION_STEP + Math.max(0, newest.revision - state.revision),
 ): Promise<BootstrappedCluster> {
   const settings = inheritedSettingsOf(state.configurations, 'archive');
+  // 'present': only the current records, without the history.
   const snapshot = await asPromise<SnapshotReader>((done) => state.openFlushed('present', done));
   return bootstrapCluster(directory, {
     clusterId: randomBytes(16).toString('hex'),

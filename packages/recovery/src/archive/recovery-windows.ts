@@ -1,7 +1,7 @@
 /**
- * Computes which points in time an archive can restore. A **recovery window** is a contiguous run of the
- * log together with the base backups in it: every point from its first base backup on can be restored. These are pure
- * functions.
+ * Computes which points in time an archive can restore. An archive holds base backups (the full state as of one slot)
+ * and log segments (files with the chosen values of slots `first` to `last`). A **recovery window** is a contiguous run
+ * of the log together with the base backups in it: every point from its first base backup on can be restored. No I/O.
  */
 import type { Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
@@ -19,7 +19,7 @@ export interface BaseBackup extends BaseBackupName {
 }
 
 export interface ArchiveSegment extends SegmentName {
-  /** The time of the segment's latest batch. */
+  /** When the leader proposed the segment's latest batch of commands. */
   readonly latestMs: number;
   /** Everything chosen up to this time is in the archive. */
   readonly completeMs: number;
@@ -35,7 +35,7 @@ export interface RecoveryWindow {
   readonly lastSlot: Slot;
   /** The highest revision known to be in the window. */
   readonly revision: Revision;
-  /** True if the window may contain higher revisions. */
+  /** True if the last segment does not know its final revision (it records 0), so `revision` may be too low. */
   readonly mayHaveLaterRevisions: boolean;
   /** Everything chosen between the first base backup and this time is in the archive. */
   readonly completeMs: number;
@@ -47,12 +47,16 @@ export interface RecoveryTarget {
   readonly slot?: Slot | undefined;
 }
 
-/** Returns the recovery windows in ascending order. Segments without an earlier base backup are left out. */
+/**
+ * Returns the recovery windows in ascending order. Segments without an earlier base backup are left out.
+ * @param progress how far the archiving process last reported the archive to be complete
+ */
 export function recoveryWindowsOf(
   bases: readonly BaseBackup[],
   segments: readonly ArchiveSegment[],
   progress: ArchiveProgress | null = null,
 ): RecoveryWindow[] {
+  // A chain is a run of segments without gaps. Each chain that has a base backup becomes a window.
   const chains: { first: Slot; last: Slot; segments: ArchiveSegment[]; bases: BaseBackup[] }[] = [];
   const ordered = [...segments].sort((a, b) => a.first - b.first || b.last - a.last);
   for (const segment of ordered) {
@@ -68,6 +72,7 @@ export function recoveryWindowsOf(
   for (const base of [...bases].sort((a, b) => a.slot - b.slot)) {
     const chain = chains.find(({ first, last }) => first <= base.slot + 1 && base.slot <= last);
     if (chain !== undefined) chain.bases.push(base);
+    // No segment adjoins this backup, so it forms a window with an empty range of slots.
     else chains.push({ first: base.slot + 1, last: base.slot, segments: [], bases: [base] });
   }
   return chains
@@ -116,6 +121,7 @@ export function planRestore(
   )
     throw notInArchive(windows, `revision ${revision ?? 0}`);
   const { bases } = window;
+  // Start from the latest backup strictly before the target, or else from the window's first backup.
   const isBefore = (base: BaseBackup): boolean =>
     revision === undefined ? slot === undefined || base.slot < slot : base.revision < revision;
   return { window, base: bases.findLast(isBefore) ?? (bases[0] as BaseBackup) };

@@ -1,7 +1,12 @@
 /**
- * Point-in-time recovery: installs a base backup and replays the archived log up to the recovery target. The state is
- * verified against the replicas' state hashes wherever the log records one. If there is none at the target itself, the
- * replay continues in memory to the next one, and those extra changes are then discarded.
+ * Point-in-time recovery: installs a base backup (a full copy of the state) and replays the archived log up to the
+ * recovery target, which is a revision or a slot. The state is verified against the replicas' state hashes wherever the
+ * log records one. If the log has no hash at the target itself, the replay continues in memory to the next hash, and
+ * those extra changes are then discarded.
+ *
+ * The log has items of three types: `entry` (a slot and its batch of commands), `state` (a replica's state hash after a
+ * slot), and `origin` (the replica that sent the items that follow). Applying an entry changes only memory. A flush
+ * writes the changes to disk, and `state.reload()` returns to the last flush.
  */
 import type { Slot } from '@kvd/paxos';
 import { ApplyError } from '@kvd/replica';
@@ -25,6 +30,7 @@ import { type LogItem, stampOf, type StateCheckpoint } from './log-format.js';
 import { readSegment } from './segments.js';
 import type { RecoveryTarget, RestorePlan } from './recovery-windows.js';
 
+/** The state is flushed when this many keys, or FLUSH_BYTES bytes, have changed in memory. */
 const FLUSH_KEYS = 20_000;
 const FLUSH_BYTES = 32 * 1024 * 1024;
 /** Maximum number of log bytes replayed past the target, only for verification. */
@@ -89,6 +95,7 @@ async function installBase(
   await asPromise<void>((done) => installer.finish(slot, done));
 }
 
+/** Yields the items of the archived log that follow the base backup, each slot once. */
 async function* itemsAfter(
   directory: ArchiveDirectory,
   { base, window }: RestorePlan,
@@ -102,13 +109,13 @@ async function* itemsAfter(
     try {
       for await (const item of readSegment(directory, segment)) {
         if ((item.type === 'entry' || item.type === 'state') && item.slot <= base.slot) continue;
-        // A segment that was merged with others is read from where the previous one ended.
+        // Segments may overlap, for example after a merge. Skip the slots that were already yielded.
         if (item.type === 'entry' && item.slot <= through) continue;
         yield item;
         if (item.type === 'entry') through = item.slot;
       }
     } catch (error) {
-      // `archive run` may have merged the segment with others.
+      // `archive run` (the archiving process) may have merged the segment into a larger file. List the files again.
       if (!isMissing(error)) throw error;
       ({ segments } = await directory.list());
     }
@@ -117,10 +124,14 @@ async function* itemsAfter(
 
 class Replay {
   comparedThrough: Slot = 0;
+  /** The last entry, up to the target, that raised the revision. */
   private lastChangingEntry: Entry | undefined;
   /** The kvd version of the replica whose state hashes are compared. */
   private version = '';
-  /** The entry that created the target revision. It may have to be applied only in part. */
+  /**
+   * The entry that created the target revision. Its later commands may go past the target. So run() discards its
+   * effects, and applies it again only up to the target revision.
+   */
   private targetEntry: Entry | null = null;
   private hasReachedTarget = false;
   private bytesPastTarget = 0;
@@ -190,6 +201,7 @@ class Replay {
     const { revision = Number.POSITIVE_INFINITY } = this.target;
     const { revision: before } = state;
     const mayReach = !hasReachedTarget && mayAdvanceBy(entry, revision - before);
+    // Flush first, so that a reload can return to the state just before this entry.
     if (mayReach) await this.flush.finish();
     await applyOffline(state, entry);
     if (!hasReachedTarget && state.revision > before) this.lastChangingEntry = entry;
@@ -234,7 +246,10 @@ function mayAdvanceBy({ value }: Entry, revisions: number): boolean {
   return revisionsMax >= revisions;
 }
 
-/** A command creates at most one revision, except that each expired lease and each run of a schedule has its own. */
+/**
+ * A command creates at most one revision, except that each expired lease and each run of a job schedule (`times` of
+ * `tend-queues`, the command for queue timers) has its own.
+ */
 function revisionsMaxOf(decoded: DecodedCommand): number {
   if (decoded.type !== 'plain') return 1;
   const { command } = decoded;

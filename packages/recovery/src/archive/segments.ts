@@ -1,4 +1,10 @@
-/** Writes and reads the segments (`.part` files) of an archived log. */
+/**
+ * Writes and reads the segments (`.part` files) of the log that is archived for point-in-time recovery.
+ *
+ * A segment holds the slots `first` to `last` as a sequence of items (log-format.ts): `origin` names the replica that
+ * sent them, `entry` is a slot and its value, and `state` is the replica's revision and state hash at that point. The
+ * last item, `end`, summarizes the file and has its SHA-256.
+ */
 import { createHash } from 'node:crypto';
 import type { Slot } from '@kvd/paxos';
 import { ArchiveError, decodeBlock } from '@kvd/storage';
@@ -23,7 +29,9 @@ export class SegmentBuilder {
   last: Slot = 0;
   bytes = 0;
   #chunks: Buffer[] = [];
+  /** The latest time at which a leader proposed one of the entries. */
   #latestMs = 0;
+  /** The revision after slot `last`. It is 0 (unknown) unless a `state` item has followed that slot's entry. */
   #revision = 0;
 
   /** @param origin the encoded origin of the items that follow */
@@ -128,7 +136,7 @@ export async function* readSegmentBlocks(
   }
 }
 
-/** Adds the name of the file to an error about its content. */
+/** Adds the name of the file to an error about its content. A wrong magic number (`no-archive`) becomes `damaged`. */
 function withFileName({ name }: SegmentName, error: unknown): unknown {
   if (!(error instanceof ArchiveError)) return error;
   return new ArchiveError(error.kind === 'no-archive' ? 'damaged' : error.kind, `${name}: ${error.message}`);

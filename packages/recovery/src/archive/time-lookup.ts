@@ -1,6 +1,11 @@
 /**
  * Resolves a recovery target time to the last slot as of that time, by searching the timestamps of the archived batches
  * (time-search.ts in state). The leaders' clocks may have been wrong, so there can be several candidates.
+ *
+ * Point-in-time recovery uses this. A batch is the commands of one slot. It has two timestamps: the leader's wall clock
+ * (`wallMs`), and cluster time (`clusterMs`), which never goes back. The archive is divided into recovery windows. Each
+ * has base backups (full copies of the state) and log segment files without gaps, and holds everything that was chosen
+ * up to its `completeMs`.
  */
 import type { Slot } from '@kvd/paxos';
 import { type ClockStamp, searchByTime, timeText } from '@kvd/state';
@@ -21,7 +26,7 @@ interface SlotsAt {
   readonly slots: readonly Slot[];
   /** True if the time may also lie before the start of the archive. */
   readonly mayBeOlder: boolean;
-  /** When a batch was proposed. */
+  /** When a batch was proposed, corrected for wrong clocks. */
   readonly timeOf: (stamp: ClockStamp) => number;
 }
 
@@ -42,6 +47,9 @@ export async function slotsAt(
   }
   /** Unreadable slots. They matter only if the recovery target may be among them. */
   const damagedRanges: { readonly after: Slot; readonly end: Slot; readonly error: ArchiveError }[] = [];
+  // The search reads the `first` timestamp of every segment, and `all` timestamps of those near `atMs`. It returns the
+  // `stamps` that it read, their corrected `timesMs`, and in `found` the indexes of the candidates (-1: before the
+  // first stamp). Its `undefined` argument means that there is no reading of the client's clock.
   const { stamps, timesMs, found } = await searchByTime<SlotStamp>(
     {
       count: segments.length,
@@ -49,6 +57,7 @@ export async function slotsAt(
         try {
           for await (const stamp of batches(segmentIndex)) return stamp;
         } catch (error) {
+          // Ignore a damaged segment here, but rethrow any other error.
           asArchiveError(error);
         }
         return undefined;
@@ -58,7 +67,7 @@ export async function slotsAt(
         const { completeMs, last: end } = segments[segmentIndex] as ArchiveSegment;
         try {
           for await (const stamp of batches(segmentIndex)) {
-            // Timestamps advance once per tick, so many batches share one.
+            // Timestamps advance once per tick, so many batches share one. Keep only the last of those batches.
             if (all.at(-1)?.wallMs === stamp.wallMs) all.pop();
             all.push(stamp);
           }
@@ -70,6 +79,7 @@ export async function slotsAt(
           });
         }
         const last = all.at(-1);
+        // `other` is the reading of a second clock at the end of the segment, which helps to expose a wrong clock.
         return { stamps: all, other: last && completeMs > 0 ? { ...last, wallMs: completeMs } : undefined };
       },
     },
@@ -88,6 +98,7 @@ export async function slotsAt(
     const slot = Math.max(stamps[index]?.slot ?? 0, isCoveredByBase ? first.slot : 0);
     const window = windows.findLast(({ bases }) => (bases[0]?.slot ?? 0) <= slot);
     const { lastSlot = 0, completeMs = 0 } = window ?? {};
+    // Drop a candidate that lies outside every window, or if the window ends before `atMs`.
     if (slot > lastSlot || (nextSlot > lastSlot && atMs > completeMs)) return [];
     const damage = damagedRanges.find(({ after, end }) => slot < end && after + 1 < nextSlot);
     if (damage !== undefined) throw damage.error;

@@ -1,6 +1,8 @@
 /**
- * A streaming backup decoder. It verifies the checksum of every block and record, and at the end the hash of the whole
- * file and the content hash. It keeps at most one block in memory.
+ * A streaming backup decoder. A backup file is a sequence of blocks: a header, blocks with the state's records (keys,
+ * leases, sessions and so on), and a trailer (backup-format.ts). The decoder verifies the checksum of every block and
+ * record, and at the end the hash of the whole file and the content hash (a hash of all records, stated in the header).
+ * It keeps at most one block in memory.
  *
  * Until `finish` has returned, only individual blocks have been verified. So the caller must be able to undo whatever
  * it did with them.
@@ -45,7 +47,8 @@ export class BackupDecoder {
   }
 
   /**
-   * Consumes bytes, and returns the record blocks that are now complete. They are chunks of a snapshot stream.
+   * Consumes bytes, and returns the record blocks that are now complete. They are encoded like the chunks of a snapshot
+   * that one replica sends to another.
    * @throws BackupError
    */
   push(bytes: Buffer): Buffer[] {
@@ -80,8 +83,10 @@ export class BackupDecoder {
   }
 
   private consumeBlock({ kind: number, body, bytes }: Block, chunks: Buffer[]): void {
+    // In the file, block kinds are numbered from 1.
     const kind = BLOCK_KINDS[number - 1];
     if (kind === undefined) throw damagedBackup('a block has an unknown kind');
+    // The first block must be the header, and no later block may be.
     if ((this.header === null) !== (kind === 'header'))
       throw damagedBackup('its header is missing or repeated');
     switch (kind) {
@@ -100,6 +105,7 @@ export class BackupDecoder {
 
   private consumeRecords(body: Buffer): void {
     for (const item of decodeChunk(body)) {
+      // A backup holds only current records, not earlier versions of keys.
       if (item.type !== 'record' || !isCurrentRecord(item.key))
         throw damagedBackup('it contains an item that is not a state record');
       this.state.add(item.key, item.record);
@@ -109,6 +115,7 @@ export class BackupDecoder {
 
   private consumeTrailer(body: Buffer): void {
     if (body.length !== TRAILER_BYTES) throw damagedBackup('the trailer has the wrong length');
+    // The trailer holds the number of records, the number of keys, and the SHA-256.
     const records = readU53(body, 0);
     if (records !== this.records || readU53(body, U53_BYTES) !== this.state.keys)
       throw damagedBackup(`it should have ${records} records, but has ${this.records}`);

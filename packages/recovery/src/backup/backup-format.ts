@@ -10,11 +10,14 @@
  *     kind 2, any number   records: a chunk of a snapshot stream (snapshot.ts), split between two of its items
  *     kind 3, last         trailer: records (8) | keys (8) | SHA-256 of everything before this block (32)
  *
- * Numbers are big-endian. Records are stored as on disk, each with its checksum. The history is omitted, and the state
- * head (the state's metadata record) marks all revisions below its own as compacted.
+ * Sizes in parentheses are bytes. Numbers are big-endian. Records are stored as on disk, each with its checksum. The
+ * history is omitted, and the state head (the state's metadata record) marks all revisions below its own as compacted.
  *
- * The hash in the trailer detects a block that is missing, duplicated or from another file. The content hash in the
- * head is compared with that of the records.
+ * The hash in the trailer detects a block that is missing, duplicated or from another file. The state head also has a
+ * hash of all records (the content hash), which a reader recomputes.
+ *
+ * Three things are called a version here. The format is the layout of this file. The cluster version is the feature
+ * level that all members support (`level` when serialized). The version of kvd is the release that wrote the file.
  */
 import { type ClusterId, clusterVersionOf, type ReplicaId } from '@kvd/paxos';
 import {
@@ -40,12 +43,14 @@ export const BACKUP_FILE: BlockFile = {
 /** The highest format that this program reads. */
 const BACKUP_FORMAT = 2;
 /**
- * Releases that read only format 1 support cluster versions up to 4. They would mistake a higher one for corruption, so
- * the format number signals it instead. From format 2 on, the header states the cluster version.
+ * Releases that read only format 1 support cluster versions up to 4. They would mistake a higher cluster version for
+ * corruption. So from this cluster version on, backups use format 2, which those releases report as too new. From
+ * format 2 on, the header states the cluster version.
  */
 const FORMAT_2_VERSION = 5;
 
 export const TRAILER_BYTES = 2 * U53_BYTES + SHA256_BYTES;
+/** The length of the header's array, by format. */
 const HEADER_FIELDS = { 1: 6, 2: 10 } as const;
 const HEADER_FIELDS_MAX = 24;
 const VERSION_BYTES_MAX = 64;
@@ -73,6 +78,7 @@ export interface BackupHeader {
 }
 
 const writer = new MsgpackWriter();
+/** The codec of four header fields. A number in the schema is the field's maximum; 0 is the limit for free text. */
 const origin = packed<Omit<BackupHeader, 'head' | 'version' | 'leader'>>('backup header', 0, {
   clusterId: ID,
   replicaId: REPLICA_ID_MAX,
@@ -84,7 +90,10 @@ export function encodeBlock(kind: BlockKind, body: Uint8Array): Buffer {
   return encodeBlockFrame(BLOCK_KINDS.indexOf(kind) + 1, body);
 }
 
-/** @param forArchive the log will be replayed on this state, so its head must be stored in full */
+/**
+ * @param forArchive the backup is for point-in-time recovery. Replaying the log on it needs `leader`, which only format
+ *   2 stores
+ */
 export function encodeBackupHeader(header: BackupHeader, forArchive = false): Uint8Array {
   writer.begin();
   const clusterVersion = clusterVersionOf(header.head.configurations.at(-1)?.configuration);

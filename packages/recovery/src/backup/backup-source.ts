@@ -1,5 +1,9 @@
 /**
  * Verifies a backup, reads its keys, or restores it to a new cluster. The caller supplies the backup as a byte stream.
+ *
+ * A backup is a header followed by blocks of state records (backup-format.ts). The header contains the state's `head`:
+ * its metadata, such as the last applied slot and the number of keys. To restore a backup, it is converted to a
+ * snapshot stream, the form in which replicas install a state: a `head` item, `record` items, and an `end` item.
  */
 import { type ClusterId, type ConfigurationAt, clusterVersionOf } from '@kvd/paxos';
 import type { Entry } from '@kvd/protocol';
@@ -68,9 +72,11 @@ export async function restoreBackup(
   { clusterId, members, revisionStep, onProgress }: RestoreBackupOptions,
 ): Promise<RestoreBackupResult> {
   const decoder = new BackupDecoder();
+  // The third argument could adjust the head. Here the backup's own head is used unchanged.
   const chunks = backupToSnapshot(source, decoder, ({ head }) => head, onProgress);
   try {
-    // The header determines the new cluster's settings. Its chunk is kept for the first call of `next`.
+    // Read the first chunk now, because the new cluster's settings come from the header. The first call of `next` then
+    // returns that same chunk.
     let first: Promise<IteratorResult<Uint8Array, null>> | null = chunks.next();
     await first;
     const { configurations, appliedThrough } = (decoder.header as BackupHeader).head;
@@ -99,7 +105,9 @@ export async function restoreBackup(
 }
 
 /**
- * The settings that a new cluster inherits from the old one's configuration.
+ * The settings that a new cluster inherits from the old one's configuration. The quorum size is not inherited:
+ * `acceptQuorum: 0` means a majority.
+ * @param what 'backup' or 'archive', for the error message
  * @throws BackupError bad-request: there is no configuration
  */
 export function inheritedSettingsOf(
@@ -135,7 +143,8 @@ export async function* backupToSnapshot(
 }
 
 /**
- * Yields the entries in key order. It does not read to the end, so the backup must have been verified beforehand.
+ * Yields the backup's key-value pairs with `from <= key < to`, in key order. It does not read to the end, so the backup
+ * must have been verified beforehand.
  * @throws BackupError
  */
 export async function* entriesOfBackup(
@@ -145,6 +154,7 @@ export async function* entriesOfBackup(
 ): AsyncGenerator<Entry, void, void> {
   for await (const chunks of chunksOf(source, new BackupDecoder())) {
     for (const item of chunks.flatMap(decodeChunk)) {
+      // The first byte of a record's key is its kind. KIND_KEY marks a user's key, as opposed to a lease or a session.
       if (item.type !== 'record' || item.key[0] !== KIND_KEY) continue;
       const key = item.key.subarray(1);
       if (to.length > 0 && Buffer.compare(key, to) >= 0) return;

@@ -1,6 +1,7 @@
 /**
  * Streams a backup from a snapshot: header, records, trailer. The output comes in chunks, so the whole backup is never
- * held in memory. The caller sends or stores the chunks.
+ * held in memory. The caller sends or stores the chunks. The snapshot's `head` is the state's metadata (slot, revision,
+ * hashes), and its records are the keys, leases, sessions and so on. The file format is in backup-format.ts.
  */
 import { createHash } from 'node:crypto';
 import type { Done } from '@kvd/replica';
@@ -20,7 +21,7 @@ export class BackupWriter {
   constructor(
     private readonly snapshot: StateSnapshot,
     private readonly origin: BackupOrigin,
-    /** True if the log will be replayed on this backup, as in an archive. */
+    /** True if the log will be replayed on this backup, as in an archive for point-in-time recovery. */
     private readonly forArchive = false,
   ) {}
 
@@ -45,6 +46,7 @@ export class BackupWriter {
     this.snapshot.close();
   }
 
+  /** A generator that `run()` drives like an async function: `yield* wait(…)` takes the place of `await`. */
   private *nextChunk(bytesMax: number): Coroutine<Buffer | null> {
     if (!this.hasStarted) {
       this.hasStarted = true;

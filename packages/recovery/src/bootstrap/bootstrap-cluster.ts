@@ -1,15 +1,17 @@
 /**
  * Bootstraps a new cluster from a state. A restore takes the state from a backup, a disaster recovery from the
  * survivors of a lost cluster. The data directories of all members are created together, because they contain each
- * other's incarnations.
+ * other's incarnations (the unique ids of data directories).
  *
- * The new cluster skips the founding step, in which members agree on their first configuration in slot 1. Its first
- * configuration belongs to `slot` instead. Every log starts out chosen and truncated (`cutThrough`) through that slot,
- * so phase 1 starts above it. A configuration normally takes effect alpha slots after its own, but the oldest one also
- * governs the slots before that (ConfigurationHistory.at), as on any replica that started from a snapshot.
+ * In an ordinary new cluster, the initial members agree on their first configuration in slot 1 (`founding` and
+ * `mayFound` in the code refer to that step). This cluster skips the step: its first configuration is written directly
+ * into `BootstrapRequest.slot`. Every log starts out chosen and truncated (`cutThrough`) through that slot, so phase 1
+ * starts above it. A configuration normally takes effect alpha slots after its own, but the oldest one also governs the
+ * slots before that (ConfigurationHistory.at), as on any replica that started from a snapshot.
  *
- * In each directory the ack file is written first and identity.json last. So an interrupted directory looks like a
- * used one without an identity. kvd quarantines it and does not found a cluster with it.
+ * In each directory the ack file (which records the log's last acknowledged write) is written first and identity.json
+ * last. So an interrupted directory looks like a used one without an identity. kvd moves its files aside and does not
+ * start a new cluster from it.
  */
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -65,7 +67,7 @@ export interface BootstrapRequest {
   readonly alpha: number;
   /** Size of a phase-2 quorum; 0 means a majority. */
   readonly acceptQuorum: number;
-  /** The cluster version of the snapshot's cluster, which the members must support. */
+  /** The cluster version (feature level) of the snapshot's cluster, which the members must support. */
   readonly clusterVersion: number;
 }
 
@@ -88,8 +90,8 @@ export interface BootstrappedCluster {
 }
 
 /**
- * Writes DIR/replica-ID for every member, and nothing else into DIR. After a failure, everything that it wrote is
- * removed. After a crash, either no directory can be started, or every one that can is complete.
+ * Writes DIR/replica-ID for every member, and nothing else into DIR, which is `directory`. After a failure, everything
+ * that it wrote is removed. After a crash, either no directory can be started, or every one that can is complete.
  * @throws BackupError not-empty: DIR is not empty; bad-request: the requested cluster configuration is invalid
  * @throws StoreError the snapshot is damaged, or the disk failed
  */
@@ -135,6 +137,7 @@ async function createDirectories(
   try {
     for (const { disk, identity, witness } of replicas) {
       await formatLog(disk, identity, { entries: [], chosenThrough: slot, cutThrough: slot, configurations });
+      // A witness votes but stores no state. For other members, `true` creates the database.
       if (witness) continue;
       const store = await disk.openState(true);
       await asPromise<void>((done) => store.batch(formatStateOps(), done));
@@ -145,7 +148,7 @@ async function createDirectories(
     for (const state of states) await asPromise<void>((done) => state.close(done));
   }
   // Write the identities only now that all directories are complete: without one, a directory cannot be started. The
-  // members have a configuration, so they never found a cluster.
+  // members have a configuration, so they never run the slot 1 step.
   const founding = request.members.map(foundingEntry).join(',');
   const format = clusterVersion > 0 ? FORMAT_VERSION : FORMAT_OF_CLUSTER_VERSION_0;
   for (const { disk, identity, witness } of replicas)
@@ -174,8 +177,8 @@ async function formatLog(
 ): Promise<void> {
   const loaded = emptyLog(identity);
   disk.createAckFile(formatAckFile(loaded.recovered.marker));
-  // Create the reserve file now, not with the identity: a crash between two identities would leave only some of the
-  // members.
+  // Create the reserve file (space held back for a full disk) now, not with the identity. The identities must be
+  // written in quick succession: a crash between two of them would leave only some members able to start.
   disk.setReserve(true);
   const store = await disk.openLog(true);
   await asPromise<void>((done) => store.batch(formatLogOps(identity), done));
@@ -191,8 +194,8 @@ async function formatLog(
 }
 
 /**
- * Reads the snapshot once. Every state receives a chunk before the next one is read, and each verifies the whole
- * snapshot.
+ * Reads the snapshot once. Each chunk is written to every member's state before the next chunk is read. Each state
+ * verifies the whole snapshot.
  */
 async function install(
   { snapshot }: BootstrapRequest,
@@ -226,7 +229,7 @@ function configurationOf(request: BootstrapRequest, incarnations: readonly strin
   };
 }
 
-/** An entry of the founding list, as in `--peers`. */
+/** An entry of the list of initial members, as in `--peers`. */
 function foundingEntry({ replicaId, address, role }: BootstrapMember): string {
   return `${replicaId}=${address}${role === 'witness' ? WITNESS_SUFFIX : ''}`;
 }

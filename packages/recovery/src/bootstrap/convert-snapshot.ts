@@ -1,5 +1,6 @@
 /**
- * Converts a snapshot of an old cluster's state into the state of a new cluster, chunk by chunk (snapshot.ts). User
+ * Converts a snapshot of an old cluster's state into the state of a new cluster, chunk by chunk (snapshot.ts). Restores
+ * and disaster recovery use it. A snapshot is a `head` item (the state's metadata) followed by `record` items. User
  * keys are unchanged. Whatever depends on the old cluster's history is adjusted:
  *
  * - The **slot** is that of the new log. Sessions and leases are identified by the log position at which they were
@@ -7,10 +8,11 @@
  * - The **revision** is bumped, and everything below it is marked as compacted. The old cluster may have continued
  *   after the snapshot, and its later revisions must not be mistaken for new ones. A client that resumes from a
  *   revision of the old cluster gets KVD_COMPACTED.
- * - The **leader** is removed, because the new cluster's ballots start over.
+ * - The **leader** (the highest ballot that the state has applied) is reset, because the new cluster's ballots start
+ *   over.
  * - The **history** is omitted, because it could never be read.
- * - Sessions, idempotency keys and leases are kept, with their remaining TTL. Cluster time is paused until the new
- *   cluster has a leader.
+ * - Sessions, idempotency keys and leases are kept, with their remaining TTL. Cluster time, the clock by which they
+ *   expire, is paused until the new cluster has a leader.
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import { NO_LEADER } from '@kvd/replica';
@@ -29,8 +31,8 @@ export const DEFAULT_REVISION_STEP = 1_000_000_000;
 /** How far the slots of a new cluster are above those of the old state. */
 export const SLOT_STEP = 1_000_000_000;
 /**
- * The highest slot that a new cluster may begin with. Log positions are slots times 65,536, and this leaves
- * as many slots above as there are below.
+ * The highest slot that a new cluster may begin with. A log position is a slot times 65,536 plus the index of a
+ * command, and must stay below 2^53. That allows 2^37 slots, so this limit leaves half of them free.
  */
 const SLOT_MAX = 2 ** 36;
 
@@ -62,6 +64,7 @@ export function withoutHistory(head: StateHead): StateHead {
     compactRevision: revision,
     retainedHistory,
     leader: NO_LEADER,
+    // Samples of the history's size over time.
     marks: NO_HISTORY_METRICS.marks,
   };
 }

@@ -1,7 +1,11 @@
 /**
- * Salvages damaged states during a disaster recovery. A survivor is the data directory of a surviving replica. A state
- * that lacks only its history counts as intact. If no state is intact, the best of the others is salvaged. No log is
- * replayed on a salvaged state, because the effect of a command may depend on data that is missing.
+ * Salvages damaged states during a disaster recovery. A survivor is the data directory of a surviving replica. Its
+ * state is the database of keys that results from applying the log. Recovery works on a private `copy` of each
+ * survivor, and first extracts the readable records of a damaged state into a scratch database.
+ *
+ * A state that lacks only its history (earlier versions of keys) counts as intact. If no state is intact, the damaged
+ * state that loses the least is salvaged: rebuilt from its readable records. No log is replayed on a salvaged state,
+ * because the effect of a command may depend on data that is missing.
  */
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
@@ -38,7 +42,10 @@ export async function withoutDamagedHistory(
   return found;
 }
 
-/** Salvages the state with the least data loss; null if no state has an intact key. */
+/**
+ * Salvages the state with the least data loss; null if no state has an intact key. `withoutDamagedHistory()` must have
+ * run before, because it extracts the records.
+ */
 export async function salvageBestState(survivors: readonly Survivor[]): Promise<RecoveryReplayResult | null> {
   const found: { readonly base: Survivor; readonly salvaged: SalvagedState }[] = [];
   for (const base of survivors) {

@@ -1,15 +1,19 @@
-/** Describes the commands in a slot, so that an operator can assess what is kept and what may be lost. */
+/**
+ * Describes the commands in a slot, so that an operator can assess what is kept and what may be lost in a disaster
+ * recovery. The descriptions appear in the recovery plan (plan.ts). A slot's value is usually a batch of commands.
+ */
 import type { Value } from '@kvd/paxos';
 import { type Command, requiredPermissionsOfOperation, type TxnCommand } from '@kvd/protocol';
 import { type DecodedCommand, decodeSlot, type PlainCommand } from '@kvd/state';
 
 export interface DescribedCommand {
   readonly type: Command['type'] | 'unreadable';
-  /** 0 if there is none. */
+  /** The client session that sent the command, and below, the command's number in it. 0 if there is none. */
   readonly session: number;
   readonly sequence: number;
   /** Empty if there is none. */
   readonly idempotencyKey: Uint8Array;
+  /** The name of the command's author. */
   readonly principal: string;
   /**
    * The keys that the command may change, and in a transaction also those that it compares. A range is given
@@ -37,14 +41,15 @@ export function describeValue(value: Value): DescribedValue {
       commands: commands.map((command) => describe(command, NO_IDEMPOTENCY_KEY)),
     };
   } catch {
-    // Decoding may be the reason that applying fails. The plan then lists the command among those to skip.
+    // A bug in decoding may be the very reason that the replicas cannot apply this slot. The recovery plan then lists
+    // the command among those to skip.
     return { type: 'batch', wallMs: null, commands: [] };
   }
 }
 
 function describe(decoded: DecodedCommand, idempotencyKey: Uint8Array): DescribedCommand {
   switch (decoded.type) {
-    // A command with an Idempotency-Key.
+    // An envelope that attaches an idempotency key to the `inner` command.
     case 'keyed':
       return describe(decoded.inner, decoded.idempotencyKey);
     case 'error':
@@ -93,6 +98,7 @@ function txnKeys({ compares, ranges = [], success, failure }: TxnCommand): reado
   const keys: Uint8Array[] = compares.map(({ key }) => key);
   for (const { from, to } of ranges) keys.push(from, to);
   for (const operation of [...success, ...failure]) {
+    // The permissions that an operation needs name exactly the keys that it touches.
     for (const permission of requiredPermissionsOfOperation(operation)) {
       if (permission.type === 'key') keys.push(permission.key);
       if (permission.type === 'range') keys.push(permission.from, permission.to);

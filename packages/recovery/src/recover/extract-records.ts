@@ -1,14 +1,16 @@
 /**
- * Copies the intact records of a damaged state into another database, under the same disk keys. Each record has a
- * checksum that also covers its key. From the history, only the revision records are copied, because they show the last
- * change of each key.
+ * For disaster recovery: copies the intact records of a damaged state (a replica's LevelDB of keys, leases and so on)
+ * into another database, under the same disk keys. Each record has a checksum that also covers its key. From the
+ * history, only the revision records are copied, because they show the last change of each key.
  *
- * LevelDB does not report what it skips. Scanning forwards, it skips everything up to a key that a flipped bit has made
- * too high. Scanning backwards, it misses little in that case, but loses the part of a block before the damage. It may
- * also crash the process. So a state is scanned from both ends, each time in a separate process (inspect-child.ts).
+ * LevelDB does not report what it skips. If a flipped bit has made a key sort too high, a forward scan skips everything
+ * up to that key. A backward scan misses little in that case, but loses the part of a block before the damage. LevelDB
+ * may also crash the process. So a state is scanned from both ends, each time in a separate process (inspect-child.ts).
  *
- * The layout of the disk keys is in state-records.ts. `unseal()` verifies a record's checksum, and throws if it is
- * wrong.
+ * A record's disk key is a generation prefix followed by a logical key, whose first byte is the record's kind
+ * (state-records.ts). The generation tells apart copies of the state while a snapshot is installed. Two things have no
+ * such prefix: the head (the state's metadata), and a marker for each flush (write of the state to disk). `unseal()`
+ * verifies a record's checksum, and throws if it is wrong.
  */
 import {
   ALL_KEYS,
@@ -40,7 +42,7 @@ import {
   userKey,
 } from '@kvd/state';
 
-/** Prefix for the disk key of a user key whose record exists but is damaged. */
+/** If a user key's record is damaged, the target gets an empty record under this prefix plus the disk key. */
 const UNREADABLE = Buffer.from('X');
 const EMPTY = Buffer.alloc(0);
 const PAGE_PAIRS = 1024;
@@ -85,10 +87,10 @@ export function unreadableRange(generation: number): KeyRange {
   return { gte: from(KIND_KEY), lt: from(KIND_KEY + 1) };
 }
 
-/** Extracts the disk key from a key in that range. */
+/** Extracts the original disk key from a key in `unreadableRange()`. */
 export const unreadableKey = (key: Buffer): Buffer => key.subarray(UNREADABLE.length);
 
-/** Throws disk errors. */
+/** Yields the key-value pairs in the range, reading `pairsMax` at a time. Throws disk errors. */
 export async function* scanRange(
   store: OrderedStore,
   range: KeyRange,
@@ -139,6 +141,7 @@ function extractRecord([key, record]: Pair, source: DamagedState): ExtractedReco
   }
 }
 
+/** True for the head, the flush markers, all current records, and the history's revision records. */
 function isWanted(key: Buffer): boolean {
   if (!isRecordKey(key))
     return key.equals(STATE_HEAD_KEY) || (flushKey(0).compare(key) <= 0 && FLUSHES_END.compare(key) > 0);
@@ -165,6 +168,10 @@ function recordWithValue(key: Buffer, record: Buffer, { records, values }: Damag
   return inlineRecord(withLoadedValue(user, checkRecord(user, record), read));
 }
 
+/**
+ * Whether the record should replace `before`, which the target already has. User keys are compared by modRevision, and
+ * other records by `marker`, the number of the flush that wrote them.
+ */
 function isNewer({ key, value }: ExtractedRecord, before: Buffer | undefined): boolean {
   if (before === undefined) return true;
   if (value.length === 0) return false;

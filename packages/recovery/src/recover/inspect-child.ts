@@ -1,6 +1,8 @@
 /**
- * Runs inspect-main.ts in a child process, and waits for an unresponsive disk. LevelDB may crash the child on a corrupt
- * table, in which case its output so far is used. If anything else terminates the child, it is restarted.
+ * The steps of a disaster recovery that read possibly damaged files: copying a surviving replica's data directory, and
+ * salvaging the log or the state of that copy. Each step runs inspect-main.ts in a child process. If the disk is
+ * unresponsive, the step is retried until the disk responds. LevelDB may crash the child on a corrupt table, in which
+ * case its output so far is used. If anything else terminates the child, it is restarted.
  */
 import type { LogEntry, Slot } from '@kvd/paxos';
 import { decodeConfigurations, decodeLogEntry } from '@kvd/replica';
@@ -24,14 +26,17 @@ export interface InspectMessage {
   readonly at?: string;
   /** The child could not write its result. */
   readonly failure?: string;
+  /** The copy is complete. */
   readonly copied?: true;
   /** The directory cannot be copied. `away`: its disk is unresponsive. */
   readonly refused?: { readonly kind: RecoverErrorKind | 'away'; readonly message: string };
+  /** One encoded log entry that was salvaged. */
   readonly entry?: string;
+  /** The salvaged log's metadata, printed after its last entry. */
   readonly log?: Omit<SalvagedLog, 'configurations'> & { readonly configurations: string };
 }
 
-/** Makes a private copy (private-copy.ts) in `target`. @throws RecoverError */
+/** Copies the data directory to `target` (private-copy.ts). @throws RecoverError */
 export async function copyInChild(
   directory: string,
   target: string,
@@ -98,6 +103,7 @@ async function runChild(
       ...readerOptions,
       onLine: (line) => messages.push(line),
     });
+    // `stopped`: the child neither finished nor crashed by itself. For example, it was killed or ran out of resources.
     if (type !== 'stopped') return messages;
     waitOptions.onWait?.(`a process that reads the copies ended early (${reason})`);
     await setTimeout(RETRY_DELAY_MS, undefined, { signal: waitOptions.signal });

@@ -1,5 +1,7 @@
 /**
- * The child process that reads a private copy. It is a separate process because LevelDB may crash on a corrupt table.
+ * The child process with which a disaster recovery copies a surviving replica's data directory, and reads that copy.
+ * The directory has up to three LevelDB databases: `log`, `state` and `values` (values stored apart from their keys).
+ * This is a separate process because LevelDB may crash on a corrupt table.
  *
  *     node inspect-main.js COPY copy DIRECTORY     creates the copy
  *     node inspect-main.js COPY salvage SLOT       salvages a damaged log, starting at a slot
@@ -22,6 +24,7 @@ import { extractIntactRecords } from './extract-records.js';
 
 const [copy = '', task, argument = '', end] = process.argv.slice(2);
 
+// stdin closes when the parent dies.
 const onOrphaned = (): void => process.exit(1);
 process.stdin.on('close', onOrphaned).resume();
 // Ctrl-C reaches the whole process group. The parent decides when the child exits.
@@ -38,6 +41,7 @@ async function copyFrom(directory: string): Promise<void> {
     await copyPrivately(directory, copy, (at) => report({ at }));
     report({ copied: true });
   } catch (error) {
+    // `away`: the disk is unresponsive, so the parent will retry.
     const kind = error instanceof RecoverError ? error.kind : 'away';
     report({ refused: { kind, message: asStoreError(error).message } });
   }

@@ -1,7 +1,8 @@
 /**
- * Inspects a private copy of a surviving replica's data directory: its identity, what its log proves, and what its
- * state holds. The copy is verified as at startup. Whatever is still readable in a damaged log also counts as evidence
- * (log-analysis.ts).
+ * For disaster recovery after quorum loss. Inspects a scratch copy of a surviving replica's data directory (a
+ * survivor): its identity, what its log proves, and what its state holds. The state is the database that results from
+ * applying the log. The copy's log and state are verified as when a replica starts. Whatever is still readable in a
+ * damaged log also counts as evidence (log-analysis.ts).
  */
 import {
   type Ballot,
@@ -29,11 +30,11 @@ import type { SurvivorLog } from './log-analysis.js';
 import { RecoverError } from './recover-error.js';
 
 export interface Survivor {
-  /** The path as it was given. */
+  /** The path of the original directory, as the operator gave it. */
   readonly directory: string;
   /** Path of the private copy. */
   readonly copy: string;
-  /** Null if no readable record identifies the replica. */
+  /** The replica id and incarnation (the unique id of its data directory). Null if no readable record has them. */
   readonly identity: Identity | null;
   /** Empty if it is not known. */
   readonly clusterId: ClusterId;
@@ -44,18 +45,18 @@ export interface Survivor {
   /** The log is truncated through this slot. Known only for a verified log. */
   readonly truncatedThrough: Slot;
   readonly configurations: readonly ConfigurationAt[];
-  /** Entries above chosenThrough. For a damaged log, see withSalvage. */
+  /** Entries above chosenThrough. For a damaged log, `withSalvage()` fills in those that are readable. */
   readonly accepted: readonly LogEntry[];
   /** Why its state cannot be used; null if it is intact, or if there is none. */
   readonly stateDamage: string | null;
   /**
-   * The damage of a state that lacked only its history and was replaced by a copy (damaged-states.ts); null
-   * if there was none.
+   * If only the state's history was damaged, the state is replaced by a copy without history (damaged-states.ts). This
+   * field then describes the damage. Otherwise it is null.
    */
   readonly repairedStateDamage: string | null;
   /** The head (metadata record) of its state; null if it has no usable state. */
   readonly state: StateHead | null;
-  /** The directory that holds the state with this head, laid out as a data directory. */
+  /** The directory from which to open the state: `copy`, or the repaired copy without history. */
   readonly stateCopy: string;
 }
 
@@ -121,8 +122,8 @@ export function evidenceOf(survivor: Survivor): SurvivorLog {
     identity: survivor.identity ?? { replicaId: 0, incarnation: '' },
     intact,
     promised,
-    // Entries are removed only after they were applied, so they were chosen, even if the state was lost
-    // later.
+    // Only a verified log or state counts here; a damaged log's word goes into `claimedThrough`. Truncated slots count
+    // as chosen, because entries are removed only after they were applied, even if the state was lost later.
     knownThrough: Math.max(
       intact ? Math.max(chosenThrough, truncatedThrough) : 0,
       state?.appliedThrough ?? 0,
@@ -165,6 +166,7 @@ async function inspectLog(
   if (existsSync(join(copy, 'formatting')))
     return { ...emptyLog, logDamage: 'the formatting of the directory was interrupted' };
   if (!existsSync(join(copy, 'log'))) return { ...emptyLog, logDamage: 'log/ is missing' };
+  // A replica that finds its log or state corrupt writes the reason to `log-condemned` or `state-condemned`.
   const corruptionMark = readText(copy, 'log-condemned');
   const damage = corruptionMark ?? (await verifyInChild(copy, ['log'], waitOptions)).logDamage;
   if (damage !== null) return { ...emptyLog, logDamage: damage };

@@ -1,17 +1,21 @@
 /**
  * Determines what the survivors' logs prove after quorum loss: which slots are chosen, which may be, and where a value
- * that no survivor has may have been chosen and acknowledged. It does no I/O.
+ * that no survivor has may have been chosen and acknowledged. A survivor is a replica whose data directory is still
+ * available. No I/O.
  *
  * There are two kinds of evidence. The *presence* of a record ("accepted v at ballot b", "everything through n is
  * chosen") is always valid evidence: in a damaged log, in a learner's log, and in that of a replica that was wiped
  * later. The *absence* of a record ("accepted nothing in slot s", "promised nothing above b") counts only if the log
- * was verified, and if the slot's configuration lists this replica and incarnation as a voter (S5). All other voters of
- * the slot count as **lost**.
+ * was verified, and if the slot's configuration lists this replica and incarnation (the id of its data directory) as a
+ * voter (safety rule S5 of PROTOCOL.md: votes belong to an incarnation). All other voters of the slot count as
+ * **lost**.
  *
  * Let K be the last slot that some survivor knows to be chosen. The rules apply to a slot s above K. Its configuration
- * (S11) has phase-2 quorums of size q and phase-1 quorums of size p; `lost` is the number of its lost voters.
+ * (safety rule S11: the last one chosen at or below s - alpha) has phase-2 quorums of size q and phase-1 quorums of
+ * size p; `lost` is the number of its lost voters.
  *
- * 1. The value is *chosen* if a survivor fetched it as chosen, or if q voters accepted it at one ballot.
+ * 1. The value is *chosen* if a survivor fetched it from a peer that knew it to be chosen, or if q voters accepted it
+ *   at one ballot.
  * 2. Let (b, v) be the entry with the highest ballot that any survivor holds in s. If a value was chosen in s at ballot
  *   b or below, it is v, because the proposer of b had to propose it (Paxos Made Simple, P2c). So v is the value to
  *   keep.
@@ -49,7 +53,7 @@ import {
 /** The evidence of one survivor. */
 export interface SurvivorLog {
   readonly identity: Identity;
-  /** True if the log was verified. Anything that it does not record then did not happen. */
+  /** True if the log was verified. Then the absence of a record proves that the event did not happen. */
   readonly intact: boolean;
   readonly promised: Ballot;
   /** Every slot through this one is chosen, according to a verified log or state. */
@@ -86,7 +90,7 @@ export interface SlotVerdict {
 }
 
 export interface LogAnalysis {
-  /** The slot K above: a survivor knows that everything through it is chosen. */
+  /** K in the opening comment: a survivor knows that everything through it is chosen. */
   readonly knownThrough: Slot;
   /** Every slot through this one is proven to be chosen. */
   readonly provenThrough: Slot;
@@ -158,8 +162,8 @@ class SurvivorLogAnalyzer {
   }
 
   /**
-   * All configurations that a survivor knows to be chosen, by slot. If there are none, the one in slot 1,
-   * which founds the cluster and governs slot 1 itself.
+   * All configurations that a survivor knows to be chosen, by slot. If there are none, the one in slot 1, which
+   * bootstraps the cluster and governs slot 1 itself.
    */
   private knownConfigurations(): ConfigurationAt[] {
     const bySlot = new Map<Slot, ConfigurationAt>();
@@ -184,6 +188,7 @@ class SurvivorLogAnalyzer {
   private verdictOf(slot: Slot): Omit<SlotVerdict, 'acknowledged'> {
     const entry = this.entryToKeep(slot);
     const configuration = this.history.at(slot);
+    // Only up to K + alpha is the slot's configuration certain (rule 6).
     const isGoverned = configuration !== null && slot <= this.knownThrough + configuration.alpha;
     const unseen = this.mayBeUnseen(slot, entry?.ballot ?? ZERO_BALLOT);
     const verdict = this.classify(slot, entry, isGoverned ? configuration : null, unseen);
@@ -209,7 +214,7 @@ class SurvivorLogAnalyzer {
   ): SlotStatus {
     if (entry === null) return 'nothing-here';
     if (entry.chosen) return 'chosen';
-    // The slot is chosen, and by rule 4 there can be no other value.
+    // A damaged log says that the slot is chosen. The chosen value is this entry, unless rule 4 allows an unseen one.
     if (slot <= this.claimedThrough) return unseen ? 'may-be-chosen' : 'chosen';
     if (configuration === null) return 'may-be-chosen';
     const held = this.heldIn(slot);
@@ -225,6 +230,7 @@ class SurvivorLogAnalyzer {
   /** Applies rules 4 and 6: may a value that no survivor holds be chosen at a ballot above `floor`? */
   private mayBeUnseen(slot: Slot, floor: Ballot): boolean {
     if (slot <= this.claimedThrough && this.heldIn(slot).length === 0) return true;
+    // No configuration is known at all, so nothing can be ruled out.
     if (!this.history.founded) return true;
     return this.possibleConfigurations(slot).some((configuration) => {
       const lost = this.lostVoterCount(configuration);
@@ -245,7 +251,9 @@ class SurvivorLogAnalyzer {
     return known === null ? proposed : [known, ...proposed];
   }
 
-  /** Applies rule 5: scans up to the first slot that cannot be chosen. */
+  /**
+   * The range of slots that may hold unseen values. By rule 5, the scan ends at the first slot that cannot be chosen.
+   */
   private unseenSlots(slots: readonly SlotVerdict[]): LogAnalysis['unseen'] {
     let first: Slot | null = null;
     let last: Slot = 0;
@@ -257,7 +265,7 @@ class SurvivorLogAnalyzer {
       if (!isPossible(verdict)) return first === null ? null : { first, last };
       if (!verdict.unseen) continue;
       first ??= slot;
-      // The other slots that a damaged log claims have the same verdict.
+      // Skip ahead: the remaining slots that a damaged log reports as chosen have the same verdict.
       if (isClaimed) slot = this.claimedThrough;
       last = slot;
     }

@@ -1,4 +1,7 @@
-/** Opens the log and the state in a private copy of a data directory (private-copy.ts). */
+/**
+ * Opens the log and the state in the scratch copy that a disaster recovery makes of a data directory (private-copy.ts).
+ * The boolean argument of FileDisk's `openLog()` and `openState()` means: create the database.
+ */
 import { loadFrom, loadLog, OrderedLogStore, writeAll } from '@kvd/storage';
 import { FileDisk } from '@kvd/directory';
 import { formatStateOps, KvState, type KvStateOptions, loadState } from '@kvd/state';
@@ -8,7 +11,7 @@ export async function openLog(copy: string): Promise<OrderedLogStore> {
   const disk = new FileDisk(copy);
   const store = await disk.openLog(false);
   const loaded = await loadFrom(store, loadLog);
-  // It is never written to, so it is never verified again.
+  // `verify` is called only after a failed write. This log is only read, so a stub is enough.
   return new OrderedLogStore(
     { store, ackFile: disk.openAckFile(), verify: (done) => done(null, undefined) },
     loaded,

@@ -1,5 +1,8 @@
 /**
  * The recovery plan: what a disaster recovery would do and what may be lost, as data for kvctl and other programs.
+ * After quorum loss, recovery reads the data directories that are left (the survivors), takes the state (the database
+ * of keys) of one survivor, and replays the surviving logs on it. The result is the recovered state, from which a new
+ * cluster starts. If every state is damaged, one is `salvaged` instead: rebuilt from its readable records.
  *
  * kvctl prints these fields as JSON, so their names must not change. `knownThrough` is the last slot that a survivor
  * knows to be chosen, and `provenThrough` the last up to which the logs together prove it (log-analysis.ts).
@@ -27,13 +30,16 @@ export interface PlannedDirectory {
   readonly directory: string;
   readonly replicaId: ReplicaId | null;
   readonly incarnation: Incarnation | null;
-  /** The role in the slot after knownThrough; null if its configuration lacks this incarnation. */
+  /**
+   * The replica's role in the configuration of slot knownThrough + 1; null if that configuration does not list this
+   * incarnation (the unique id of the data directory).
+   */
   readonly role: MemberRole | null;
-  /** Null if it was verified. */
+  /** What is wrong with the log; null if it passed verification. */
   readonly logDamage: string | null;
-  /** Null if it was verified, or if there is none. */
+  /** What is wrong with the state; null if it passed verification, or if the directory has no state. */
   readonly stateDamage: string | null;
-  /** The damage of a state that lacked only its history (damaged-states.ts); null if there was none. */
+  /** Describes damage that affected only the state's history, and was repaired by dropping the history; else null. */
   readonly stateMended: string | null;
   /** The promised ballot, as COUNTER.REPLICA. */
   readonly promised: string;
@@ -60,11 +66,14 @@ export interface PlannedSlot {
   readonly unseen: boolean;
   /** False if no write in this slot can have been acknowledged, because it or an earlier slot cannot be chosen. */
   readonly acknowledged: boolean;
-  /** COUNTER.REPLICA; null if no survivor holds anything here. */
+  /** The ballot of the value, as COUNTER.REPLICA; null if no survivor holds anything here. */
   readonly ballot: string | null;
   /** The voters that accepted the value at that ballot. */
   readonly holders: readonly ReplicaId[];
-  /** The size of a phase-2 quorum, and below, the number of lost voters. Both are 0 if no configuration is known. */
+  /**
+   * The size of a phase-2 quorum, and below, the number of voters without a verified log. Both are 0 if no
+   * configuration is known.
+   */
   readonly quorum: number;
   readonly lost: number;
   /** The revision before the slot was replayed, and the one after. Null if the slot is not kept. */
@@ -100,7 +109,7 @@ export interface RecoveryPlan {
   readonly provenThrough: Slot;
   /** When the last known batch was proposed, by its leader's clock; null if no log has it. */
   readonly knownWallMs: number | null;
-  /** The slots above knownThrough, with gaps. */
+  /** The slots above knownThrough, up to the last one that a survivor holds, including empty ones in between. */
   readonly slots: readonly PlannedSlot[];
   /** Slots that may hold acknowledged writes that no survivor has. */
   readonly unseen: SlotRange | null;
@@ -131,12 +140,13 @@ export interface RecoveryPlan {
     readonly keys: number;
     /** Number of keys before the damage; null if unknown. */
     readonly keysBefore: number | null;
-    /** Number of keys known to be lost, and the first of them. More may be missing. */
+    /** Number of keys known to be lost, and below, the first of those keys in sort order. More may be missing. */
     readonly lost: number;
     readonly lostKeys: readonly Uint8Array[];
   } | null;
 }
 
+/** `replayed` is the recovered state with details of its replay; null if no state could be built. */
 export function describePlan(
   survivors: readonly Survivor[],
   analysis: LogAnalysis,
@@ -148,6 +158,7 @@ export function describePlan(
   const reached = replayed?.state.appliedThrough ?? 0;
   const slots = analysis.slots.map((slot) => planSlot(slot, replayed));
   const outOfReach = reached < knownThrough ? { first: reached + 1, last: knownThrough } : null;
+  // A slot that may hold an acknowledged write, but is not in the recovered state.
   const isMissing = (slot: PlannedSlot): boolean =>
     slot.acknowledged && !slot.kept && (slot.unseen || slot.verdict !== 'nothing-here');
   return {
@@ -258,6 +269,7 @@ function safeRevision(replayed: RecoveryReplayResult | null, unseen: LogAnalysis
 
 /** The most up-to-date survivor. All agree on what is chosen, so its chosen prefix includes those of the others. */
 function startFrom(survivors: readonly Survivor[]): RecoveryPlan['startFrom'] {
+  // [the last slot known to be chosen, the last slot applied]. The second breaks ties.
   const progressOf = ({ logDamage, chosenThrough, state }: Survivor): [Slot, Slot] => {
     const applied = state?.appliedThrough ?? 0;
     return [Math.max(logDamage === null ? chosenThrough : 0, applied), applied];

@@ -1,6 +1,7 @@
 /**
- * Makes a private copy of a data directory. LevelDB writes when it opens a database, so recovery never opens the
- * original. Instead it takes the lock that a replica would hold, and copies the files.
+ * Copies a replica's data directory to a scratch directory, for a disaster recovery to work on. LevelDB writes when it
+ * opens a database, so recovery never opens the original. Instead it takes the lock that a replica would hold, and
+ * copies the files.
  *
  * To take the lock, it opens a separate database whose LOCK is a symbolic link to the original's. LevelDB then locks
  * the original file without changing its content or timestamp.
@@ -25,12 +26,16 @@ import { RecoverError } from './recover-error.js';
 
 /** Options of a database that is only used as a lock. */
 const LOCK_OPTIONS = { createIfMissing: true, writeBufferBytes: 65_536, cacheBytes: 0, compression: false };
+/** The subdirectories whose LevelDB locks are taken. */
 const PARTS = ['log', 'state'] as const;
 const CHUNK_BYTES = 1024 * 1024;
 const PAGE_BYTES = 4096;
 /** One of these must exist in the data directory of a replica. */
 const DATA_DIRECTORY_MARKERS = ['identity.json', 'acknowledged', ...PARTS];
-/** Large files that recovery does not need, and LOCK, because closing it would release our lock (POSIX). */
+/**
+ * Not copied: large files that recovery does not need (reserved disk space, quarantined or dropped data, LevelDB's
+ * diagnostic logs), and LOCK, because closing that file after reading it would release our lock (POSIX).
+ */
 const EXCLUDED = new Set(['reserve', 'set-aside', 'state-dropped', 'LOCK', 'LOG', 'LOG.old']);
 
 /**
@@ -53,7 +58,8 @@ export async function copyPrivately(
       // Without the file, no process has the database open. Trying to lock it would create the file.
       if (existsSync(lock)) locks.push(await holdLock(directory, lock, `${target}-${part}-lock`));
     }
-    // Unreadable regions become zeros in the copy, provided the disk can read elsewhere. The original is never written.
+    // Unreadable regions become zeros in the copy, provided the disk can read elsewhere: probeDisk() throws if the
+    // whole disk is unresponsive. `false` tells it not to test writing, because the original is never written.
     const onUnreadable = (): void => probeDisk(original, false);
     for (const name of readdirSync(original))
       await copyReadable(join(original, name), join(target, name), { onRead, onUnreadable });
@@ -87,6 +93,7 @@ async function copyFile(from: string, to: string, callbacks: CopyCallbacks): Pro
   const target = openSync(to, 'wx');
   const chunk = Buffer.allocUnsafeSlow(CHUNK_BYTES);
   try {
+    // A short read marks the end of the file.
     for (let position = 0, length = chunk.length; length === chunk.length; position += length) {
       length = readSalvaging(source, chunk, position, callbacks);
       writeSync(target, chunk, 0, length);

@@ -6,7 +6,7 @@
  * - `no-directory`: not the data directory of a replica.
  * - `locked`: a process has it open.
  * - `other-cluster`: the directories belong to different clusters.
- * - `twice`: two belong to the same incarnation.
+ * - `twice`: a directory was given twice, or two are copies of the same directory (they have the same incarnation).
  * - `io`: a file system operation failed.
  * - `unrecoverable`: no state can be built from what is left.
  * - `apply-failed`: a command cannot be applied, and is not skipped.

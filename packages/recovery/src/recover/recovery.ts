@@ -2,6 +2,12 @@
  * Disaster recovery after quorum loss: builds a plan from the data directories of the surviving replicas and, on
  * request, a new cluster. The originals are read once, under their locks, and are never opened as databases or written
  * (private-copy.ts).
+ *
+ * `openRecovery()` does the work for `kvctl recover`:
+ * 1. Copy each directory (a survivor), and verify its log and its state (the database of keys).
+ * 2. Determine from all logs which slots were, or may have been, chosen.
+ * 3. Replay those slots on the best intact state. If that is impossible, salvage the records of a damaged state.
+ * 4. Describe the result, and what may be lost, in the plan. `bootstrap()` then creates the new data directories.
  */
 import { clusterVersionOf } from '@kvd/paxos';
 import { randomBytes } from 'node:crypto';
@@ -31,7 +37,7 @@ export interface RecoveryOptions extends DiskWaitOptions {
    * Directory for the private copies, which are as large as the originals. Default: the system's temporary directory.
    */
   readonly scratch?: string;
-  /** The commands to skip. Default: none. */
+  /** Logged commands to leave out of the replay, because a bug makes applying them fail. Default: none. */
   readonly skip?: readonly SkipRequest[];
 }
 
@@ -39,6 +45,7 @@ export interface NewCluster {
   /** An empty or new directory, in which the members' data directories are created. */
   readonly directory: string;
   readonly members: readonly BootstrapMember[];
+  /** Added to the recovered revision, so that the new cluster does not reuse revisions of the old one. */
   readonly revisionStep: number;
   /** Keys to delete from the recovered state before the new cluster is created. Default: none. */
   readonly deleteKeys?: readonly Uint8Array[];
@@ -112,7 +119,10 @@ interface AnalyzedSurvivors {
   readonly analysis: LogAnalysis;
 }
 
-/** Analyzes the logs. Examines damaged states if no intact one can be replayed up to the last known slot. */
+/**
+ * Analyzes the logs. If no intact state can be replayed up to the last slot known to be chosen, repairs the states in
+ * which only the history is damaged, and analyzes again.
+ */
 async function analyzeAll(
   found: readonly Survivor[],
   waitOptions: DiskWaitOptions,
@@ -142,8 +152,8 @@ function realPath(directory: string): string {
 }
 
 /**
- * Rejects directories of different clusters, and two directories of the same incarnation: one of those is older and
- * lacks later promises.
+ * Rejects directories of different clusters, and two directories of the same incarnation (copies of one data
+ * directory): one of the two is older and lacks later promises.
  */
 function rejectMismatchedSurvivors(survivors: readonly Survivor[]): void {
   const withClusterId = survivors.filter(({ clusterId }) => clusterId !== '');
@@ -198,6 +208,7 @@ async function bootstrap(
     );
   const { state } = replayed;
   await deleteKeys(state, keys);
+  // 'present': only the current records, without the history.
   const snapshot = await asPromise<Parameters<typeof bootstrapCluster>[1]['snapshot']>((done) =>
     state.openFlushed('present', done),
   );
@@ -210,6 +221,7 @@ async function bootstrap(
     snapshot,
     revisionStep,
     alpha: plan.alpha,
+    // 0 means a majority.
     acceptQuorum: 0,
     clusterVersion: clusterVersionOf(state.configurations.at(-1)?.configuration),
   });

@@ -1,7 +1,10 @@
 /**
- * Builds the recovered state. It starts from the survivor's state that the logs can be replayed furthest from, and
- * applies the chosen and kept slots to it (log-analysis.ts). It works on private copies, using KvState as a replica
- * does.
+ * Rebuilds the state (the database of keys) in a disaster recovery. A survivor is the data directory of a replica that
+ * is left after quorum loss. The replay starts from one survivor's state, the base, and applies log entries from any
+ * survivor, as a replica would. It works on scratch copies of the directories.
+ *
+ * Two slots from log-analysis.ts guide it. Through `knownThrough`, some survivor knows every slot to be chosen. Above
+ * that, through `keepThrough`, every slot has an accepted value, which is applied even if it may not have been chosen.
  */
 import type { LogEntry, Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
@@ -30,7 +33,10 @@ export interface RecoveryReplayResult {
   /** The survivor whose state the replay started from; null if it started at slot 1. */
   readonly base: Survivor | null;
   readonly baseSlot: Slot;
-  /** The revision after each slot, from knownThrough on. If the state ends earlier, after its last slot. */
+  /**
+   * The revision after each slot, from knownThrough on. If the replay ends earlier, only the revision after its last
+   * slot.
+   */
   readonly revisions: ReadonlyMap<Slot, number>;
   /** When the last batch through knownThrough was proposed; null if no log has it any more. */
   readonly wallMs: number | null;
@@ -100,6 +106,8 @@ export async function replay(
     while (state.appliedThrough < through) {
       const page = await nextEntries(logs, survivors, analysis, state.appliedThrough + 1);
       for (const entry of page) {
+        // False: a command failed, and the state is back at its last flush. The outer loop resumes from there, and the
+        // skipper then leaves the failing command out.
         if (!(await skipper.apply(state, entry))) break;
         if (state.dirtyKeys >= FLUSH_KEYS) await flushOffline(state);
         recordRevision();
@@ -154,6 +162,7 @@ class SurvivorLogs {
   }
 }
 
+/** When the last batch of commands at or below `through` was proposed; null if none is found. */
 async function lastWallMs(
   logs: SurvivorLogs,
   survivors: readonly Survivor[],
@@ -171,7 +180,10 @@ async function lastWallMs(
   return wallMs;
 }
 
-/** Reads a batch's timestamp without decoding its commands, which may be why applying fails. 0 if it is not a batch. */
+/**
+ * Reads a batch's timestamp without decoding its commands, because a bug in decoding them may be why the replicas
+ * failed. Returns 0 if the bytes are not a valid batch.
+ */
 function wallMsOf(bytes: Uint8Array): number {
   try {
     return decodeBatch(bytes).wallMs;

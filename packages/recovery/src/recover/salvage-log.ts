@@ -1,6 +1,11 @@
 /**
- * Salvages a log that failed verification. Each record has a checksum, so a readable record is valid evidence of what
- * was once written. Damaged records are skipped. A missing record proves nothing (log-analysis.ts).
+ * For disaster recovery: reads what is left of a replica's Paxos log that failed verification. Each record has a
+ * checksum, so a readable record is valid evidence of what was once written. Damaged records are skipped. A missing
+ * record proves nothing (log-analysis.ts).
+ *
+ * The log is a LevelDB database, plus a write-ahead file (WAL) with the latest writes. Besides one record per slot, it
+ * has a head record with the promised ballot and `chosenThrough`. The `unseal…` functions verify a record's checksum
+ * and decode it, and throw if it is damaged.
  */
 import type { Ballot, ConfigurationAt, Identity, LogEntry, Slot } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';
@@ -39,6 +44,7 @@ export interface SalvagedLog {
 function newerWalRecords(store: OrderedStore, file: WalFile): Map<string, Buffer> {
   const markerOf = (key: Buffer): number => orNull(() => unseal(key, store.get(key) as Buffer).marker) ?? 0;
   const walRecords = new Map<string, Buffer>();
+  // Each WAL write after the one that stored the head, with its number. An unreadable WAL counts as empty.
   for (const [number, ops] of orNull(() => decodeWalWrites(file.read() ?? Buffer.of(), markerOf(HEAD_KEY))) ??
     [])
     for (const { key, value } of ops ?? [])
@@ -74,6 +80,7 @@ export function salvageLog(
     const entry = orNull(() => unsealEntry(key, record).entry);
     if (entry !== null) onEntry(entry);
   };
+  // Merge the WAL's entries into the scan of the database, in slot order. If both have a slot, the WAL's entry wins.
   const pendingWalKeys = [...walRecords.keys()].filter((key) => key >= keyText(range.gte)).sort();
   const emitWalEntriesBefore = (end: Buffer): void => {
     for (let key = pendingWalKeys[0]; key !== undefined && key < keyText(end); key = pendingWalKeys[0]) {

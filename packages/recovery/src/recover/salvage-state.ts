@@ -1,19 +1,24 @@
 /**
- * Builds a new state from the intact records of a damaged one (extract-records.ts).
+ * For disaster recovery: builds a new state (a replica's database of keys, leases and so on) from the intact records of
+ * a damaged one. They have already been copied into the database `extracted` (extract-records.ts). A record's disk key
+ * is a generation prefix, which identifies one copy of the state, followed by a logical key that starts with a KIND_
+ * byte.
  *
  * If the content hash in its head (the state's metadata record) shows that all current records are there, only the
- * history was damaged, and the new state is as good as an intact one. Otherwise records are missing, and each record
- * that is kept must be valid on its own:
+ * history (earlier versions of keys) was damaged, and the new state is as good as an intact one. Otherwise records are
+ * missing, and each record that is kept must be valid on its own:
  *
  * - A **key** is kept if its record is intact and no later change to it is known. If the newer record is lost, LevelDB
  *   may return the previous one, or a deleted key. The history reveals this, as far back as it goes.
  * - A **lease** gets its full TTL again. If its record is lost, it counts as expired, and its keys are removed as
  *   usual.
- * - The keys charged to each **token** are recounted.
+ * - The keys that count against each auth **token**'s quota are recounted.
  * - An **idempotency key** is kept with its result.
- * - A **journal** continues far above all known sequence numbers (journal-table.ts), since its last one may be lost.
- * - All **sessions** are ended. If one of their results were missing, a retry would be applied twice, and that cannot
- *   be ruled out. A client that uses such a session is notified that it has ended.
+ * - A **journal** (an application's append-only log, stored as numbered keys) continues far above all known sequence
+ *   numbers (journal-table.ts), since its last one may be lost.
+ * - All **sessions** are ended. A session stores the results of a client's writes to deduplicate retries. If a result
+ *   were missing, a retry would be applied twice, and that cannot be ruled out. A client that uses such a session is
+ *   notified that it has ended.
  */
 import { clusterVersionOf, type Slot } from '@kvd/paxos';
 import { type ClusterMs, JOURNALS_VERSION, type Revision } from '@kvd/protocol';
@@ -54,7 +59,7 @@ import { withoutHistory } from '../bootstrap/convert-snapshot.js';
 import { type StateBuilder, writeState } from './state-builder.js';
 import { scanRange, unreadableKey, unreadableRange } from './extract-records.js';
 
-/** A number above this comes from a key that a client wrote directly. No journal has to continue above it. */
+/** A sequence number above this comes from a key that a client wrote directly. No journal has to continue above it. */
 const NUMBER_MAX = 10 ** 14;
 /** Maximum number of lost keys that are listed. The others are only counted. */
 const LISTED_LOST_KEYS_MAX = 1000;
@@ -65,7 +70,7 @@ export interface SalvagedState {
   readonly keysBefore: number | null;
   /** Number of keys that are known to be lost. */
   readonly lost: number;
-  /** The first of them. */
+  /** The lost keys in sort order, up to LISTED_LOST_KEYS_MAX. */
   readonly lostKeys: readonly Uint8Array[];
 }
 
@@ -79,7 +84,8 @@ export async function copyWithoutHistory(
   return writeState(directory, async (state) => {
     for await (const pair of scanRange(extracted, currentRecordsRange(head.generation)))
       await state.add(...logical(pair));
-    // The leader is kept, because later slots in the logs may hold batches from a leader that it has superseded.
+    // Keep `leader`, the highest ballot applied. The log will be replayed on this state, and batches with a lower
+    // ballot must still have no effect.
     return { ...withoutHistory(head), leader: head.leader };
   });
 }
@@ -113,13 +119,13 @@ export async function salvageState(
   if (head.keys === 0) return null;
   const { lost } = salvager;
   const lostKeys = [...lost].sort().slice(0, LISTED_LOST_KEYS_MAX).map(keyBytes);
-  // The head of an earlier flush does not give the final number of keys.
+  // The surviving head may be from an earlier flush (write of the state to disk). Its key count is then outdated.
   const isLast = before !== null && before.appliedThrough === head.appliedThrough;
   return { head, keysBefore: isLast ? before.keys : null, lost: lost.size, lostKeys };
 }
 
 class StateSalvager {
-  /** Key strings of the keys that are known to be lost. */
+  /** The keys that are known to be lost, as strings with one character per byte. */
   readonly lost = new Set<string>();
   private changes: ReadonlyMap<string, Change> = new Map();
   private readonly leases = new LeaseTable();
@@ -152,6 +158,7 @@ class StateSalvager {
     const isOnlyInKeys = damagedHead === null && this.highestNumber > 0;
     if (clusterVersion >= JOURNALS_VERSION || this.journals.size > 0 || isOnlyInKeys)
       this.journals.skipPastLostNumbers(this.highestNumber);
+    // Write the records of the rebuilt tables. 0 is the flush number that the records carry.
     for (const table of [leases, this.journals, this.auth])
       for (const { key, value } of table.takeChanges(0)) if (value !== null) await state.add(key, value);
     const { revision } = this;
@@ -169,6 +176,7 @@ class StateSalvager {
     const { auth } = this;
     for await (const pair of this.recordsOfKind(KIND_AUTH)) {
       auth.load(...logical(pair));
+      // Quota accounts are not copied: keepKeys() recounts them.
       if (!AuthTable.isAccountKey(logical(pair)[0])) await state.add(...logical(pair));
     }
     auth.enableIfTokensExist();
@@ -207,8 +215,10 @@ class StateSalvager {
       const [logicalKey, record] = logical(pair);
       const revision = modRevisionOf(record);
       this.revision = Math.max(this.revision, revision);
+      // The history shows a later change, so this record is outdated.
       if (revision < (changes.get(key)?.revision ?? 0)) continue;
       const lease = leaseOf(record);
+      // The key has a lease (0 means none), but the lease's record is lost.
       if (lease !== 0 && leases.get(lease) === undefined) {
         lost.add(key);
         continue;
@@ -256,6 +266,10 @@ async function lastChanges(revisions: AsyncIterable<Pair>): Promise<Map<string, 
   return changes;
 }
 
+/**
+ * Adds the record's lease to `leases` with its full TTL. A temporary table decodes the record. In the logical key, the
+ * lease id follows the kind byte, at offset 1.
+ */
 function regrantLease(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
   const [logicalKey, record] = logical(pair);
   const read = new LeaseTable();
@@ -268,7 +282,7 @@ function regrantLease(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
 
 /**
  * The generation (the key prefix of one copy of the state) with the most keys. Without the head it is unknown which
- * generation is current, but those of a snapshot install hold fewer keys.
+ * generation is current, but one left by an unfinished snapshot install holds fewer keys.
  */
 async function largestGeneration(extracted: OrderedStore): Promise<number> {
   const keys = new Map<number, number>();

@@ -1,7 +1,12 @@
 /**
- * Replays slots while skipping the commands that fail to apply (APPLY-FAILURES, "Skipping a command"). It finds all of
- * them in one replay, so that the plan can list them. A new cluster is created only if the operator has asked to skip
- * each one.
+ * If a bug makes the state machine throw on a chosen command, every replica is stuck at that slot, which holds a batch
+ * of commands. Disaster recovery then uses this file to replay the log while skipping such commands (APPLY-FAILURES,
+ * "Skipping a command"). All failing commands are found in one replay, so that the recovery plan can list them. A new
+ * cluster is created only if the operator has asked to skip each one.
+ *
+ * A failed slot may leave the state half changed in memory. So the state is reloaded from its last flush to disk, and
+ * the caller replays up to that slot again. There the state is flushed, and the slot is retried with more and more of
+ * its parts skipped, until it applies.
  */
 import type { LogEntry, Slot, Value } from '@kvd/paxos';
 import {
@@ -18,7 +23,10 @@ import { asPromise } from '@kvd/storage';
 import { applyOffline, describeLoggedCommand, flushOffline, type KvState } from '@kvd/state';
 import { RecoverError } from './recover-error.js';
 
-/** A command by its index in the batch, or the step by which the batch advances the cluster clock. */
+/**
+ * A command by its index in the batch, or the step by which the batch advances the cluster clock, by which leases and
+ * sessions expire.
+ */
 export type SlotPart = number | 'clock';
 
 /** What the operator asks to skip. `failing` stands for everything that fails in this replay. */
@@ -56,7 +64,7 @@ export class CommandSkipper {
     return [...this.skippedBySlot.values()].flat();
   }
 
-  /** For KvStateOptions.isSkipped. */
+  /** Tells the state machine which commands are being skipped (KvStateOptions.isSkipped). */
   readonly isSkipped = (slot: Slot, index: number): boolean => this.parts.get(slot)?.has(index) ?? false;
 
   /**
@@ -105,7 +113,8 @@ export class CommandSkipper {
   }
 
   /**
-   * Finds the cause of a failure outside any command: the last command of the shortest prefix of the batch that fails.
+   * For a failure that names no command: finds the shortest prefix of the batch that fails, and blames its last
+   * command. If even the empty prefix fails, the clock step is to blame.
    */
   private async bisect(state: KvState, entry: LogEntry): Promise<SlotPart> {
     let longestGood = -1;
@@ -185,8 +194,8 @@ function commandsOf(value: Value): readonly Uint8Array[] {
 }
 
 /**
- * The batch with each skipped command replaced by a fence (see `fenceFor()`), so that all other commands keep their
- * positions.
+ * The batch with each skipped command replaced by a command that blocks its retries (`fenceFor()`). Replacing instead
+ * of removing means that all other commands keep their positions.
  */
 function withoutSkipped(value: Value, isOmitted: (part: SlotPart) => boolean): Value {
   if (value.type !== 'batch') return value;
@@ -198,8 +207,9 @@ function withoutSkipped(value: Value, isOmitted: (part: SlotPart) => boolean): V
 }
 
 /**
- * Returns an outcome query for the command, which prevents any retry of it from being applied. It is sent with the same
- * token, in an `asked` envelope.
+ * Returns the replacement for a skipped command: an outcome query, with which a client normally asks whether its write
+ * was applied. As a side effect, the query prevents any retry of that write from being applied. The query carries the
+ * command's auth token, in an envelope of type `asked`.
  */
 function fenceFor(logged: Uint8Array): Uint8Array {
   const { token, command } = splitToken(logged);
@@ -210,7 +220,8 @@ function fenceFor(logged: Uint8Array): Uint8Array {
 }
 
 /**
- * Null if retries of the command cannot be recognized. Only its head is decoded, because decoding the rest may fail.
+ * The outcome query for a command, identified by its idempotency key (a `keyed` command) or by its session and sequence
+ * number. Null if it has neither. Only the command's header is decoded, because decoding the rest may fail.
  */
 function outcomeRequestFor(command: Uint8Array): Command | null {
   try {

@@ -1,6 +1,8 @@
 /**
- * Builds a new state from salvaged records of another one (salvage-state.ts), and computes its hashes. The head is the
- * state's metadata record, and a logical key is a disk key without its generation prefix (state-records.ts).
+ * Writes a new state (a replica's database of keys) from the records that a disaster recovery has salvaged from a
+ * damaged one (salvage-state.ts), and computes its hashes. The head is the state's metadata record, and a logical key
+ * is a disk key without its generation prefix, which identifies one copy of the state (state-records.ts). To seal a
+ * record is to wrap it in a checksummed envelope.
  */
 import { closeStore, type Hash64, type OrderedStore, type StoreOp, writeAll } from '@kvd/storage';
 import { makeDirectory, openStateStore } from '@kvd/directory';
@@ -54,7 +56,7 @@ export class StateBuilder {
   }
 
   /**
-   * Adds a record by its logical key. Its value must be inline.
+   * Adds a record by its logical key. Its value must be inside the record, not stored separately.
    * @throws StoreError
    */
   async add(logical: Buffer, record: Buffer): Promise<void> {
@@ -69,6 +71,7 @@ export class StateBuilder {
     const { records, generation } = this;
     records.finish();
     const complete = { ...head, generation, contentHash: this.contentHash(), keys: records.keys };
+    // A replica numbers its flushes (writes of the state), and stores a marker for each. Record all this as one flush.
     const flush = freshState().flush + 1;
     this.ops.push(
       { key: STATE_HEAD_KEY, value: sealStateHead(flush, complete) },

@@ -34,7 +34,8 @@ export class ConcurrencyLimiter {
   }
 
   private startWaiting(): void {
-    // Work may complete synchronously. The loop below then continues.
+    // Work that completes synchronously calls this method again from inside the loop below. Leave the rest to that
+    // loop.
     if (this.isStarting) return;
     this.isStarting = true;
     while (this.running < this.max && this.waiting.skipBlocked(this.hasCapacity)) {

@@ -2,6 +2,9 @@
  * The fair scheduler: keeps one client from starving the others of log slots and event loop time. Clients are
  * distinguished by their authentication token. It also reports which tokens put the most load on this replica.
  *
+ * The leader's batcher, which packs queued commands into slots, asks `mayPropose()` for each token. Reads ask
+ * `mayRead()`. Requests without a token (NO_TOKEN) and kvd's own (INTERNAL_TOKEN) are never limited.
+ *
  * Rule: while several tokens are active, each may have only its share of work (see SHARE_BYTES) in proposed slots, and
  *   is paused after a slot that it has slowed down. The rest of its commands wait in the batcher, where other tokens'
  *   commands overtake them. A share of its reads is served in each turn of the event loop. A token that is the only
@@ -18,7 +21,7 @@ import { operationsOf } from '../requests/client-commands.js';
 const COMMAND_COST = 128;
 /** A token's share of the work in flight. About 200 small puts, or one large command: a few milliseconds of work. */
 const SHARE_BYTES = 32 * 1024;
-/** A byte that is read costs less than one that all replicas write. */
+/** A token's share of reads in one turn of the event loop. It is larger, because a read burdens only one replica. */
 const READ_SHARE_BYTES = 4 * SHARE_BYTES;
 /** Commands shorter than this have few operations, and are not decoded to count them. */
 const FEW_OPERATIONS_BYTES = 512;
@@ -29,12 +32,14 @@ const SLOW_MS = 20;
 /** A token is paused for this multiple of its slot's delay, if another token has sent a request within WINDOW_MS. */
 const PAUSE_FACTOR = 2;
 const PAUSE_MS_MAX = 1_000;
+/** Also the length of the windows over which usage is counted for `busiest()`. */
 const WINDOW_MS = 2_000;
 const BUSIEST_MAX = 5;
 
 interface TokenUsage {
   requests: number;
   bytes: number;
+  /** True if the token was throttled in this window. */
   heldBack: boolean;
 }
 
@@ -51,8 +56,8 @@ export class FairScheduler {
   /** The cost of the reads served in this turn of the event loop, by token. */
   private readCost = new UsageByOwner();
   /**
-   * The lowest latency of any slot. Between distant sites most in-flight work is on the network, and delays no other
-   * request.
+   * The lowest latency of any slot. It stands for the network's round trip: only latency above it counts as a delay
+   * that a token has caused.
    */
   private minLatencyMs = Number.POSITIVE_INFINITY;
   private currentWindow = new Map<TokenId, TokenUsage>();
@@ -94,6 +99,8 @@ export class FairScheduler {
 
   /** May a queued command of this token be proposed now? */
   readonly mayPropose = (token: TokenId): boolean => {
+    // Allow one more share for each SLOW_MS of round trip. Between distant sites, most in-flight work is on the network
+    // and delays no other request.
     const shares = Number.isFinite(this.minLatencyMs) ? 1 + Math.floor(this.minLatencyMs / SLOW_MS) : 1;
     const isWithinShare =
       this.inFlightCost.get(token) < SHARE_BYTES * shares && !this.pausedUntilMs.has(token);
@@ -114,6 +121,7 @@ export class FairScheduler {
     this.readCost = new UsageByOwner();
   }
 
+  /** Always returns false, so that it can end an `allowed || …` expression. */
   private recordThrottled(token: TokenId): false {
     const usage = this.currentWindow.get(token);
     if (usage !== undefined) usage.heldBack = true;
@@ -146,7 +154,8 @@ export class FairScheduler {
     for (const pending of requests) {
       if (pending === null) continue;
       const cost = this.costs.get(pending) ?? 0;
-      // Smaller commands are bounded well enough by the share, and a single large one is not a flood.
+      // Pause the token only if this command used a whole share, the slot was slow, and the token has more queued. The
+      // share alone is enough to limit smaller commands, and a single large command is not a flood.
       if (cost === SHARE_BYTES && delayMs > SLOW_MS && queuedBytes.get(pending.token) >= FEW_OPERATIONS_BYTES)
         this.pausedUntilMs.set(pending.token, untilMs);
       this.inFlightCost.add(pending.token, -cost);

@@ -3,7 +3,8 @@
  * may send N requests per second, and have N requests unanswered. A token without one is limited only by the replica's
  * total of unanswered requests, part of which is reserved for tokens that have few (`hasCapacityFor()`).
  *
- * Forwarded requests also count at the leader, so its limit applies to everything that only a leader serves.
+ * A rate of 0 means no limit. Each replica counts on its own. But requests that followers forward are counted again at
+ * the leader, so for requests that only the leader serves, such as writes, the limit holds across the cluster.
  */
 import { hasCapacityFor, NO_TOKEN, type Request, type TokenId } from '@kvd/protocol';
 import type { AuthState } from '../ports.js';
@@ -39,6 +40,7 @@ class TokenAllowance implements OutstandingCounter {
     this.requests = new TokenBucket(rate);
   }
 
+  /** The token's unanswered requests. The caller raises and lowers it, and the setter keeps `total` in step. */
   get count(): number {
     return this.unanswered;
   }
@@ -54,8 +56,9 @@ class TokenAllowance implements OutstandingCounter {
   }
 
   /**
-   * Charges a command against the byte rate. A command that stores nothing is always admitted. So is one that is larger
-   * than the remaining allowance, as long as any is left; the bucket then goes into debt.
+   * Charges a command against the byte rate. A command that stores nothing is always admitted. Any other command is
+   * admitted as long as the bucket is not empty, even if it is larger than what is left. The bucket then goes into
+   * debt.
    */
   admitBytes(command: Uint8Array, rateBytes: number): Admission {
     const { bytes } = this;

@@ -5,7 +5,10 @@
 import { Fifo, type TokenId } from '@kvd/protocol';
 
 export class RoundRobinQueue<T> {
-  /** One queue per token. The token to be served next comes first. */
+  /**
+   * One queue per token. The token to be served next comes first. A Map keeps insertion order, so deleting a token and
+   * setting it again moves it to the back.
+   */
   private readonly queues = new Map<TokenId, Fifo<T>>();
   private count = 0;
 

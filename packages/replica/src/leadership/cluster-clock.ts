@@ -1,6 +1,7 @@
 /**
  * The cluster clock, in ms, on which leases expire. The leader advances it by its own ticks, and writes its time into
- * every batch. Each heartbeat round that a quorum confirms allows it to advance by at most one election timeout.
+ * every batch of commands that it proposes. `stateMs` is the latest such time that the state machine has applied. Each
+ * heartbeat round that a quorum confirms allows it to advance by at most one election timeout.
  *
  * So no lease expires early: a jump of the wall clock has no effect, a suspended process does not tick, and a
  * partitioned leader runs out of allowance.
@@ -21,9 +22,9 @@ export class ClusterClock {
   ) {}
 
   /**
-   * Called by a leader before it ticks or reads the clock. A new leadership continues from the state machine's time.
-   * Time that an earlier leadership counted but never put into a batch is discarded: no other replica saw it, and
-   * leases that other leaders have granted since would expire early.
+   * Called by a leader before it ticks or reads the clock. Does nothing unless the ballot is new. A new leadership
+   * continues from the state machine's time. Time that an earlier leadership counted but never put into a batch is
+   * discarded: no other replica saw it, and leases that other leaders have granted since would expire early.
    */
   startLeadership(ballot: LeaderBallot, stateMs: ClusterMs): void {
     if (compareLeaders(ballot, this.leader) === 0) return;
@@ -33,6 +34,7 @@ export class ClusterClock {
     this.confirmedRound = 0;
   }
 
+  /** @param confirmedRound the number of the latest heartbeat round that a quorum has answered */
   tick(confirmedRound: number): void {
     if (confirmedRound > this.confirmedRound) {
       this.confirmedRound = confirmedRound;

@@ -1,10 +1,11 @@
 /**
  * Enforces the retention of journals (append-only logs that applications write): proposes to delete the entries that
  * are no longer within their journal's retention. Every leader does this, and only the leader, so no client has to be
- * running for it.
+ * running for it. A journal's entries are ordinary keys: the journal's prefix followed by an increasing entry number.
+ * For each journal, the state machine reports `before`: the entries below that number have expired.
  *
- * Rule: before each command, the state is queried again for the expired entries.
- * Why: the retention may have been raised since the last command.
+ * Rule: before each command, the state is queried again for the expired entries. Why: the retention may have been
+ * raised since the last command.
  */
 import {
   type ClusterMs,
@@ -30,10 +31,9 @@ interface EntryRange {
 export class JournalTrimmer {
   private sinceMs = 0;
   private isBusy = false;
-  /**
-   * The time of the current pass over all journals, and the prefixes of those that remain in it. The last one is next.
-   */
+  /** The cluster time (the clock in the log) at which the current pass over all journals began. */
   private nowMs: ClusterMs = 0;
+  /** The journals that this pass has yet to trim. The last one is next. */
   private remainingPrefixes: string[] = [];
   /** By prefix, the number of the first entry that may still exist. A new leader has to rediscover it. */
   private readonly firstEntryByPrefix = new Map<string, number>();
@@ -57,8 +57,8 @@ export class JournalTrimmer {
   }
 
   /**
-   * Deletes at most this many entries, then continues with the rest. Proposes one command at a time, so that clients
-   * are not delayed.
+   * Deletes at most `countMax` entries, then continues with the rest. The limit doubles after a success, and halves if
+   * the deletion was too large. Proposes one command at a time, so that clients are not delayed.
    */
   private trim(countMax: number): void {
     const entries = this.nextRange(countMax);
@@ -77,6 +77,7 @@ export class JournalTrimmer {
     });
   }
 
+  /** Null if the pass is finished. `countMax` applies only to the current journal; the next one starts unlimited. */
   private nextRange(countMax: number): EntryRange | null {
     for (let count = countMax; ; count = Number.POSITIVE_INFINITY) {
       const prefix = this.remainingPrefixes.at(-1);

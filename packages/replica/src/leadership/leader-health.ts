@@ -3,11 +3,14 @@
  * leader, so a leader whose disk or event loop is much slower than those of its peers slows down the whole cluster.
  *
  * A leader change costs a few round trips, and helps only if the next leader stays faster. So a leader must be slow for
- * a while, and leadership must not flap: if leading itself makes a replica slow, every leader would transfer. Each time
- * that leadership returns soon, the next transfer waits twice as long.
+ * a while, and leadership must not flap: if leading itself makes a replica slow, every leader would transfer. So a new
+ * leader keeps leadership for a minimum hold time. The hold time doubles whenever leadership comes back to this replica
+ * soon after it gave it away.
  *
- * If a disk hangs, nothing is written until another replica leads. Leadership is then transferred no matter how
- * recently it was acquired.
+ * If a disk hangs, nothing is written until another replica leads. Leadership is then transferred regardless of the
+ * hold time.
+ *
+ * Despite its name, `slowMs` is simply a replica's current latency for a synced write, whether high or low.
  */
 import { memberOf, type ReplicaId } from '@kvd/paxos';
 import type { ReplicaContext } from '../replica-context.js';
@@ -29,9 +32,7 @@ const SLOWER_FACTOR = 5;
 const SLOWER_BY_MS = 50;
 /** A successor that lags further would stall the cluster while it catches up. */
 const LAG_SLOTS_MAX = 1024;
-/**
- * The hold time: how long leadership stays before it may move again, as a multiple of how long a leader must be slow.
- */
+/** The initial hold time, as a multiple of `thresholdMs`: one minute by default. */
 const HOLD_FACTOR = 12;
 /** Leadership that stayed away for longer than this many hold times does not count as flapping. */
 const FLAPPING_HOLDS = 4;
@@ -67,6 +68,7 @@ export class LeaderHealth {
     }
     if (!this.isLeading) this.onLeading();
     this.slowForMs = this.isSlow(ownSlowMs, peers) ? this.slowForMs + dtMs : 0;
+    // A single write that takes as long as the whole threshold counts as a hung disk.
     const isHung = ownSlowMs >= this.thresholdMs;
     if (this.thresholdMs === 0 || this.slowForMs < this.thresholdMs) return null;
     if (this.sinceChangeMs < this.holdMs && !isHung) return null;
@@ -133,8 +135,10 @@ export class SlowLeaderMonitor {
   tick(): void {
     const { reportTicks } = this.progress;
     this.ticks += 1;
+    // Members report their latency every `reportTicks` ticks, so check only that often.
     if (this.ticks % reportTicks !== 0) return;
     const { node, options, tracer } = this.deps;
+    // Established: this replica leads, and has learned everything chosen under older ballots.
     const slowMs = node.isEstablished ? this.deps.slowMs() : null;
     const to = this.health.tick(reportTicks * options.tickMs, slowMs, slowMs === null ? [] : this.peers());
     if (to === null) return;
