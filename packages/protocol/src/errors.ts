@@ -34,8 +34,9 @@ export const ERRORS = {
   KVD_CONDITION_FALSE: meaning(409, 1, 'not-done', false),
   KVD_IDEMPOTENCY_CONFLICT: meaning(409, 4, 'not-done', false),
   KVD_COMPACTED: meaning(410, 4, 'not-done', false),
+  /** The client's session, which deduplicates its retries, is gone. An earlier attempt may have been applied. */
   KVD_SESSION_EXPIRED: meaning(410, 4, 'unknown', false),
-  /** The client has acknowledged the result, so the cluster has discarded it. */
+  /** A write was retried after the client had acknowledged its result, so the cluster has discarded that result. */
   KVD_SEQUENCE_FORGOTTEN: meaning(410, 4, 'unknown', false),
   KVD_TOO_LARGE: meaning(413, 4, 'not-done', false),
   KVD_OVERLOADED: meaning(429, 3, 'not-done', true),
@@ -58,7 +59,10 @@ export const ERRORS = {
   KVD_LEASE_NOT_FOUND: meaning(404, 1, 'not-done', false),
   /** The value to add to is not a 64-bit decimal integer, or the sum would overflow. */
   KVD_NOT_AN_INTEGER: meaning(409, 4, 'not-done', false),
-  /** The outcome of this operation was queried before it was applied, so it never will be. */
+  /**
+   * A client asked for the outcome of this write before it was applied. The cluster answered "never", and keeps that
+   * promise by rejecting the write.
+   */
   KVD_FENCED: meaning(409, 4, 'not-done', false),
   /** The writer no longer holds the lock or the leadership. */
   KVD_LOCK_LOST: meaning(409, 1, 'not-done', false),
@@ -66,7 +70,7 @@ export const ERRORS = {
   KVD_WATCH_TOO_SLOW: meaning(410, 3, 'not-done', false),
   /** The membership change would lose the quorum, or another change must finish first. */
   KVD_MEMBERS_REFUSED: meaning(409, 4, 'not-done', false),
-  /** The cluster version is too low: a member running an older release would not support the request. */
+  /** The cluster version ("level") is too low: a member running an older release would not support the request. */
   KVD_LEVEL_TOO_LOW: meaning(501, 4, 'not-done', false),
   /** The caller lacks the permission for this request. */
   KVD_FORBIDDEN: meaning(403, 4, 'not-done', false),
@@ -74,7 +78,7 @@ export const ERRORS = {
   KVD_UNAUTHENTICATED: meaning(401, 4, 'not-done', false),
   /** The client chose the id of an existing lease. */
   KVD_LEASE_EXISTS: meaning(409, 1, 'not-done', false),
-  /** The application's apply() rejected the command. */
+  /** The apply() function of an application's own replicated object rejected the command. */
   KVD_REJECTED: meaning(409, 1, 'not-done', false),
   /** The last attempt of the job has failed, or it was canceled. */
   KVD_JOB_FAILED: meaning(409, 1, 'not-done', false),
@@ -110,7 +114,10 @@ export function withCause(error: KvdError, cause: unknown): KvdError {
   return error;
 }
 
-/** The state machine records these errors for a command, so they apply to all its attempts. */
+/**
+ * The state machine returns these errors for every attempt (the first send and each retry) of a command, so they prove
+ * that no attempt was applied.
+ */
 const FINAL_FOR_ALL_ATTEMPTS: ReadonlySet<ErrorCode> = new Set(['KVD_FENCED', 'KVD_IDEMPOTENCY_CONFLICT']);
 
 /**

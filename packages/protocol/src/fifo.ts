@@ -3,6 +3,7 @@
  * of its own.
  */
 
+/** The consumed part is dropped once it has this many elements and makes up at least half of the array. */
 const COMPACT_AT = 1024;
 
 export class Fifo<T> {

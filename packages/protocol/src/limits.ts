@@ -1,4 +1,11 @@
-/** The limits on everything that a user or a peer controls. */
+/**
+ * The size and count limits on everything that a user or another replica controls, and a few defaults.
+ *
+ * A command is one write in the replicated log, and a batch is the commands of one Paxos slot. A session numbers a
+ * client's writes so that retries are applied only once. A journal is an application's append-only log. "The cluster's
+ * clock" is a time in the log that only the leader advances. The cluster version is the feature level that all members
+ * support.
+ */
 
 export const PROTOCOL_VERSION = 1;
 
@@ -10,7 +17,7 @@ export const RANGE_END_BYTES_MAX = KEY_BYTES_MAX + 1;
 export const VALUE_BYTES_MAX = 1024 * 1024;
 /** Limit for one encoded command. */
 export const REQUEST_BYTES_MAX = 1536 * 1024;
-/** Limit for the commands of a batch. One command always fits. */
+/** Limit for the total size of a batch. The largest command fits. */
 export const BATCH_BYTES_MAX = 2 * 1024 * 1024;
 export const BATCH_COMMANDS_MAX = 8192;
 /**
@@ -22,7 +29,7 @@ export const CLIENT_FRAME_BYTES_MAX = 2560 * 1024;
 export const PEER_FRAME_BYTES_MAX = 4 * 1024 * 1024;
 /** Limit for a page of a Paxos promise, of catch-up, of a scan or of a snapshot. One entry always fits. */
 export const PAGE_BYTES_MAX = 1024 * 1024;
-/** Limit for a message from the host of one replica (the code that runs it) to that of another. */
+/** Limit for a message that replicas relay between their hosts. A host is the code that runs a replica. */
 export const HOST_MESSAGE_BYTES_MAX = 1024 * 1024;
 export const PAGE_ENTRIES_MAX = 4096;
 /** Limit for alpha: the number of slots after which a chosen configuration takes effect. */
@@ -45,13 +52,13 @@ export const IDEMPOTENCY_TTL_MS = 3_600_000;
 /** Idempotency-Keys that a cluster keeps at once. One more is refused with KVD_OVERLOADED. */
 export const IDEMPOTENCY_KEYS_MAX = 100_000;
 export const TIMEOUT_MS_MAX = 3_600_000;
-/** The name in a client's hello. */
+/** Limit for the name that a client gives when it connects. */
 export const CLIENT_NAME_BYTES_MAX = 256;
 /** A connection is closed if one WebSocket message contains more invalid requests than this. */
 export const INVALID_REQUESTS_PER_FRAME_MAX = 256;
-/** Limit for the founding list (the initial membership), `ID=HOST:PORT/witness,…`. */
+/** Limit for the list of initial members with which a cluster is bootstrapped: `ID=HOST:PORT/witness,…`. */
 export const FOUNDING_BYTES_MAX = MEMBERS_MAX * (ADDRESS_BYTES_MAX + 20);
-/** The records of a snapshot chunk: a page, and one record that exceeds it. */
+/** Limit for the records in one chunk of a snapshot: a full page, plus the record that overflows the page. */
 export const SNAPSHOT_RECORDS_BYTES_MAX = PAGE_BYTES_MAX + REQUEST_BYTES_MAX;
 /** Conditions of a transaction, and operations of one branch. */
 export const TXN_COMPARES_MAX = 1024;
@@ -62,7 +69,7 @@ export const TXN_OPERATIONS_MAX = 1024;
  */
 export const TXN_RANGES_MAX = 256;
 export const TXN_RANGE_COMPARES_MAX = 256;
-/** The limits for cluster versions below MANY_RANGES_VERSION. */
+/** The same two limits in clusters older than MANY_RANGES_VERSION. */
 export const FEW_TXN_RANGES_MAX = 4;
 export const FEW_TXN_RANGE_COMPARES_MAX = 8;
 /**
@@ -71,25 +78,23 @@ export const FEW_TXN_RANGE_COMPARES_MAX = 8;
  */
 export const RANGE_COMPARE_KEYS_MAX = 10_000;
 export const TXN_COMPARED_KEYS_MAX = FEW_TXN_RANGE_COMPARES_MAX * RANGE_COMPARE_KEYS_MAX;
-/**
- * The most bytes that the gets of a transaction may return. The second bound is for transactions that change
- * something, because their results are kept for retries.
- */
+/** The most bytes that the gets of a transaction may return. */
 export const TXN_RESULT_BYTES_MAX = 1024 * 1024;
+/** The same limit for a transaction that changes something. It is lower because that result is stored for retries. */
 export const TXN_STORED_RESULT_BYTES_MAX = 64 * 1024;
 export const LEASES_MAX = 100_000;
 /** Keys of one lease. */
 export const LEASE_KEYS_MAX = 10_000;
 export const LEASE_TTL_MS_MIN = 100;
 export const LEASE_TTL_MS_MAX = 366 * 24 * 3_600_000;
-/** Leases that one command of the leader expires. */
+/** The leader expires leases by proposing a command. This is the most leases in one such command. */
 export const EXPIRE_LEASES_MAX = 256;
 /** Leases in one page of a list. */
 export const LEASE_PAGE_MAX = 1024;
 /** Limits for the author and the reason of a change in the history. */
 export const PRINCIPAL_BYTES_MAX = 256;
 export const REASON_BYTES_MAX = 1024;
-/** Tokens of a cluster, and the permissions and roles of one token. */
+/** Auth tokens of a cluster; then the permissions ("grants") and the roles of one token. */
 export const TOKENS_MAX = 10_000;
 export const TOKEN_GRANTS_MAX = 64;
 export const TOKEN_ROLES_MAX = 64;
@@ -98,19 +103,22 @@ export const ROLE_GRANTS_MAX = 256;
 export const PASSWORD_HASH_BYTES_MAX = 256;
 /** The length of an Ed25519 public key. */
 export const LOGIN_KEY_BYTES = 32;
-/** Login keys of a cluster. A replica creates one per start, at the first login there. */
+/**
+ * The public keys that a cluster keeps for verifying logins. A replica creates a key for signing them at the first
+ * login after each start.
+ */
 export const LOGIN_KEYS_MAX = 32;
 export const TOKEN_NAME_BYTES_MAX = 128;
 /** The highest rate limit that can be set for a token, in requests per second. */
 export const TOKEN_RATE_MAX = 1_000_000;
 /**
- * The maximum number of journals in a cluster; the sequence counters of its queues count too. Each keeps its last
- * number permanently.
+ * The maximum number of journals and queues in a cluster, together. The cluster permanently remembers the last sequence
+ * number that it assigned in each.
  */
 export const JOURNALS_MAX = 100_000;
 export const JOURNAL_NAME_BYTES_MAX = 256;
 export const JOB_ID_BYTES_MAX = 1024;
-/** A job is stored as one value, with its other fields. */
+/** A job's data is stored in one value together with its options, for which 128 bytes are reserved. */
 export const JOB_DATA_BYTES_MAX = VALUE_BYTES_MAX - 128;
 /** Limit for the delay of a job, and for its backoff. */
 export const JOB_DELAY_MS_MAX = 366 * 24 * 3_600_000;
@@ -118,7 +126,7 @@ export const JOB_ATTEMPTS_MAX = 1_000_000;
 /** The default number of attempts and the default backoff of a job. */
 export const DEFAULT_JOB_ATTEMPTS = 3;
 export const DEFAULT_JOB_BACKOFF_MS = 1_000;
-/** Steps that one job can store. */
+/** The steps that one job can store. A step is a named, saved result of one part of the job's work. */
 export const JOB_STEPS_MAX = 10_000;
 /** Steps that one command may delete together with their jobs. */
 export const DELETED_STEPS_MAX = 100_000;
@@ -126,7 +134,10 @@ export const DELETED_STEPS_MAX = 100_000;
 export const QUEUE_RECORD_BYTES_MAX = 16 * 1024;
 /** Levels of arrays and objects in the data, result, progress or step of a job. */
 export const JSON_DEPTH_MAX = 1_000;
-/** Queues, and schedule times, in one queue timer command of the leader. */
+/**
+ * The leader drives the timers of queues by proposing a command. This limits the queues in one such command, and also
+ * the schedule times in it.
+ */
 export const QUEUE_TIMERS_PER_COMMAND_MAX = 256;
 /**
  * Characters of a cron expression, and distinct items in one of its fields. They bound the leader's time for parsing.
@@ -140,22 +151,25 @@ export const WORKER_CONCURRENCY_MAX = 1_024;
 /** Journals in one page of a list. */
 export const JOURNAL_PAGE_MAX = 1024;
 /**
- * The default history retention of a new cluster: a revision is kept if either bound covers it. The time bound lets
- * scans finish under load. From SYSTEM_HISTORY_VERSION on, these two values mean that no policy has been set; more
- * history is then kept, for the time and within the size below.
+ * The history retention of a new cluster: a revision is kept if it is among the last DEFAULT_KEEP_REVISIONS, or is
+ * younger than DEFAULT_KEEP_MS. The time bound lets scans finish under load.
  */
 export const DEFAULT_KEEP_REVISIONS = 100_000;
 export const DEFAULT_KEEP_MS = 300_000;
+/**
+ * In clusters of SYSTEM_HISTORY_VERSION or later, a retention equal to the two defaults above means that no operator
+ * has set one. The history is then kept for this long, as far as it fits into DEFAULT_HISTORY_BYTES.
+ */
 export const DEFAULT_HISTORY_MS = 7 * 86_400_000;
-/** Applies to the system keyspace, and separately to all other keys. */
+/** The keys under `kvd/` (queues, journals, locks) get this much history, and all other keys as much again. */
 export const DEFAULT_HISTORY_BYTES = 512 * 1024 * 1024;
 /** Watches of one connection, and of a replica. */
 export const WATCHES_PER_CONNECTION_MAX = 20_000;
 export const WATCHES_MAX = 100_000;
 
 /**
- * The environment variables that a replica should start with, unless the user overrides them. Without them, the Linux C
- * library retains several times the memory that values of 128 KiB and more need. `bin/memory.cjs` sets them if nothing
- * else has.
+ * The environment variables that a replica should start with, unless the user overrides them. Without them, malloc on
+ * Linux retains several times the memory that is needed for values of 128 KiB and more. `bin/memory.cjs` sets them if
+ * they are not set already.
  */
 export const MEMORY_SETTINGS = { MALLOC_ARENA_MAX: '2', MALLOC_MMAP_THRESHOLD_: '131072' } as const;

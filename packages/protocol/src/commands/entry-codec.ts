@@ -1,4 +1,4 @@
-/** The binary encoding of an entry, used in results, responses and watch messages. */
+/** The binary encoding of an entry: a key with its value, revisions, version and lease (etcd's KeyValue). */
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.js';
 import { type Codec, codec } from '../msgpack/codec.js';
 import type { Entry } from './base-types.js';
@@ -7,8 +7,8 @@ import { leaseIdCodec } from './lease-id.js';
 const OVERHEAD_BYTES = 64;
 
 /**
- * A handwritten codec, for speed: scans have thousands of entries. The full id of a lease is a seventh field, which is
- * not sent to clients.
+ * A handwritten codec, for speed: scans have thousands of entries. `lease` is a 53-bit number. If the lease's id is
+ * longer than that (lease-id.ts), the full id follows as a seventh field, which is not sent to clients.
  */
 export const entryCodec: Codec<Entry> = codec(
   (out, { key, value, createRevision, modRevision, version, lease, leaseId }) => {

@@ -1,6 +1,7 @@
 /**
- * Client-chosen lease ids have up to 63 bits. kvd's own clients identify leases by 53-bit numbers, so a lease with a
- * longer id also has a number, which is derived from the id.
+ * Validates and encodes lease ids. As in etcd, a client may choose a lease id of up to 63 bits. kvd's own clients
+ * identify leases by JavaScript numbers, which have 53 bits, so a lease with a longer id also has a "lease number",
+ * which is derived from the id.
  *
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
  * agree on those messages byte for byte, including the field names in them, so they must not be reworded.

@@ -1,4 +1,7 @@
-/** The text form of an operation id, SESSION.SEQUENCE, with which a client queries the outcome of a mutation. */
+/**
+ * The text form of an operation id, SESSION.SEQUENCE. Each client numbers the writes of its session, so `12.3` is the
+ * third write of session 12. After a timeout, a client uses the id to ask whether that write was applied.
+ */
 
 /** The id of an operation, for `kvctl outcome` and KvdClient.outcome(). */
 export function operationId(session: number, sequence: number): string {

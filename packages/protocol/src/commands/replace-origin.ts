@@ -1,7 +1,10 @@
 /**
- * Replaces the origin (session, sequence number and lowest unanswered number) in an encoded command and leaves all
- * other bytes unchanged. This lets a client validate and encode a transaction when it is called, and assign its
- * sequence number when it is sent.
+ * Replaces the origin in an encoded command and leaves all other bytes unchanged. The origin lets the cluster
+ * deduplicate retries: it consists of the client's session id, the command's sequence number in that session, and the
+ * lowest sequence number that the client still awaits a response to.
+ *
+ * This lets a client validate and encode a transaction when the application submits it, and assign its sequence number
+ * later, when it is sent.
  */
 import { MsgpackReader } from '../msgpack/msgpack-reader.js';
 import { checkLength, readType } from './command-codec.js';

@@ -1,7 +1,8 @@
 /**
- * The binary encoding of command results. They are sent to clients and other replicas, and stored in the state machine,
- * which returns them for retries (safety rule S8 in PROTOCOL.md). This is therefore also an on-disk format, and type
- * numbers never change.
+ * The binary encoding of command results: what the state machine returns when it applies a command from the log.
+ * Results are sent to clients and other replicas. The state machine also stores them, to answer a retry without
+ * applying the command again (safety rule S8 in PROTOCOL.md: exactly once). This is therefore also an on-disk format,
+ * and type numbers never change.
  */
 import { ERROR_CODES, type ErrorCode } from '../errors.js';
 import { MESSAGE_TEXT_BYTES_MAX, TXN_OPERATIONS_MAX } from '../limits.js';
@@ -25,7 +26,7 @@ import {
 } from '../operations/operations.js';
 import type { CommandResult, OperationOutcome, Revision } from './commands.js';
 
-/** Bytes of an operation's result, besides the key and value of an entry. */
+/** The estimated size of the result of one transaction operation, without the keys and values in it. */
 const PART_BYTES = 48;
 
 const CODE_NUMBERS = new Map(ERROR_CODES.map((code, number) => [code, number]));
@@ -41,6 +42,11 @@ export const errorCode: Codec<ErrorCode> = codec(
 
 export const messageText = message('message', MESSAGE_TEXT_BYTES_MAX);
 
+/**
+ * The answer to a client that asks what became of an earlier write. `never`: the write was not applied and never will
+ * be. `answered`: the client has received the result, which has since been discarded. `forgotten`: the session is gone,
+ * so the outcome is unknown. '' marks an unused wire number.
+ */
 const status = stringEnum<OperationOutcome['status']>('outcome', [
   '',
   'applied',
@@ -49,7 +55,7 @@ const status = stringEnum<OperationOutcome['status']>('outcome', [
   'forgotten',
 ]);
 
-/** The status and, if the operation was applied, its result, else nil. */
+/** Two MessagePack values: the status, then the write's result if the status is `applied`, or else nil. */
 const outcome: Codec<OperationOutcome> = codec(
   (out, value) => {
     status.write(out, value.status);
@@ -71,6 +77,7 @@ const put: Codec<Extract<CommandResult, { readonly type: 'put' }>> = codec(
   (out, result) => out.uint(result.revision),
   (reader) => ({ type: 'put', revision: reader.readUint('revision') }),
 );
+/** Every result type but `outcome`, as [type number on the wire, fields]. */
 const plainResults = {
   put: [1, put],
   deleted: [2, { revision, deleted: uint('deleted') }],
@@ -86,10 +93,11 @@ const plainResults = {
     },
   ],
   lease: [7, { lease: uint('lease'), ttlMs: uint('time to live') }],
+  // The result of a guarded command (one with preconditions, for the etcd API) that creates no revision.
   applied: [9, { revision, lease: uint('lease') }],
 } as const;
 
-/** A result that contains no other result. Only one level of nesting is allowed. */
+/** Any result but `outcome`. An `outcome` contains one of these, so results nest only one level deep. */
 const plainResult: Codec<CommandResult> = new Union<Exclude<CommandResult, { type: 'outcome' }>>(
   'result',
   plainResults,
@@ -109,7 +117,7 @@ export function decodeResult(bytes: Uint8Array): CommandResult {
   return decodeAs(resultCodec, bytes, 'result');
 }
 
-/** About how many bytes a result takes, without its numbers. */
+/** Estimates the size of a result, to size the write buffer. Only transactions count: other results are small. */
 export function resultBytesHint(result: CommandResult): number {
   if (result.type === 'outcome' && result.outcome.status === 'applied')
     return resultBytesHint(result.outcome.result);

@@ -1,6 +1,10 @@
 /**
- * The binary encoding of a transaction's conditions and operations, as part of its command (command-codec.ts). Type
- * numbers never change. packages/protocol/src/operations defines the operations.
+ * Encodes, decodes and validates the conditions and operations of an etcd-style transaction, as part of its command
+ * (command-codec.ts). `compares` are conditions on single keys, and `ranges` are conditions on key ranges. A "branch"
+ * is the `success` or the `failure` list of operations, which packages/protocol/src/operations defines.
+ *
+ * The format and the limits depend on the cluster version, the feature level that all members support. Type numbers
+ * never change.
  *
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
  * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
@@ -25,12 +29,13 @@ import { checkKey, checkSize, checkValue, readKey, valueCodec } from './command-
 import type { Compare, Comparison, RangeCompare, TxnCommand } from './commands.js';
 import { MANY_RANGES_VERSION, RANGES_VERSION } from '../cluster-version.js';
 
-/** Bytes of a condition or operation, besides its keys and values. */
+/** The estimated encoded size of a condition or operation, without its keys and values. */
 const PART_BYTES = 48;
 
 /** A transaction as data. If all `compares` and `ranges` hold, `success` is applied; otherwise `failure`. */
 export type TxnParts = Pick<TxnCommand, 'compares' | 'ranges' | 'success' | 'failure'>;
 
+// In these enums, a word's index is its number on the wire, and '' marks an unused number.
 const target = stringEnum<Compare['target']>('target of a compare', [
   '',
   'exists',
@@ -81,10 +86,11 @@ const rangeCompare: Codec<RangeCompare> = codec(
   },
 );
 
-/** How many ranges a command may have. */
+/** How many range deletions and range conditions a transaction may have. */
 interface RangeLimits {
   /** Deletions of ranges in one branch. */
   readonly deletions: number;
+  /** Conditions on ranges in the whole transaction. */
   readonly compares: number;
 }
 
@@ -98,7 +104,7 @@ function limitsOf(clusterVersion: number): RangeLimits {
   return clusterVersion >= MANY_RANGES_VERSION ? MANY_RANGES : FEW_RANGES;
 }
 
-/** The fields of a transaction command, without its origin, for this cluster version. */
+/** The codec for the conditions and branches of a transaction, in the format of this cluster version. */
 export function txnFields(clusterVersion: number): Codec<TxnParts> {
   const limits = limitsOf(clusterVersion);
   const operations = list('operations', TXN_OPERATIONS_MAX, operationCodec(clusterVersion));
@@ -137,7 +143,7 @@ export function txnBytesHint({ compares, ranges = [], success, failure }: TxnPar
 }
 
 /**
- * `clusterVersion` is the cluster version of the command.
+ * Validates a transaction against the limits of `clusterVersion`, the version in whose format it is encoded.
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
 export function checkTxn(
@@ -171,6 +177,7 @@ export function clusterVersionOfTxn({ ranges = [], success, failure }: TxnParts)
   for (const branch of [success, failure]) {
     for (const operation of branch)
       clusterVersion = Math.max(clusterVersion, clusterVersionOfOperation(operation));
+    // The length check only saves counting the range deletions of a short branch.
     const isMany = branch.length > FEW_RANGES.deletions && rangesWritten(branch) > FEW_RANGES.deletions;
     if (isMany) clusterVersion = Math.max(clusterVersion, MANY_RANGES_VERSION);
   }
@@ -201,6 +208,7 @@ function readCompare(reader: MsgpackReader): Compare {
   }
 }
 
+/** The total length of the operation's byte arrays, such as its key and value. */
 function payloadBytes(operation: TxnOperation): number {
   let bytes = 0;
   for (const name in operation) {

@@ -1,6 +1,7 @@
 /**
- * Finds the next reading of a wall clock that matches a cron expression. There are no time zones here: a local time is
- * written as the seconds since 1970 that it would be in UTC.
+ * Finds the next local date and time that matches a parsed cron expression, for job schedules. This file ignores time
+ * zones, which next-run.ts handles. A local time is given in seconds since 1970 as if it were UTC, and a `day` in days
+ * since 1970. A `date` is a day of the month, from 1.
  */
 import { type CronFields, LAST_OCCURRENCE, YEAR_MAX } from './expression.js';
 
@@ -25,6 +26,7 @@ export function nextLocalTime(fields: CronFields, from: number): number {
   return day * DAY_SECONDS + nextTimeOfDay(fields, 0);
 }
 
+/** The first matching time at or after `from`, both in seconds since midnight. Infinity: none is left that day. */
 function nextTimeOfDay({ hours, minutes, seconds }: CronFields, from: number): number {
   for (const hour of hours) {
     if ((hour + 1) * 3600 <= from) continue;
@@ -42,15 +44,18 @@ function nextTimeOfDay({ hours, minutes, seconds }: CronFields, from: number): n
 function nextDay(fields: CronFields, from: number): number {
   const firstYear = new Date(from * DAY_SECONDS * 1000).getUTCFullYear();
   const lastYear = fields.years === null ? Math.min(firstYear + SEARCHED_YEARS, YEAR_MAX) : YEAR_MAX;
-  // A year's calendar depends only on its first weekday and its length, so at most 14 are searched in vain.
+  // A year's calendar depends only on its first weekday and its length, so there are just 14 different calendars. A
+  // year is skipped if an earlier year with the same calendar had no match.
   const calendarsWithoutMatch = new Set<number>();
   for (let year = firstYear; year <= lastYear; year++) {
     if (fields.years?.[year] === 0) continue;
     const start = firstDayOf(year, 0);
+    // Combines the year's length and its first weekday into one number.
     const calendar = (firstDayOf(year + 1, 0) - start) * 7 + weekdayOf(start);
     if (calendarsWithoutMatch.has(calendar)) continue;
     const day = nextDayInYear(fields, year, from);
     if (day !== Infinity) return day;
+    // The first year was searched only from `from` on, so its calendar may still have a match.
     if (year > firstYear) calendarsWithoutMatch.add(calendar);
   }
   return Infinity;
@@ -65,6 +70,8 @@ function nextDayInYear(fields: CronFields, year: number, from: number): number {
     const dates = datesOfMonth(fields, start, length);
     for (let day = Math.max(start, from); day < end; day++) {
       const date = day - start + 1;
+      // Which Monday (or other weekday) of the month this is: bit 0 for the first, bit 1 for the second and so on, plus
+      // LAST_OCCURRENCE for the last. `daysOfWeek` has a mask of the same form for each weekday.
       const occurrence = (1 << Math.floor((date - 1) / 7)) | (date + 7 > length ? LAST_OCCURRENCE : 0);
       const isDate = (dates & (1 << (date - 1))) !== 0;
       const isWeekday = ((fields.daysOfWeek[weekdayOf(day)] ?? 0) & occurrence) !== 0;
@@ -74,8 +81,12 @@ function nextDayInYear(fields: CronFields, year: number, from: number): number {
   return Infinity;
 }
 
-/** The dates that the day-of-month field selects in one month, as a mask in which bit 0 is the 1st. */
+/**
+ * The dates that the day-of-month field selects in the month that begins on day `start` and has `length` days, as a
+ * mask in which bit 0 is the 1st.
+ */
 function datesOfMonth(fields: CronFields, start: number, length: number): number {
+  // Cron's `W`: the nearest date from Monday to Friday that is in the same month.
   const nearestWeekday = (date: number): number => {
     const weekday = weekdayOf(start + date - 1);
     if (weekday === SATURDAY) return date === 1 ? 3 : date - 1;
@@ -94,7 +105,7 @@ function firstDayOf(year: number, month: number): number {
   return Date.UTC(year, month) / 1000 / DAY_SECONDS;
 }
 
-/** 1 January 1970 was a Thursday. */
+/** Sunday is 0. Day 0, January 1, 1970, was a Thursday. */
 function weekdayOf(day: number): number {
   return (((day + 4) % 7) + 7) % 7;
 }

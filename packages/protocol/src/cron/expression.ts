@@ -1,5 +1,7 @@
 /**
- * Parses a cron expression into a typed record, in bounded time.
+ * Parses the cron expression of a job schedule into the values that each field allows (CronFields). The leader parses
+ * what users supply, so the time for parsing is bounded. "Vixie cron" is the standard Unix cron, whose behavior kvd
+ * follows.
  *
  * The Croner library parses the fields, which gives us its extensions (seconds, L, W, #, +, ?). We do not use its
  * search for the next run: it departs from Vixie cron, and takes hundreds of milliseconds if nothing matches
@@ -20,21 +22,23 @@ export interface CronFields {
   readonly minutes: readonly number[];
   readonly hours: readonly number[];
   readonly daysOfMonth: readonly number[];
-  /** The days written as `15W`. */
+  /** The days written as `15W`, which means the day from Monday to Friday that is nearest to the 15th. */
   readonly nearestWeekdays: readonly number[];
+  /** `L`: the last day of the month. */
   readonly hasLastDay: boolean;
+  /** `LW`: the last day of the month that is a Monday to Friday. */
   readonly hasLastWeekday: boolean;
   /** January is 0. */
   readonly months: readonly number[];
-  /** For each weekday from Sunday, a mask of its occurrences in a month. */
+  /** For each weekday from Sunday, a bit mask of which occurrences in a month match. `MON#2` sets bit 1 of Monday. */
   readonly daysOfWeek: readonly number[];
   /** Indexed by the year: 1 if it is allowed. Null: every year. */
   readonly years: Uint8Array | null;
-  /** Whether a date must match both day fields. Otherwise one of them is enough. */
+  /** Whether a date must match both day-of-month and day-of-week. Otherwise either is enough. */
   readonly needsBothDays: boolean;
   /**
-   * Vixie's term for a job with no leading `*` in its time of day. It determines the behavior at daylight saving time
-   * (DST) transitions.
+   * True if none of second, minute and hour begins with `*`. Vixie cron treats such jobs differently at daylight saving
+   * time (DST) transitions (next-run.ts).
    */
   readonly isFixedTime: boolean;
 }
@@ -45,6 +49,7 @@ export type CronExpression =
   | { readonly kind: 'date' }
   | { readonly kind: 'invalid'; readonly reason: string };
 
+/** For each field: its highest value (`last`), and its name and valid values for error messages. */
 const FIELDS = {
   second: { name: 'second', last: 59, values: '0-59' },
   minute: { name: 'minute', last: 59, values: '0-59' },
@@ -71,6 +76,7 @@ const CACHED_EXPRESSIONS_MAX = 512;
 const ITEM_LENGTH_MAX = 16;
 
 const parseCached = boundedCache(CACHED_EXPRESSIONS_MAX, (text): CronExpression => {
+  // Text with a colon, such as `2040-01-31T07:00:00`, is a date. schedules.ts parses it.
   if (text.indexOf(':') > 0) return { kind: 'date' };
   try {
     return { kind: 'fields', fields: parseFields(text) };
@@ -123,6 +129,7 @@ function splitFields(text: string): Readonly<Record<Field, string>> {
     throw new Error(
       `expected 5 fields (minute, hour, day of month, month, day of week), as in '0 7 * * 1-5', but found ${parts.length}`,
     );
+  // Five fields have no seconds. A sixth field adds seconds at the front, and a seventh the year at the end.
   const all = parts.length === 5 ? ['0', ...parts] : parts;
   const [second = '', minute = '', hour = '', day = '', month = '', dayOfWeek = '', year = '*'] = all;
   // `$` is Vixie's spelling of the last day.
@@ -138,6 +145,7 @@ function itemsOf(field: Field, text: string): readonly string[] {
   return items.map((item) => item.replace(/^(\+?\w+)\//, `$1-${FIELDS[field].last}/`));
 }
 
+/** Parses all fields but the year with Croner. An error names the field as the user wrote it. */
 function readPattern(written: Readonly<Record<Exclude<Field, 'year'>, string>>): CronPattern {
   const lists = Object.entries(written).map(([field, text]) => itemsOf(field as Field, text).join());
   try {
@@ -166,6 +174,7 @@ function readYears(text: string): Uint8Array | null {
   if (text === '*' || text === '?') return null;
   const years = new Uint8Array(YEAR_MAX + 1);
   for (const item of itemsOf('year', text)) {
+    // `*`, `?`, YEAR or FIRST-LAST, with an optional /STEP. The groups are first, last and step.
     const match = /^(?:[*?]|(\d+)(?:-(\d+))?)(?:\/(\d+))?$/.exec(item);
     if (match === null) throw fieldError('year', text, expected('year'));
     const step = Number(match[3] ?? 1);
@@ -188,6 +197,7 @@ function fieldError(field: Field, text: string, cause: string): Error {
   return new Error(`in the ${FIELDS[field].name} field ${quoted(text)}, ${cause}`);
 }
 
+/** Converts Croner's array of flags, one for each possible value, to the indexes of the flags that are set. */
 function indexesOf(flags: readonly number[]): readonly number[] {
   return [...flags.keys()].filter((index) => flags[index] !== 0);
 }

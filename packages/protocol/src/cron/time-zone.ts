@@ -14,7 +14,10 @@ const UTC: TimeZone = { name: 'UTC', offsetAt: () => 0 };
 const CACHED_ZONES_MAX = 1024;
 const NAME_LENGTH_MAX = 128;
 
-/** ICU accepts these, but reads each as one of several zones that use it: BST as Bangladesh, AST as Alaska. */
+/**
+ * Abbreviations that several zones use, with the IANA names to suggest. ICU, the library behind `Intl`, accepts them
+ * but may pick an unexpected zone: it reads BST as Bangladesh, and AST as Alaska.
+ */
 const AMBIGUOUS_ABBREVIATIONS: ReadonlyMap<string, string> = new Map([
   ['ACT', 'Australia/Darwin, Australia/Sydney or America/Rio_Branco'],
   ['ART', 'America/Argentina/Buenos_Aires or Africa/Cairo'],

@@ -2,6 +2,8 @@
  * The key layout of journals, the append-only logs that applications keep in the cluster. Entry 7 of the journal
  * `orders` is the value of the key `kvd/journal/orders/0000000000000007`, so key order is entry order.
  *
+ * Job queues share the rules for names and for numbers in keys, so those parts of this file cover queues too.
+ *
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
  * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
@@ -30,8 +32,9 @@ export const journalName: Codec<string> = nameCodec('journal');
 /** All journals are below this prefix. */
 export const JOURNALS_PREFIX = 'kvd/journal/';
 /**
- * The log of a replicated object is also a journal, but is stored among the object's keys: the log of `bank` is the
- * journal `object/bank`, under `kvd/object/bank/log/`.
+ * The name prefix of journals that belong to replicated objects (an application's own state machines, whose commands
+ * kvd stores). Such a journal is stored among the object's keys: the command log of the object `bank` is the journal
+ * `object/bank`, under `kvd/object/bank/log/`.
  */
 const OBJECT = 'object/';
 /** Digits of a number in a key: enough for 2^53 - 1. */
@@ -56,10 +59,7 @@ export function journalPrefix(name: string): string {
   return name.startsWith(OBJECT) ? `kvd/${name}/log/` : `${JOURNALS_PREFIX}${name}/`;
 }
 
-/**
- * Zero-pads a number so that keys sort numerically. This is the suffix of a journal entry's key; queues use it too, for
- * positions, times and claims.
- */
+/** Zero-pads a number so that text order is numeric order. Used in the keys of journals and of queues. */
 export function sortableDigits(index: number): string {
   return String(index).padStart(NUMBER_DIGITS, '0');
 }
@@ -73,15 +73,21 @@ export function journalIndex(prefix: string, key: string): number | null {
 }
 
 /**
- * The keys whose sequence numbers the state machine assigns: prefix, name and digits. The first digit must be 0: a
- * number so high that it leaves no room above it cannot be genuine.
+ * The key of a journal entry: `kvd/journal/NAME/INDEX` or `kvd/object/NAME/log/INDEX`. Groups: prefix, journal name,
+ * `object/NAME`, index. Here and in QUEUE_POSITION, the first of the 16 digits must be 0: the state machine cannot have
+ * assigned a number so high that it leaves no room for further numbers.
  */
 const ENTRY = /^(kvd\/(?:journal\/([^/]+)|(object\/[^/]+)\/log)\/)0(\d{15})$/;
+/**
+ * The key that holds a job's position in its queue: `kvd/queue/NAME/ready/NUMBER`, or for a delayed job
+ * `kvd/queue/NAME/later/TIME-NUMBER`. A priority may precede NUMBER. Groups: prefix, queue name, priority, number.
+ */
 const QUEUE_POSITION = /^(kvd\/queue\/([^/]+)\/)(?:ready\/|later\/\d{16}-)([+:]\d{6}-)?0(\d{15})$/;
 
 /**
- * If the key looks like one that the state machine generates at this cluster version, returns its sequence number and
- * the prefix that the sequence belongs to. Otherwise returns null.
+ * The state machine numbers the entries of each journal and the jobs of each queue. If `key` has the form of such a
+ * numbered key, returns the number and the key prefix of its journal or queue. Otherwise returns null. Keys with a
+ * priority count only in clusters whose version is at least JOBS_VERSION.
  */
 export function numberInKey(
   key: string,
@@ -110,7 +116,7 @@ export function checkJournalName(name: string): void {
   checkName('journal', name);
 }
 
-/** The name that was validated last. The next entry is usually for the same journal. */
+/** Caches the journal name that was validated last, because the next append is usually to the same journal. */
 let lastValidName = '';
 
 /** @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE */

@@ -1,4 +1,8 @@
-/** Summarizes a command or request as JSON, without its values, for the console and `kvctl explain`. */
+/**
+ * Summarizes a command (a write, as stored in the log) or a client's request as JSON, for the web console and `kvctl
+ * explain`. Values are left out. Example: `{"kind":"put","key":"a","operation":"12.3"}`, where `operation` is the
+ * client's session id and the sequence number of the write.
+ */
 import { isUtf8 } from 'node:buffer';
 import { decodeCommand } from '../commands/command-codec.js';
 import type { Command, TxnCommand } from '../commands/commands.js';
@@ -53,6 +57,8 @@ function summaryOf(command: Command): JsonFields {
       return { kind, ...keyField('from', command.from), ...keyField('to', command.to), ...operation };
     case 'txn':
       return { kind, ...txnKeys(command), ...operation };
+    // The next four types wrap another command, and are shown as that command. `keyed` adds an idempotency key, `noted`
+    // an author (`principal`) and a reason, `guarded` preconditions, and `asked` the sender's auth token.
     case 'keyed':
       return { ...commandSummary(command.command), ...keyField('idempotencyKey', command.idempotencyKey) };
     case 'noted': {
@@ -76,6 +82,8 @@ function summaryOf(command: Command): JsonFields {
 function txnKeys({ success, failure }: TxnCommand): JsonFields {
   const keys = new Map<string, JsonFields>();
   for (const operation of [...success, ...failure]) {
+    // The permissions that an operation requires name the keys that it touches. If the state machine generates the key,
+    // as for a journal append, the key's prefix is shown.
     for (const permission of requiredPermissionsOfOperation(operation)) {
       if (!('access' in permission) || permission.access === 'read' || permission.type === 'range') continue;
       const field = keyField('key', permission.type === 'key' ? permission.key : permission.prefix);
@@ -88,10 +96,11 @@ function txnKeys({ success, failure }: TxnCommand): JsonFields {
   return { keys: [...keys.values()].slice(0, KEYS_SHOWN), ...(keys.size > KEYS_SHOWN && { more: true }) };
 }
 
+/** `{ NAME: text }`, or `{ NAMEBase64: … }` if the key is not UTF-8. A truncated key adds `NAMEBytes`, its length. */
 function keyField(name: string, key: Uint8Array): JsonFields {
   const shown = Buffer.from(key.buffer, key.byteOffset, Math.min(key.length, KEY_BYTES_SHOWN));
   const fullLength = key.length > KEY_BYTES_SHOWN ? { [`${name}Bytes`]: key.length } : {};
-  // The last character may be cut in two.
+  // Test the whole key, because truncation may have cut a character in two.
   const isText = isUtf8(Buffer.from(key.buffer, key.byteOffset, key.length));
   return isText
     ? { [name]: shown.toString('utf8'), ...fullLength }

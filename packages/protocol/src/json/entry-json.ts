@@ -23,8 +23,8 @@ export function leaseField(lease: LeaseId): Readonly<Record<string, string>> {
 }
 
 /**
- * Assigns each field individually. Merging smaller objects takes three times as long, and a scan has thousands of
- * entries.
+ * A key with its value and metadata. The fields are assigned one by one, because merging smaller objects takes three
+ * times as long, and a scan has thousands of entries.
  */
 export function entryJson(entry: Entry, keysOnly = false): JsonFields {
   const fields: Record<string, unknown> = {};

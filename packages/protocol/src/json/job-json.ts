@@ -1,6 +1,10 @@
 /**
- * The JSON form of a job, in the client, kvctl and HTTP. User data appears exactly as it was sent, however deeply it is
- * nested. A field that is not valid JSON or has the wrong type, because its key was written by hand, is left out.
+ * Builds the JSON form of a queue's job, for the client, kvctl and HTTP. The input is a StoredJob, whose byte fields
+ * hold JSON: `record` has the job's data and options, and `notes` its progress and a record of worker crashes.
+ * `attempt` is the number of attempts begun, and `attempts` the maximum.
+ *
+ * User data appears exactly as it was sent, however deeply it is nested. Jobs are stored in ordinary keys that any
+ * client may overwrite, so a field that is not valid JSON or has the wrong type is left out.
  */
 import type { CrashRecord } from '../queue/queues.js';
 import type { StoredJob } from '../requests/responses.js';
@@ -13,6 +17,7 @@ import {
 } from './json-scan.js';
 import { JsonText, writeJson } from './json-text.js';
 
+/** Maps each field of a JSON object to its unparsed JSON text. */
 const membersOf = (record: Uint8Array): ReadonlyMap<string, string> =>
   jsonMembers(Buffer.from(record).toString());
 
@@ -33,14 +38,17 @@ function crashesOf({ notes }: Attempt): Partial<CrashRecord> {
   return (parseRecordJson(json ?? '') ?? {}) as Partial<CrashRecord>;
 }
 
-/** The attempt number, not counting earlier attempts that ended in a crash that another job may have caused. */
+/**
+ * The attempt number that counts against the job's maximum. An earlier attempt is "excused", and not counted, if its
+ * worker crashed while also running other jobs, which may have caused the crash.
+ */
 export function countedAttempt(job: Attempt): number {
   if (job.attempt === 1) return 1;
   const { excused } = crashesOf(job);
   return Math.max(1, job.attempt - (typeof excused === 'number' ? excused : 0));
 }
 
-/** Whether this attempt must run in isolation, because the job may be the one that crashes its workers. */
+/** Whether this attempt must run alone on its worker, because the job may be the one that crashes its workers. */
 export function isIsolated(job: Attempt): boolean {
   return job.attempt > 1 && crashesOf(job).isolatedAttempt === job.attempt;
 }
@@ -52,7 +60,8 @@ export function isIsolated(job: Attempt): boolean {
 export function jobJson(job: StoredJob, extraFields: object = {}): string {
   const { id, state, attempt, startMs, endMs } = job;
   const record = membersOf(job.record);
-  // A job whose last worker is gone is dispatched once more, only to be marked as failed.
+  // If the worker of the last attempt is lost, the job is dispatched once more, only to be marked as failed. That
+  // dispatch is no real attempt, so `attempt` is capped for a failed job. 0: no cap.
   const attempts = state === 'failed' ? Number(record.get('attempts')) : 0;
   const fields = {
     id: JSON.stringify(id),
@@ -71,6 +80,6 @@ export function jobJson(job: StoredJob, extraFields: object = {}): string {
     if (value === undefined) return [name, undefined];
     return [name, value instanceof JsonText ? value.text : writeJson(value, name)];
   });
-  // In JSON, line breaks occur only between tokens.
+  // Safe for user data: in JSON, raw line breaks occur only between tokens, never inside strings.
   return joinJsonMembers([...Object.entries(fields), ...others]).replace(/[\r\n]+/g, ' ');
 }

@@ -17,7 +17,7 @@ export function readArray<T>(json: unknown, path: string, read: (item: unknown, 
 /**
  * Decodes the common variants of base64: with `+/` or `-_`, padded or not, on one line or many. Returns null for
  * anything else: Buffer.from() would skip unknown characters, and so turn a typo into a different key. A space within a
- * line may be a `+` that was lost in a URL.
+ * line is rejected too, because it may be a `+` that URL decoding has replaced.
  */
 export function parseBase64(text: string): Uint8Array | null {
   const digits = text
@@ -28,11 +28,15 @@ export function parseBase64(text: string): Uint8Array | null {
   return isBase64 ? Buffer.from(digits, 'base64') : null;
 }
 
+/** A parsed JSON object under validation. Read each expected field, then call end() to reject all others. */
 export class JsonObject {
   private readonly fields: Readonly<Record<string, unknown>>;
   private readonly unconsumed: Set<string>;
 
-  /** @param prefix What the paths of its fields begin with */
+  /**
+   * @param path Names the object in error messages, as in `then[2].put`
+   * @param prefix Precedes the names of its fields in error messages
+   */
   constructor(
     json: unknown,
     readonly path: string,

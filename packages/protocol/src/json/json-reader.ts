@@ -1,6 +1,6 @@
 /**
- * A JSON parser for hand-written input. Unlike JSON.parse, it reports where and why a text is invalid, and the line of
- * each value. Pure.
+ * A JSON parser for input that people write by hand. Unlike JSON.parse, it reports where and why a text is invalid, and
+ * the line of each value. No I/O.
  */
 import { JSON_DEPTH_MAX } from '../limits.js';
 import { CODE_FENCE_PROBLEM, describeSpace, UNUSUAL_SPACE } from '../text/pasted-text.js';
@@ -34,7 +34,10 @@ export interface JsonMember {
   readonly value: JsonNode;
 }
 
-/** As JSON.parse, but with a JsonError. Much faster than a JsonReader. @throws JsonError */
+/**
+ * Parses one JSON value. Uses JSON.parse, and the much slower JsonReader only to explain a failure.
+ * @throws JsonError
+ */
 export function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
@@ -48,10 +51,12 @@ export function parseJson(text: string): unknown {
 }
 
 const WHITESPACE = /[ \t\r\n]*/y;
+/** A number, true, false or null that is not just the beginning of a longer word. */
 const PLAIN = /(?:-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null)(?![\w.+-])/y;
-/** Text up to its end, an escape, or a character that is not allowed. */
+/** A run of ordinary characters in a string: anything but `"`, a backslash or a control character. */
 const CHARACTERS = /[ !#-[\]-\uffff]*/y;
 const ESCAPE = /\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4})/y;
+/** The unexpected text to quote in an error message. */
 const WORD = /[^\s,:{}[\]"]{1,20}/y;
 
 /** Reads a sequence of values from a text: JSON Lines, or pretty-printed values that span many lines. */
@@ -67,7 +72,7 @@ export class JsonReader {
     return this.offset === this.text.length ? null : this.value();
   }
 
-  /** The line of an offset, from 1. Fast when offsets ascend. */
+  /** The line number of an offset, from 1. The search resumes at the line found last, so ascending offsets are fast. */
   lineAt(offset: number): number {
     if (offset < this.cachedLineStart)
       [this.cachedLineStart, this.cachedLine, this.cachedLineEnd] = [0, 1, undefined];
@@ -82,7 +87,10 @@ export class JsonReader {
 
   private cachedLine = 1;
   private cachedLineStart = 0;
-  /** Where that line ends, or -1. Searching again for every value of a long line would take quadratic time. */
+  /**
+   * The offset of the line break that ends `cachedLine`; -1 on the last line; undefined before the first search.
+   * Searching again for every value of a long line would take quadratic time.
+   */
   private cachedLineEnd: number | undefined;
 
   errorAt(offset: number, why: string): JsonError {
@@ -172,7 +180,7 @@ export class JsonReader {
     return JSON.parse(this.text.slice(start, this.offset)) as string;
   }
 
-  /** Returns how many characters were skipped. */
+  /** Advances past a match of `pattern` at the current offset. Returns its length, or 0 if there is no match. */
   private skip(pattern: RegExp): number {
     pattern.lastIndex = this.offset;
     if (!pattern.test(this.text)) return 0;
@@ -181,6 +189,7 @@ export class JsonReader {
     return count;
   }
 
+  /** The error for the text at the current offset. Common mistakes in pasted text get their own messages. */
   private unexpected(expected: string): JsonError {
     const { offset } = this;
     const c = String.fromCodePoint(this.text.codePointAt(offset) ?? 0);

@@ -1,20 +1,24 @@
 /**
- * Reads JSON of any depth in linear time and without recursion. The state machine and the readers of stored records use
- * this instead of JSON.parse() and JSON.stringify(), whose depth limit depends on the JavaScript engine and its stack
- * size. Pure.
+ * Reads JSON of any depth in linear time and without recursion. The depth limit of JSON.parse() and JSON.stringify()
+ * depends on the JavaScript engine and its stack size, so replicas could get different results for the same value. The
+ * state machine therefore uses this file instead, and so does code that reads kvd's stored records (the JSON values
+ * that describe jobs, schedules and the like). No I/O.
  */
 
+/** `open` and `close` are brackets or braces. `name` is the name of an object's member (field). */
 type Token = 'open' | 'close' | 'name' | 'scalar';
 /** `depth` is the number of arrays and objects around the token. */
 type Visitor = (token: Token, start: number, end: number, depth: number) => void;
 
 const NUMBER_OR_LITERAL = /-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null/y;
+/** A run of ordinary characters in a string: anything but `"`, a backslash or a control character. */
 const UNESCAPED = /[ !#-[\]-\uffff]*/y;
 const ESCAPE = /\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4})/y;
 const NO_MATCH = -1;
 
 /** Visits the tokens in order. Returns false if the text is not exactly one JSON value. */
 function scan(text: string, visit: Visitor): boolean {
+  // The closing bracket of each array or object that is still open, innermost last.
   const closers: string[] = [];
   let at = skipWhitespace(text, 0);
   for (;;) {
@@ -31,6 +35,7 @@ function scan(text: string, visit: Visitor): boolean {
       visit('open', at, at + 1, closers.length);
       closers.push(first === '{' ? '}' : ']');
       at = skipWhitespace(text, at + 1);
+      // Unless the array or object is empty, go on with its first item.
       if (text[at] !== closers.at(-1)) continue;
     } else {
       const end = first === '"' ? endOfString(text, at) : endOf(NUMBER_OR_LITERAL, text, at);
@@ -85,6 +90,7 @@ export function jsonMembers(text: string): Map<string, string> {
   const members = new Map<string, string>();
   if (text[skipWhitespace(text, 0)] !== '{') return members;
   let name = '';
+  // Where the current member's value begins, if it is an array or an object.
   let opened = 0;
   const isValid = scan(text, (token, start, end, depth) => {
     if (depth !== 1) return;
@@ -117,9 +123,9 @@ export function ifString(json: string | undefined): string | undefined {
   return json?.startsWith('"') === true ? json : undefined;
 }
 
-/** No record of kvd has a field below this depth. */
+/** kvd reads no field of its stored records that is inside more than this many arrays and objects. */
 const RECORD_DEPTH_MAX = 2;
-/** A text of this length is nested at most half as deep, which every engine can parse. */
+/** A text of at most this length has at most 64 levels of nesting, which JSON.parse() handles in every engine. */
 const SHORT_TEXT = 128;
 
 /**
@@ -134,6 +140,7 @@ export function parseRecordJson(text: string): unknown {
       return undefined;
     }
   }
+  // Copy the text without the contents of deeper containers: `{"a":{"b":[1]}}` becomes `{"a":{"b":[]}}`.
   let shallow = '';
   let copiedTo = 0;
   const isValid = scan(text, (token, start, end, depth) => {
@@ -144,7 +151,11 @@ export function parseRecordJson(text: string): unknown {
   return isValid ? JSON.parse(shallow + text.slice(copiedTo)) : undefined;
 }
 
-/** An array or an object whose end has not been reached. An object keeps its members in JavaScript's order. */
+/**
+ * An array or an object that canonicalJson() is still reading. `items` and `members` hold the JSON text of the values
+ * read so far, and `name` is the member being read. `members` is a plain object, so that its order is that of
+ * JSON.parse(): integer names first.
+ */
 type Container =
   | { readonly type: 'array'; items: string }
   | { readonly type: 'object'; readonly members: Record<string, string>; name: string };

@@ -1,6 +1,7 @@
 /**
- * Lossless JSON handling. JSON.parse() rounds long numbers, and JSON.stringify() writes a Map as {} and NaN as null.
- * Raw JSON is therefore kept as text (JsonText), and writeJson() rejects values that JSON cannot represent. Pure.
+ * Lossless JSON handling for user data, such as that of jobs. JSON.parse() rounds long numbers, and JSON.stringify()
+ * writes a Map as {} and NaN as null. Raw JSON is therefore kept as text (JsonText), and writeJson() rejects values
+ * that JSON cannot represent. No I/O.
  */
 import { isDate } from 'node:util/types';
 import { KvdError } from '../errors.js';
@@ -38,9 +39,13 @@ export function writeJson(value: unknown, path: string): string {
   return write(value, path, '', []);
 }
 
+/**
+ * `name` is the value's key in its parent, which toJSON() receives. `ancestors` are the arrays and objects around it.
+ */
 function write(input: unknown, path: string, name: string, ancestors: readonly unknown[]): string {
   if (input instanceof JsonText) {
     const levelsLeft = JSON_DEPTH_MAX - ancestors.length;
+    // Each level takes two brackets, so a shorter text cannot be too deep and need not be scanned.
     if (input.text.length > 2 * levelsLeft && (jsonDepth(input.text) ?? 0) > levelsLeft) throw tooDeep(path);
     return input.text;
   }
@@ -65,6 +70,7 @@ function write(input: unknown, path: string, name: string, ancestors: readonly u
   if (Array.isArray(value))
     return `[${Array.from(value, (each, i) => write(each, `${path}[${i}]`, `${i}`, inside)).join()}]`;
   const prototype: unknown = Object.getPrototypeOf(value);
+  // Only plain objects are allowed. In any realm, their prototype is null or has no prototype itself.
   if (prototype !== null && Object.getPrototypeOf(prototype) !== null)
     refuse(value.constructor?.name || 'a class instance');
   const members = Object.entries(value).filter(([, each]) => each !== undefined);
@@ -76,7 +82,7 @@ function write(input: unknown, path: string, name: string, ancestors: readonly u
 }
 
 function tooDeep(path: string): KvdError {
-  // The whole path would have an index for each level.
+  // Report only the first segment of the path: the whole path has a segment for each level.
   const [name] = path.split(/[.[]/, 1);
   return new KvdError('KVD_BAD_REQUEST', `${name} has more than ${JSON_DEPTH_MAX} levels of nesting`);
 }
@@ -87,7 +93,7 @@ function tooDeep(path: string): KvdError {
  */
 export function parseJsonKeeping(name: string, text: string): unknown {
   const json = parseJson(text);
-  // A name may be written with escapes.
+  // Fast path: no member has that name, not even spelled with Unicode escapes.
   if (!text.includes(`"${name}"`) && !text.includes('\\u')) return json;
   const valueOf = (node: JsonNode): unknown => {
     const source = text.slice(node.start, node.end);

@@ -21,7 +21,7 @@ export function eventJson(event: KvEvent): JsonFields {
   return { type: 'delete', ...bytesField('key', event.key), modRevision: event.modRevision, ...previous };
 }
 
-/** `details`: include the entry's time and author, if known. */
+/** An entry of a journal (an application's append-only log). `details`: include its time and author, if known. */
 export function journalEntryJson(
   { index, value, wallMs, principal }: JournalEntry,
   details: boolean,
@@ -31,7 +31,7 @@ export function journalEntryJson(
   return { ...fields, ...(wallMs > 0 && { time: timeJson(wallMs) }), ...(principal !== '' && { principal }) };
 }
 
-/** A time in ISO 8601. One beyond the range of dates shows as the last date. */
+/** Formats ms since 1970 as ISO 8601. A time too large for a Date is shown as the latest possible date. */
 export function timeJson(wallMs: number): string {
   return new Date(Math.min(wallMs, DATE_MS_MAX)).toISOString();
 }
@@ -41,6 +41,7 @@ export function revisionJson({ revision, note, events }: RevisionEvents): JsonFi
   return { revision, ...noteJson(note), events: events.map(eventJson) };
 }
 
+/** The metadata of a revision: its time, the id of the write that made it, its author (`principal`) and reason. */
 export function noteJson(note: RevisionNote): JsonFields {
   return {
     time: timeJson(note.wallMs),
@@ -57,7 +58,7 @@ export function leaseJson({ lease, ttlMs, remainingMs, keys }: Lease, withKeys: 
   return { lease: String(lease), ttlMs, remainingMs, ...named };
 }
 
-/** Result of a command. Errors have other forms over HTTP and in kvctl. */
+/** The result of a command that succeeded. The HTTP API and kvctl each format errors themselves. */
 export function resultJson(result: Exclude<CommandResult, { type: 'error' }>): JsonFields {
   switch (result.type) {
     case 'put':
@@ -81,6 +82,7 @@ export function resultJson(result: Exclude<CommandResult, { type: 'error' }>): J
   }
 }
 
+/** The answer to a client that asks whether an earlier write was applied, and with which result. */
 export function outcomeJson(outcome: OperationOutcome): JsonFields {
   if (outcome.status !== 'applied') return { status: outcome.status };
   const { result } = outcome;

@@ -3,6 +3,8 @@
  *
  *     {"change": {"type":"add","id":6,"promote":true,"replaces":3}, "plan": true, "force": false}
  *
+ * `plan` asks for a dry run, and a request without `change` only reports the members. members.ts explains the changes.
+ *
  * `change` is one of these. Defaults are in parentheses:
  *
  *     {"type":"add","id":N}              promote (true), replaces (0)
@@ -56,6 +58,7 @@ function parseJson(text: string): unknown {
   }
 }
 
+/** The field `replicaId` is called `id` in JSON. */
 function changeJson(change: MemberChange): unknown {
   if (change.type === 'accept-quorum') return change;
   const { replicaId, ...rest } = change;
@@ -97,6 +100,7 @@ function readChange(json: unknown): MemberChange {
   }
 }
 
+/** Reads a replica id from the field `name`. `lowest` is 0 for fields in which 0 means "no particular replica". */
 function readId(object: JsonObject, name = 'id', lowest = 1): number {
   const id = object.nonNegativeInteger(name);
   if (id < lowest || id > REPLICA_ID_MAX)

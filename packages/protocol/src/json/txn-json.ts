@@ -22,6 +22,7 @@ import { JsonObject, readArray, rejectField } from './json-object.js';
 import { readKey, readLease, readPrefix, readRange, readValue } from './txn-fields.js';
 
 const COMPARISONS = ['=', '!=', '<', '>'] as const satisfies Comparison[];
+/** The numeric properties of a key that a condition can compare: the JSON name, then the name in a Compare. */
 const NUMBERS = {
   version: 'version',
   createRevision: 'create-revision',
@@ -114,6 +115,7 @@ function readCompare(fields: JsonObject): Compare {
   return compare;
 }
 
+/** Reads what a condition on one key tests: whether the key exists, or else its value or a numeric property. */
 function readTarget(fields: JsonObject, key: Uint8Array): Compare {
   if (fields.has('exists')) {
     const exists = fields.take('exists');
@@ -134,7 +136,9 @@ function readOperand(fields: JsonObject): Operand {
     const value = readValue(fields);
     return { target: 'value', comparison: readComparison(fields), value };
   }
+  // The callers have checked that exactly one such field is present, so the fallback is never used.
   const name = NUMBER_NAMES.find((each) => fields.has(each)) ?? 'version';
+  // `"lease": 0` compares with "no lease". readLease() would reject 0, which is no lease id.
   const number =
     name === 'lease' && fields.peek('lease') !== 0 ? readLease(fields) : fields.nonNegativeInteger(name);
   return { target: NUMBERS[name], comparison: readComparison(fields), number };
@@ -146,6 +150,7 @@ function readComparison(fields: JsonObject): Comparison {
   return comparison ?? rejectField(fields.pathOf('op'), `must be one of ${COMPARISONS.join(' ')}`);
 }
 
+/** Reads an object whose only field names the operation, such as `{ "put": { "key": "a", "value": "1" } }`. */
 function readOperation(json: unknown, path: string): TxnOperation {
   const outer = new JsonObject(json, path);
   const named = [...OPERATION_READERS].filter(([name]) => outer.has(name));

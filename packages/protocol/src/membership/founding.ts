@@ -1,15 +1,15 @@
 /**
- * The founding list (the initial cluster membership, used for bootstrap): `ID=HOST:PORT,…`, where the entry of a
- * witness (a member that votes but never leads) ends in `/witness`. Addresses may change later; the initial ids and
- * roles may not.
+ * Compares lists of initial members. The list with which a cluster is bootstrapped (`founding` in the code) has the
+ * form `ID=HOST:PORT,…`. The entry of a witness (a member that votes but never leads) ends in `/witness`. Addresses may
+ * change later; the initial ids and roles may not.
  */
 
 /** Ends the entry of a witness. Addresses contain no slash. */
 export const WITNESS_SUFFIX = '/witness';
 
 /**
- * The ids and roles in a founding list, sorted by id: `1,2,3/witness`. They are equal for two lists that describe the
- * same initial cluster.
+ * Reduces a list of initial members to its ids and roles, sorted by id: `1,2,3/witness`. Two lists that describe the
+ * same initial cluster give the same text.
  */
 export function foundingMembers(founding: string): string {
   return founding
@@ -21,8 +21,8 @@ export function foundingMembers(founding: string): string {
 }
 
 /**
- * Returns whether such a list of ids and roles matches these members. It may omit non-voting members, which `--peers`
- * cannot describe.
+ * Returns whether `list`, in the form that foundingMembers() returns, names exactly these members. The list may omit
+ * learners, which the `--peers` flag cannot describe.
  */
 export function matchesMembers(
   list: string,

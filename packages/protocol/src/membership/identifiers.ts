@@ -1,6 +1,8 @@
 /**
  * Identifiers that clients see. The Paxos core has types of the same shape in packages/paxos/src/types.ts, because it
  * must not depend on this package, nor this package on the core.
+ *
+ * The optional `_flavour` property exists only for the type checker, which then rejects one id in place of another.
  */
 
 /** A replica's number in its cluster, from 1 to REPLICA_ID_MAX. */

@@ -2,6 +2,9 @@
  * Cluster membership requests and reports (MEMBERSHIP.md). A change is declarative: it specifies the target state, not
  * the steps to reach it, so it can be retried after any failure. members-json.ts defines the encoding on the wire and
  * over HTTP.
+ *
+ * A configuration is the set of members, stored as a value in the Paxos log. An incarnation is the id of a replica's
+ * data directory, so it changes when the disk is lost.
  */
 import type { ReplicaId, Slot, Incarnation } from './identifiers.js';
 
@@ -45,6 +48,7 @@ export interface MembersQuery {
 /** The fault tolerance of a configuration. */
 export interface Tolerance {
   readonly voters: number;
+  /** How many members must accept in Paxos phase 2. `prepareQuorum` is the same for phase 1. */
   readonly acceptQuorum: number;
   readonly prepareQuorum: number;
   /** How many voting members may be down at once while the cluster stays available. Assumes that all are up now. */
@@ -62,15 +66,14 @@ export interface MemberReport {
   readonly address: string;
   readonly role: MemberRole;
   readonly incarnation: Incarnation;
+  /** The role that this learner gets once it has caught up. Null: no promotion is pending. */
   readonly promoteTo: 'voter' | 'witness' | null;
   /** The member that leaves when this one is promoted; 0: none. */
   readonly replaces: ReplicaId;
   readonly leader: boolean;
   /** Whether the leader is connected to the incarnation (data directory) that the configuration lists. */
   readonly reachable: boolean;
-  /**
-   * The slot up to which its disk holds all chosen values, as it reported last. Null: it has not reported.
-   */
+  /** The member last reported that its disk holds all chosen values up to this slot. Null: it has not reported. */
   readonly durableThrough: Slot | null;
   /** How many slots it is behind the leader. Null: it has not reported. */
   readonly lag: number | null;
@@ -88,7 +91,7 @@ export interface MemberReport {
   readonly note: string;
 }
 
-/** A replica that is connected and is not a member. */
+/** A replica that is connected but is not a member, such as one that was started with --join and not yet added. */
 export interface WaitingReplica {
   readonly id: ReplicaId;
   readonly incarnation: Incarnation;
@@ -114,13 +117,16 @@ export interface PlanStep {
 export interface MembersReport {
   /** The slot in which the latest configuration was chosen. */
   readonly slot: Slot;
-  /** True when the configuration governs the next slot, so that members that left may stop. */
+  /** True once the latest configuration applies to the next slot. It takes effect some slots after it is chosen. */
   readonly inForce: boolean;
+  /** True if the latest change is complete. Removed replicas may then stop. */
   readonly done: boolean;
   readonly leader: ReplicaId;
+  /** All slots up to this one are chosen. */
   readonly chosenThrough: Slot;
   /** The accept quorum as configured. 0: a majority. */
   readonly acceptQuorum: number;
+  /** Whether a member that returns with an empty disk is accepted automatically, or needs a `readmit` change. */
   readonly readmit: 'auto' | 'manual';
   readonly tolerance: Tolerance;
   readonly members: readonly MemberReport[];

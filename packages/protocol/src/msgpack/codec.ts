@@ -1,13 +1,19 @@
 /**
  * Declarative MessagePack codecs. A table lists the fields of a value once, in wire order; the encoder, the decoder and
  * the field count are derived from it.
+ *
+ * For example, `record('point', { x: uint('x'), y: uint('y') })` encodes `{ x: 1, y: 2 }` as the array `[1, 2]`. Field
+ * names are not written.
  */
 import { KvdError } from '../errors.js';
 import { MsgpackReader } from './msgpack-reader.js';
 import { MsgpackWriter } from './msgpack-writer.js';
 
 export interface Codec<T> {
-  /** How many MessagePack values the codec writes. More than 1 for fields that have no array of their own. */
+  /**
+   * How many MessagePack values the codec writes. A codec for several fields writes them directly into the enclosing
+   * array, so its width is the number of those fields.
+   */
   readonly width: number;
   write(out: MsgpackWriter, value: T): void;
   /**
@@ -27,8 +33,9 @@ interface Tagged {
 type FieldsOf<U extends Tagged, Type> = Omit<Extract<U, { readonly type: Type }>, 'type'>;
 
 /**
- * For each type its number on the wire, which never changes, and its fields as a table or a codec. Codecs
- * written by hand are twice as fast, so every put and get uses one.
+ * The definition of a tagged union. Each `type` maps to [its number on the wire, its fields]. The number never changes.
+ * The fields are a table or a handwritten codec; the latter is twice as fast, so puts and gets use one. Further items
+ * of the tuple are ignored here.
  */
 export type Variants<U extends Tagged> = {
   readonly [Type in U['type']]: readonly [
@@ -47,6 +54,7 @@ export type OneOf<V extends Record<string, readonly unknown[]>, Type extends key
   [Each in Type]: { readonly type: Each } & Readonly<Decoded<V[Each][1]>>;
 }[Type];
 
+/** Makes a codec from two functions. `width` is the number of MessagePack values that `write` writes. */
 export function codec<T>(
   write: (out: MsgpackWriter, value: T) => void,
   read: (reader: MsgpackReader) => T,
@@ -188,6 +196,7 @@ class FieldsCodec<T extends object> implements Codec<T> {
     return this.readInto(reader, {});
   }
 
+  /** Reads the fields into `target`, and returns `target`. */
   readInto(reader: MsgpackReader, target: object): T {
     const { names, codecs } = this;
     const value = target as T;
@@ -213,7 +222,10 @@ export class Union<U extends Tagged> implements Codec<U> {
   private readonly lengthMax: number;
   private readonly typeName: string;
 
-  /** `headers`: the number of values between the type number and the fields. The caller writes and reads them. */
+  /**
+   * `what` names the union in error messages. `headers` is the number of extra values between the type number and the
+   * fields. A caller that has such values uses begin() and readHead(), and writes and reads them itself.
+   */
   constructor(
     private readonly what: string,
     variants: Variants<U>,
@@ -262,6 +274,7 @@ export class Union<U extends Tagged> implements Codec<U> {
 
 /** The codec for the fields of one variant of a union. It adds the `type` tag to the decoded value. */
 export function typed<U extends Tagged>(type: U['type'], table: object): Codec<U> {
+  // A handwritten codec sets `type` itself.
   if ('read' in table) return table as Codec<U>;
   const inner = fields(table as Fields<U>);
   return codec<U>(

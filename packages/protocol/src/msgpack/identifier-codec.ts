@@ -1,7 +1,8 @@
 /**
- * The codec for 128-bit identifiers, such as incarnations and cluster ids. They are 32 hex digits in memory, and 16 raw
- * bytes on the wire and on disk. Nearly every message contains one of the few that a cluster has, so both directions
- * cache the most recent ones. The caches are bounded, because an unauthenticated peer may send any bytes.
+ * The codec for 128-bit identifiers, such as the ids of clusters and of data directories ("incarnations"). They are 32
+ * hex digits in memory, and 16 raw bytes on the wire and on disk. Nearly every message contains one, and a cluster has
+ * only a few, so encoding and decoding both cache them. The caches are bounded, because an unauthenticated peer may
+ * send any bytes.
  */
 import { KvdError } from '../errors.js';
 import { type Codec, codec } from './codec.js';
@@ -11,7 +12,7 @@ const IDENTIFIER_PATTERN = /^[0-9a-f]{32}$/;
 const CACHED_MAX = 64;
 
 const bytesOf = new Map<string, Uint8Array>();
-/** Most recent first. */
+/** The cache for decoding, newest first. */
 const known: { readonly bytes: Uint8Array; readonly text: string }[] = [];
 
 export function identifier(what: string): Codec<string> {

@@ -4,6 +4,8 @@
  * remaining bytes before anything is allocated. The nesting depth is that of the calling code. Values that no schema
  * uses (maps, floats, negative numbers, extensions) are rejected.
  *
+ * In every method, `what` names the expected value in error messages. Hex constants are MessagePack's format bytes.
+ *
  * It must never allocate based on a length that it read, and never throw anything but KvdError.
  *
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
@@ -12,9 +14,11 @@
 import { KvdError } from '../errors.js';
 
 /**
- * Determines the error codes. 'frame': the sender does not speak the protocol (KVD_BAD_FRAME). 'request': a single
- * request is invalid (KVD_BAD_REQUEST, or KVD_TOO_LARGE if a length exceeds its limit). 'log': like 'request', for a
- * command that a replica has already admitted; checks that depend on the runtime are skipped.
+ * What the reader is reading, which determines its error codes:
+ * - 'frame': a protocol message. An error means that the sender does not speak the protocol (KVD_BAD_FRAME).
+ * - 'request': one request. An error is KVD_BAD_REQUEST, or KVD_TOO_LARGE if a length exceeds its limit.
+ * - 'log': a command that a replica has already admitted to the log. The codes are those of 'request', but codecs skip
+ * the checks whose result depends on the JavaScript runtime.
  */
 export type ReaderPurpose = 'frame' | 'request' | 'log';
 
@@ -52,7 +56,7 @@ export class MsgpackReader {
     return this.endOffset - this.at;
   }
 
-  /** Reads an array of exactly `length` values. */
+  /** Reads the header of an array, which must have exactly `length` values. The caller then reads the values. */
   expectArray(length: number, what: string): void {
     const start = this.at;
     const found = this.arrayLength(what);
@@ -152,7 +156,7 @@ export class MsgpackReader {
     if (this.at !== this.endOffset) this.refuse(`${what}: ${this.remaining} bytes too many`, this.at);
   }
 
-  /** Rejects the input for a reason other than a type mismatch. */
+  /** Rejects the input by throwing a KvdError that gives the byte offset. Codecs call this for invalid content too. */
   refuse(message: string, offset = this.at): never {
     const code = this.purpose === 'frame' ? 'KVD_BAD_FRAME' : 'KVD_BAD_REQUEST';
     throw new KvdError(code, `${message} (byte ${offset})`);
@@ -204,6 +208,7 @@ export class MsgpackReader {
     const start = this.at;
     const first = this.byte(what);
     if (first < 0xc4 || first > 0xc6) this.refuse(`${what}: binary data expected`, start);
+    // The formats bin 8, 16 and 32 have a length field of 1, 2 and 4 bytes.
     return this.checkLength(this.fixed(1 << (first - 0xc4), what), max, what, start);
   }
 
@@ -232,9 +237,10 @@ export class MsgpackReader {
     return text;
   }
 
-  /** Skips a value, but not the values that it contains. Returns how many these are. */
+  /** Skips a scalar, or the header of an array or map. Returns how many values inside it remain to be skipped. */
   private skipOne(what: string): number {
     const first = this.byte(what);
+    // The one-byte headers, in order: fixint, fixmap, fixarray, fixstr.
     if (first < 0x80 || first >= 0xe0) return 0;
     if (first < 0x90) return 2 * (first & 0x0f);
     if (first < 0xa0) return first & 0x0f;
@@ -267,6 +273,7 @@ export class MsgpackReader {
       case 0xcf:
       case 0xd3:
         return this.skipBytes(8, what);
+      // array 16, array 32, map 16, map 32
       case 0xdc:
         return this.fixed(2, what);
       case 0xdd:
@@ -280,6 +287,7 @@ export class MsgpackReader {
     }
   }
 
+  /** Returns 0 for skipOne(): the skipped bytes contain no further values. */
   private skipBytes(length: number, what: string): 0 {
     if (length > this.remaining) this.refuse(`${what}: the bytes end in the middle`, this.at);
     this.at += length;

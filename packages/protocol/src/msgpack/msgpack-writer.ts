@@ -1,7 +1,8 @@
 /**
  * A streaming MessagePack encoder that builds no intermediate arrays or objects: callers write headers and values in
- * order. It writes into a slab and returns views of it, so that each byte is copied once, and a message allocates
- * nothing but its view. Bytes that were returned are never overwritten.
+ * order. Consecutive messages are written into one shared buffer, the slab, and finish() returns a view of it. Each
+ * byte is thus copied once, and a message allocates nothing but its view. Bytes that were returned are never
+ * overwritten. Hex constants are MessagePack's format bytes.
  *
  * begin(), the writes and finish() must happen in one turn of the event loop. After an error in between, the next
  * begin() starts over.
@@ -18,9 +19,10 @@ export class MsgpackWriter {
   private slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
   /** Where the current message begins. */
   private start = 0;
+  /** The offset in the slab of the next byte to write. */
   private at = 0;
 
-  /** `isForClients`: omit fields that clients of earlier releases do not support. */
+  /** `isForClients` tells codecs to omit the fields that clients of earlier releases do not support. */
   constructor(readonly isForClients = false) {}
 
   /**
@@ -44,6 +46,7 @@ export class MsgpackWriter {
     return message;
   }
 
+  /** Writes the header of an array. The caller then writes its `length` values. */
   array(length: number): void {
     this.reserve(HEADER_BYTES_MAX);
     if (length < 16) this.slab[this.at++] = 0x90 | length;
@@ -94,6 +97,7 @@ export class MsgpackWriter {
     // One UTF-16 unit takes at most three bytes of UTF-8.
     const reservedBytes = Math.min(bytesMax, text.length * 3);
     this.reserve(HEADER_BYTES_MAX + reservedBytes);
+    // The byte length is known only after writing, so the header format is chosen for the longest possible text.
     const headerBytes = reservedBytes < 32 ? 1 : reservedBytes < 0x100 ? 2 : reservedBytes < 0x10000 ? 3 : 5;
     const length = this.slab.write(text, this.at + headerBytes, reservedBytes, 'utf8');
     if (headerBytes === 1) this.slab[this.at] = 0xa0 | length;
@@ -133,7 +137,7 @@ export class MsgpackWriter {
     }
   }
 
-  /** Writes the first byte of a value, and a number of two or four bytes. */
+  /** Writes the format byte `type16` and `value` in two bytes or, if it does not fit, `type32` and four bytes. */
   private header(type16: number, type32: number, value: number): void {
     const slab = this.slab;
     let at = this.at;
@@ -152,6 +156,7 @@ export class MsgpackWriter {
     if (this.at + bytes > this.slab.length) this.grow(bytes);
   }
 
+  /** Moves the unfinished message to a new slab with room for `bytes` more. Earlier views keep the old slab. */
   private grow(bytes: number): void {
     const written = this.at - this.start;
     const needed = written + bytes;

@@ -1,6 +1,9 @@
 /**
  * Codecs for messages outside the hot path, such as handshakes and reports, based on @msgpack/msgpack. Unauthenticated
  * peers may send them, so lengths are limited, and the decoded value must match a pattern.
+ *
+ * A pattern is a schema written as an example value. `{ clusterId: ID, port: 65535, names: [''] }` describes an
+ * identifier, an integer from 0 to 65535, and a list of strings. Objects are encoded as arrays, without field names.
  */
 import { decodeMulti, encode } from '@msgpack/msgpack';
 import { isUtf8 } from 'node:buffer';
@@ -20,9 +23,9 @@ const ITEMS_MAX = 2 * MEMBERS_MAX;
 const ITEM_BYTES = 64;
 
 /**
- * Returns a codec for the fields of `pattern`, a schema written as an example value. Fields are encoded in its order.
- * In the pattern, a number is the maximum allowed, other values are examples of their types, and a list has one item.
- * Longer text and longer lists are truncated on encoding.
+ * Returns a codec for the fields of `pattern`, which are encoded in the pattern's order. In the pattern, a number is
+ * the maximum allowed, '' stands for text, a boolean for any boolean, and a list has one item that describes all its
+ * items. Encoding truncates text to `textBytesMax`, and lists to ITEMS_MAX. `what` names the value in errors.
  */
 export function packed<T extends object>(what: string, textBytesMax: number, pattern: T): Codec<T> {
   const width = Object.keys(pattern).length;
@@ -35,6 +38,7 @@ export function packed<T extends object>(what: string, textBytesMax: number, pat
       // Drop the bytes that cannot belong to a valid value before the library parses them.
       const bytes = reader.takeValues(width, what).subarray(0, ITEMS_MAX * (textBytesMax + ITEM_BYTES));
       try {
+        // Decode twice: once with strings left as bytes, so that fromPlain() can check that they are valid UTF-8.
         const raw = decodeMulti(bytes, {
           ...limits,
           rawStrings: true,
@@ -71,13 +75,15 @@ function toPlain(value: unknown, pattern: unknown, textBytesMax: number): unknow
       toPlain(Reflect.get(value as object, name), fieldPattern, textBytesMax),
     );
   if (typeof value !== 'string') return value;
+  // The only string patterns other than '' are ID and ID_OR_NONE.
   if (pattern !== '') return Buffer.from(value, 'hex');
   const truncated = Buffer.alloc(textBytesMax);
   return truncated.toString('utf8', 0, new TextEncoder().encodeInto(value, truncated).written);
 }
 
 /**
- * The inverse conversion. `raw` has strings as bytes, because the library decodes invalid UTF-8 as some other text.
+ * The inverse of toPlain(). `raw` is the same value as `plain` with its strings as bytes. It is needed because the
+ * library silently decodes invalid UTF-8 as some other text.
  * @throws Error if `plain` does not match the pattern
  */
 function fromPlain(plain: unknown, raw: unknown, pattern: unknown): unknown {

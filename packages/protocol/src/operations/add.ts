@@ -1,4 +1,7 @@
-/** The add operation: atomically increments the integer stored under a key. */
+/**
+ * The `add` operation of a transaction: atomically increments the integer stored under a key. This file describes its
+ * wire format (`number` is a type number), permissions, JSON form and client builder; see operation.ts.
+ */
 import { type Bytes, ownedBytes, toInt64 } from './arguments.js';
 import { keyCodec } from '../commands/command-fields.js';
 import { int64 } from '../commands/int64.js';

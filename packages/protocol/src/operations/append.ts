@@ -1,4 +1,7 @@
-/** The append operation: adds an entry to a journal. */
+/**
+ * The `append` operation of a transaction: adds an entry to a journal, an application's append-only log. This file
+ * describes its wire format (`number` is a type number), permissions, JSON form and client builder; see operation.ts.
+ */
 import { type Bytes, ownedBytes } from './arguments.js';
 import { valueCodec } from '../commands/command-fields.js';
 import { JOURNALS_VERSION } from '../cluster-version.js';
@@ -45,7 +48,7 @@ export const append = {
     },
   },
   build: {
-    /** Adds an entry to a journal. A branch may have several of these for one journal. */
+    /** Adds an entry to a journal. One transaction may append to the same journal several times. */
     append: (journal: string, value: Bytes): Append => {
       checkJournalName(journal);
       return { type: 'append', journal, value: ownedBytes(value, 'value') };

@@ -1,6 +1,6 @@
 /**
- * Pure functions that validate and convert API arguments: keys and values as text or bytes, ranges, options and
- * numbers.
+ * Validates and converts the arguments that applications pass to the client API: keys and values as text or bytes,
+ * ranges, options and numbers. No I/O.
  */
 import { isUint8Array } from 'node:util/types';
 import type { LeaseId } from '../commands/base-types.js';
@@ -26,7 +26,7 @@ export interface KeyRange {
   readonly to: Uint8Array;
 }
 
-/** Options that do not restrict what a call does, so that calls can share them. */
+/** Options that are harmless to ignore. Every call accepts them, so an application can reuse one options object. */
 const SHARED_OPTIONS: ReadonlySet<string> = new Set([
   'timeoutMs',
   'signal',
@@ -66,14 +66,14 @@ export class InvalidOptionError extends KvdError {}
 export const RANGE_OPTIONS: readonly string[] = ['prefix', 'from', 'to'];
 
 /**
- * Rejects options that a call would silently ignore although they matter: conditions and bounds that are not in the
- * given list, and unknown names, which may be misspellings. Undefined and false count as not set, except for
- * `ifUnchanged`.
+ * Rejects options that a call would silently ignore although they matter: conditions and bounds that are not in
+ * `supported`, and unknown names, which may be misspellings. An unsupported option that is undefined or false counts as
+ * not set, except for `ifUnchanged`, which is rejected whatever its value.
  *
  * @throws KvdError KVD_BAD_REQUEST
  */
 export function checkOptions(options: unknown, supported: readonly string[] = []): void {
-  // Array.map() passes a number in this position.
+  // In a call such as `keys.map(op.get)`, map() passes an index and an array where options would be.
   if (typeof options !== 'object' || Array.isArray(options)) return;
   for (const name in options) {
     if (SHARED_OPTIONS.has(name)) continue;
@@ -125,7 +125,7 @@ export function toRange(options: RangeOptions): KeyRange {
   const end = prefixEnd(prefix);
   const from = copyBytes(toBytes(options.from ?? '', "bound 'from'"));
   const to = copyBytes(toBytes(options.to ?? '', "bound 'to'"));
-  // A replica would close the connection on longer ones.
+  // Check here, because a replica would close the connection on receiving a longer bound.
   checkBound('prefix', prefix, KEY_BYTES_MAX);
   checkBound('from', from, KEY_BYTES_MAX);
   checkBound('to', to, RANGE_END_BYTES_MAX);
@@ -134,7 +134,7 @@ export function toRange(options: RangeOptions): KeyRange {
 
 const NO_RANGE = "deleteRange needs prefix, from or to; { prefix: '' } means every key";
 
-/** The range of a deletion. A bound that is missing by mistake must not make it larger. */
+/** Like toRange(), but stricter: a bound that is missing by mistake must not cause more keys to be deleted. */
 export function toDeleteRange(range: RangeOptions): KeyRange {
   checkOptions(range, RANGE_OPTIONS);
   const { prefix, from, to } = range;
@@ -157,7 +157,7 @@ export function checkLease(lease: LeaseId): LeaseId {
   throw bad(`lease: ${lease} is not a valid lease id`);
 }
 
-/** Does the put keep the lease of its key? */
+/** Validates a put's `keepLease` option, and returns whether the key stays attached to its current lease. */
 export function checkKeepLease(keepLease: boolean | undefined, lease: LeaseId | undefined): boolean {
   if (keepLease !== undefined && typeof keepLease !== 'boolean')
     throw bad(`keepLease: ${String(keepLease)} is neither true nor false`);
@@ -169,6 +169,7 @@ function checkBound(name: string, { length }: Uint8Array, max: number): void {
   if (length > max) throw new KvdError('KVD_TOO_LARGE', `${name}: ${length} bytes, at most ${max} allowed`);
 }
 
+/** The lower of two range ends, where empty means no upper bound. */
 function minUpperBound(a: Uint8Array, b: Uint8Array): Uint8Array {
   if (a.length === 0) return b;
   if (b.length === 0) return a;

@@ -1,4 +1,7 @@
-/** The delete-range operation: deletes all keys of a range. */
+/**
+ * The `delete-range` operation of a transaction. This file describes its wire format (`number` is a type number),
+ * permissions, JSON forms and client builders; see operation.ts.
+ */
 import { type Bytes, type RangeOptions, toBytes, toDeleteRange, toRange } from './arguments.js';
 import { boundedBytes } from '../commands/command-fields.js';
 import { readPrefix, readRange } from '../json/txn-fields.js';

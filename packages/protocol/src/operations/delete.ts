@@ -1,4 +1,7 @@
-/** The delete operation: deletes a key. */
+/**
+ * The `delete` operation of a transaction. This file describes its wire format (`number` is a type number),
+ * permissions, JSON form and client builder; see operation.ts.
+ */
 import { type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec } from '../commands/command-fields.js';
 import { readKey } from '../json/txn-fields.js';

@@ -1,5 +1,7 @@
 /**
- * Rejects transaction branches that write a key twice, because a revision has only one version of each key.
+ * Rejects a transaction branch (its list of operations for success, or for failure) that writes a key twice, because a
+ * revision has only one version of each key. The keys that an operation writes are taken from the write permissions
+ * that it requires.
  *
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
  * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
@@ -26,8 +28,8 @@ interface WriteSet {
   readonly keys: readonly string[];
   readonly ranges: readonly TextRange[];
   /**
-   * Prefixes under which the state machine generates keys. Only the state machine can determine whether another
-   * operation refers to one of those keys.
+   * Ranges in which the state machine will generate keys, as for a journal append. A range deletion must not overlap
+   * them. Whether a single key collides with a generated key can only be checked later, by the state machine.
    */
   readonly generatedKeyRanges: readonly TextRange[];
 }
@@ -61,7 +63,8 @@ export function rangesWritten(branch: readonly TxnOperation[]): number {
 }
 
 /**
- * Rejects operations that would write a key twice in any state, and branches with too many ranges.
+ * Rejects a branch whose writes overlap, whether or not the keys exist, or that has more than `rangesMax` range
+ * deletions.
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
 export function checkDisjoint(branch: readonly TxnOperation[], rangesMax: number): void {
@@ -77,6 +80,7 @@ export function checkDisjoint(branch: readonly TxnOperation[], rangesMax: number
   if (ranges.length === 0) return;
   const inOrder = keys.toSorted();
   ranges.forEach((range, i) => {
+    // The range contains a written key exactly if it contains the first such key at or after its start.
     const next = inOrder[lowerBound(inOrder, range.from)];
     const isHit = next !== undefined && (range.to === '' || next < range.to);
     const others = [...ranges.slice(0, i), ...generatedKeyRanges];

@@ -1,5 +1,7 @@
 /**
- * The enqueue operation: adds a job to a queue.
+ * The `enqueue` operation of a transaction: adds a job to a queue. This file describes its wire formats (`number` is a
+ * type number), permissions, JSON form and client builder; see operation.ts. There are two wire formats, because some
+ * options were added later: a job without them uses the older format, which older clusters also accept.
  *
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
  * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
@@ -23,7 +25,7 @@ import { JOB_PRIORITY_MAX, queuePrefix } from '../queue/queues.js';
 import { newKeyPermission } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
-/** The job options that the first version of queues did not have. 0 means not set. */
+/** The options that only the newer wire format has; EnqueueOptions explains them. 0 means not set. */
 export interface ExtendedJobOptions {
   readonly priority: number;
   /** The job may not begin before this time, in ms since 1970. */
@@ -44,7 +46,7 @@ export interface Enqueue {
   readonly delayMs: number;
   readonly attempts: number;
   readonly backoffMs: number;
-  /** Absent if none of these options is set, so that the older encoding can be used. */
+  /** The extended options. Absent if none of them is set, so that the older wire format can be used. */
   readonly terms?: ExtendedJobOptions;
 }
 
@@ -127,6 +129,7 @@ function checkPriority(number: number): number {
   throw bad(`priority: ${number} is not a whole number from -${JOB_PRIORITY_MAX} to ${JOB_PRIORITY_MAX}`);
 }
 
+/** The fields that both wire formats have, in wire order. */
 const plain = {
   queue: nameCodec('queue'),
   data: boundedBytes('data of a job', JOB_DATA_BYTES_MAX),
@@ -180,6 +183,7 @@ function readPriority(fields: JsonObject): number {
   return number as number;
 }
 
+/** Reads the JSON field `name`, which must be a non-empty string, such as a queue name or a job id. */
 export function readName(fields: JsonObject, name: string): string {
   const text = fields.take(name);
   return typeof text === 'string' && text !== ''

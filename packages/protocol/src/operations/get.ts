@@ -1,4 +1,7 @@
-/** The get operation: reads a key within a transaction. */
+/**
+ * The `get` operation, which reads a key within a transaction. This file describes its wire format (`number` is a type
+ * number), permissions, JSON form and client builder; see operation.ts.
+ */
 import { type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec } from '../commands/command-fields.js';
 import type { Entry } from '../commands/base-types.js';
@@ -9,7 +12,7 @@ import { optional } from '../msgpack/codec.js';
 import { readPermission } from '../auth/required-permission.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
-/** Reads a key. Sees what the operations before it in the branch did. */
+/** Reads a key. Sees the effects of the earlier operations of its transaction. */
 export interface Get {
   readonly type: 'get';
   readonly key: Uint8Array;

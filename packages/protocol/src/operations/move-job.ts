@@ -1,6 +1,7 @@
 /**
- * The move-job operation: completes or fails a job, or returns it to the queue (JOBS.md). To remove a job from its
- * queue instead, delete its key `job/ID`.
+ * The `move-job` operation of a transaction: completes or fails a job, or returns it to its queue (JOBS.md). To remove
+ * a job instead, delete its key `kvd/queue/NAME/job/ID`. This file describes the operation's wire format (`number` is a
+ * type number), permissions, JSON form and client builder; see operation.ts.
  */
 import { boundedBytes } from '../commands/command-fields.js';
 import { JOBS_VERSION } from '../cluster-version.js';
@@ -20,11 +21,12 @@ import type { OperationDescription, ResultDescription } from './operation.js';
 export type JobState = 'waiting' | 'delayed' | 'running' | 'failed' | 'done';
 
 /**
- * `waiting`: the job may start immediately, and a failed job gets all its attempts again. `delayed`: an attempt has
- * failed, and the next one starts after a delay.
+ * The states that a job can be moved to. `waiting`: the job may start immediately, and a failed job gets all its
+ * attempts again. `delayed`: an attempt has failed, and the next one starts after a delay.
  */
 export type JobTarget = Exclude<JobState, 'running'>;
 
+// A state's index is its number on the wire. '' marks an unused number.
 const STATES = ['', 'waiting', 'delayed', 'running', 'failed', 'done'] as const;
 const TARGETS = ['', 'waiting', 'delayed', 'failed', 'done'] as const;
 
@@ -40,15 +42,15 @@ export interface MoveJob extends Required<Omit<MoveJobOptions, 'value'>> {
 
 export interface MoveJobOptions {
   /**
-   * Moves the job only if it is running with this claim: the `modRevision` of its key `running`. Default:
-   * unconditional.
+   * Moves the job only if it is still running under this claim. A claim identifies one dispatch of the job to a worker:
+   * it is the `modRevision` of the job's key `running/ID`. Default: unconditional.
    */
   readonly claim?: number;
-  /** With `delayed`, and with `waiting` from cluster version 7 on: the delay in ms. */
+  /** The delay in ms, when moving to `delayed`. In clusters of version 7 or later, also when moving to `waiting`. */
   readonly delayMs?: number;
   /** With `done`: how long the job and its id are retained, in ms. */
   readonly keepMs?: number;
-  /** JSON: what the last attempt threw, or the result. Undefined: none. */
+  /** The job's result when moving to `done`; otherwise the error of the last attempt. Any JSON value. Default: none. */
   readonly value?: unknown;
 }
 

@@ -1,6 +1,7 @@
 /**
- * The descriptor of one transaction operation. All code that must handle every operation is driven by it: codecs,
- * cluster versions, authorization, validation, JSON, kvctl and the client. The operations themselves are implemented in
+ * The descriptor of one type of transaction operation, such as put or enqueue. Each operation has a file in this folder
+ * that exports an OperationDescription. The descriptors drive all code that must handle every operation: codecs,
+ * cluster version checks, authorization, validation, JSON, kvctl and the client. The operations are executed in
  * packages/state/src/kv/txn.ts.
  */
 import type { JsonFields } from '../json/entry-json.js';
@@ -12,28 +13,29 @@ interface Tagged {
   readonly type: string;
 }
 
-/** Fields by their names, in the order in which they are written, or a codec. */
+/** A codec for each field, in wire order, or one handwritten codec for all fields. */
 type Table<T extends Tagged> = Fields<Omit<T, 'type'>> | Codec<T>;
 
 /** One binary encoding of an operation: an array of its type number and its fields. */
 export interface OperationEncoding<Op extends Tagged> {
   /** The number never changes: it is in the logs of running clusters. */
   readonly number: number;
-  /** Only commands of this cluster version or higher may contain this encoding (cluster-version.ts). */
+  /** The lowest cluster version (the feature level that all members support) that allows this encoding. */
   readonly clusterVersion: number;
   /** The field codecs reject invalid values, on both encoding and decoding. */
   readonly fields: Table<Op>;
-  /** Selects the operations that use this encoding. If absent, all remaining ones. */
+  /** Whether an operation uses this encoding. If absent, every operation that no earlier encoding matched does. */
   readonly matches?: (operation: Op) => boolean;
 }
 
-/** What an operation returns. Operations may share one. */
+/** Describes the result of an operation. Several operations may share one result type. */
 export interface ResultDescription<Result extends Tagged> {
   readonly type: Result['type'];
   /** The number never changes: results are kept on disk. */
   readonly number: number;
   readonly fields: Table<Result>;
   readonly json: (result: Result) => JsonFields;
+  /** Whether the operation changed any key, judging by its result. */
   readonly hasChanged: (result: Result) => boolean;
   /** About how many bytes the result takes, if it may be long. */
   readonly bytesHint?: (result: Result) => number;
@@ -48,11 +50,8 @@ export interface OperationDescription<Op extends Tagged, Result extends Tagged> 
    */
   readonly requiredPermissions: (operation: Op) => readonly RequiredPermission[];
   readonly result: ResultDescription<Result>;
-  /** Its names in JSON, each with the function that parses its fields. */
+  /** The operation's names in a JSON transaction, such as `deletePrefix`, each with the parser for its fields. */
   readonly json: Readonly<Record<string, (fields: JsonObject) => Op>>;
-  /**
-   * Its names in `op` of @kvd/client, each with the function that builds the operation from the application's
-   * arguments.
-   */
+  /** The builders that @kvd/client exports on its `op` object, such as `op.put(key, value)`. */
   readonly build: Readonly<Record<string, (...args: never[]) => Op>>;
 }

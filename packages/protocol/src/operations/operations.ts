@@ -2,6 +2,10 @@
  * The registry of transaction operations. To add one, describe it in its own file and list it in `Operations` and
  * `DESCRIPTIONS`. The type checker then points out every place that must implement it.
  *
+ * The descriptions (operation.ts) yield the binary codecs, the JSON parsers and the client's `op` builders. An
+ * operation may have several encodings, each allowed from some cluster version (the feature level that all members
+ * support) on. A "branch" is a transaction's list of operations for success, or for failure.
+ *
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
  * agree on those messages byte for byte, including the field names in them, so they must not be reworded.
  */
@@ -154,7 +158,7 @@ export function requiredPermissionsOfOperation(operation: TxnOperation): readonl
   return descriptionOf(operation).requiredPermissions(operation);
 }
 
-/** Result of one operation of a transaction. */
+/** The JSON form of the result of one operation. */
 export function txnOperationJson(result: TxnOperationResult): JsonFields {
   return resultOf(result).json(result);
 }
@@ -175,6 +179,7 @@ export const OPERATION_READERS: ReadonlyMap<string, (fields: JsonObject) => TxnO
 );
 
 type Builders = (typeof DESCRIPTIONS)[keyof Operations]['build'];
+/** Turns `A | B` into `A & B`, to merge the `build` objects of all operations into the type of `op`. */
 type UnionToIntersection<Union> = (Union extends unknown ? (each: Union) => void : never) extends (
   all: infer All,
 ) => void
@@ -190,12 +195,13 @@ export const op = Object.fromEntries(
     name,
     (...args: never[]) => {
       try {
-        // The caller may have passed a condition to an operation that takes no options.
+        // Check the argument after the builder's last parameter. In `op.delete(key, { ifUnchanged })`, the condition
+        // would otherwise be ignored silently.
         checkOptions(args[build.length]);
         return build(...args);
       } catch (error) {
         if (!(error instanceof InvalidOptionError)) throw error;
-        // Defer the error until the transaction is committed, where applications expect it.
+        // Applications expect the error when they commit the transaction, so return an operation that throws when read.
         return {
           get type(): never {
             throw error;

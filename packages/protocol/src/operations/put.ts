@@ -1,4 +1,8 @@
-/** The put operation: stores a value under a key. */
+/**
+ * The `put` operation of a transaction. This file describes its wire formats (`number` is a type number), permissions,
+ * JSON form and client builder; see operation.ts. There are three wire formats: the original, and two that later
+ * cluster versions added for `keepLease` and for `keeps`. The last argument of each `codec()` is its number of fields.
+ */
 import { checkKeepLease, checkLease, checkOptions, type Bytes, ownedBytes } from './arguments.js';
 import { keyCodec, valueCodec } from '../commands/command-fields.js';
 import { ETCD_COMPAT_VERSION } from '../cluster-version.js';
@@ -18,7 +22,8 @@ export interface Put {
   readonly lease: LeaseId;
   readonly keepLease?: true;
   /**
-   * If set, the key must exist (KVD_NOT_FOUND), and keeps its value or lease as specified. Only etcd clients use this.
+   * etcd's `ignore_value` and `ignore_lease`: which of the two the key keeps unchanged. If set, the key must exist
+   * (KVD_NOT_FOUND). Only etcd clients use this.
    */
   readonly keeps?: KeptFields;
 }

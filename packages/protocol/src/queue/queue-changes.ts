@@ -1,4 +1,10 @@
-/** The keys of a queue, and the transactions with which the client and the HTTP API manage it (JOBS.md). Pure. */
+/**
+ * Builds the transactions with which the client and the HTTP API manage a job queue: cancel, retry, pause, rate limit,
+ * schedules (JOBS.md). The caller commits them. No I/O.
+ *
+ * A queue is a set of ordinary keys under `kvd/queue/NAME/`. Job 7 has its data and options in `job/7`, and further
+ * keys, such as `running/7` or `failed/7`, give its state. Deleting `job/7` removes the job from the queue.
+ */
 import type { Compare } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
 import { KvdError } from '../errors.js';
@@ -13,7 +19,7 @@ import { checkOptionNames } from '../text/option-names.js';
 /** The options of the jobs that a schedule adds. */
 export type ScheduleOptions = Omit<EnqueueOptions, 'id' | 'delayMs' | 'startMs'>;
 
-/** The state transition with which a worker ends its hold on a job. */
+/** The state that a worker moves a job to when an attempt ends, with the options of that move. */
 export interface JobTransition extends MoveJobOptions {
   readonly to: JobTarget;
 }
@@ -43,6 +49,7 @@ export function afterFailure(
   return {
     to: 'delayed',
     value,
+    // A backoff of 0 stays 0. Multiplying would give NaN once the power overflows to Infinity.
     delayMs: backoffMs && Math.min(backoffMs * 2 ** (attempt - 1), BACKOFF_MS_MAX),
   };
 }
@@ -54,8 +61,13 @@ export function cancellationReason(reason = ''): string {
 
 /**
  * The segment of a key after the queue's prefix. These names are stored; JOBS.md, "Keys", explains each. The less
- * obvious ones: `later` holds delayed jobs, `tries` counts attempts, `notes` holds progress, `scheduled` holds a
- * schedule's job data, and `said` a schedule as it was declared.
+ * obvious ones:
+ * - `ready`, `later`: the positions of waiting jobs, and of delayed jobs.
+ * - `tries`, `notes`: a job's count of unsuccessful attempts, and its progress.
+ * - `started`, `offline`: the latest job that a worker has started, and a marker that its connection has closed.
+ * - `schedule`: a schedule's definition, to which the leader adds the time of the next run.
+ * - `said`: the same definition exactly as the application declared it, to detect whether it has changed.
+ * - `scheduled`: the data of the jobs that a schedule adds.
  */
 type QueueKeyKind =
   | 'job'
@@ -74,12 +86,14 @@ type QueueKeyKind =
   | 'scheduled'
   | 'said';
 
+/** A transaction that applies the operations if all `compares` hold, and otherwise does nothing. */
 const txn = (compares: readonly Compare[], ...success: readonly TxnOperation[]): TxnParts => ({
   compares,
   success,
   failure: [],
 });
 
+/** The key names of one queue, and the transactions on those keys. */
 export class QueueKeys {
   readonly prefix: string;
 
@@ -93,7 +107,7 @@ export class QueueKeys {
     return `${this.prefix}${kind}/${id}`;
   }
 
-  /** The prefix of the keys of a job's steps. */
+  /** The prefix of the keys of a job's steps. A step is a named, saved result of one part of the job's work. */
   steps(id: string): string {
     return this.prefix + stepsPrefix(id);
   }
@@ -113,7 +127,10 @@ export class QueueKeys {
     return txn([this.has('job', id), this.has('done', id, false)], ...this.deletes(id, 'job'));
   }
 
-  /** Deletes a failed job. Also works below cluster version 6. */
+  /**
+   * Deletes a failed job. It deletes each of the job's keys explicitly, so it also works in clusters older than version
+   * 6.
+   */
   removeFailed(id: string): TxnParts {
     return txn([this.has('failed', id)], ...this.deletes(id, 'failed', 'tries', 'job'));
   }
@@ -127,7 +144,7 @@ export class QueueKeys {
     return txn([this.has('failed', id)], op.moveJob(this.queue, id, 'waiting'));
   }
 
-  /** Applies the operations if the job is still running with this claim (the revision of its dispatch). */
+  /** Applies the operations if the job is still running under `claim`, the revision at which it was dispatched. */
   ifClaimed(id: string, claim: number, ...operations: readonly TxnOperation[]): TxnParts {
     const key = Buffer.from(this.keyOf('running', id));
     return txn([{ key, target: 'mod-revision', comparison: '=', number: claim }], ...operations);
@@ -138,6 +155,7 @@ export class QueueKeys {
     return txn([], isPaused ? op.put(key, '') : op.delete(key));
   }
 
+  /** Sets the queue's rate limit. Null removes it. */
   limit(limit: QueueLimit | null): TxnParts {
     const key = `${this.prefix}limit`;
     if (limit === null) return txn([], op.delete(key));
@@ -165,13 +183,15 @@ export class QueueKeys {
     const [unknown] = Object.keys(others);
     if (unknown !== undefined)
       throw new KvdError('KVD_BAD_REQUEST', `the jobs of a schedule have no option '${unknown}'`);
-    // Rejects data and options that would not be valid for a job.
+    // Called only to validate: op.enqueue() throws if the data, the options or either id is not valid for a job.
     for (const each of [id, scheduledJobId(id, 0)]) op.enqueue(this.queue, data, { ...options, id: each });
     const jobOptions = { attempts, backoffMs, priority, attemptTimeoutMs, keepMs: keepMs || undefined };
     const record = JSON.stringify({ ...checkTimetable(timetable, nowMs), ...jobOptions });
     const declared = op.put(this.keyOf('said', id), record);
     const putData = op.put(this.keyOf('scheduled', id), writeJson(data, 'data'));
     return {
+      // If the schedule exists and was declared identically, update only the job data. Otherwise rewrite all three
+      // keys, which discards the stored time of the next run.
       compares: [
         this.has('schedule', id),
         { key: declared.key, target: 'value', comparison: '=', value: declared.value },
@@ -182,8 +202,9 @@ export class QueueKeys {
   }
 
   /**
-   * Commit this before `schedule()`, which then starts an ended schedule afresh although it is declared as before.
-   * `stored` is the value of the schedule's key. Null: the schedule has not ended, so there is nothing to commit.
+   * A schedule ends when the leader finds no further run, and declaring it again unchanged would leave it ended. This
+   * transaction deletes its `said` key, so that a following `schedule()` treats it as changed and restarts it. `stored`
+   * is the current value of `schedule/ID`. Returns null if the schedule has not ended.
    */
   reopenSchedule(id: string, stored: string | undefined): TxnParts | null {
     if (stored === undefined || !hasScheduleEnded(stored)) return null;
@@ -198,10 +219,12 @@ export class QueueKeys {
     return txn([this.has('schedule', id)], ...this.deletes(id, 'schedule', 'scheduled', 'said'));
   }
 
+  /** The operations that delete the key `KIND/ID` for each of the kinds. */
   deletes(id: string, ...kinds: readonly QueueKeyKind[]): readonly TxnOperation[] {
     return kinds.map((kind) => op.delete(this.keyOf(kind, id)));
   }
 
+  /** The condition that the key `KIND/ID` exists or, with `exists` false, that it does not. */
   private has(kind: QueueKeyKind, id: string, exists = true): Compare {
     return { key: Buffer.from(this.keyOf(kind, id)), target: 'exists', exists };
   }

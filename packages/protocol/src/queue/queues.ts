@@ -1,8 +1,12 @@
-/** The key layout and records of a job queue (JOBS.md, "Keys"). Jobs are stored as ordinary keys. */
+/**
+ * The key layout and records of a job queue (JOBS.md, "Keys"). A queue is a set of ordinary keys under
+ * `kvd/queue/NAME/`. `job/ID` holds a job's data and options. While the job waits, a key under `ready/` or `later/`
+ * holds its id, and those keys sort in the order in which jobs start.
+ */
 import { checkName, sortableDigits } from '../journal/journals.js';
 import { JOB_DELAY_MS_MAX } from '../limits.js';
 
-/** A job as it is stored. */
+/** The JSON value of the key `job/ID`. */
 export interface JobRecord {
   readonly data: unknown;
   /** The maximum number of attempts before the job is marked as failed. */
@@ -13,7 +17,7 @@ export interface JobRecord {
   readonly attemptTimeoutMs?: number;
   /** How long the job and its id are retained after it has finished. */
   readonly keepMs?: number;
-  /** Missing below JOBS_VERSION. */
+  /** When the job was added, in ms since 1970. Missing if the cluster was older than JOBS_VERSION then. */
   readonly addedMs?: number;
 }
 
@@ -39,6 +43,7 @@ export function hasValidOptions({
   attemptTimeoutMs = 0,
   keepMs = 0,
 }: Partial<JobRecord>): boolean {
+  // The default of -1 makes a missing `backoffMs` invalid.
   const isDuration = (ms = -1): boolean => Number.isInteger(ms) && ms >= 0 && ms <= JOB_DELAY_MS_MAX;
   return (
     Number.isSafeInteger(attempts) && [backoffMs, attemptTimeoutMs, keepMs].every((ms) => isDuration(ms))
@@ -51,7 +56,10 @@ export interface QueueLimit {
   readonly perMs: number;
 }
 
-/** The value of `next` in the response to a worker's long poll, if the worker's key no longer exists. */
+/**
+ * A worker long-polls for jobs. If its key `worker/ID` no longer exists, as after its lease has expired, the response
+ * has this value in place of the page cursor `next`.
+ */
 export const WORKER_GONE = 'gone';
 
 /** Priorities range from the negative of this value to this value. */
@@ -66,7 +74,11 @@ export function queuePrefix(name: string): string {
   return `kvd/queue/${name}/`;
 }
 
-/** The sort key of a job in its queue: a higher priority comes first, then the lower sequence number. */
+/**
+ * The sort key of a job in its queue: a higher priority comes first, then the lower sequence `number`. In ASCII, `+`
+ * sorts before the digits and `:` after them. Priority 5 gives `+999994-NUMBER`, priority 0 just `NUMBER`, and priority
+ * -5 `:000005-NUMBER`.
+ */
 export function jobOrder(number: number, priority = 0): string {
   const digits = sortableDigits(number);
   if (priority === 0) return digits;
@@ -75,16 +87,16 @@ export function jobOrder(number: number, priority = 0): string {
 }
 
 /**
- * The key that holds a job's position in the queue, relative to the queue's prefix. `dueMs` 0: the job may start
- * immediately.
+ * The key that holds a job's position in the queue, relative to the queue's prefix. `order` comes from jobOrder().
+ * `dueMs` is the earliest start in ms since 1970, or 0 if the job may start immediately.
  */
 export function jobPositionKey(order: string, dueMs: number): string {
   return dueMs === 0 ? `ready/${order}` : `later/${sortableDigits(dueMs)}-${order}`;
 }
 
 /**
- * The prefix of a job's steps, relative to the queue's prefix. Slashes in the id are escaped, so that no job's prefix
- * contains another job's steps.
+ * The prefix of a job's steps (the saved results of parts of its work), relative to the queue's prefix. Slashes in the
+ * id are escaped, so that no job's prefix contains another job's steps.
  */
 export function stepsPrefix(id: string): string {
   return `step/${id.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;

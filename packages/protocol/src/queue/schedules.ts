@@ -1,6 +1,10 @@
 /**
- * Validates schedules and computes their next run. The leader's result is authoritative, because runtimes support
- * different time zones.
+ * Validates schedules, which add jobs to a queue repeatedly (like BullMQ's job schedulers), and computes their next
+ * run. Only the next run that the leader computes counts, because JavaScript runtimes differ in the time zones they
+ * know.
+ *
+ * A schedule is stored as JSON in its queue's key `schedule/ID`. The leader adds `nextMs` there: the time of the next
+ * run, or null if there is none and the schedule has ended.
  */
 import { CronDate } from 'croner';
 import { nextLocalTime } from '../cron/calendar.js';
@@ -52,7 +56,7 @@ export const nextTime: NextTime = ({ cron, timeZone }, afterMs) => {
   return Number.isFinite(atMs) && atMs > afterMs ? { kind: 'at', atMs } : { kind: 'never' };
 };
 
-/** In ms since 1970. NaN: the text is not a date. */
+/** The time of a one-time schedule such as `2040-01-31T07:00:00`, in ms since 1970. NaN: the text is not a date. */
 function instantOfDate(text: string, zone: TimeZone): number {
   try {
     return new CronDate(text, zone.name).getTime();
@@ -62,8 +66,8 @@ function instantOfDate(text: string, zone: TimeZone): number {
 }
 
 /**
- * Validates a timetable, and returns its fields in a fixed order.
- * @throws KvdError KVD_BAD_REQUEST: it would add no job after `nowMs`
+ * Validates a timetable. Returns its fields in a fixed order, so that equal timetables give equal JSON.
+ * @throws KvdError KVD_BAD_REQUEST: it is invalid, or would add no job after `nowMs`
  */
 export function checkTimetable(timetable: Timetable, nowMs: number): Timetable {
   const { cron, timeZone, everyMs, ...others }: Partial<CronSchedule & { readonly everyMs: number }> =
@@ -91,6 +95,7 @@ function checkCronSchedule(schedule: CronSchedule, nowMs: number): void {
     throw bad(`invalid cron expression ${quoted(cron)}: ${noRunReason(cron, zone, nowMs)}`);
 }
 
+/** Explains, for an error message, why a cron expression has no run after `nowMs`. */
 function noRunReason(cron: string, zone: TimeZone, nowMs: number): string {
   const expression = parseCron(cron);
   switch (expression.kind) {
@@ -112,8 +117,9 @@ function noRunReason(cron: string, zone: TimeZone, nowMs: number): string {
 }
 
 /**
- * Rejects an ambiguous abbreviation, unless the schedule is already stored with it: an application that declares its
- * schedules at every start must still be able to start. `stored` is the value of the schedule's key, if it has one.
+ * Rejects an ambiguous time zone abbreviation such as BST, unless the schedule is already stored with it: an
+ * application that declares its schedules at every start must still be able to start. `stored` is the value of
+ * `schedule/ID`, if that key exists.
  *
  * @throws KvdError KVD_BAD_REQUEST
  */
@@ -142,8 +148,9 @@ export function scheduledJobId(schedule: string, atMs: number): string {
 }
 
 /**
- * The JSON form of a schedule, in one line. `record` and `data` are the values of its keys. What is not valid JSON in
- * them, because it was written by hand, is left out.
+ * The JSON form of a schedule, in one line. `record` is the value of `schedule/ID`, and `data` the data of its jobs.
+ * Any client may overwrite these keys, so malformed fields are left out. `skipped` says why the latest run added no
+ * job.
  */
 export function scheduleJson(id: string, record: string, data = 'null'): string {
   const members = jsonMembers(record);

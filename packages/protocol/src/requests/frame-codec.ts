@@ -1,6 +1,6 @@
 /**
- * The wire format between a client and a replica. A WebSocket message contains one or more items, each a MessagePack
- * array. Type numbers never change.
+ * The wire format between a client and a replica. A frame (one WebSocket message) contains one or more items, each a
+ * MessagePack array that begins with a type number. Type numbers never change.
  *
  * Client to replica:
  *
@@ -52,11 +52,11 @@ const REQUEST = 2;
 const WATCH = 3;
 const UNWATCH = 4;
 
-/** A later version may add fields to its hello. */
+/** The maximum array length of any item. It is generous, because a later protocol version may extend its hello. */
 const HELLO_FIELDS_MAX = 15;
 const OVERHEAD_BYTES = 64;
 
-/** The first frame of a client's connection. */
+/** The first item that a client sends on a connection. */
 export interface ClientHello {
   readonly type: 'client-hello';
   readonly protocolVersion: number;
@@ -77,7 +77,10 @@ export interface Welcome {
   readonly members: readonly { readonly id: ReplicaId; readonly address: string }[];
 }
 
-/** The fields after the protocol version. */
+/**
+ * The fields of a hello and of a welcome after the protocol version. The last argument of packed() is a schema written
+ * as an example: a number is the maximum allowed, and '' stands for text.
+ */
 const clientHello = packed('client-hello', CLIENT_NAME_BYTES_MAX, { clusterId: ID_OR_NONE, name: '' });
 const welcomeFields = packed<Omit<Welcome, 'type' | 'protocolVersion'>>('welcome', ADDRESS_BYTES_MAX, {
   clusterId: ID_OR_NONE,
@@ -109,6 +112,7 @@ export interface ServerFrameHandler {
   onWatchMessage(watchId: number, message: WatchMessage): void;
 }
 
+/** `true` omits the fields that only replicas exchange, which clients of earlier releases would reject. */
 const writer = new MsgpackWriter(true);
 
 export function encodeClientHello(hello: ClientHello): Uint8Array {
@@ -206,7 +210,8 @@ export function decodeServerFrame(bytes: Uint8Array, handler: ServerFrameHandler
 }
 
 /**
- * Reads the first item of a connection from its version on. Other versions may have other fields.
+ * Reads the rest of a hello or a welcome, after its type number. The protocol version is checked first, because other
+ * versions may have other fields. `length` is the item's array length, and `rest` decodes the fields after the version.
  * @throws KvdError KVD_PROTOCOL_VERSION, KVD_BAD_FRAME
  */
 export function readHello<T>(
@@ -230,6 +235,7 @@ export function readHello<T>(
 function readOrSkip<T>(reader: MsgpackReader, content: Codec<T>): T | KvdError {
   const start = reader.offset;
   try {
+    // The purpose selects the error code: 'request' errors fail one request, 'frame' errors end the connection.
     reader.purpose = 'request';
     return content.read(reader);
   } catch (error) {

@@ -1,6 +1,7 @@
 /**
- * The types and binary encoding of the history and of watch messages, as used in responses and frames. Type numbers
- * never change.
+ * The types and binary encoding of change events, as watches and history reads deliver them. The history is the
+ * retained record of past revisions: for each revision its events (one per changed key) and a "note", which says who
+ * made the change, when and why. In the tables below, `[1, …]` gives a type number on the wire, which never changes.
  */
 import { entryBytesHint, entryCodec } from '../commands/entry-codec.js';
 import { errorCode, messageText } from '../commands/result-codec.js';
@@ -68,10 +69,11 @@ export type HistoryPosition = Decoded<typeof positionCodec>;
 const noteFields = {
   /** The leader's wall-clock time, for display only. */
   wallMs: uint('wall-clock time'),
-  /** The operation id: a session and a sequence number, or an idempotency key. */
+  /** Identifies the write: by the client's session id and its sequence number there, or by an idempotency key. */
   session: uint('session'),
   sequence: uint('sequence'),
   idempotencyKey: bin('idempotency key', IDEMPOTENCY_KEY_BYTES_MAX),
+  /** The author. */
   principal: str('principal', PRINCIPAL_BYTES_MAX),
   reason: str('reason', REASON_BYTES_MAX),
 };
@@ -81,7 +83,7 @@ const noteFields = {
  * given.
  */
 export interface RevisionNote extends Decoded<typeof noteFields> {
-  /** The cluster's time. Available only to replicas, from TIME_INDEX_VERSION on. */
+  /** The time on the cluster's replicated clock. Only replicas see it, in clusters of TIME_INDEX_VERSION or later. */
   readonly clusterMs?: ClusterMs;
 }
 
@@ -107,8 +109,8 @@ const WATCH_MESSAGES = {
   /** All later messages are about revisions above this one. */
   created: [1, { revision }],
   /**
-   * Events of the revisions above `previous`, up to `revision`. `previous` is the revision of the last event
-   * sent before, or that of `created`. `more`: the next message begins with more events of `revision`.
+   * Events of the revisions above `previous`, up to `revision`. Here `previous` is a revision, not an entry: that of
+   * the last event sent before, or that of `created`. `more`: the next message begins with more events of `revision`.
    */
   events: [2, { previous: uint('previous revision'), revision, more: bool('more'), events }],
   /** All events up to `revision` were sent. `behind`: the client reads more slowly than events come. */
@@ -131,6 +133,7 @@ export function historyBytesHint(revisions: readonly RevisionEvents[]): number {
 
 /** About how many bytes a note takes. */
 export function noteBytes({ principal, reason, idempotencyKey }: RevisionNote): number {
+  // One UTF-16 unit takes at most three bytes of UTF-8.
   return 3 * (principal.length + reason.length) + idempotencyKey.length + 2 * OVERHEAD_BYTES;
 }
 

@@ -1,6 +1,7 @@
 /**
- * The requests that clients send to replicas. The same requests arrive over /client, over HTTP, and forwarded from
- * other replicas.
+ * The requests that clients send to replicas. The same requests arrive over the WebSocket endpoint /client, over HTTP,
+ * and forwarded from other replicas. Every write of data is a `mutate` request, which carries an encoded command for
+ * the replicated log.
  *
  * Each request is defined once, in REQUESTS: its type number and fields on the wire, the permissions that it requires,
  * and the cluster version that supports it. Its TypeScript type is derived from that. Type numbers never change.
@@ -96,8 +97,8 @@ const to = bin('to', RANGE_END_BYTES_MAX);
 const limit = uint('limit');
 
 /**
- * Handwritten for speed, because every put is a mutate request. The command goes to the log unchanged, and is validated
- * here.
+ * Handwritten for speed, because every put is a mutate request. The command is decoded only to validate it; its bytes
+ * go to the log unchanged. The last argument of `codec()` is the number of fields.
  */
 const mutate: Codec<MutateRequest> = codec(
   (out, request) => {
@@ -148,7 +149,10 @@ const members: Codec<MembersRequest> = codec(
 /** The permissions that a request requires. */
 type PermissionsOf<R> = (request: R) => readonly RequiredPermission[];
 
-/** `clusterVersion`: the cluster version that members need to support the request. */
+/**
+ * `number` is the request's type number on the wire, and `table` its fields in wire order. `clusterVersion` is the
+ * lowest cluster version (the feature level that all members support) that allows the request.
+ */
 function defineRequest<const Table>(
   number: number,
   table: Table,
@@ -164,6 +168,7 @@ const readFields = { timeoutMs, consistency };
 const REQUESTS = {
   mutate: defineRequest(1, mutate, ({ command }) => requiredPermissionsOfCommand(decodeCommand(command))),
   // Clients read the key consisting of one zero byte to get the current revision, or to check that a replica is alive.
+  // Any valid auth token may do so.
   get: defineRequest(2, get, ({ key }) =>
     key.length === 1 && key[0] === 0 ? ANY_TOKEN : [readPermission(key)],
   ),
@@ -188,12 +193,13 @@ const REQUESTS = {
   leases: defineRequest(
     4,
     { ...readFields, lease: uint('lease'), after: uint('after') },
-    // The list has no keys, but it reveals the activity of other tokens.
+    // The list of all leases shows no keys, but it reveals what other clients do, so it is for admins only.
     ({ lease }) => (lease === 0 ? ADMIN : [{ type: 'lease', lease }]),
   ),
   /**
-   * Reads one page of the change history of a range, with authors and reasons. It begins at `start`, or with revision 0
-   * at the oldest retained revision. `limit` counts revisions.
+   * Reads one page of the change history of a range, with authors and reasons. The page begins at `start` (a revision
+   * and the index of an event in it), or at the oldest retained revision if `start.revision` is 0. `limit` counts
+   * revisions.
    */
   history: defineRequest(5, { ...readFields, from, to, start: positionCodec, limit }, readsRange),
   members: defineRequest(6, members, () => ADMIN),
@@ -207,10 +213,7 @@ const REQUESTS = {
     ({ list }) => (list ? ADMIN : NO_PERMISSIONS),
     TOKENS_VERSION,
   ),
-  /**
-   * Like `history`, but with the newest revision first, and only events before `before`. If its revision is 0, all
-   * events.
-   */
+  /** Like `history`, but newest first. Returns the events before `before`, or all if `before.revision` is 0. */
   'history-back': defineRequest(
     8,
     { ...readFields, from, to, before: positionCodec, limit },
@@ -222,7 +225,7 @@ const REQUESTS = {
    * later. The response has the form of a get without an entry.
    */
   now: defineRequest(9, { timeoutMs }, () => ANY_TOKEN, CHOSEN_NOTIFICATION_VERSION),
-  /** Reads one page of the journals whose names come after `after`. */
+  /** Lists one page of the journals (applications' append-only logs) whose names come after `after`. */
   journals: defineRequest(
     10,
     { ...readFields, after: str('after', JOURNAL_NAME_BYTES_MAX) },
@@ -239,20 +242,22 @@ const REQUESTS = {
     ({ journal }) => [journalPermission('read', journal)],
     JOURNALS_VERSION,
   ),
-  /** Reads jobs of a queue. */
+  /** Reads jobs of a queue. `of` selects one of three modes, which give `name` and `after` their meaning. */
   jobs: defineRequest(
     12,
     {
       ...readFields,
       queue: nameCodec('queue'),
-      /** Jobs of one state, in order; the job `name`; or those of the worker `name`. */
+      /** A job state: list the jobs in that state. `one`: read one job. `worker`: read the jobs that a worker holds. */
       of: stringEnum('kind of jobs', [...JOB_STATES, 'one', 'worker']),
-      /** When listing a state: the cursor to continue from, or empty to start at the beginning. */
+      /**
+       * With a state: the cursor to continue from, or empty. With `one`: the job's id. With `worker`: the worker's id.
+       */
       name: str('name', 2 * JOB_ID_BYTES_MAX),
       /**
-       * For a worker: return only jobs with a higher claim (the revision of their dispatch). This is a long poll: it
-       * waits until there is such a job, or until the worker has lost a job. With `one`, any number but 0 waits until
-       * the job has ended.
+       * With `worker`: return only jobs that were dispatched after this revision (a job's "claim" is the revision of
+       * its dispatch). This is a long poll: it waits until there is such a job, or until the worker has lost a job.
+       * With `one`: any number but 0 waits until the job has ended.
        */
       after: uint('claim'),
       limit,
@@ -286,13 +291,13 @@ export type JobsRequest = RequestOf<'jobs'>;
 export type RevisionAtRequest = RequestOf<'revision-at'>;
 
 export interface ScanRequest extends RequestOf<'scan'> {
-  /** Local to this process and not sent on the wire: a page that comes from another replica has all entries. */
+  /** Not sent on the wire, so a scan that is forwarded to another replica returns its page unfiltered. */
   readonly prefilter?: ScanPrefilter;
 }
 
 /**
- * A prefilter that lets a scan skip entries before they are decoded. It may have false positives, so the entries that
- * pass are checked again.
+ * A text search that lets a scan skip entries before they are decoded. `inKeys` and `inValues` say where to search. It
+ * may have false positives, so the entries that pass are checked again.
  */
 export interface ScanPrefilter {
   readonly inKeys: boolean;
@@ -302,8 +307,8 @@ export interface ScanPrefilter {
 }
 
 /**
- * An invalid command is rejected with KVD_BAD_REQUEST or KVD_TOO_LARGE. The code for any other error depends on the
- * reader's purpose.
+ * Decoding rejects an invalid command with KVD_BAD_REQUEST or KVD_TOO_LARGE. The code for any other error depends on
+ * `MsgpackReader.purpose`.
  */
 export const requestCodec = new Union<Request>('request', REQUESTS as Variants<Request>);
 

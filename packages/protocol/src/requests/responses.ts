@@ -1,6 +1,9 @@
 /**
- * The responses of replicas. Each is defined once, with its encoding both in client frames and between replicas; its
- * TypeScript type is derived from that. Type numbers never change.
+ * The responses of replicas to the requests in requests.ts. Each is defined once, in RESPONSES, as [type number on the
+ * wire, fields in wire order]; its TypeScript type is derived from that. Type numbers never change. The same encoding
+ * serves clients and other replicas, except that some newer fields go only to replicas (extensibleRecord()).
+ *
+ * A journal is an application's append-only log of numbered entries, and a token is a client's auth credential.
  */
 import { entryBytesHint, entryCodec } from '../commands/entry-codec.js';
 import { leaseIdCodec } from '../commands/lease-id.js';
@@ -68,7 +71,7 @@ const leaseFields = {
 };
 
 export interface Lease extends Decoded<typeof leaseFields> {
-  /** See Entry.leaseId. */
+  /** The lease's full id, if an etcd client chose one above 2^53 - 1. `lease` is then derived from it (lease-id.ts). */
   readonly leaseId?: bigint;
 }
 
@@ -99,7 +102,10 @@ const entry: Codec<{ readonly type: 'entry'; readonly entry: Entry | null; reado
     2,
   );
 
-/** A token as it is on the wire. */
+/**
+ * A token as it is on the wire, where an absent `held` is null. `held` counts the token's sessions, leases and
+ * idempotency keys. `more` has its range permissions and roles, and `used` is its usage of its storage quota.
+ */
 type WireToken = Omit<ReportedToken, 'held'> & { readonly held?: HeldResourceCounts | null };
 
 const wireToken = extensibleRecord<WireToken>(
@@ -144,7 +150,7 @@ const journalEntry = record('entry of a journal', {
 });
 export type JournalEntry = Decoded<typeof journalEntry>;
 
-/** A journal with its retention. */
+/** A journal with its retention: an entry is kept if `keepEntries` or `keepMs` covers it. 0 disables a bound. */
 const journalState = record('journal', {
   name: str('name', JOURNAL_NAME_BYTES_MAX),
   /** The last index assigned, even if that entry has been deleted. The next index is one higher. */
@@ -159,8 +165,8 @@ const storedJob = record('job', {
   id: str('id of a job', JOB_ID_BYTES_MAX),
   state: stringEnum<JobState>('state of a job', JOB_STATES),
   /**
-   * The value of the key `job`. Empty if the key is gone, or if it was omitted because the page is full or the worker
-   * already has it.
+   * The job's data and options: the value of its key `job/ID`. Empty if the key is gone, or if the value was omitted
+   * because the page is full or the worker already has it.
    */
   record: bin('job', VALUE_BYTES_MAX),
   /** How many attempts have begun. */
@@ -174,7 +180,7 @@ const storedJob = record('job', {
   /** What the last attempt threw. */
   error: bin('error', VALUE_BYTES_MAX),
   result: bin('result', VALUE_BYTES_MAX),
-  /** The value of the key `notes`: the job's progress and steps. */
+  /** The job's progress (from its key `notes/ID`), steps (saved results of parts of its work) and worker crashes. */
   notes: bin('notes', VALUE_BYTES_MAX),
 });
 export type StoredJob = Decoded<typeof storedJob>;
@@ -192,8 +198,8 @@ const RESPONSES = {
     {
       entries: list('entries', PAGE_ENTRIES_MAX, entryCodec),
       /**
-       * The number of matching keys in this page, including those that a prefilter skipped. With countOnly, `entries`
-       * is empty.
+       * The number of keys in this page, including those that the scan's text search (ScanPrefilter) skipped. If the
+       * request had `countOnly`, `entries` is empty.
        */
       count: uint('count'),
       /** Where the next page begins. In reverse order, where it ends. Null: this is the last page. */
@@ -239,8 +245,8 @@ const RESPONSES = {
     {
       jobs: list('jobs', WORKER_CONCURRENCY_MAX, storedJob),
       /**
-       * Where the next page begins, or null if this is the last. For a worker, null means that these are all the jobs
-       * that it holds; see also WORKER_GONE.
+       * Where the next page begins, or null if this is the last. In the response to a worker's poll, null means that
+       * these are all the jobs that the worker holds, and WORKER_GONE means that the worker is no longer registered.
        */
       next: optional(str('next', 2 * JOB_ID_BYTES_MAX)),
       revision,
@@ -268,9 +274,9 @@ export function errorResponse(code: ErrorCode, message: string): Response {
 }
 
 /**
- * Returns the error in a response, from either source, or null if there is none. A replica's error is the response
- * itself. A rejection by the state machine is a result, because it comes from the log and is the same on every replica;
- * it has no `outcome`.
+ * Returns the error in a response, or null if there is none. Errors have two forms. If a replica rejected the request,
+ * the response has the type `error`. If the state machine rejected the command, the error is inside a `result`
+ * response, because it comes from the log and is the same on every replica; that form has no `outcome`.
  */
 export function errorIn(
   response: Response,
@@ -306,9 +312,10 @@ function bytesIn(value: unknown): number {
 }
 
 /**
- * A record with `extensions` fields that clients of earlier releases do not support. Those are sent only between
- * replicas: each group is written, together with all groups before it, if the value has the group's marker field (the
- * first item of its tuple).
+ * A codec for a record that later releases have extended. `first` has the original fields. Each extension is a pair of
+ * a marker field and a group of added fields. The encoder writes the groups up to the last one whose marker field is
+ * set in the value. It writes none for clients, because those of earlier releases do not support them. The decoder
+ * tells from the array's length which groups are present.
  */
 function extensibleRecord<T extends object>(
   what: string,
@@ -316,6 +323,7 @@ function extensibleRecord<T extends object>(
   ...extensions: readonly (readonly [sign: keyof T, fields: Partial<Fields<Required<T>>>])[]
 ): Codec<T> {
   const tables = [first, ...extensions.map(([, table]) => table)];
+  // forms[n] encodes the original fields and the first n groups.
   const forms: readonly Codec<T>[] = tables.map((_, i) =>
     fields<T>(Object.assign({}, ...tables.slice(0, i + 1))),
   );

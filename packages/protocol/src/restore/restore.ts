@@ -1,8 +1,9 @@
 /**
- * Computes the changes that restore keys to their state at a revision, and packs them into transactions. `kvctl
- * restore-keys` and POST /v1/restore both use this; they differ in how they read and write.
+ * Computes the changes that restore a range of keys to their state at a past revision, and packs the changes into
+ * transactions. It compares two scans, `past` and `present`: a key that differs is put back, and a key that did not
+ * exist then is deleted. `kvctl restore-keys` and POST /v1/restore both use this, and do the reading and committing.
  *
- * Rule: for each key that it changes, a transaction is conditional on the revision that the plan observed.
+ * Rule: for each key that it changes, a transaction is conditional on the modRevision seen in the `present` scan.
  * Why safe: a key that was changed concurrently is not overwritten. Changes to other keys make no difference: the
  *   outcome is the same as if they had happened after the restore.
  */
@@ -27,7 +28,7 @@ export interface KeyToRestore {
   /** The entry to restore. Null if the key did not exist, in which case it is deleted. */
   readonly past: Entry | null;
   readonly present: Entry | null;
-  /** The lease that the key had and cannot be reattached to, or 0 for none. */
+  /** The lease that the key had in the past, if that lease can no longer be used, as after its expiry. Otherwise 0. */
   readonly lostLease: LeaseId;
 }
 
@@ -42,7 +43,7 @@ export interface RestoreCounts {
 
 export const emptyRestoreCounts = (): RestoreCounts => ({ put: 0, deleted: 0, same: 0, withoutLease: 0 });
 
-/** Some of the keys, as many as fit into a transaction. */
+/** One transaction of a restore, with the keys that it changes. */
 export interface RestorePart {
   readonly keys: readonly KeyToRestore[];
   readonly txn: TxnParts;
@@ -57,8 +58,8 @@ const BYTES_MAX = REQUEST_BYTES_MAX - 8 * 1024;
 const OVERHEAD_BYTES = 64;
 
 /**
- * Yields the parts of the restore and updates `counts`. Without `inParts` there is exactly one part, which may be
- * empty.
+ * Yields the transactions of the restore and updates `counts`. `inParts` allows several transactions, so that the
+ * restore is not atomic. Without it there is exactly one, which may be empty.
  * @throws KvdError KVD_TOO_LARGE if one transaction is not enough and `inParts` is false
  */
 export async function* restoreParts(
@@ -71,9 +72,11 @@ export async function* restoreParts(
   let totalBytes = 0;
   let isTooLarge = false;
   for await (const each of keysToRestore(source, counts)) {
+    // The key appears twice: in the condition and in the operation.
     const size = 2 * each.key.length + (each.past?.value.length ?? 0) + OVERHEAD_BYTES;
     totalBytes += size;
     if (keys.length >= TXN_OPERATIONS_MAX || bytes + size > BYTES_MAX) {
+      // If the restore is too large, keep going anyway, so that the error can report the totals.
       if (inParts) yield partOf(keys);
       else isTooLarge = true;
       keys = [];
@@ -138,13 +141,14 @@ async function* keysToRestore(
   }
 }
 
-/** Does not compare revisions, because those in an archive may come from another cluster. */
+/** Does not compare revisions, because past entries may come from the backup archive of another cluster. */
 function isSame(a: Entry, b: Entry): boolean {
   return a.lease === b.lease && Buffer.compare(a.value, b.value) === 0;
 }
 
 type Pair = readonly [past: Entry, present: Entry | null] | readonly [past: null, present: Entry];
 
+/** A merge join of two sorted lists: yields each key's past and present entry, with null where it has none. */
 async function* pairs(
   past: AsyncIterable<Entry>,
   now: AsyncIterable<Entry>,
@@ -154,6 +158,7 @@ async function* pairs(
     let before = await pastEntries.next();
     let present = await presentEntries.next();
     while (before.done !== true || present.done !== true) {
+      // Negative: the next key is only in the past. Positive: only in the present. 0: in both.
       const order =
         before.done === true
           ? 1
@@ -191,9 +196,10 @@ const LISTED_KEYS_MAX = 5;
 const NAME_LENGTH_MAX = 100;
 
 /**
- * Returns a message that lists the first keys changed after the revision that a plan is based on, or null if none was
- * changed.
- * @param changed The keys of the range that were changed since then
+ * Returns a message that names the first few `changed` keys, or null if there are none. Callers use it to reject a
+ * restore because other clients have written to the range.
+ * @param since The revision at which the present entries were read
+ * @param changed The keys of the range that were changed after that revision
  */
 export async function changedSince(
   since: Revision,
@@ -210,6 +216,7 @@ export async function changedSince(
 }
 
 function nameOfKey(key: Uint8Array): string {
+  // With an empty field name, bytesField() returns `{ '': text }` for UTF-8, and otherwise `{ Base64: … }`.
   const [[field, name] = ['', '']] = Object.entries(bytesField('', key));
   const text = field === '' ? JSON.stringify(name).slice(1, -1) : `base64:${name}`;
   return text.length > NAME_LENGTH_MAX ? `${text.slice(0, NAME_LENGTH_MAX)}…` : text;
