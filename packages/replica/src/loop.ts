@@ -2,6 +2,9 @@
  * The replica's main loop. After each input it takes the Paxos core's effects (its `Ready`, as in etcd's raft),
  * executes them, applies the chosen slots and responds to requests, until no more progress is possible without waiting.
  * It also handles failures of the log and the state.
+ *
+ * "The state" is the key-value state machine. "The host" is the program that runs the replica: the kvd daemon or the
+ * simulator. "Ports" are the interfaces through which the host provides the disk and the network.
  */
 import type {
   ChosenEntry,
@@ -54,6 +57,7 @@ export class MainLoop {
 
   private run(): void {
     const { requests, node, stateManager, watches, watchAuthorizer, notifier } = this.deps;
+    // The request for the current revision may be sent below, so watches opened later cannot share it.
     watches.sealStarts();
     do {
       requests.submit();
@@ -72,6 +76,7 @@ export class MainLoop {
   private execute(ready: Ready): void {
     const { steps, node, traffic, membership, logDriver, stateManager, catchUp, requests } = this.deps;
     steps.onReady(ready, node.isLeading);
+    // The callback tells the core of a `fetch` (a request for missing log entries) that could not be sent.
     traffic.transmit(ready.send, (peer, type) => {
       if (type === 'fetch') node.step({ type: 'unsent', peer });
     });
@@ -84,7 +89,7 @@ export class MainLoop {
     stateManager.startSnapshot(ready.snapshotFrom);
   }
 
-  /** A log write is on disk. The messages that waited for it may now be sent. */
+  /** A log write is on disk, so the messages that waited for it are sent. `marker` is the write's sequence number. */
   onPersisted(marker: MarkerNumber, deferredMessages: readonly Envelope[], persist: Persist): void {
     const { steps, traffic, node, stateManager, isStopped } = this.deps;
     if (isStopped()) return;
@@ -114,8 +119,8 @@ export class MainLoop {
   }
 
   /**
-   * Notifies waiting followers of newly chosen slots. After a slot with many commands, the next slot follows soon and
-   * carries that information without an extra message. If none follows, the next tick sends it.
+   * Sends followers that wait for it a notice of the newly chosen slots. Under load this is skipped, because the next
+   * proposal follows soon and carries the same information. If none follows, the next tick sends the notice.
    */
   private notifyChosen(): void {
     const { node, requests } = this.deps;
@@ -123,7 +128,10 @@ export class MainLoop {
       node.step({ type: 'tell-chosen' });
   }
 
-  /** A rebuilt learner may fetch from its own log, if no peer is further ahead. */
+  /**
+   * Sends the answer to a `fetch`. The recipient may be this replica itself: a learner role that was rebuilt after a
+   * failure fetches from its own log, if no peer is further ahead.
+   */
   respondToFetch(to: ReplicaId, message: Message): void {
     const { identity, traffic, node, logDriver } = this.deps;
     if (to !== identity.replicaId) {
@@ -144,7 +152,7 @@ export class MainLoop {
     try {
       this.run();
     } catch (error) {
-      // Rethrown in a separate event loop turn, in case a caller catches the first one.
+      // Also throw in a separate event loop turn, so that the process ends even if a caller catches the throw below.
       this.deps.ports.endOfTurn(() => {
         throw asInternalError(error);
       });
@@ -174,7 +182,10 @@ export class MainLoop {
 
   // Failures
 
-  /** The log cannot be written. Nothing that this replica would assert is on its disk, so it sends nothing. (S1) */
+  /**
+   * The log cannot be written. The replica stops voting, because a promise or an acceptance must be on disk before it
+   * is sent (safety rule S1 of PROTOCOL.md).
+   */
   onLogFailure(error: Error): void {
     this.deps.tracer.event('error', 'log-failed', { error: error.message });
     this.deps.node.onLogFailure();
@@ -183,7 +194,10 @@ export class MainLoop {
     this.onFailure({ kind: 'log', error });
   }
 
-  /** Called with the error that made the state untrustworthy, or with null when it is trusted again. */
+  /**
+   * Called with an error when the state can no longer be trusted (it failed, or differs from that of a majority), and
+   * with null when it is repaired. In between, this replica must not lead, so its proposer role is shut down.
+   */
   onTrustChanged(error: Error | null): void {
     const { node, membership, requests, watches, stateManager, notifier, killedRoles, ports } = this.deps;
     membership.onStateChanged();
@@ -208,9 +222,9 @@ export class MainLoop {
 }
 
 /**
- * Wraps an error in the replica's own work as a defect. A KvdError would be attributed to the sender, and the replica
- * would continue. After a defect it must stop: its work is half done, and could contradict messages that it has already
- * sent.
+ * Turns a KvdError from the replica's own work into a plain Error. Callers treat a KvdError as the fault of the client
+ * or peer that sent the input, and carry on. But after a bug the replica must stop: its work is half done, and could
+ * contradict messages that it has already sent.
  */
 function asInternalError(error: unknown): unknown {
   if (!(error instanceof KvdError)) return error;

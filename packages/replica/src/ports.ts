@@ -1,6 +1,7 @@
 /**
- * The ports through which a replica does I/O: a log, a state machine, a network and a trace. Each port has two
- * implementations, one for kvd (LevelDB, ws, pino) and one for the simulator (virtual disk, virtual network, trace).
+ * The ports: the interfaces through which a replica reaches its log, state machine, network and trace. The host (the
+ * program that runs the replica) implements them: the kvd daemon with LevelDB, WebSockets and pino, the simulator with
+ * a virtual disk and network. References such as S6 are safety rules of PROTOCOL.md.
  *
  * A port completes through a callback, never through a promise, and completes synchronously only where that is
  * documented. The completion becomes an input of the replica. A replica has no clock, timer or randomness of its own.
@@ -58,8 +59,8 @@ export interface LogStore {
   /** What the last opening or reload found. */
   readonly recovered: RecoveredLog;
   /**
-   * Writes a batch atomically, syncs it, and completes with the number of its marker. It is called again only after
-   * `done`. After an error, every write fails with the same error until reload.
+   * Writes a batch atomically, syncs it, and completes with its marker: the sequence number of the write. It is called
+   * again only after `done`. After an error, every write fails with the same error until reload().
    */
   write(batch: Persist, done: Done<MarkerNumber>): void;
   /**
@@ -81,7 +82,7 @@ export interface AuthState {
   readonly changeCount: number;
   /** The token's rate limit in requests per second; 0 means unlimited. */
   rateOf(token: TokenId): number;
-  /** The same for the bytes that it writes. */
+  /** The token's rate limit in bytes written per second; 0 means unlimited. */
   rateBytesOf(token: TokenId): number;
   /** The token's name, or '' if there is no such token. */
   nameOf(token: TokenId): string;
@@ -91,19 +92,23 @@ export interface AuthState {
   takeAuditEvents(): readonly AuthChange[];
 }
 
-/** The key-value state, or whatever else commands act on. */
+/**
+ * The key-value state that chosen commands are applied to. Changes accumulate in memory, and are flushed to disk from
+ * time to time with freeze() and writeFrozen().
+ */
 export interface StateMachine {
   /** The last slot applied in memory; 0: the state is empty. */
   readonly appliedThrough: Slot;
   /** The last slot whose effects are on disk. */
   readonly durableThrough: Slot;
   readonly revision: Revision;
+  /** Cluster time: the clock by which leases expire. It advances with the timestamps of the applied batches. */
   readonly clusterMs: ClusterMs;
   /** The highest ballot of the applied batches. A batch of a lower ballot has no effect. */
   readonly leader: LeaderBallot;
   /** Running hash of what was applied, 16 hex digits. */
   readonly stateHash: string;
-  /** The applied configurations that later slots still need (S9), ascending. */
+  /** The applied configurations (member lists) that still govern later slots, ascending. (S9) */
   readonly configurations: readonly ConfigurationAt[];
   /** How many changed keys wait for a flush. */
   readonly dirtyKeys: number;
@@ -116,11 +121,11 @@ export interface StateMachine {
    * `done` may be called synchronously.
    */
   prepare(value: Value, done: Done<void>): boolean;
-  /** True if prepare() would have to load so much that the data is better prefetched before the command is proposed. */
+  /** True if the command reads so many keys, as a range delete may, that prefetch() should precede its proposal. */
   readsRanges(command: Uint8Array): boolean;
   /**
-   * Prefetches that data for a later prepare(). `done` receives an error result if the command would currently delete
-   * too much, and null otherwise.
+   * Loads the keys that the command will read, for a later prepare(). `done` receives an error result if the command
+   * would currently delete too much, and null otherwise.
    */
   prefetch(command: Uint8Array, done: (refusal: CommandResult | null) => void): void;
   /**
@@ -135,7 +140,10 @@ export interface StateMachine {
    */
   apply(slot: Slot, value: Value): readonly CommandResult[];
 
-  /** Reads below this revision are refused. Above it, every change is available, except for system keys. */
+  /**
+   * Reads below this revision are refused. Above it, every change is available, except that system keys (kvd's own,
+   * below `kvd/`) may be compacted further.
+   */
   readonly compactRevision: Revision;
   /** The compaction revision for any range of keys, including system keys. An empty `to` means no upper bound. */
   compactRevisionOf(range: { readonly from: Uint8Array; readonly to: Uint8Array }): Revision;
@@ -147,6 +155,7 @@ export interface StateMachine {
    * a reload, revisions may be repeated.
    */
   takeRevisions(): readonly AppliedRevision[];
+  /** Turns the collection of changes for takeRevisions() on or off. */
   watchRevisions(wanted: boolean): void;
   readonly authState: AuthState;
   /**
@@ -158,6 +167,7 @@ export interface StateMachine {
     token: TokenId,
     wallMs: number,
   ): Refusal | null;
+  /** Describes the authentication state to the holder of `token`. */
   authReport(token: TokenId, wallMs: number, list: boolean): AuthReport;
   readonly hasLeases: boolean;
   /** At most `max` leases that have expired by `nowMs`, selected fairly among their owners. */
@@ -177,39 +187,37 @@ export interface StateMachine {
   /** @param now the current cluster time and wall-clock time */
   revisionAt(request: RevisionAtRequest, now: ClockReading, done: Done<RevisionAt>): void;
   leases(request: LeasesRequest): LeasesPage;
+  /** Reads a page of a journal: an append-only stream of entries that clients write. */
   journal(request: JournalRequest, done: Done<JournalPage>): void;
   journals(request: JournalsRequest): JournalsPage;
   /** Returns null if a long poll has no result yet. takeJobChanges() reports when to retry. */
   jobs(request: JobsRequest): JobsPage | null;
   /**
-   * The workers and jobs that requests are waiting for and that have changed since the last call, as keys from
-   * longPollKeyOf(). Null if that is unknown, because no request was waiting or the state was replaced. `isWanted` is
-   * true if any request is waiting.
+   * The workers and jobs that have changed since the last call, as keys from longPollKeyOf(), so that their long polls
+   * can be retried. Null if the changes are unknown, because they were not being collected or the state was replaced.
+   * Pass `isWanted` as true to collect changes from now on, and as false when no long poll is waiting.
    */
   takeJobChanges(isWanted: boolean): Iterable<string> | null;
   presenceOf(queue: string, worker: string): WorkerPresenceState;
   /**
-   * The queues that have work due at this time without any change of their keys. The amount is bounded, and shared
-   * fairly among the queues.
+   * The job queues that have timed work due, such as delayed jobs and schedules. The amount is bounded, and shared
+   * fairly among the queues. Schedules that `isWanted` rejects are left out.
    */
   dueQueueWork(now: ClockReading, isWanted?: ScheduleFilter): DueQueueWork;
   /** The journal entries that are outside their retention at this time. `prefixes` restricts this to those journals. */
   expiredJournalEntries(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<ExpiredJournalEntries>;
 
-  /**
-   * Freezes what is to be flushed, as of the last applied slot, and returns that slot. writeFrozen() writes
-   * it.
-   */
+  /** Sets aside the unflushed changes through the last applied slot for writeFrozen(), and returns that slot. */
   freeze(): Slot;
   /** Writes what was frozen, with its appliedThrough, as one atomic, synced batch. One at a time. */
   writeFrozen(done: Done<void>): void;
 
   /**
-   * Opens a reader of the state as it is on disk. Nothing is flushed for it: a copied state must not be ahead
-   * of its log, because such a state counts as an installed snapshot.
+   * Opens a reader of the state as it is on disk, to send it to a peer. It does not flush first, because that could put
+   * the state on disk ahead of the log, which would be mistaken for an installed snapshot.
    */
   openSnapshot(done: Done<SnapshotReader>): void;
-  /** Opens a writer alongside the current state, which stays in use until finish(). (S10) */
+  /** Opens a writer for a peer's snapshot. The current state stays in use until finish() replaces it. (S10) */
   createInstaller(): SnapshotInstaller;
   /** Drops what is in memory and reads everything from disk again, as a new process would. */
   reload(done: Done<void>): void;
@@ -254,7 +262,7 @@ export interface HistoryMarks {
   readonly system: readonly HistoryMark[];
 }
 
-/** The entries of a journal below a number. */
+/** The entries of a journal whose sequence numbers are below `before`. */
 export interface ExpiredJournalEntries {
   /** The prefix of their keys. */
   readonly prefix: string;
@@ -356,8 +364,8 @@ export interface TransportHandler {
   /** Does this replica lead, with a responsive quorum? */
   isLeading(): boolean;
   /**
-   * A duplicate incarnation is gone: two processes ran on copies of the peer's directory, and one is left. It lacks
-   * what the other has promised, so its directory is considered lost. (S5)
+   * Called when two processes have run on copies of the peer's data directory, and only one is left. The survivor does
+   * not know what the other promised, so its votes must no longer count. (S5)
    */
   onDuplicateGone(from: Identity): void;
 }

@@ -21,19 +21,25 @@ export interface ReplicaContext {
   readonly identity: Identity;
   readonly options: ReplicaOptions;
   readonly ports: ReplicaPorts;
+  /** Writes structured log lines. */
   readonly tracer: Tracer;
+  /** Reports events to the console's live trace. */
   readonly steps: StepTracer;
+  /** The Paxos core. */
   readonly node: PaxosNode;
   readonly logDriver: LogDriver;
+  /** The connected peers. */
   readonly neighbors: Neighbors;
   readonly versions: ClusterVersionManager;
+  /** Sends messages to peers. */
   readonly traffic: PeerTraffic;
   readonly clock: ClusterClock;
   /** The roles that were killed by chaos testing. */
   readonly killedRoles: Set<PaxosRole>;
-  /** These three return what the host has set (ReplicaApi). */
+  /** The latency of a synced write. The host (the daemon or the simulator) sets this and the next two. */
   readonly slowMs: () => number;
   readonly isDiskFull: () => boolean;
+  /** The next slot that the slowest archive (a continuous backup) needs, or Infinity if there is none. */
   readonly logNeededFrom: () => Slot;
   readonly isStopped: () => boolean;
   /** Converts a duration to ticks, never less than one. */

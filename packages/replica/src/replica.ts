@@ -1,12 +1,14 @@
 /**
- * A replica: wires up its components and implements the methods that its host calls. Each input goes to the components
- * that it concerns; then the main loop (loop.ts) runs until no more progress is possible without waiting.
+ * One replica of the cluster. This class wires up the components and implements the methods that the host calls
+ * (documented in api.ts, and under TransportHandler in ports.ts). Each input goes to the components that it concerns;
+ * then the main loop (loop.ts) runs until no more progress is possible without waiting.
  *
- * The same class runs in kvd, on LevelDB and ws, and in the simulator, on virtual disks and a virtual network. It has
- * no clock, timer, randomness or promise of its own; slow work completes through ports.
+ * The host is the kvd daemon, with LevelDB and WebSockets, or the simulator, with virtual disks and a virtual network.
+ * A replica has no clock, timer, randomness or promise of its own. It does I/O through ports: interfaces that the host
+ * implements.
  *
- * Each component receives only the dependencies that it declares (replica-context.ts), never this object. The simulator
- * plants bugs by replacing methods of the components, so callbacks look a method up when they are called.
+ * Each component receives only the dependencies that it declares (replica-context.ts), never this object. Callbacks are
+ * written as `() => this.loop.drain()`, not bound once, because the simulator injects bugs by replacing methods.
  */
 import {
   type ClusterId,
@@ -70,7 +72,10 @@ const STOPPING_REFUSAL: ServingRefusal = { code: 'KVD_UNAVAILABLE', message: 'th
  * The number of ticks after the last request in which work may still be pending, such as a flush or a late response.
  */
 const IDLE_TICKS = 20;
-/** Two ticks may be coalesced only if an election timeout spans at least this many ticks and four heartbeats. */
+/**
+ * The host wakes an idle replica only on every second tick. That is allowed only if an election timeout spans at least
+ * this many ticks, and at least four heartbeat intervals.
+ */
 const IDLE_ELECTION_TICKS_MIN = 8;
 /** The grace period after stop(), in which the next leader may still respond to requests. */
 const SHUTDOWN_GRACE_MS = 1_000;
@@ -88,17 +93,21 @@ const ROUTINE_MESSAGES: ReadonlySet<PeerMessage['type']> = new Set([
 
 export class Replica implements ReplicaApi, TransportHandler {
   readonly identity: Identity;
+  /** Writes structured log lines. */
   readonly tracer: Tracer;
+  /** Reports events to the console's live trace. */
   readonly steps: StepTracer;
   readonly neighbors: Neighbors;
   readonly versions: ClusterVersionManager;
   readonly serving: ServingStatus;
+  /** The Paxos roles that chaos testing has shut down. */
   readonly killedRoles = new Set<PaxosRole>();
   readonly notifier: ChangeNotifier;
   readonly roles: RoleManager;
   readonly inbox: PeerInbox;
   readonly loop: MainLoop;
   readonly internalRequests: InternalRequests;
+  /** The Paxos core. */
   readonly node: PaxosNode;
   readonly logDriver: LogDriver;
   readonly traffic: PeerTraffic;
@@ -114,10 +123,13 @@ export class Replica implements ReplicaApi, TransportHandler {
   private readonly queueTimers: LeaderQueueTimers;
   private readonly slowLeader: SlowLeaderMonitor;
   private readonly statusSources: StatusSources;
+  // The host sets these three: the latency of a synced write, whether the disk is full, and the next slot that an
+  // archive (a continuous backup) needs.
   slowMs = 0;
   isDiskFull = false;
   logNeededFrom = (): Slot => Number.POSITIVE_INFINITY;
   stopped = false;
+  /** The callback passed to stop(). Non-null from the moment that shutdown begins. */
   private onStopped: (() => void) | null = null;
   /** Ticks until stop() fails the requests that are still unanswered. */
   private shutdownTicksLeft = 0;
@@ -224,6 +236,7 @@ export class Replica implements ReplicaApi, TransportHandler {
     const { serving } = this;
 
     // Requests and watches
+    // Random, so that a late response to a request forwarded before a restart matches no new request.
     const firstForwardId = 1 + Math.floor(random() * 2 ** 48);
     this.requests = new RequestServer(
       {
@@ -262,6 +275,7 @@ export class Replica implements ReplicaApi, TransportHandler {
     this.journalTrimmer = new JournalTrimmer(state, tickMs, this.internalRequests.propose);
     this.queueTimers = new LeaderQueueTimers(
       state,
+      // Without a cron evaluator from the host, cron schedules never fire.
       ports.nextTime ?? (() => ({ kind: 'never' })),
       this.internalRequests.propose,
       this.tracer,
@@ -355,7 +369,7 @@ export class Replica implements ReplicaApi, TransportHandler {
     this.loop.drain();
   }
 
-  /** The range of slots that the log on disk holds and records as chosen. */
+  /** The log on disk holds the chosen slots above `cutThrough` (where it is truncated) through `chosenThrough`. */
   get heldSlots(): { readonly cutThrough: Slot; readonly chosenThrough: Slot } {
     const { truncatedThrough, chosenThrough, hasFailed } = this.logDriver;
     return { cutThrough: truncatedThrough, chosenThrough: hasFailed ? 0 : chosenThrough };
@@ -363,19 +377,25 @@ export class Replica implements ReplicaApi, TransportHandler {
 
   // Inputs
 
+  /**
+   * `wallMs` is this machine's clock. `agreedMs` is the wall-clock time that is recorded in the log and starts jobs.
+   */
   tick(wallMs: number, agreedMs = wallMs): void {
     if (this.stopped) return;
     this.idleTicks += 1;
+    // A large message that is still arriving shows that its sender is alive, and may be delaying other messages.
     for (const peer of this.ports.transport.peersWithPartialFrames()) {
       this.node.step({ type: 'arriving', peer });
       this.stateManager.receiver.onArriving(peer);
     }
     this.node.step({ type: 'tick' });
+    // Tell waiting followers of chosen slots that no later proposal has announced.
     if (this.node.hasPendingNotice) this.node.step({ type: 'tell-chosen' });
     const { leadingBallot } = this.node;
     if (leadingBallot !== null) {
       this.clock.startLeadership(leadingBallot, this.ports.state.clusterMs);
       this.clock.tick(this.node.confirmedRound);
+      // Established: this leader knows everything that was chosen under older ballots.
       if (this.node.isEstablished) {
         const nowMs = this.clock.read(this.ports.state.clusterMs);
         this.maintenance.tick(nowMs);
@@ -405,6 +425,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       sink.reply(requestId, errorResponse(refusal.code, refusal.message));
       return;
     }
+    // `false`: the request comes from a client, and was not forwarded by a peer.
     const pending = rethrowAsInternalError(() => this.requests.request(sink, requestId, request, false));
     if (request.type === 'mutate' && pending !== null) this.watches.onMutation(pending);
     this.loop.drainAtEndOfTurn();
@@ -472,8 +493,9 @@ export class Replica implements ReplicaApi, TransportHandler {
   }
 
   onDuplicateGone(from: Identity): void {
-    // Pretend to have seen a marker higher than any that the process can have written, so that its directory counts as
-    // rolled back. The peer is notified in response to its next message.
+    // Two processes ran on copies of the peer's data directory, so the survivor's votes must not count. Pretend to have
+    // seen an impossibly high marker (log write number) from it, so that its directory counts as rolled back. The peer
+    // is notified in response to its next message.
     this.node.step({ type: 'marker-heard', from, marker: Number.MAX_SAFE_INTEGER });
   }
 

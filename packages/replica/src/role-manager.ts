@@ -1,6 +1,8 @@
 /**
- * Kills and rebuilds Paxos roles: individually for chaos testing, and all together after a log failure. A role is
- * restored as at process startup: the log, and for a learner the state, is read from disk.
+ * Shuts down ("kills") and rebuilds the Paxos roles of a running replica: acceptor, proposer and learner. Chaos testing
+ * does so for one role at a time; recovery from a failed log does so for all. A role is rebuilt as at process startup:
+ * from the log on disk and, for the learner, the key-value state on disk. References such as S1 are safety rules of
+ * PROTOCOL.md (S1: persist before sending; S3: propose only safe values).
  */
 import type { PaxosRole } from './api.js';
 import type { ReplicaComponents } from './components.js';
@@ -40,7 +42,7 @@ export class RoleManager {
         this.restoring.delete(role);
         loop.onLogFailure(error);
       }
-      // Unless recoverLog() has rebuilt the learner in the meantime: its state must not be reopened while in use.
+      // Reload the learner's state, unless recoverLog() did so in the meantime: it must not be reopened while in use.
       else if (role === 'learner' && this.deps.killedRoles.has(role))
         stateManager.restoreLearner(
           () => ports.log.recovered,
@@ -67,11 +69,12 @@ export class RoleManager {
       }
       stateManager.killLearner();
       const restore = (): void => {
+        // Discard all current roles, as the rule above demands, and tell the core the number of the last synced write.
         node.onLogFailure();
         this.deps.killedRoles.clear();
         node.step({ type: 'persisted', marker: recovered.marker });
         for (const role of ['acceptor', 'learner'] as const) node.restoreRole(role, recovered);
-        // While the state is distrusted, this replica must not lead.
+        // While the state is distrusted (it failed, or differs from that of a majority), this replica must not lead.
         if (stateManager.trust.isTrusted) node.restoreRole('proposer', recovered);
         tracer.event('warn', 'log-recovered', { marker: recovered.marker });
         done(null);

@@ -1,9 +1,15 @@
-/** Determines which requests this replica can currently serve, and the reason if it cannot. */
+/**
+ * Determines what this replica can currently serve, judging by its key-value state: nothing (`refusal`), only requests
+ * that it can forward to the leader (`localReadRefusal`), or everything.
+ *
+ * It also decides whether a follower waits for its own state (`isApplied`). Normally a follower holds the leader's
+ * response until it has applied the same slots, so that its client can read its own writes here.
+ */
 import type { Slot } from '@kvd/paxos';
 import type { ReplicaContext } from './replica-context.js';
 import type { StateManager } from './state/state-manager.js';
 
-/** A replica that lags by more slots than this is not keeping up: a leader proposes at most alpha slots ahead. */
+/** A replica that lags by more slots than this is not keeping up: slots in flight cannot explain such a lag. */
 const FAR_BEHIND_SLOTS = 1_024;
 /** It counts as keeping up again when it lags by no more than this. */
 const CAUGHT_UP_SLOTS = 512;
@@ -40,7 +46,7 @@ export class ServingStatus {
     return this.slotsBehind(chosenThrough) > (this.wasFarBehind ? CAUGHT_UP_SLOTS : FAR_BEHIND_SLOTS);
   }
 
-  /** The number of slots by which the state lags behind this one. */
+  /** The number of slots by which the state lags behind `slot`. */
   slotsBehind(slot: Slot): number {
     return Math.max(0, slot - this.deps.ports.state.appliedThrough);
   }
@@ -59,7 +65,7 @@ export class ServingStatus {
    */
   get localReadRefusal(): ServingRefusal | null {
     if (this.deps.options.witness) return unavailable('a witness keeps no state');
-    // It may never learn one, for instance if it is a founding member that was removed while offline.
+    // It may never learn a configuration, for instance if it is an initial member that was removed while offline.
     if (!this.deps.node.history.founded) return unavailable('this replica has not joined a cluster yet');
     const isDown = this.deps.killedRoles.has('learner');
     return isDown ? unavailable('the learner of this replica is down') : null;
@@ -81,8 +87,8 @@ export class ServingStatus {
   }
 
   /**
-   * True if the missing part of the state can only come from a peer, because it was truncated from the log. A witness
-   * has no state.
+   * True if the slots that the state needs next were truncated from the log, so only a peer's snapshot can help. Never
+   * true for a witness, which votes but keeps no state.
    */
   get isStateBehindLog(): boolean {
     const { options, ports, logDriver } = this.deps;

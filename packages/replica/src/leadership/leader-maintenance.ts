@@ -1,9 +1,12 @@
 /**
- * The leader's background maintenance: it proposes lease expiry, advances cluster time while there are leases but no
- * writes, and compacts the history (retention.ts).
+ * The leader's background maintenance: it proposes commands that expire leases, advance cluster time while there are no
+ * writes, and compact the history of keys (retention.ts).
  *
- * It relies on its own view of the time, and on a state that may lag. Both are checked again when the command is
- * applied, so no lease expires early.
+ * Cluster time is the clock by which leases and auth tokens expire. The leader stamps each batch of commands with the
+ * time, and applying the batch advances the clock. Without batches, the clock stands still.
+ *
+ * The leader decides from its own view of the time and from a state that may lag. The state machine checks each lease
+ * again when it applies the command, so no lease expires early.
  */
 import { type ClusterMs, encodeCommand, EXPIRE_LEASES_MAX, type Revision } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
@@ -17,8 +20,9 @@ import {
 const EXPIRE_LEASES_EVERY_MS = 100;
 const COMPACT_EVERY_MS = 1_000;
 /**
- * A new leader continues from the time of the last batch. Without writes, each leader change would extend leases by all
- * the time since then, and clients would see their remaining TTL stand still.
+ * While leases exist, cluster time is advanced at least this often. A new leader continues from the time of the last
+ * batch. So in an idle cluster, each leader change would otherwise extend leases by all the time since that batch, and
+ * clients would see their remaining TTL stand still.
  */
 const ADVANCE_TIME_EVERY_MS = 1_000;
 /** The interval at which cluster time is advanced for expiring tokens, which last for days. */
@@ -27,6 +31,7 @@ const ADVANCE_TOKEN_TIME_EVERY_MS = 60_000;
 export class LeaderMaintenance {
   private sinceLeasesMs = 0;
   private sinceCompactMs = 0;
+  // Each flag is true while a command of that kind is in flight. Only one of each kind is proposed at a time.
   private expiring = false;
   private advancingTime = false;
   private compacting = false;
@@ -86,6 +91,7 @@ export class LeaderMaintenance {
   private compact(nowMs: ClusterMs): void {
     if (this.compacting) return;
     const { state } = this;
+    // `all` is the revision to compact all keys through. `system` is the same for kvd's own keys, below `kvd/`.
     const { all, system } = compactionTargets(state, nowMs, this.clusterVersion(), this.bounds);
     if (all > state.compactRevision) this.proposeCompaction('compact', all);
     else if (system > state.compactRevisionOf(SYSTEM_KEYSPACE_RANGE))

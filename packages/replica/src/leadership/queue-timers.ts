@@ -1,7 +1,8 @@
 /**
- * The timers of job queues, run by the leader. It proposes a `tend-queues` command (the wire name for "run this queue's
- * timers") for delayed jobs and schedules that are due, and for work left over from an earlier revision. The state
- * machine finds the work, and checks it again when it applies the command (JOBS.md).
+ * The timers of job queues, run by the leader. On each tick it asks the state machine which queues have work due:
+ * delayed jobs, schedules (repeating jobs, by cron expression or interval), or work that an earlier command left
+ * unfinished. It proposes a `tend-queues` command (the wire name for "run this queue's timers") for each. The state
+ * machine checks again that the work is due when it applies the command (JOBS.md).
  *
  * Rule: each queue gets a command of its own.
  * Why: each command has its own limit on the jobs that it may move, and one that fails affects no other queue.
@@ -25,8 +26,11 @@ const NO_WORK: DueQueueWork = { queues: [], schedules: [] };
 const UNKNOWN_ZONES_MAX = 1_024;
 const ZONE_LENGTH_MAX = 128;
 
+/** The body of one queue's `tend-queues` command. */
 interface QueueWork {
+  /** The queue's name if it has due work other than schedules; otherwise empty. */
   readonly queues: string[];
+  /** The due schedules, each with the time at which it is due (`atMs`) and its following occurrence (`nextMs`). */
   readonly times: ScheduleTime[];
 }
 
@@ -36,6 +40,7 @@ export class LeaderQueueTimers {
   private retryAtMs = 0;
   /** By queue, the cluster time until which its schedules are held back. */
   private readonly backoffUntilMs = new Map<string, number>();
+  /** Time zones that this replica does not know. Schedules that use them are skipped. */
   private readonly unknownZones = new Set<string>();
 
   constructor(
@@ -90,8 +95,8 @@ export class LeaderQueueTimers {
   }
 
   /**
-   * Returns 0 if there is no further occurrence. Returns null if this replica cannot compute it, so that the schedule
-   * stays due for a leader that can.
+   * The wall-clock time of the schedule's next occurrence, or 0 if there is none. Returns null if this replica cannot
+   * compute the time, so that the schedule stays due for a later leader that can.
    */
   private nextMsOf(schedule: DueSchedule, now: ClockReading): number | null {
     const { timetable, atMs } = schedule;
@@ -107,11 +112,13 @@ export class LeaderQueueTimers {
     }
   }
 
+  /** Returns 0 to end the schedule, or null to leave it due, as nextMsOf() does. Warns once for each zone. */
   private onUnknownZone({ queue, id }: DueSchedule, timeZone: string, now: ClockReading): 0 | null {
-    // No release of the time zone database will have such a name.
+    // No release of the time zone database will have such a name, so no other leader could do better.
     if (timeZone === '' || timeZone.length > ZONE_LENGTH_MAX) return 0;
     if (this.unknownZones.has(timeZone)) return null;
     if (this.unknownZones.size < UNKNOWN_ZONES_MAX) this.unknownZones.add(timeZone);
+    // The set is full. Pause the queue's schedules instead, so that the warning is not repeated on every tick.
     else if (this.backoffUntilMs.has(queue)) return null;
     else this.backOff(queue, now);
     this.tracer.event('warn', 'schedule-time-zone-unknown', { queue, schedule: id, timeZone });
@@ -119,7 +126,10 @@ export class LeaderQueueTimers {
   }
 }
 
-/** Missed occurrences are skipped. */
+/**
+ * The first occurrence after `wallMs` of a schedule that was due at `atMs`. Missed occurrences are skipped. `atMs` is 0
+ * for a new schedule, which first runs one interval from now.
+ */
 function nextOccurrence(everyMs: number, atMs: number, wallMs: number): number {
   return atMs === 0 ? wallMs + everyMs : atMs + everyMs * (Math.floor((wallMs - atMs) / everyMs) + 1);
 }

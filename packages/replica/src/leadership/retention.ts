@@ -1,6 +1,12 @@
 /**
- * History retention: pure functions that decide up to which revision the history may be compacted. They use the
- * retention set by an operator (`kvctl compact`), or else this replica's bounds.
+ * History retention: decides up to which revision the leader compacts the history of keys. No I/O.
+ *
+ * If an operator has set a retention (`kvctl compact`: keep N revisions, or a period), that applies. Otherwise this
+ * replica's default bounds on age and size apply, separately to user keys and to system keys (kvd's own keys below
+ * `kvd/`, such as those of queues and locks).
+ *
+ * Ages and sizes come from history marks: samples that the state machine takes, each with a revision, its time, and
+ * running totals of revisions and bytes.
  */
 import {
   type ClusterMs,
@@ -14,10 +20,10 @@ import {
 } from '@kvd/protocol';
 import type { HistoryMark, StateMachine } from '../ports.js';
 
-/** How much history is kept as long as no retention has been set. Both bounds also apply to system keys. */
+/** How much history is kept, by age and by size, as long as no operator has set a retention. */
 export interface HistoryBounds {
   readonly ms: number;
-  /** The maximum size. System keys get the same amount again. */
+  /** The maximum size of the history of user keys. The history of system keys may be as large again. */
   readonly bytes: number;
 }
 
@@ -35,7 +41,7 @@ export interface RetainedHistory {
   readonly programsCompactRevision: Revision;
 }
 
-/** A representative key of the system keyspace. */
+/** A range of one system key, used to ask the state for the compaction revision of the system keyspace. */
 export const SYSTEM_KEYSPACE_RANGE = rangeOfKey(Buffer.from('kvd/'));
 
 /** The revisions to compact through; 0 means that nothing is to be compacted. */
@@ -46,11 +52,12 @@ export interface CompactionTargets {
 }
 
 /**
- * The history may exceed a bound by this fraction of it, and by at most SLACK_MAX revisions, before it is compacted.
+ * Slack keeps compactions from being frequent and tiny. The history may exceed `keepRevisions` by this fraction, but by
+ * at most SLACK_MAX revisions, before it is compacted.
  */
 const SLACK_FRACTION = 0.1;
 const SLACK_MAX = 1_000;
-/** The same slack, counted in history marks (samples of the history's revision, time and size; see HistoryMark). */
+/** The slack under the default bounds: compaction waits until this many history marks can be dropped. */
 const SLACK_MARKS = 4;
 
 /** Computes the revisions through which the history should be compacted now. */
@@ -60,6 +67,7 @@ export function compactionTargets(
   clusterVersion: number,
   bounds: HistoryBounds,
 ): CompactionTargets {
+  // Clusters older than SYSTEM_HISTORY_VERSION cannot compact system keys separately.
   if (hasCustomRetention(state) || clusterVersion < SYSTEM_HISTORY_VERSION)
     return { all: targetByRetention(state, nowMs), system: 0 };
   const { user, system } = state.marks;
@@ -105,8 +113,8 @@ function targetByRetention(state: StateMachine, nowMs: ClusterMs): Revision {
 }
 
 /**
- * Keeps a number of recent revisions or those of a recent period, whichever are more, as far as they fit the size
- * limit. The latest one is always kept.
+ * The revision to compact through under the default bounds, or 0 for none. Keeps the last DEFAULT_KEEP_REVISIONS
+ * revisions or those of the last `ms`, whichever are more, but no more than fit into `bytes`.
  */
 function targetWithin(
   marks: readonly HistoryMark[],
@@ -119,6 +127,7 @@ function targetWithin(
     (mark) => mark.clusterMs <= nowMs - ms && last.revisions - mark.revisions >= DEFAULT_KEEP_REVISIONS,
   );
   const firstWithinSize = marks.findIndex((mark) => last.bytes - mark.bytes <= bytes);
+  // An index into `marks`. It stops before the last mark, so that the latest change is always kept.
   const through = Math.min(Math.max(lastExpired, firstWithinSize), marks.length - 2);
   return through < SLACK_MARKS ? 0 : (marks[through]?.revision ?? 0);
 }

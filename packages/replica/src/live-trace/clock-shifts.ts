@@ -1,6 +1,9 @@
 /**
  * Clock skew correction for live tracing (step-order.ts): finds by how much the replicas' clocks must be shifted so
  * that no step precedes its cause. A clock is shifted only if it must be wrong, and then as little as possible.
+ *
+ * A step is a traced event on one replica. For example, if replica 2 accepts a value 3 ms before replica 1 proposed it,
+ * by their own clocks, then 3 ms are added to all times of replica 2.
  */
 
 /** When something happened, by the clock of its replica. */
@@ -43,8 +46,8 @@ export class ClockShifts {
   }
 
   /**
-   * Shifts clocks forward until no message has a negative delay. Returns false if that does not converge; nothing is
-   * shifted then.
+   * Shifts clocks forward until no message has a negative delay (Bellman-Ford relaxation). Returns false, and shifts
+   * nothing, if the observed delays contradict each other.
    */
   #move(): boolean {
     const shifts = new Map(this.#shifts);

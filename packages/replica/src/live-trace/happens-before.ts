@@ -1,7 +1,10 @@
 /**
- * The happens-before relation between the steps of a live trace (step.ts), including across replicas. Steps are matched
- * by string keys, called names: `namesOf()` returns the keys that a step provides, such as `chosen 17`, and
- * `causesOf()` the keys of the steps that must precede it. step-order.ts sorts by them.
+ * The happens-before relation between the steps of a live trace. A step (step.ts) is an event that a replica reports to
+ * the console, such as "slot 17 was applied". step-order.ts uses the relation to merge the replicas' traces.
+ *
+ * Causes and effects are matched by strings, called names. `namesOf()` returns the names that a step provides, and
+ * `causesOf()` the names that it waits for. For example, the leader's `chosen` step provides `chosen 17`, and every
+ * replica's `applied` step for slot 17 waits for that name.
  */
 
 /** The fields of a step (LIVE.md) that matter here. */
@@ -17,8 +20,11 @@ export interface ReportedStep {
   readonly requests?: readonly string[];
   /** The leader's name for a forwarded request. */
   readonly as?: string;
+  /** In a `received` step, the id of the replica that forwarded the request, or else `client` or `self`. */
   readonly from?: number | string;
+  /** The replica that a request was forwarded to, or that a promise was sent to. */
   readonly to?: number;
+  /** The other replicas whose acceptances (`chosen`) or promises (`leading`) the leader counted. */
   readonly votes?: readonly number[];
   readonly error?: string | null;
 }
@@ -87,12 +93,12 @@ export function causesOf(step: ReportedStep, decided: boolean, forwardedAs: stri
   }
 }
 
-/** The name that a replica's proposal has, at whatever ballot. */
+/** A name for "this replica proposed in this slot" that omits the ballot. */
 export function proposalOf({ slot, replica }: ReportedStep): StepName {
   return `proposed ${slot} by ${replica}`;
 }
 
-/** A ballot is `counter.replica`. */
+/** True if the ballot belongs to the replica. Ballots are written `counter.replica`: `4.2` belongs to replica 2. */
 function isBallotOf(ballot: string, replica: number | undefined): boolean {
   return ballot.endsWith(`.${replica}`);
 }

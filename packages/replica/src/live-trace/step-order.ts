@@ -1,6 +1,8 @@
 /**
- * Merges the live traces (step.ts) of several replicas into a causally consistent order. It does no I/O, and is used by
- * the server, the console and tests.
+ * Merges the live traces of several replicas into one sequence in which every effect follows its cause. A trace
+ * consists of steps (step.ts): events such as "proposed slot 17". No I/O; used by the server, the console and tests.
+ * Callers pass reported steps to add(), and take() emits them in order. Causes are matched by name: a string such as
+ * `chosen 17` that one step provides and others wait for (happens-before.ts).
  *
  * Each replica reports its own steps in order, but by its own clock, with a delay, and some reports are lost. So a step
  * waits here until its causes have been emitted (causesOf). If a cause does not arrive in time, it is considered lost,
@@ -27,25 +29,31 @@ interface StepTiming {
 interface QueuedStep<S> {
   readonly step: S;
   readonly timing: StepTiming;
+  /** The names of the steps that must be emitted before this one. */
   readonly causes: readonly StepName[];
+  /** The names by which other steps wait for this one. */
   readonly names: readonly StepName[];
   readonly receivedMs: number;
 }
 
 /**
- * Replicas report their steps in batches every 100 ms. After this time, most steps that happened at the same moment
- * have been reported.
+ * Every step is held for at least this long. Replicas report in batches every 100 ms, so by then most steps that
+ * happened at the same moment on other replicas have arrived too.
  */
 const SETTLED_MS = 200;
 /** A step waits no longer than this for its causes. */
 export const CAUSE_TIMEOUT_MS = 1_000;
 /** The minimum time between two steps on one replica, or between a cause and its effect. */
 const TICK_MS = 0.001;
+/** The size limit of each map that is keyed by name. The oldest entries are dropped. */
 const NAMES_MAX = 50_000;
 
 export class StepOrder<S extends ReportedStep> {
+  /** By replica, the steps that are not emitted yet, oldest first. */
   readonly #queues = new Map<number, QueuedStep<S>[]>();
+  /** By replica, the time of its last emitted step, on the common clock. */
   readonly #lastMs = new Map<number, number>();
+  /** The steps received so far, by each name that they provide. */
   readonly #reported = new Map<StepName, StepTiming>();
   /** Steps that were reported before their causes, by the name of the cause. */
   readonly #early = new Map<StepName, StepTiming[]>();
@@ -80,12 +88,12 @@ export class StepOrder<S extends ReportedStep> {
   #add(step: S, receivedMs: number): void {
     const { type, replica = 0, request = '', as = '' } = step;
     if (type === 'forwarded') this.#forwardedAs.set(request, as);
-    // The replica now leads and handles the request itself, or it was restarted and reuses the name for another
-    // request.
+    // These requests no longer count as forwarded: the replica now leads and handles them itself, or it was restarted
+    // and reuses their names for other requests.
     const handledHere = type === 'read' || type === 'received' ? [request] : (step.requests ?? []);
     for (const name of handledHere) this.#forwardedAs.delete(name);
-    // Since release 0.2.0, leaders report the votes that they counted. For older ones it is enough that their proposal
-    // was reported.
+    // `decided`: this is the leader's `chosen` step, not that of a follower that was notified. Since release 0.2.0, the
+    // leader's step has `votes`. An older leader is recognized by having proposed in the slot.
     const decided = type === 'chosen' && (step.votes !== undefined || this.#reported.has(proposalOf(step)));
     const causes = causesOf(step, decided, this.#forwardedAs.get(request));
     const names = namesOf(step, decided);
@@ -119,7 +127,7 @@ export class StepOrder<S extends ReportedStep> {
     return overdue === null ? null : this.#blockerOf(overdue);
   }
 
-  /** Compares the first steps of all replicas, and returns the earliest that was received by that time. */
+  /** Of the steps at the heads of the queues, the earliest that is eligible and was received by `receivedByMs`. */
   #earliest(receivedByMs: number, isEligible: (head: QueuedStep<S>) => boolean): QueuedStep<S> | null {
     let earliest: QueuedStep<S> | null = null;
     let earliestMs = Number.POSITIVE_INFINITY;
@@ -148,6 +156,7 @@ export class StepOrder<S extends ReportedStep> {
     }
   }
 
+  /** Removes the step from its queue, and gives it a time on the common clock between its causes and its effects. */
   #show(queued: QueuedStep<S>): OrderedStep<S> {
     const { step, timing, causes, names } = queued;
     const { replica } = timing;

@@ -1,8 +1,10 @@
 /**
  * Live tracing: turns events in this replica (a request arrives, a slot is proposed, chosen or applied, an election
- * begins) into steps (step.ts), and reports them to the recorder, for observers such as the console. Without a
- * recorder, or while there is no observer, each step costs one comparison. Only the stages of slots are always
- * reported.
+ * begins) into records called steps (step.ts), and passes them to the recorder. The recorder is the host's object that
+ * streams steps to observers such as the web console.
+ *
+ * `recorder.step()` gets a full record, and, except for elections, only while someone observes (`isRecording`).
+ * `recorder.mark()` only notes that a slot has reached a stage, and is called for every slot at all times.
  */
 import {
   type Ballot,
@@ -37,6 +39,7 @@ export class StepTracer {
   /** The requests of batches that have a slot and were not sent yet. */
   private readonly batches = new Map<Slot, readonly PendingRequest[]>();
   private readonly votes = new VoteTracker();
+  // The last ballots for which a `promised` and a `probing` (pre-vote) step were recorded, to record each only once.
   private promised = '';
   private probed = '';
   /** The reason for the next campaign, if there is a more specific one than the leader's silence. */
@@ -59,11 +62,12 @@ export class StepTracer {
 
   // Requests
 
-  /** Called while isRecording, for a request that has just arrived. */
+  /** Starts tracing a request that has just arrived, if it is sampled. Called only while isRecording. */
   onRequest(pending: PendingRequest): void {
     if (this.recorder?.shouldSampleRequest() !== true) return;
     const { sink, forwarded, requestId, request } = pending;
     this.requestCount += 1;
+    // `sink.from` is the peer that forwarded the request. `forwarded` without a peer marks a leader's internal request.
     const from = sink.from ?? (forwarded ? 'self' : 'client');
     const name =
       sink.from === undefined ? `${this.self}:${this.requestCount}` : attemptName(sink.from, requestId);
@@ -92,12 +96,12 @@ export class StepTracer {
 
   // Slots
 
-  /** A message is about to reach the core. */
+  /** Called just before a peer's message is passed to the Paxos core. */
   onMessage(from: ReplicaId, message: Message): void {
     if (this.recorder !== null) this.votes.onMessage(from, message);
   }
 
-  /** Called with the core's current effects. */
+  /** Called with each `Ready` of the Paxos core: the messages to send, the entries to write, the chosen slots. */
   onReady({ send, persist, chosen }: Ready, isLeading: boolean): void {
     const { recorder } = this;
     if (recorder === null) return;
@@ -108,7 +112,7 @@ export class StepTracer {
     for (const entry of persist?.entries ?? []) {
       // The value was fetched from a peer that knew it to be chosen.
       if (entry.chosen) continue;
-      // A leader without peers sends nothing.
+      // A leader without peers sends no `accept`, so its proposal shows only in its own log write.
       if (entry.ballot.replicaId === this.self) this.onProposal(recorder, entry);
       recorder.mark('accepted', entry.slot);
       if (recorder.isRecording)
@@ -174,14 +178,14 @@ export class StepTracer {
     if (this.batches.size > 0) this.batches.clear();
   }
 
-  // Elections. These are recorded even without an observer, so that a later one can see why this leader leads.
+  // Elections. They are recorded even without an observer, so that one who connects later sees how the leader won.
 
   /** Sets the reason for the next campaign. */
   setCampaignReason(reason: string): void {
     this.specificReason = reason;
   }
 
-  /** @param leader 0: none is known */
+  /** Called when the leader changes. `leader` is 0 if none is known. */
   onLeader(leader: ReplicaId, isLeading: boolean, ballot: string): void {
     if (isLeading)
       this.recorder?.step({

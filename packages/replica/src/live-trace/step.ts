@@ -1,4 +1,7 @@
-/** The observable steps of a replica's work, for live tracing. LIVE.md describes them as the console receives them. */
+/**
+ * The types of live tracing. A step is one event in a replica's work on a request, a slot or an election. Replicas
+ * stream their steps to the web console, which shows Paxos at work (LIVE.md).
+ */
 import type { ReplicaId, Role, Slot } from '@kvd/paxos';
 import type { ErrorCode, JsonFields, Response, Revision } from '@kvd/protocol';
 
@@ -8,6 +11,8 @@ export type SlotStage = 'arrived' | 'proposed' | 'accepted' | 'durable' | 'chose
 /**
  * Identifies a request across the cluster. A forwarded request gets an additional name for each attempt, under which
  * the leader handles it.
+ *
+ * `2:7` is the seventh request traced at replica 2. `2:f91` is the attempt that replica 2 forwarded with id 91.
  */
 export type RequestName = string;
 
@@ -30,7 +35,7 @@ export type Step =
     }
   /** A linearizable read asks a majority to confirm the leader; then it may be served. */
   | { readonly type: 'read'; readonly request: RequestName; readonly phase: 'asked' | 'confirmed' }
-  /** `error`: the code, or null. */
+  /** The response was sent. `error` is null on success. */
   | {
       readonly type: 'answered';
       readonly request: RequestName;
@@ -51,8 +56,8 @@ export type Step =
   /** The acceptor has accepted the value and begins to write it (`accepted`), or the write is on disk (`durable`). */
   | { readonly type: 'accepted' | 'durable'; readonly slot: Slot; readonly ballot: string }
   /**
-   * `votes`: the other replicas that had it on disk, as counted by the leader. A follower has none, since it is only
-   * notified.
+   * On the leader, `votes` lists the other replicas whose acceptances it counted. A follower is only notified that the
+   * slot is chosen, so its step has neither `votes` nor `ballot`.
    */
   | {
       readonly type: 'chosen';
@@ -61,8 +66,9 @@ export type Step =
       readonly votes?: readonly ReplicaId[];
     }
   | { readonly type: 'applied'; readonly slot: Slot; readonly revision: Revision }
+  /** A candidate begins a pre-vote (`probing`) or phase 1 (`preparing`). `why` is its reason for campaigning. */
   | { readonly type: 'probing' | 'preparing'; readonly ballot: string; readonly why: string }
-  /** `votes`: the others that have promised. */
+  /** This replica has won the election. `votes` lists the other replicas that promised. */
   | {
       readonly type: 'leading';
       readonly ballot: string;
@@ -71,8 +77,9 @@ export type Step =
     }
   /** The promise is on disk, and is sent. */
   | { readonly type: 'promised'; readonly ballot: string; readonly to: ReplicaId }
-  /** 0: no leader is known. */
+  /** This replica follows `leader`, which is 0 if no leader is known. */
   | { readonly type: 'following'; readonly leader: ReplicaId }
+  /** Chaos testing has killed or restored one Paxos role of this replica. */
   | { readonly type: 'role-killed' | 'role-restored'; readonly role: Role }
   | { readonly type: 'started' | 'stopped' };
 
@@ -88,7 +95,7 @@ export function stepJson(replica: ReplicaId, at: number, step: Step): JsonFields
   const where = { replica, at: Math.round(at * 1000) / 1000 };
   if (step.type !== 'received') return { ...where, ...step };
   const { about, ...rest } = step;
-  // The range of a command has a `from`, too, but `from` is the sender here.
+  // A request's summary may have a key range in `from` and `to`. Drop it: in a step, those fields name replicas.
   const { from: _from, to: _to, ...summary } = about;
   return { ...where, ...rest, key: null, operation: null, ...summary };
 }

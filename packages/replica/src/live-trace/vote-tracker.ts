@@ -12,7 +12,9 @@ import {
 export class VoteTracker {
   /** The ballot at which this replica last proposed. */
   ballot: Ballot = ZERO_BALLOT;
+  /** For each slot in flight, the peers that have accepted our proposal. */
   private readonly slots = new Map<Slot, ReplicaId[]>();
+  // The ballot of the last promise received, and the peers that have promised that ballot.
   private promised: Ballot = ZERO_BALLOT;
   private promisers: ReplicaId[] = [];
 

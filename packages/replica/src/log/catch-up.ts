@@ -1,7 +1,10 @@
 /**
- * Log catch-up: sends chosen values from the log to lagging replicas, page by page, or notifies them that the slots are
- * truncated and they need a snapshot. Only slots through the log's chosenThrough are sent: above it, the log may hold
- * values that were accepted but never chosen. (S4)
+ * Log catch-up: answers the `fetch` messages of lagging replicas with chosen values from the log, one page at a time.
+ * If the requested slots are truncated, it answers with `cut` (the wire name for "truncated"), and the peer needs a
+ * snapshot.
+ *
+ * Only slots through `driver.chosenThrough`, the commit index recorded on disk, are sent. Above it, the log may hold
+ * values that were accepted but never chosen. (Safety rule S4 of PROTOCOL.md: one value for each slot and ballot.)
  */
 import type { Message, ReplicaId, Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX } from '@kvd/protocol';
@@ -10,6 +13,7 @@ import type { LogStore } from '../ports.js';
 
 export interface CatchUpHandler {
   send(to: ReplicaId, message: Message): void;
+  /** Asks the Paxos core to write its current commit index to the log. */
   persistChosenThrough(): void;
   onReadFailure(error: Error): void;
 }
@@ -27,6 +31,7 @@ export class CatchUpServer {
   constructor(
     private readonly log: LogStore,
     private readonly driver: LogDriver,
+    /** The commit index in memory, which may be ahead of the one on disk. */
     private readonly chosenThrough: () => Slot,
     private readonly handler: CatchUpHandler,
   ) {}

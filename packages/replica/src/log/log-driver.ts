@@ -1,6 +1,8 @@
 /**
- * Writes to the log, one write at a time, and holds back the messages that depend on the write. No message is sent that
- * asserts something which is not on disk yet (S1), or that comes from a role that was killed in the meantime.
+ * Executes the log writes that the Paxos core asks for, one at a time, and holds back the messages that depend on a
+ * write until it is synced. For example, a promise is sent only once it is on disk (safety rule S1 of PROTOCOL.md:
+ * persist before sending). It also tracks what the log on disk holds, and reloads the log after a failure or when a
+ * Paxos role that chaos testing killed is restored.
  */
 import type { Envelope, MarkerNumber, Persist, RecoveredLog, ReplicaId, Slot } from '@kvd/paxos';
 import { withoutRole } from '@kvd/paxos';
@@ -20,7 +22,7 @@ export class LogDriver {
   /** The log holds every chosen value through this slot, except those that were truncated. */
   chosenThrough: Slot = 0;
   truncatedThrough: Slot = 0;
-  /** The slot of the last truncation caused by installing a snapshot. */
+  /** The slot through which the log was last truncated because a snapshot was installed. */
   installedThrough: Slot = 0;
   /**
    * True if the last write succeeded. A log that was reloaded after a failure must first prove this, because reading
@@ -65,6 +67,7 @@ export class LogDriver {
       this.isWritable = true;
       this.marker = marker;
       this.chosenThrough = Math.max(this.chosenThrough, persist.chosenThrough ?? 0);
+      // `cutThrough` is the stored name of truncatedThrough.
       this.truncatedThrough = Math.max(this.truncatedThrough, persist.cutThrough ?? 0);
       this.installedThrough = Math.max(this.installedThrough, persist.installedThrough ?? 0);
       const released = this.deferredMessages;
@@ -74,7 +77,7 @@ export class LogDriver {
     });
   }
 
-  /** Drops the messages of a killed role that wait for the write. */
+  /** Drops the deferred messages of a role that chaos testing has killed. The proposer's go with the acceptor's. */
   dropRole(role: PaxosRole): void {
     this.deferredMessages = withoutRole(this.deferredMessages, role);
     if (role === 'acceptor') this.deferredMessages = withoutRole(this.deferredMessages, 'proposer');

@@ -1,12 +1,14 @@
 /**
- * The start of a log, for a lagging witness. A witness keeps no state, so instead of installing a snapshot it skips to
- * the first slot that the log still has. (W2)
+ * Describes where this replica's log starts, for a lagging witness. A witness votes but keeps no key-value state, so
+ * instead of installing a snapshot it skips to the first slot that the sender's log still has (rule W2 of
+ * MEMBERSHIP.md).
  */
 import type { ConfigurationAt, ConfigurationHistory, Slot } from '@kvd/paxos';
 
 export interface LogHead {
   /** The log is truncated through this slot. */
   readonly slot: Slot;
+  /** The configurations (member lists) that were chosen through `slot`. */
   readonly configurations: readonly ConfigurationAt[];
 }
 
@@ -26,7 +28,8 @@ export function logHeadOf(
   if (slot === 0 || (slot <= installedThrough && slot > heldThrough)) return null;
   const configurations = history.all.filter((entry) => entry.slot <= slot);
   const [first] = configurations;
-  // The configuration that governs the next slot must be among them.
+  // The configuration that governs the next slot must be among them. A configuration takes effect `alpha` slots after
+  // its own slot. The initial one (`replaces === 0`) is in effect from the start.
   const isComplete =
     first !== undefined && (first.slot <= slot + 1 - history.alpha || first.configuration.replaces === 0);
   return isComplete ? { slot, configurations } : null;

@@ -1,4 +1,8 @@
-/** Log truncation: removes slots that are covered by the durable state and are not needed by anything else. (S9) */
+/**
+ * Log truncation (Raft: log compaction): deletes old slots whose effects are already in the state on disk (safety rule
+ * S9 of PROTOCOL.md). Slots are kept longer for lagging replicas, for the receiver of a snapshot, for an archive (a
+ * continuous backup that copies the log), and in clusters with a witness (a voter without key-value state).
+ */
 import type { ChosenEntry, PaxosNode, Slot } from '@kvd/paxos';
 import { hasWitness } from '@kvd/paxos';
 import type { StateMachine } from '../ports.js';
@@ -21,9 +25,9 @@ const ARCHIVE_WINDOW_FACTOR = 10;
 export interface LogTruncatorHandler {
   /** The slot of the oldest snapshot that is being sent. Its receiver needs the log from there on. */
   snapshotNeedsFrom(): Slot;
-  /** The position up to which external readers have copied the log, or Infinity if there are none. */
+  /** The next slot that the slowest archive needs, or Infinity if there is no archive. */
   archiveNeedsFrom(): Slot;
-  /** Every data voter (a voter that is not a witness) has everything through this slot on disk. (W1) */
+  /** Every data voter (a voter that is not a witness) has everything through this slot on disk. */
   heldThrough(): Slot;
 }
 
@@ -33,6 +37,7 @@ export class LogTruncator {
   private requestedThrough: Slot = 0;
 
   constructor(
+    /** How many applied slots stay in the log, so that a lagging replica needs no snapshot. */
     private readonly snapshotSlots: number,
     private readonly state: StateMachine,
     private readonly node: PaxosNode,
@@ -69,6 +74,7 @@ export class LogTruncator {
       this.window.truncatableThrough(durableThrough),
       durableThrough - this.node.history.alpha,
       this.handler.snapshotNeedsFrom() - 1,
+      // Keep what an archive still needs, but no more than the archive window.
       Math.max(this.handler.archiveNeedsFrom() - 1, this.archiveWindow.truncatableThrough(durableThrough)),
       this.witnessBound(),
     );
@@ -78,8 +84,9 @@ export class LogTruncator {
   }
 
   /**
-   * With a witness, no log is truncated above what every data voter holds. The witness's entry, or ours, may be the
-   * only remaining copy of a value. This applies until the slots that a witness voted on are truncated. (W1)
+   * The highest slot that may be truncated as far as witnesses are concerned (rule W1 of MEMBERSHIP.md). With a
+   * witness, no log is truncated above what every data voter holds, because the witness's entry, or ours, may be the
+   * only remaining copy of a value. This applies until the slots that a witness voted on are truncated.
    */
   witnessBound(): Slot {
     const isBound = this.node.history.all.some(({ configuration }) => hasWitness(configuration));

@@ -1,6 +1,13 @@
 /**
- * Plans membership changes: turns a requested change into steps from the current configuration, each with its fault
- * tolerance, or gives the reason why it is refused. Information about other replicas comes from the progress tracker.
+ * Plans membership changes for the leader: turns a request such as `kvctl member add` into a sequence of configurations
+ * (member lists), each with its fault tolerance, or gives the reason for refusing it. No I/O. For example, adding a
+ * voter takes two steps: add it as a learner, then promote it once it has caught up.
+ *
+ * A member is a voter, a learner (does not vote), or a witness (votes but keeps no key-value state). A learner's
+ * `promoteTo` is the role that it will get, and its `replaces` is the member to be removed in the same step. A member
+ * that lost its disk returns with a new incarnation (the id of its data directory) and must be readmitted.
+ *
+ * Functions named `why…` return a reason for the operator, or '' if nothing is wrong.
  */
 import {
   type Configuration,
@@ -67,8 +74,8 @@ export function planChange(change: MemberChange, progress: ProgressTracker): Cha
 }
 
 /**
- * The fault tolerance of a configuration. `crashesNow` is how many more voters may fail, given those that already
- * cannot vote.
+ * The fault tolerance of a configuration. `reachable` counts the voters that can vote now. `crashesNow` is how many
+ * more of them may fail; it is negative if there is no quorum even now.
  */
 export function toleranceOf(
   configuration: Configuration,
@@ -83,6 +90,7 @@ function asLearner({ replicaId, incarnation, address }: Member): Member {
   return { replicaId, incarnation, address, role: 'learner' };
 }
 
+/** `member` is the existing member with this id, if any. `replaces` is the id of a member to remove, or 0. */
 function add(
   { replicaId, promote: shouldPromote, replaces }: Extract<MemberChange, { type: 'add' }>,
   member: Member | undefined,
@@ -95,6 +103,7 @@ function add(
   if (member !== undefined) {
     if (member.role === 'learner' && shouldPromote) return promote(member, members, progress, replaces);
     if (replaced)
+      // The new member was added earlier, so only the removal is left to do.
       return planSteps(progress, [[`remove replica ${replaces}`, withoutRemovedMember(members, replaces)]]);
     return noChange(`${name} is already a ${member.role}`);
   }
@@ -122,6 +131,7 @@ function withPromotionTarget(learner: Member, promoteTo: 'voter' | 'witness', re
   return { ...asLearner(learner), promoteTo, ...(replaces > 0 && { replaces }) };
 }
 
+/** Describes the promotion step to the operator. */
 function promotionOf({ replicaId, promoteTo, replaces }: Member): string {
   const replaced = replaces === undefined ? '' : ` and remove replica ${replaces}`;
   return `make replica ${replicaId} a ${promoteTo}${replaced}, once it has caught up`;
@@ -175,6 +185,7 @@ export function readmitted(member: Member, { identity, address }: NonMember): Me
   return { ...member, incarnation: identity.incarnation, address };
 }
 
+/** Sets the size of the phase 2 quorum, as in Flexible Paxos. 0 means a majority. */
 function changeQuorum(size: number, progress: ProgressTracker): ChangePlan {
   const { configuration } = progress.latest;
   const what = size === 0 ? 'a majority' : `${size}`;
@@ -182,6 +193,7 @@ function changeQuorum(size: number, progress: ProgressTracker): ChangePlan {
   return planSteps(progress, [[`set the accept quorum to ${what}`, configuration.members, size]]);
 }
 
+/** Plans a leadership transfer. If `to` is 0, the leader picks its successor. */
 function moveLeader(to: ReplicaId, member: Member | undefined, progress: ProgressTracker): ChangePlan {
   if (to === 0) {
     const { successor } = progress;
@@ -202,7 +214,10 @@ function moveLeader(to: ReplicaId, member: Member | undefined, progress: Progres
 /** `what` describes the step to the operator. */
 type StepDraft = readonly [what: string, members: readonly Member[], acceptQuorum?: number];
 
-/** Each step builds on the previous one. The slots for their `replaces` fields are not known yet. */
+/**
+ * Builds each step's configuration on that of the previous step. A configuration records the slot of its predecessor.
+ * For steps after the first, that slot is not known yet, so the current configuration's slot stands in.
+ */
 function planSteps(progress: ProgressTracker, drafts: readonly StepDraft[]): ChangePlan {
   const result: MembershipStep[] = [];
   let before = progress.latest;
@@ -214,6 +229,10 @@ function planSteps(progress: ProgressTracker, drafts: readonly StepDraft[]): Cha
   return { type: 'steps', steps: result };
 }
 
+/**
+ * Computes the fault tolerance during and after a step. An invalid configuration is always refused. One that would
+ * leave no working quorum is refused unless the operator forces it.
+ */
 function assessStep(
   what: string,
   before: Configuration,

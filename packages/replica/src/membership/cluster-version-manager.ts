@@ -18,7 +18,7 @@ import type { FoundingReplica } from '../api.js';
 export type VersionCheck =
   /** The request may proceed: all members support it, or the leader decides. */
   | { readonly type: 'passed' }
-  /** This replica was just elected, and must first learn what was chosen. The request waits. */
+  /** This replica was just elected, and must first learn what earlier leaders got chosen. The request waits. */
   | { readonly type: 'undecided' }
   | { readonly type: 'too-low'; readonly message: string };
 
@@ -46,12 +46,14 @@ export class ClusterVersionManager {
    */
   get current(): number {
     const { history, chosenThrough } = this.node();
+    // `founded` is false until this replica knows the cluster's initial configuration.
     return history.founded ? clusterVersionOf(history.at(chosenThrough + 1)) : 0;
   }
 
-  /** The cluster version that all founding members support; 0 while one of them is not connected. */
+  /** The highest cluster version that all initial members support, for bootstrap; 0 while one is not connected. */
   ofFounders(founding: readonly FoundingReplica[]): number {
     const others = founding.filter(({ id }) => id !== this.self.replicaId);
+    // Math.min() of no values is Infinity, which here marks a member that is not connected.
     const versions = others.map(({ id }) =>
       Math.min(...this.neighbors.withId(id).map(({ supportedVersion }) => supportedVersion)),
     );
@@ -79,7 +81,8 @@ export class ClusterVersionManager {
   checkRequest(request: Request, token: TokenId): VersionCheck {
     const required = clusterVersionOfRequest(request);
     const { history, isLeading, isEstablished, leader } = this.node();
-    // Below the cluster version that introduces tokens, commands are logged without them.
+    // A write with an auth token needs TOKENS_VERSION to be logged with it. In older clusters it is not refused, but
+    // logged without the token. So a new leader must first be sure of the version.
     const hasToken = request.type === 'mutate' && token !== NO_TOKEN;
     const requiredWithToken = hasToken ? Math.max(required, TOKENS_VERSION) : required;
     // The fast path: most requests need no particular cluster version.

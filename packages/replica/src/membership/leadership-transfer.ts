@@ -37,7 +37,7 @@ export class LeadershipTransfer {
 
   constructor(private readonly deps: MembershipDependencies) {}
 
-  /** Why leadership may not be transferred to this replica now, or '' if it may. */
+  /** Why leadership may not be transferred to `successor` now, or '' if it may. */
   whyRefused(successor: ReplicaId): string {
     const count = this.failures.get(successor)?.count ?? 0;
     if (count < FAILURES_MAX) return '';
@@ -51,6 +51,7 @@ export class LeadershipTransfer {
     this.deps.node.step({ type: 'transfer', to: request.successor });
   }
 
+  /** Finishes the transfer in progress once a next leader is known. `node.leader` is 0 until then. */
   tick(): void {
     const { node, identity } = this.deps;
     this.ticks += 1;
@@ -58,6 +59,7 @@ export class LeadershipTransfer {
       if (id === node.leader || this.ticks >= forgetAtTick) this.failures.delete(id);
     const request = this.inProgress;
     const isSelf = node.leader === identity.replicaId;
+    // If this replica was reelected, wait until it is established: it knows all that earlier ballots chose.
     if (request === null || node.leader === 0 || (isSelf && !node.isEstablished)) return;
     this.inProgress = null;
     const isFulfilled = request.hasExplicitTarget ? node.leader === request.successor : !isSelf;

@@ -1,4 +1,7 @@
-/** The leader's membership report: the members, their health, and the cluster's fault tolerance. */
+/**
+ * Builds the leader's response to `kvctl member list` and to membership changes: the members, their health, and the
+ * cluster's fault tolerance. An incarnation is the id of a replica's data directory; it changes if the disk is lost.
+ */
 import type { Member, ReplicaId } from '@kvd/paxos';
 import type { MemberReport, MembersReport, PlanStep, WaitingReplica } from '@kvd/protocol';
 import { type MembershipStep, toleranceOf } from './change-planner.js';
@@ -12,7 +15,9 @@ export interface MembershipView {
   /** True if the latest change is complete, so that removed replicas may stop. */
   readonly isDone: boolean;
   readonly progress: ProgressTracker;
+  /** Why an automatic change for this member, such as its promotion, has to wait; '' if none does. */
   noteOn(id: ReplicaId): string;
+  /** True if the replica was removed recently and has not stopped yet. */
   isLeaving(incarnation: string): boolean;
 }
 
@@ -66,6 +71,7 @@ function memberReport(
     reachable,
     durableThrough,
     lag: durableThrough === null ? null : Math.max(0, deps.node.chosenThrough - durableThrough),
+    // The member's current latency of a synced write.
     slowMs: isSelf
       ? Math.round(deps.slowMs())
       : (membership.progress.reports.freshReportOf(member)?.slowMs ?? null),
@@ -75,6 +81,7 @@ function memberReport(
   };
 }
 
+/** The connected replicas whose id is not in the configuration: they wait for `kvctl member add`. */
 function waitingReplicas(
   progress: ProgressTracker,
   { node, neighbors }: MembershipDependencies,

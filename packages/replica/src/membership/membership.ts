@@ -1,10 +1,15 @@
 /**
- * Cluster membership and membership changes (MEMBERSHIP.md). Every replica reports its progress and health. The leader
- * readmits members that lost their disk, promotes learners that have caught up, executes requested changes, and tells
- * removed replicas to stop. It makes one change at a time, and waits until it is complete. A change is a new
- * configuration in the log, which takes effect `alpha` slots after its own slot.
+ * Cluster membership and membership changes (MEMBERSHIP.md). Every replica sends a report of its progress and health
+ * about once per heartbeat. The leader executes requested changes, promotes learners that have caught up, and tells
+ * removed replicas to stop ("dismisses" them). It also readmits a member that lost its disk: the member returns with a
+ * new incarnation (the id of its data directory), which must replace the old one in the configuration.
  *
- * This file decides when a change is advisable. The Paxos core ensures that changes are safe at any time. (S11)
+ * The leader makes one change at a time. A change is a new configuration (member list) in the log. It is in force
+ * `alpha` slots after its own slot, and done when a phase 1 quorum of its voters has all earlier slots on disk. A
+ * leader acts only once it is established: it knows everything that was chosen under older ballots.
+ *
+ * This file decides when a change is advisable. The Paxos core ensures that changes are safe at any time (safety rule
+ * S11 of PROTOCOL.md: the voters of a slot are known before anything is proposed in it).
  */
 import {
   type ChosenEntry,
@@ -42,7 +47,7 @@ import type { MembershipDependencies } from './dependencies.js';
 
 /** The target of a leadership transfer may take this fraction of the request's timeout to catch up. */
 const TRANSFER_CATCH_UP_FRACTION = 0.6;
-/** A removed replica stops within this many reports. */
+/** A removed replica is expected to stop within this many report intervals. */
 const LEAVING_REPORTS = 20;
 /** An automatic change that has to wait is logged once per this many reports. */
 const LOG_WAIT_EVERY_REPORTS = 50;
@@ -58,6 +63,7 @@ export class MembershipManager {
   private proposed: {
     readonly slot: Slot;
     readonly configuration: Configuration;
+    /** Null for an automatic change. */
     readonly request: PendingRequest | null;
   } | null = null;
   /** The slot of the latest configuration whose change is known to be complete. */
@@ -73,8 +79,8 @@ export class MembershipManager {
     readonly atTick: number;
   }[] = [];
   /**
-   * The last heartbeat round that a quorum had confirmed at the previous check. A leader tells removed replicas to stop
-   * only after a newer round is confirmed.
+   * The last heartbeat round that a quorum had confirmed at the previous check. Removed replicas are dismissed only
+   * after a newer round is confirmed, which shows that this replica still leads.
    */
   private dismissalRound = 0;
   /** For each member, why an automatic change has to wait. */
@@ -82,11 +88,12 @@ export class MembershipManager {
   private ticksSinceReport = 0;
   /** Until this tick, reports are broadcast instead of going only to the leader. */
   private broadcastUntilTick = 0;
+  /** The reports sent since the last broadcast. */
   private reportsToLeader = 0;
   /** The number of our last synced log write when a report was last broadcast. */
   private lastBroadcastMarker = 0;
 
-  /** Has any known configuration ever listed this incarnation? */
+  /** True if this replica, in its current incarnation, has ever been a member. */
   private wasListed: boolean;
   private readonly node: PaxosNode;
   private readonly tracer: Tracer;
@@ -97,17 +104,20 @@ export class MembershipManager {
     this.progress = new ProgressTracker(deps);
     this.witnessGuard = new WitnessGuard(this.node, this.progress);
     this.transfer = new LeadershipTransfer(deps);
-    // A replica that was never listed was never asked for a promise.
+    // Only members are asked for promises, so a promise on disk proves that this replica was a member.
     const { promised } = deps.ports.log.recovered;
     this.wasListed = this.node.history.lists(deps.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
   }
 
-  /** With a witness, no log is truncated above this slot. (W1) */
+  /**
+   * Every voter other than a witness (which votes but keeps no key-value state) has the log through this slot on disk.
+   * In a cluster with a witness, no log is truncated above it (rule W1 of MEMBERSHIP.md).
+   */
   get heldThrough(): Slot {
     return this.witnessGuard.heldThrough;
   }
 
-  /** True if other proposals should pause briefly. (W3) */
+  /** True if writes should pause briefly, so that a new voter can catch up (rule W3 of MEMBERSHIP.md). */
   get wantsProposalPause(): boolean {
     return this.witnessGuard.wantsProposalPause;
   }
@@ -138,9 +148,11 @@ export class MembershipManager {
   onReport(from: Identity, report: ProgressReport): void {
     const { reports } = this.progress;
     reports.record(from, report);
-    // The sender was an established leader. What it saw on all disks is still there, whichever replica leads now.
+    // Only an established leader reports a `heldThrough` above 0. What it saw on the voters' disks is still there,
+    // whichever replica leads now.
     this.witnessGuard.mergeBound({ through: report.heldThrough, slot: report.heldSlot });
     if (this.node.isEstablished) reports.setTargets(this.node.chosenThrough);
+    // A witness cannot bring a lagging replica up to date, so it refers that replica to the members that can.
     const referral = this.deps.options.witness ? referralFor(report, this.deps) : null;
     if (referral !== null) this.deps.traffic.send(from.replicaId, referral);
   }
@@ -155,9 +167,10 @@ export class MembershipManager {
   }
 
   /**
-   * Leaders and followers alike immediately report to a newly connected replica how far their log goes. If it remembers
-   * more, our directory was rolled back. The leader would soon bring us up to date, after which the rollback could no
-   * longer be detected. (S5)
+   * Called when a peer connects. Makes this replica report promptly, to all peers, how far its log goes. If a peer
+   * remembers a later write of ours, our data directory was rolled back to an older copy and must not vote (safety rule
+   * S5 of PROTOCOL.md). The report cannot wait: once the leader has brought us up to date, the rollback is
+   * undetectable.
    */
   onConnected(from: Identity): void {
     this.progress.reports.onConnected(from);
@@ -176,14 +189,15 @@ export class MembershipManager {
     const { chosenThrough, history } = this.node;
     const { latest } = history;
     const isListed = latest !== undefined && memberOf(latest.configuration, identity) !== undefined;
-    // We may still have to learn something that the sender does not know: that the configuration lists us again.
+    // Trust our own configuration only once we have every slot before the sender's takes effect. Until then we may
+    // still learn of a later one that lists us again.
     const isUpToDate = latest !== undefined && chosenThrough >= slot + latest.configuration.alpha - 1;
     if (incarnation !== identity.incarnation || !this.wasListed || isListed || !isUpToDate) return;
     this.tracer.event('warn', 'removed', { slot });
     this.deps.onFailure({ kind: 'removed', slot });
   }
 
-  /** Handles a membership request on the leader. */
+  /** Handles a membership request on the leader. A listing (no `change`) or a dry run (`plan`) is answered at once. */
   handleRequest(pending: PendingRequest, query: MembersQuery): void {
     if (query.change === null || query.plan) this.handleQuery(pending, query);
     else this.requestedChanges.push({ pending, query, atTick: this.ticks });
@@ -216,6 +230,7 @@ export class MembershipManager {
   /** True if the latest change is complete. The removed replicas may then stop. */
   get isDone(): boolean {
     const { latest } = this.node.history;
+    // `replaces` is the slot of the previous configuration. It is 0 in the initial one, which is not a change.
     return latest !== undefined && (latest.configuration.replaces === 0 || this.doneSlot === latest.slot);
   }
 
@@ -242,7 +257,7 @@ export class MembershipManager {
     if (node.confirmedRound > this.dismissalRound) this.dismissNonMembers();
     this.dismissalRound = node.confirmedRound;
     if (this.proposed !== null || !this.isDone || !node.canPropose) return;
-    // Leadership may have been transferred.
+    // Check canPropose again, because the requested change may have been a leadership transfer.
     if (!this.serveRequestedChange() && node.canPropose) this.makeAutomaticChange();
   }
 
@@ -293,8 +308,8 @@ export class MembershipManager {
       const successor = latest.configuration.members.find(
         ({ replicaId }) => replicaId === identity.replicaId,
       );
-      // This may be the member itself, after losing its disk. While the incarnation that the configuration lists is
-      // unreachable, this one may be readmitted, so it is not dismissed.
+      // `successor` is the member with the same id but another incarnation. While that member is unreachable, the
+      // connected replica may be that member with a new disk. It may then be readmitted, so it is not dismissed.
       if (successor && !this.progress.isReachable(successor)) continue;
       this.deps.traffic.send(identity.replicaId, {
         type: 'dismissed',
@@ -304,7 +319,7 @@ export class MembershipManager {
     }
   }
 
-  /** Returns true if a change was proposed. */
+  /** Works on the oldest requested change, which stays queued if it must wait. Returns true if it was proposed. */
   private serveRequestedChange(): boolean {
     this.requestedChanges = this.requestedChanges.filter(({ pending }) => !pending.answered);
     const first = this.requestedChanges.shift();
@@ -374,6 +389,7 @@ export class MembershipManager {
     const { members } = latest.configuration;
     const versions = members.map((member) => this.deps.versions.ofMember(member));
     const current = clusterVersionOf(latest.configuration);
+    // Note which members hold the version back. A disconnected member (null) gets no such note.
     for (const [i, { replicaId }] of members.entries())
       if ((versions[i] ?? this.deps.versions.supported) < this.deps.versions.supported)
         this.postpone(replicaId, `runs an older release: the cluster stays at version ${current}`);
@@ -386,6 +402,7 @@ export class MembershipManager {
     );
   }
 
+  /** Like promote() and updateAddress(), returns true if it proposed a change for the member. */
   private readmit(member: Member, members: readonly Member[]): boolean {
     const nonMembers = this.progress.nonMembersWithId(member.replicaId);
     const [nonMember] = nonMembers;
@@ -432,11 +449,12 @@ export class MembershipManager {
     if (!latest) return false;
     const next = nextConfiguration(latest, members);
     const reason = whyInvalid(next);
+    // Id 0: the reason concerns no particular member.
     if (reason !== '') return this.postpone(0, `${what}: ${reason}`);
     return this.propose(next, what, null);
   }
 
-  /** Records why an automatic change for this member has to wait, and logs it occasionally. */
+  /** Records why an automatic change has to wait, and logs it occasionally. Returns false: nothing was proposed. */
   private postpone(id: ReplicaId, reason: string): false {
     this.notes.set(id, reason);
     if ((this.ticks / this.progress.reportTicks) % LOG_WAIT_EVERY_REPORTS === 0)
@@ -444,7 +462,10 @@ export class MembershipManager {
     return false;
   }
 
-  /** Returns false if this is not possible now. */
+  /**
+   * Proposes the configuration. Returns false if the witness guard blocks it; the request then fails, unless the
+   * obstacle is temporary (`passes`). `what` describes the change for the log line.
+   */
   private propose(configuration: Configuration, what: string, request: PendingRequest | null): boolean {
     const blocker = this.witnessGuard.blockerOf(configuration);
     if (blocker !== null) {
@@ -482,6 +503,7 @@ export class MembershipManager {
     const { deps, node } = this;
     const { logDriver, neighbors, options } = deps;
     this.ticksSinceReport = 0;
+    // Keep the report current: test whether a failed log takes writes again, or record the commit index on disk.
     if (!logDriver.isWritable) node.step({ type: 'try-log' });
     else if (deps.durableThrough() < node.chosenThrough) node.step({ type: 'persist-chosen-through' });
     const isLeader = node.leader === deps.identity.replicaId;
@@ -490,6 +512,7 @@ export class MembershipManager {
       durableThrough: deps.durableThrough(),
       heldThrough: node.isEstablished ? this.heldThrough : 0,
       heldSlot: node.history.latest?.slot ?? 0,
+      // The latency of a synced write. Null means that this replica cannot write, and so cannot vote.
       slowMs: logDriver.isWritable && !deps.isDiskFull() ? Math.round(deps.slowMs()) : null,
       witness: options.witness ?? false,
       hears: neighbors.all.map(({ identity }) => identity),

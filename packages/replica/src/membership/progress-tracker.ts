@@ -1,6 +1,10 @@
 /**
- * The progress tracker: what this replica knows about the others. It tracks which are reachable, how far each one's
- * durable data goes, which have caught up, and which have lost their disks.
+ * The progress tracker: what this replica knows about the others, from the progress reports that they send once per
+ * heartbeat interval. The leader uses it to decide on membership changes: which replicas are reachable, how much of the
+ * log each has on disk, which have caught up, and which have lost their disks.
+ *
+ * An identity is a replica id plus an incarnation: the id of its data directory. A member that lost its disk returns
+ * with a new incarnation, and is a non-member until the leader readmits it. A witness votes but keeps no state.
  */
 import type {
   Configuration,
@@ -14,7 +18,7 @@ import type {
 import { ReportTable } from './reports.js';
 import type { MembershipDependencies } from './dependencies.js';
 
-/** A replica is keeping up if it holds what was chosen this many reports ago. */
+/** A replica is keeping up if it has on disk what was chosen this many report intervals ago. */
 const KEEP_UP_REPORTS = 5;
 
 /** A connected replica that the configuration does not list, or lists with another incarnation. */
@@ -31,15 +35,16 @@ export class ProgressTracker {
   readonly electionTicks: number;
   private readonly node: PaxosNode;
   readonly reports: ReportTable;
-  /** Ticks for which this replica has been an established leader (see PaxosNode.isEstablished). */
+  /** Ticks for which this replica has been an established leader: one that knows all that older ballots chose. */
   leadingTicks = 0;
-  /** chosenThrough at the last few reports. */
+  /** The last chosen slot at each of the last KEEP_UP_REPORTS report intervals, oldest first. */
   private recentlyChosen: Slot[] = [];
 
   constructor(private readonly deps: MembershipDependencies) {
     this.node = deps.node;
     this.reportTicks = deps.toTicks(deps.options.heartbeatMs);
     this.electionTicks = deps.toTicks(deps.options.electionTimeoutMs);
+    // A report stays fresh for four report intervals.
     this.reports = new ReportTable(this.reportTicks * 4);
   }
 
@@ -100,6 +105,7 @@ export class ProgressTracker {
       const isReplaced = this.deps.ports.transport.isReplaced?.(identity.replicaId);
       return `cannot be reached${isReplaced ? ': another cluster answered at its address, and its log says why' : ''}`;
     }
+    // A peer that cannot write its log reports null as its write latency (`slowMs`).
     const isWritable = this.isSelf(identity)
       ? this.deps.logDriver.isWritable && !this.deps.isDiskFull()
       : this.reports.freshReportOf(identity)?.slowMs !== null;
@@ -111,13 +117,14 @@ export class ProgressTracker {
     return this.isSelf(identity) || this.deps.neighbors.find(identity) !== undefined;
   }
 
+  /** The slot through which the replica has every chosen value on disk, or null if it has not reported. */
   durableThrough(identity: Identity): Slot | null {
     return this.isSelf(identity) ? this.deps.durableThrough() : this.reports.durableThrough(identity);
   }
 
   /**
-   * Why the replica has not caught up, or '' if it has. It must hold what was chosen when this leader first heard of
-   * it, and must have kept up since.
+   * Why the replica has not caught up, or '' if it has. It must have on disk what was chosen when this leader first
+   * heard from it (`target`), and also what was chosen KEEP_UP_REPORTS report intervals ago.
    */
   whyBehind(identity: Identity): string {
     if (this.isSelf(identity)) return '';
@@ -125,15 +132,15 @@ export class ProgressTracker {
     const target = this.reports.targetOf(identity);
     if (durable === undefined || target === null) return 'it has not reported yet';
     if (durable >= Math.max(target, this.recentlyChosen[0] ?? this.node.chosenThrough)) return '';
-    // The slots of a recovered cluster start at a high number, so a slot count would be misleading.
+    // A cluster that was recovered after a disaster starts at a high slot number, so a count would mislead here.
     if (durable === 0) return 'it is catching up, and has no data yet';
     const behind = this.node.chosenThrough - durable;
     return `it is catching up, ${behind} ${behind === 1 ? 'slot' : 'slots'} behind`;
   }
 
   /**
-   * The best target for a leadership transfer: the voter with the most state on disk. A replica without a state could
-   * not lead.
+   * The best target for a leadership transfer: the reachable voter with the most on disk, or null if there is none.
+   * Witnesses are excluded, because a replica without a state cannot lead.
    */
   get successor(): ReplicaId | null {
     let best: ReplicaId | null = null;
@@ -164,8 +171,9 @@ export class ProgressTracker {
   }
 
   /**
-   * Why `nonMember` cannot be readmitted as `member` after the loss of its disk, or '' if it can. It may be a second
-   * process with the same id, or an old disk running alongside its replacement.
+   * Why `nonMember` cannot be readmitted as `member` after the loss of its disk, or '' if it can. If the member's
+   * listed incarnation was seen recently, no disk was lost: `nonMember` is a second process with the same id, or an old
+   * disk running alongside its replacement.
    */
   whyNotReadmitted(member: Member, nonMember: NonMember): string {
     if (this.reports.ticksSinceSeen(member) < 2 * this.electionTicks)

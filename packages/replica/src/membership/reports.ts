@@ -1,7 +1,10 @@
 /**
- * The last progress report of every replica, and when each was last seen. From these a leader knows which replicas have
- * caught up, which are reachable, and which incarnations are alive. Everything is keyed by incarnation, because what a
- * lost disk once held implies nothing about the new one.
+ * The last progress report of every replica, and when each replica was last seen. A report is a periodic message that
+ * says how much of the log the sender has on disk and which peers it is connected to (`hears`). From these a leader
+ * knows which replicas are alive and which have caught up.
+ *
+ * Everything is keyed by incarnation (the id of a replica's data directory), because what a lost disk once held implies
+ * nothing about its replacement.
  */
 import type { Identity, Incarnation, Slot } from '@kvd/paxos';
 import type { ProgressReport } from '../wire/peer-codec.js';
@@ -11,8 +14,8 @@ interface ReportRecord {
   report: ProgressReport;
   atTick: number;
   /**
-   * The catch-up target: the last slot that the leader knew to be chosen when it first heard of the reporting replica.
-   * Null if we do not lead, or are not established.
+   * The slot that the replica must reach to count as caught up: the last chosen slot when this leader first heard from
+   * it. Null until this replica is an established leader: one that knows all that older ballots chose.
    */
   target: Slot | null;
   /** True if the report may predate the replica's last restart. */
@@ -30,6 +33,7 @@ export class ReportTable {
 
   tick(): void {
     this.nowTick += 1;
+    // Forget incarnations that have long been silent, so that the maps do not grow forever.
     for (const [incarnation, { atTick }] of this.records)
       if (this.nowTick - atTick > 100 * this.freshTicks) this.records.delete(incarnation);
     for (const [incarnation, atTick] of this.lastSeenTick)
@@ -49,10 +53,7 @@ export class ReportTable {
     for (const other of report.hears) this.markSeen(other);
   }
 
-  /**
-   * Called for a new connection, which may follow a restart that found the state lost. The replica must report again
-   * how far its durable data goes.
-   */
+  /** Called when a replica connects. It may have restarted and lost its state, so its last report no longer counts. */
   onConnected({ incarnation }: Identity): void {
     const record = this.records.get(incarnation);
     if (record !== undefined) record.isStale = true;
@@ -83,10 +84,7 @@ export class ReportTable {
     return record === undefined || record.isStale ? null : record.report.durableThrough;
   }
 
-  /**
-   * Called while this replica is an established leader. Replicas that it hears of from now on must catch up to what it
-   * knows.
-   */
+  /** Called on an established leader. Gives every replica that has no catch-up target yet this one. */
   setTargets(chosenThrough: Slot): void {
     for (const record of this.records.values()) record.target ??= chosenThrough;
   }

@@ -1,13 +1,19 @@
 /**
  * Protects values that only a witness may still have (MEMBERSHIP.md, "Witnesses"). A witness votes but keeps no state,
- * so what it truncates from its log is gone. A data voter is a voter that is not a witness. If there is a witness, this
- * class determines through which slot logs may be truncated (W1), and when a new configuration may be proposed (W3).
- * Alpha is the number of slots after which a configuration takes effect.
+ * so what it truncates from its log is gone. A data voter is a voter that is not a witness. In a cluster with a
+ * witness, this class enforces two rules of that document.
+ *
+ * W1: no replica truncates a slot that some data voter lacks. The leader computes this bound, `heldThrough`, and sends
+ * it to the others in its progress reports.
+ *
+ * W3: a replica becomes a data voter only once it has on disk every slot that a witness may have dropped.
+ *
+ * `alpha` is the number of slots after which a configuration (a member list in the log) takes effect.
  */
 import { type Configuration, hasWitness, type Member, memberOf, type PaxosNode, type Slot } from '@kvd/paxos';
 import type { ProgressTracker } from './progress-tracker.js';
 
-/** The number of election timeouts between two pauses of other proposals. */
+/** Writes are paused for one election timeout at a time, and at most once in this many election timeouts. */
 const PAUSE_EVERY_ELECTIONS = 20;
 
 /** Why a configuration cannot be proposed now. `passes` is true if the condition is transient. */
@@ -17,7 +23,8 @@ export interface ProposalBlocker {
 }
 
 /**
- * A slot through which every data voter has everything on disk, and the slot of the latest configuration considered.
+ * Every data voter has the log through `through` on disk. The leader that computed this bound knew the configurations
+ * up to the one in `slot`, and counted only their data voters.
  */
 interface HeldBound {
   readonly through: Slot;
@@ -25,10 +32,7 @@ interface HeldBound {
 }
 
 export class WitnessGuard {
-  /**
-   * Every data voter holds everything durably through the slot `through`. This counts the data voters of all
-   * configurations up to that of `slot`.
-   */
+  /** The best bound that this replica has computed or received. */
   private held: HeldBound = { through: 0, slot: 0 };
   private ticks = 0;
   private pauseTicks = 0;
@@ -40,10 +44,10 @@ export class WitnessGuard {
   ) {}
 
   /**
-   * Through this slot, every data voter of every known configuration holds everything durably. (W1)
+   * Through this slot, every data voter of every known configuration has the log on disk. (W1)
    *
-   * A configuration that the sender of the bound did not know limits it to alpha below that configuration's slot: no
-   * data voter was added that did not hold that much (W3).
+   * A configuration later than `held.slot` may have data voters that the bound did not count. By W3, those have at
+   * least the log through `alpha` slots before that configuration, so the result is capped there.
    */
   get heldThrough(): Slot {
     let { through } = this.held;
@@ -66,7 +70,10 @@ export class WitnessGuard {
     this.pauseTicks = 0;
   }
 
-  /** Recomputes the bound. A data voter that has never reported prevents it from advancing. (W1) */
+  /**
+   * Recomputes the bound on the leader. `proposed` is a configuration that is proposed but not yet applied. A data
+   * voter that has never reported keeps the bound from advancing. (W1)
+   */
   update(proposed: Configuration | null): void {
     const configurations = [...this.progress.configurations, ...(proposed ? [proposed] : [])];
     let held = Number.POSITIVE_INFINITY;
@@ -78,8 +85,8 @@ export class WitnessGuard {
   }
 
   /**
-   * Merges in a bound. Of two bounds, the one that reaches further on this replica wins, because what was once durable
-   * stays durable.
+   * Adopts `bound`, unless the current one gives a higher `heldThrough`: what was once on disk stays on disk. In a tie,
+   * the bound that counted the later configuration wins.
    */
   mergeBound(bound: HeldBound): void {
     const before = this.held;
@@ -103,6 +110,8 @@ export class WitnessGuard {
   blockerOf(next: Configuration): ProposalBlocker | null {
     const { node, progress } = this;
     if (![next, ...progress.configurations].some(hasWitness)) return null;
+    // Split alpha in two: new data voters may lag `margin` slots behind the last chosen slot, and the proposal may lie
+    // the remaining slots ahead of it. Together, they are then at most alpha slots behind the proposal.
     const margin = Math.floor(next.alpha / 2);
     const through = Math.max(node.chosenThrough - margin, this.heldThrough);
     const newVoters = next.members.filter(
@@ -123,7 +132,10 @@ export class WitnessGuard {
     return { reason, passes };
   }
 
-  /** Is the member a data voter alongside a witness, in every configuration that is or will be in force? */
+  /**
+   * True if W1 already protects the member: it is a data voter alongside a witness in every current or future
+   * configuration, so nothing that it lacks is truncated.
+   */
   private boundsTruncation(member: Member): boolean {
     return this.progress.configurations.every(
       (configuration) => hasWitness(configuration) && memberOf(configuration, member)?.role === 'voter',

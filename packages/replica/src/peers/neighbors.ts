@@ -1,7 +1,9 @@
 /**
- * The connected replicas, by id and incarnation, and the addresses at which replicas are reached. One id may be
- * connected in several incarnations: a replica returned without its disk before its old connection was seen to close,
- * or a second process was started.
+ * Tracks which replicas are connected to this one (its neighbors), and computes which addresses to dial.
+ *
+ * An incarnation is the id of a replica's data directory. One replica id may be connected in several incarnations: the
+ * replica returned with a new disk before its old connection was seen to close, or a second process was started. A
+ * configuration is a member list from the log, with each member's address.
  */
 import type { Configuration, Identity, Incarnation, Member, ReplicaId } from '@kvd/paxos';
 import type { ReplicaOptions } from '../api.js';
@@ -17,7 +19,11 @@ export interface Neighbor {
   connections: number;
 }
 
-/** The address options given at this start. */
+/**
+ * The addresses given when this process started: its own (`address`), those of the initial members of a new cluster
+ * (`founding`), and those of replicas that may know the current members (`contacts`). `fallbackAddresses` are tried for
+ * any peer. An entry in `dialOverrides` replaces all other addresses of its peer.
+ */
 type AddressOptions = Pick<
   ReplicaOptions,
   'address' | 'founding' | 'contacts' | 'fallbackAddresses' | 'dialOverrides'
@@ -25,7 +31,10 @@ type AddressOptions = Pick<
 
 export class Neighbors {
   private readonly connected = new Map<Incarnation, Neighbor>();
-  /** The latest configuration that a witness has referred us to. Our own log may not contain it yet. */
+  /**
+   * The latest configuration that a witness (a voter without key-value state) has sent us, so that we can find members
+   * to catch up from. Our own log may not contain it yet.
+   */
   private referral: Configuration | null = null;
 
   /** `startupConfiguration` is the latest configuration in the log at startup. */
@@ -87,8 +96,8 @@ export class Neighbors {
   }
 
   /**
-   * The address that others should use for a member: the one that it advertises, or else the one given at this start,
-   * until the log has a newer one.
+   * The best known address of a member. In order of preference: the one that it advertises on a live connection; the
+   * one in `contacts`, unless the log has changed its address since startup; the one in the configuration.
    */
   addressOf(member: Member): string {
     const { replicaId, incarnation, address } = member;
@@ -124,7 +133,7 @@ export class Neighbors {
       add(member.replicaId, this.addressOf(member), member.address);
     if (!configuration) for (const { id, address } of founding ?? []) add(id, address);
     // A replica that is not a member, or was offline for a long time, may be able to learn the members only from its
-    // contacts, for instance if all members are new.
+    // contacts. So contacts that are not members are dialed until we learn a newer configuration that lists us.
     const hasLearned =
       configuration !== undefined &&
       isLater(configuration, this.startupConfiguration) &&
@@ -142,7 +151,7 @@ export class Neighbors {
   }
 }
 
-/** Each configuration records the slot of its predecessor. */
+/** Compares two configurations by `replaces`, the slot of their predecessor. Any is later than none. */
 function isLater({ replaces }: Configuration, than: Configuration | null | undefined): boolean {
   return !than || replaces > than.replaces;
 }

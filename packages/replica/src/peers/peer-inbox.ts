@@ -23,11 +23,13 @@ export class PeerInbox {
   dispatch(from: Identity, marker: MarkerNumber, message: PeerMessage): void {
     const { requests, stateManager, node, membership } = this.deps;
     switch (message.type) {
+      // A client's request that a follower passes on to the leader. `forward-asked` also has the client's auth token.
       case 'forward':
       case 'forward-asked':
         if (this.forwardDeduplicator.recordIfNew(from.replicaId, message.forwardId))
           this.onForward(from, message);
         return;
+      // The leader's response. Older releases send `forward-reply`, without the slot that it depends on (hence 0).
       case 'forward-reply':
         requests.onForwardReply(from.replicaId, message.forwardId, message.response, 0);
         return;
@@ -40,12 +42,15 @@ export class PeerInbox {
         stateManager.onPeerMessage(from.replicaId, message);
         return;
       case 'report':
+        // The core checks every marker, to detect a peer whose data directory was rolled back to an older copy.
         node.step({ type: 'marker-heard', from, marker });
         membership.onReport(from, message);
         return;
+      // A message for the program that hosts this replica, not for the replica itself.
       case 'owner-message':
         this.deps.ports.listeners?.onHostMessage?.(from.replicaId, message.topic, message.body);
         return;
+      // The leader says that this replica was removed from the cluster.
       case 'dismissed':
         membership.onDismissed(message);
         return;
@@ -67,8 +72,8 @@ export class PeerInbox {
   }
 
   /**
-   * When authentication is enabled, only members may forward requests. They state which token the client presented, and
-   * that is trusted, so a removed replica could otherwise request anything.
+   * Handles a forwarded request. When authentication is enabled, only members may forward. The forwarder states which
+   * auth token its client presented and is believed, so a removed replica could otherwise act as any client.
    */
   private onForward(from: Identity, message: MessageOf<'forward' | 'forward-asked'>): void {
     const { traffic, node, ports, requests } = this.deps;
@@ -85,9 +90,13 @@ export class PeerInbox {
     sink.reply(message.forwardId, errorResponse('KVD_UNAVAILABLE', `replica ${from.replicaId} ${reason}`));
   }
 
-  /** The response is held until we have applied the slots that it reflects, so we must learn that they are chosen. */
+  /**
+   * Handles the leader's response to a request that we forwarded. The client gets it only once we have applied the log
+   * through `appliedThrough`, so the Paxos core is first told that those slots are chosen.
+   */
   private onForwardResponse(from: Identity, marker: MarkerNumber, reply: MessageOf<'forward-answer'>): void {
     const { forwardId, response, ballot, appliedThrough } = reply;
+    // The ballot is zero if the sender no longer leads. It then cannot send a leader's `notice`.
     const message: Message =
       ballot.counter > 0
         ? { type: 'notice', ballot, chosenThrough: appliedThrough }

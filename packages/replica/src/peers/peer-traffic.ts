@@ -1,6 +1,7 @@
 /**
- * Encodes and sends messages to other replicas, each with our marker: the number of our last synced log write, by which
- * peers detect a data directory that was rolled back (S5). A message to several replicas is encoded once.
+ * Encodes and sends messages to other replicas. Each message carries our marker: the sequence number of our last synced
+ * log write. If the marker ever goes backward, peers know that our data directory was rolled back to an older copy, and
+ * stop counting our votes (safety rule S5 of PROTOCOL.md). A message to several replicas is encoded once.
  *
  * While values are in flight on a slow network link, heartbeats overtake them. Otherwise the followers would not hear
  * from the leader for seconds, and elections would slow the link down even more.
@@ -60,7 +61,10 @@ export class PeerTraffic {
     return this.transport.send(to, encodePeerMessage(this.driver.marker, message));
   }
 
-  /** A sink for the responses to requests that the given replica forwarded to us. */
+  /**
+   * Returns the object through which we respond to requests that replica `to` forwarded to us. `token` is the auth
+   * token of the client behind them.
+   */
   forwardSink(to: ReplicaId, token?: TokenId): ReplySink {
     // There can be any number of tokens, so these sinks are not cached.
     if (token !== undefined)
@@ -71,6 +75,7 @@ export class PeerTraffic {
         from: to,
         reply: (forwardId, response) => {
           const progress = this.progressFor(to);
+          // `forward-reply` is the older wire format, without the progress.
           if (progress === null) this.send(to, { type: 'forward-reply', forwardId, response });
           else this.send(to, { type: 'forward-answer', forwardId, response, ...progress });
         },

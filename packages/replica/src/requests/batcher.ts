@@ -1,6 +1,10 @@
 /**
- * Write batching: collects mutations while a write is in flight, proposes them as one batch, and responds to each with
- * its result when the slot is applied. A batch is proposed in only one slot, and takes effect if it is chosen there.
+ * Write batching on the leader: queues clients' mutations while a log write is in flight, proposes them as one batch
+ * (the value of one slot), and responds to each with its result when the slot is applied. A batch is proposed in only
+ * one slot. If it is not chosen there, its requests are handed back to the caller to be retried.
+ *
+ * "Token" means a client's auth token. Batches take commands from the tokens in round-robin order, and the fair
+ * scheduler may hold back a token that has used more than its share.
  */
 import type { ChosenEntry, Slot, Value } from '@kvd/paxos';
 import { type CommandResult, hasCapacityFor, UsageByOwner, type TokenId } from '@kvd/protocol';
@@ -16,6 +20,7 @@ interface ProposedBatch {
   readonly requests: (PendingRequest | null)[];
   /** True if the value was proposed during the current leadership, so it will be chosen soon. */
   isInFlight: boolean;
+  /** When the batch was proposed, by the scheduler's clock. */
   readonly atMs: number;
 }
 
@@ -62,9 +67,8 @@ export class Batcher {
   }
 
   /**
-   * True if the queued commands are worth a slot while others are in flight: there are at least as many as in flight. A
-   * slot costs about as much as twenty commands, so commands that arrive one by one wait for more, or for a slot to
-   * complete.
+   * True if it pays to propose another slot now: at least as many commands are queued as are in flight. A slot costs
+   * about as much as twenty commands, so commands that arrive one by one wait for more, or for a slot to complete.
    */
   get isWorthASlot(): boolean {
     return this.queuedCommands >= this.inFlightCommands;
@@ -80,7 +84,10 @@ export class Batcher {
     this.bytesByToken.add(token, bytes);
   }
 
-  /** The next batch, to be proposed at `ballot`, or null if all queued requests have been answered in the meantime. */
+  /**
+   * The next batch, to be proposed at `ballot`, or null if all queued requests have been answered in the meantime.
+   * `stateMs` is the state machine's cluster time (the clock of leases), from which the batch's timestamp is derived.
+   */
   takeBatch(
     ballot: LeaderBallot,
     stateMs: number,
@@ -128,6 +135,7 @@ export class Batcher {
     const proposed = this.proposed.get(entry.slot);
     if (!proposed) return [];
     this.proposed.delete(entry.slot);
+    // There are no results if the state machine ignored the batch, because it had applied one of a higher ballot.
     const isDone = results.length > 0 && isProposedAt(proposed.ballot, entry.value);
     this.finish(proposed, isDone);
     if (!isDone) return stillWaiting(proposed);
@@ -150,11 +158,11 @@ export class Batcher {
   }
 
   /**
-   * Called when the leadership ends. Returns the requests that may be retried elsewhere: those that never entered a
-   * slot, and those that are safe to send twice.
+   * Called when the leadership ends. Returns the requests that may be retried at the next leader: those that were never
+   * proposed, and those that are safe to send twice.
    *
-   * A batch that entered a slot may be lost, and the slot may stay empty for as long as nothing is proposed. Only
-   * requests that must not be sent twice keep waiting for it.
+   * A proposed batch may be lost, and its slot may stay undecided for as long as nothing else is proposed. So only
+   * requests that must not be sent twice keep waiting for their slot.
    */
   takeRetryable(): PendingRequest[] {
     const retryable: PendingRequest[] = [];
@@ -173,6 +181,7 @@ export class Batcher {
     return retryable.filter((pending) => !pending.answered);
   }
 
+  /** Stops counting the batch as in flight. `isDone` is true if it was chosen and applied. */
   private finish(proposed: ProposedBatch, isDone = false): void {
     if (!proposed.isInFlight) return;
     this.inFlightCommands -= proposed.requests.length;
@@ -186,7 +195,10 @@ function stillWaiting({ requests }: ProposedBatch): PendingRequest[] {
   return requests.filter((pending) => pending !== null);
 }
 
-/** Was the value proposed at this ballot? A slot has one such value at most. (S4) */
+/**
+ * True if the chosen value is the batch proposed at this ballot. Comparing ballots is enough, because a slot has at
+ * most one value for each ballot (safety rule S4 of PROTOCOL.md).
+ */
 function isProposedAt(ballot: LeaderBallot, value: Value): boolean {
   return value.type === 'batch' && compareLeaders(peekBatchBallot(value.bytes), ballot) === 0;
 }

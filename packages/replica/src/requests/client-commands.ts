@@ -48,8 +48,9 @@ function expiresLeases(command: Uint8Array): boolean {
 }
 
 /**
- * The command as it is written to the log: wrapped in an `asked` command, which carries the client's token. Below
- * `TOKENS_VERSION` authentication cannot be enabled, and the token is omitted.
+ * The command as it is written to the log: wrapped in an `asked` command, which carries the client's auth token. In
+ * clusters older than `TOKENS_VERSION` authentication cannot be enabled, and the token is omitted.
+ *
  * @throws KvdError KVD_TOO_LARGE: the command is too large to add the token
  */
 export function commandWithToken(command: Uint8Array, token: TokenId, clusterVersion: number): Uint8Array {
@@ -61,6 +62,7 @@ export function commandWithToken(command: Uint8Array, token: TokenId, clusterVer
 export function operationsOf(bytes: Uint8Array): readonly { readonly type: string }[] {
   try {
     const decoded = decodeCommand(bytes);
+    // Unwrap commands that only enclose another, such as `guarded`, which adds preconditions.
     const command = decoded.type === 'guarded' ? decoded.command : decoded;
     if ('command' in command) return operationsOf(command.command);
     return command.type === 'txn' ? [...command.success, ...command.failure] : [command];

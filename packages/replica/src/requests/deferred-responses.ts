@@ -22,7 +22,7 @@ export class DeferredResponses {
   /** The deferred responses, in ascending order of slot. */
   private waiting: DeferredResponse[] = [];
 
-  /** @param isApplied returns false if a read of this replica's state would not reflect the slot yet, but soon will */
+  /** @param isApplied true if a response need not wait for the slot: it is applied here, or will not be soon */
   constructor(readonly isApplied: (slot: Slot) => boolean) {}
 
   /** Sends the response stored in the request once the slot is applied. */

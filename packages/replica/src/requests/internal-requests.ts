@@ -25,6 +25,7 @@ export class InternalRequests {
     this.mutate(command, done, false);
   }
 
+  /** `isLocal`: do not forward the command; it fails if this replica is not the leader. */
   private mutate(command: Uint8Array, done: (response: Response) => void, isLocal: boolean): void {
     const request = { type: 'mutate', timeoutMs: COMMAND_TIMEOUT_MS, command } as const;
     const token = this.deps.ports.state.authState.enabled ? INTERNAL_TOKEN : NO_TOKEN;
@@ -33,11 +34,13 @@ export class InternalRequests {
   }
 
   /**
-   * Requests the cluster's current revision from the leader. A leader of an older release does not support that; the
-   * result is then `not-asked`, and the caller uses this replica's own revision.
+   * Asks the leader for the cluster's current revision (a `now` request), at which a new watch starts. A leader of an
+   * older release does not support that. The result is then `not-asked`, and the caller uses this replica's own
+   * revision.
    */
   requestCurrentRevision(timeoutMs: number, callback: (now: CurrentRevisionResult) => void): void {
     const { node, versions, requests } = this.deps;
+    // The release that introduced chosen-slot notices also introduced the `now` request.
     if (!node.isLeading && node.leader !== 0 && !versions.supportsNotices(node.leader))
       return callback({ type: 'not-asked' });
     let pending: PendingRequest | null = null;
@@ -46,6 +49,7 @@ export class InternalRequests {
         callback({ type: 'revision', revision: response.revision, isRepeated: (pending?.attempts ?? 1) > 1 });
       else if (response.type !== 'error')
         throw new Error(`unexpected response to a request for the current revision: ${response.type}`);
+      // KVD_LEVEL_TOO_LOW: the cluster version is too old for this request.
       else if (response.code === 'KVD_LEVEL_TOO_LOW') callback({ type: 'not-asked' });
       else {
         const code = response.code === 'KVD_TIMEOUT' ? 'KVD_UNAVAILABLE' : response.code;

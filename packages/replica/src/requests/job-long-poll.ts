@@ -12,6 +12,7 @@ export function longPollKeyOf({ queue, of, name }: Pick<JobsRequest, 'queue' | '
 }
 
 export class JobLongPoll {
+  /** The waiting requests, by longPollKeyOf(). */
   private readonly waiting = new Map<string, readonly PendingRequest[]>();
 
   constructor(
@@ -24,13 +25,16 @@ export class JobLongPoll {
   poll(pending: PendingRequest, request: JobsRequest): void {
     const page = this.state.jobs(request);
     if (page !== null) return pending.reply(page);
+    // For the first waiter, tell the state to start collecting changes. sweep() turns that off again.
     if (this.waiting.size === 0) this.state.takeJobChanges(true);
     const emptyPage: JobsPage = { type: 'jobs', jobs: [], next: '', revision: this.state.revision };
+    // Not sent now: the request ends with this response if it times out.
     pending.holdResponse(emptyPage);
     const name = longPollKeyOf(request);
     this.waiting.set(name, [...(this.waiting.get(name) ?? []), pending]);
   }
 
+  /** Polls again for each request whose worker or job has changed, or for all if the state cannot tell (null). */
   onApplied(): void {
     if (this.waiting.size === 0) return;
     for (const name of this.state.takeJobChanges(true) ?? [...this.waiting.keys()]) {

@@ -1,5 +1,7 @@
 /**
- * A pending request, and the rule for which outcome may be reported when it ends.
+ * A request that a replica has received and not yet answered. It may take several attempts: each time it is forwarded
+ * to a leader, or handled by this replica as the leader, is one. This class tracks the deadline and whether any attempt
+ * may have taken effect, and from that decides which error the client may be given.
  *
  * Rule: "nothing was done" is reported only if no attempt ever entered a slot or was lost in transit. Otherwise the
  *   outcome of a mutation is unknown, whatever later attempts report. (PROTOCOL, "Exactly once")
@@ -38,15 +40,15 @@ export interface RequestTime {
 }
 
 /**
- * A request that may have been executed is retried for at most this long. After that the cluster may have forgotten its
- * Idempotency-Key, and would execute it twice.
+ * A request that may have been executed is retried for at most this long. After that the cluster may have forgotten the
+ * client's idempotency key, and would execute the request twice.
  */
 const RETRY_MS_MAX = IDEMPOTENCY_TTL_MS / 2;
 
 export class PendingRequest {
   /** True if an attempt had an effect, may have had one, or may yet have one. */
   mayHaveEffect = false;
-  /** True if an earlier attempt had an effect, or may have had one. */
+  /** What `mayHaveEffect` was when the current attempt began. Only set for requests that change something. */
   private earlierMayHaveEffect = false;
   answered = false;
   /** The leader's response, held until this replica has applied the slots that it depends on. */
@@ -55,21 +57,23 @@ export class PendingRequest {
   waitReason = '';
   /** The id under which the request is in flight to the leader, or 0 if it is not. */
   forwardId = 0;
+  /** The tick at which the request was last forwarded. */
   sentTick = 0;
   /** The command as it is written to the log, including the token; null if it is the same as in the request. */
   loggedCommand: Uint8Array | null = null;
   /** How many times the leader did not respond in time. */
   timeouts = 0;
-  /** The arrival time of a mutation, by the recorder's clock; 0 if there is no recorder. */
+  /** When a mutation arrived, for latency tracing; 0 if the host does no tracing. */
   arrivedMs = 0;
   /** Called when the request ends, with null if it was abandoned. */
   onFinished: ((response: Response | null) => void) | null = null;
   /** How many times the request was forwarded to a leader, or handled by this replica as the leader. */
   attempts = 0;
-  /** Set if the request's steps are being recorded. */
+  /** Set if the request was sampled for the console's live trace. */
   traced: TracedRequest | null = null;
 
   constructor(
+    /** Receives the response: a client's connection, a peer that forwarded the request, or an internal caller. */
     readonly sink: ReplySink,
     readonly requestId: number,
     readonly request: Request,
@@ -91,14 +95,15 @@ export class PendingRequest {
   get retrySafe(): boolean {
     const { request } = this;
     if (request.type === 'mutate') return isRetrySafe(request.command);
-    // The next leader would transfer leadership again.
+    // A leadership transfer is not safe to repeat: the next leader would transfer leadership again.
     return !(this.isChange && request.type === 'members' && request.change?.type === 'move-leader');
   }
 
   /** True if an Idempotency-Key protects the request. The cluster forgets keys after a while. */
   get hasIdempotencyKey(): boolean {
     const { request } = this;
-    // Bytes that are not a valid command are not held back. The state machine responds to them with an error.
+    // isRetrySafe() comes first because it is false for malformed bytes, which the state machine rejects later. `keyed`
+    // is the wrapper command that carries the key.
     return (
       request.type === 'mutate' &&
       isRetrySafe(request.command) &&
@@ -117,8 +122,8 @@ export class PendingRequest {
   }
 
   /**
-   * True if the request has timed out by the wall clock. A request that was suspended with the process is not sent
-   * after that.
+   * True if the request has timed out by the wall clock. Ticks stop while the process is suspended, so the deadline in
+   * ticks alone would let a very old request be sent afterward.
    */
   isTimedOut(time: RequestTime): boolean {
     if (this.isRetry) return this.retryMsLeft(time) <= 0;
@@ -149,14 +154,14 @@ export class PendingRequest {
   }
 
   /**
-   * Responds with the result of the last attempt. An error from the state machine applies to that attempt only, unless
-   * the state machine stores it.
+   * Responds with the result of the last attempt. If that is an error meaning "nothing was done", but an earlier
+   * attempt may have been applied, the client gets KVD_OUTCOME_UNKNOWN instead.
    */
   reply(response: Response): void {
     this.end(this.responseOf(response));
   }
 
-  /** Responds with an error that does not come from the state machine. */
+  /** Responds with an error that does not come from the state machine, or with the held response if there is one. */
   fail(code: ErrorCode, message: string): void {
     this.end(this.heldResponse ?? this.errorOf(code, message));
   }
@@ -212,6 +217,7 @@ export class PendingRequest {
     this.onFinished?.(response);
   }
 
+  /** True if `code` would tell the client that nothing was done, although an attempt may have been applied. */
   private isOutcomeUnknown(code: ErrorCode, mayBeDone: boolean): boolean {
     return this.isChange && ERRORS[code].outcome === 'not-done' && outcomeOf(code, mayBeDone) === 'unknown';
   }

@@ -1,8 +1,11 @@
 /**
- * The queue of requests that need an up-to-date state: linearizable reads, and mutations that must first be authorized
- * or prefetched. Each waits until a read round (Raft: ReadIndex) has confirmed this leader, and the state machine has
- * applied the slot that it needs (S7). Requests that arrive in one turn of the event loop share one read token: a
- * number that identifies them to the Paxos core, unrelated to authentication tokens.
+ * The leader's queue of requests that need an up-to-date state: linearizable reads, and mutations whose permissions
+ * must be checked or whose keys must be loaded before they are proposed. Each waits until a read round (Raft:
+ * ReadIndex) has confirmed this leader, and the state machine has applied the slot that the round returned (safety rule
+ * S7 of PROTOCOL.md).
+ *
+ * Requests that arrive in one turn of the event loop share one read token: a number that identifies them to the Paxos
+ * core, unrelated to auth tokens.
  */
 import type { ConfirmedRead, Slot } from '@kvd/paxos';
 import type { TokenId } from '@kvd/protocol';
@@ -10,11 +13,12 @@ import type { PendingRequest } from './pending-request.js';
 
 interface ReadGroup {
   readonly requests: readonly PendingRequest[];
-  /** Everything that was proposed before the requests arrived is in a slot up to this one. */
+  /** When the requests were submitted, all chosen or recovered slots were at or below this one. */
   readonly claimedThrough: Slot;
 }
 
 interface ConfirmedGroup extends ReadGroup {
+  /** The slot that must be applied before the requests are served (Raft: the read index). */
   readonly slot: Slot;
 }
 
@@ -52,7 +56,7 @@ export class ReadRoundQueue {
     }
   }
 
-  /** Removes the requests with these read tokens, to be retried elsewhere. */
+  /** Removes and returns the requests whose read round failed because this replica no longer leads. */
   takeRefused(tokens: readonly number[]): PendingRequest[] {
     const refused: PendingRequest[] = [];
     for (const token of tokens) {
@@ -73,9 +77,9 @@ export class ReadRoundQueue {
   }
 
   /**
-   * Calls `serve` for each request whose slot is applied. Everything acknowledged before the request arrived is at or
-   * below `slot`, and everything that arrived later is above it. Returns false if some requests must wait only because
-   * their authentication token is throttled.
+   * Calls `serve` for each confirmed request whose read index is applied. The `slot` passed to `serve` is the request's
+   * place in the log: writes acknowledged before the request arrived are at or below it, and writes that arrived later
+   * are above it. Returns false if some requests must wait only because `mayProceed` throttles their auth token.
    */
   pump(
     appliedThrough: Slot,
@@ -102,6 +106,7 @@ export class ReadRoundQueue {
   }
 }
 
+/** Reports the progress of sampled requests to the console's live trace. */
 function recordReadPhase(requests: readonly PendingRequest[], phase: 'asked' | 'confirmed'): void {
   for (const { traced } of requests)
     if (traced !== null) traced.record({ type: 'read', request: traced.name, phase });

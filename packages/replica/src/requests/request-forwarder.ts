@@ -1,6 +1,7 @@
 /**
- * Request forwarding to the leader. Each forwarded request is tracked here until its response arrives or it may have
- * been lost.
+ * Forwards clients' requests from a follower to the leader, and tracks each until its response arrives or it may have
+ * been lost. Methods named `take…` hand requests back to the caller (request-server.ts), which answers or retries them.
+ * "Token" means a client's auth token.
  *
  * A request that must not be sent twice waits for its response until it times out. The leader deduplicates
  * forwarded requests (forward-deduplicator.ts), and each response is deferred until this replica's state has caught up
@@ -26,8 +27,8 @@ import { RoundRobinQueue } from '../flow-control/round-robin-queue.js';
 /** The leader gets this many election timeouts to respond before a request is retransmitted. */
 const RESEND_ELECTIONS = 4;
 /**
- * All authentication tokens share the connection to the leader. While several are active, each may have about this many
- * bytes on it, counting its requests and, for each read, a response the size of its last one.
+ * All clients share one connection (link) to the leader. While several tokens are active (`scheduler.isActive`), each
+ * may have about this many bytes outstanding on it. A read also counts its expected response.
  */
 const LINK_SHARE_BYTES = 1.5 * 1024 * 1024;
 
@@ -44,8 +45,10 @@ export type ForwardingDependencies = Pick<
 >;
 
 export class RequestForwarder {
+  /** The requests in flight, by forward id. */
   private readonly sent = new Map<number, SentForward>();
   private readonly bytesOnLink = new UsageByOwner();
+  /** By token, the size of the last response to a read, as the estimate for the next. */
   private readonly responseBytes = new Map<TokenId, number>();
   /** Requests whose token had used up its share of the connection. */
   private readonly waiting = new RoundRobinQueue<PendingRequest>();
@@ -54,8 +57,8 @@ export class RequestForwarder {
   constructor(
     private readonly deps: ForwardingDependencies,
     /**
-     * Starts at a random number. The leader may still respond over the current connection to a request from before our
-     * restart, and that must not be mistaken for the response to a new one.
+     * The id of the next forwarded request. It starts at a random number, so that a late response to a request from
+     * before our restart is not mistaken for the response to a new one.
      */
     public nextId: number,
     private readonly scheduler: Pick<FairScheduler, 'isActive'>,
@@ -88,8 +91,8 @@ export class RequestForwarder {
   }
 
   /**
-   * Forwards the request, in the form given by `attempt`.
-   * @returns false if the request was definitely not sent
+   * Forwards the request to the leader `to` (0 if none is known). `attempt` is what is sent: the client's request, with
+   * a shorter timeout if this is a retry. Returns false if it was definitely not sent.
    */
   send(pending: PendingRequest, to: ReplicaId, attempt: Request, nowTick: number): boolean {
     const forwardId = this.nextId++;
@@ -105,7 +108,10 @@ export class RequestForwarder {
     return true;
   }
 
-  /** The token is not sent to a replica that does not support tokens. Authentication cannot be enabled in that case. */
+  /**
+   * Sends `forward-asked`, the wire message that includes the token, or else a plain `forward`. The token is omitted
+   * for a leader that is too old to support tokens; authentication cannot be enabled in that case.
+   */
   private transmit(to: ReplicaId, forwardId: number, request: Request, { token }: PendingRequest): boolean {
     const { traffic, versions, neighbors } = this.deps;
     if (
@@ -129,7 +135,7 @@ export class RequestForwarder {
     return pending;
   }
 
-  /** The requests that the given replica may never answer, to be retried. */
+  /** Called when `to` no longer leads or has disconnected. Returns the requests sent to it that are safe to retry. */
   takeLost(to: ReplicaId): PendingRequest[] {
     const lost: PendingRequest[] = [];
     for (const forward of this.sent.values()) {

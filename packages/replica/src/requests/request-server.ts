@@ -1,7 +1,9 @@
 /**
- * Routes the requests of clients and of other replicas: into a batch, to the state machine, to the leader, or into a
- * queue until there is a leader. Requests handled by this replica return here when the core and the state machine have
- * finished with them.
+ * Routes every request that reaches this replica. A stale read is served from the local state. A follower forwards
+ * everything else to the leader, or holds it until there is one. The leader puts writes into a batch for the log, and
+ * serves linearizable reads after a read round (Raft: ReadIndex). The main loop calls submit() to pass queued work to
+ * the Paxos core (`node`), and pump() to answer the requests that have become ready. A request's `token` is its
+ * client's auth token.
  *
  * Only a request that is safe to repeat is retried: a read, or a mutation with a session or an idempotency key. Every
  * request gets a response, at the latest when it times out.
@@ -43,6 +45,7 @@ import { DeferredResponses } from './deferred-responses.js';
 import { commandWithToken } from './client-commands.js';
 
 const QUEUE_BYTES_MAX = 64 * 1024 * 1024;
+/** Timeouts are checked, and answered requests dropped, once in this many ticks. */
 const SWEEP_TICKS = 5;
 /** How many requests may be unanswered at once. */
 const OUTSTANDING_MAX = 100_000;
@@ -85,7 +88,7 @@ export class RequestServer {
   nowTick = 0;
   /** The wall-clock time at the last tick. */
   wallMs = 0;
-  /** The time recorded in the log (ReplicaApi.tick). */
+  /** The wall-clock time that is recorded in the log, shown to users, and used to start jobs. */
   private agreedMs = 0;
 
   constructor(
@@ -123,7 +126,10 @@ export class RequestServer {
 
   // Incoming requests
 
-  /** Returns the pending request, or null if it was rejected immediately. */
+  /**
+   * Accepts a request, whose response will go to `sink`. Returns null if it was rejected immediately. `forwarded` is
+   * true if it must not be passed on to another replica: a peer forwarded it, or it is the leader's own.
+   */
   request(sink: ReplySink, requestId: number, request: Request, forwarded: boolean): PendingRequest | null {
     const admission = this.rateLimiter.admit(sink.token ?? NO_TOKEN, request, OUTSTANDING_MAX);
     if (admission.type === 'rejected') {
@@ -138,10 +144,12 @@ export class RequestServer {
       deadlineOf(request, this),
       forwarded,
       admission.outstanding,
+      // The arrival time is unknown before the first tick.
       this.nowTick === 0 ? Number.NaN : this.wallMs,
     );
     this.requests.push(pending);
-    // Unknown tokens are excluded, so that an unauthenticated client cannot turn on fair scheduling for a lone token.
+    // Fair scheduling turns on when several tokens are active. Unknown tokens do not count, so that an unauthenticated
+    // client cannot turn it on.
     if (pending.token !== NO_TOKEN && this.state.authState.nameOf(pending.token) !== '')
       this.scheduler.onRequest(pending);
     if (request.type === 'mutate') pending.arrivedMs = steps.nowMs();
@@ -158,6 +166,7 @@ export class RequestServer {
     const refusal = serving.refusal;
     if (refusal !== null) return pending.fail(refusal.code, refusal.message);
     const version = versions.checkRequest(request, pending.token);
+    // `undecided`: a new leader does not know the cluster version yet. The request is routed again on the next tick.
     if (version.type === 'undecided') this.awaitingLeader.push(pending);
     else if (version.type === 'too-low') pending.fail('KVD_LEVEL_TOO_LOW', version.message);
     else if ('consistency' in request && request.consistency === 'stale') this.readStale(pending);
@@ -177,20 +186,21 @@ export class RequestServer {
   private handleAsLeader(pending: PendingRequest): void {
     pending.attempts += 1;
     const { request } = pending;
+    // A membership change may skip the read round only if no permissions can apply. Reads need the round, and so do
+    // writes that read key ranges, which are prefetched after it.
     if (request.type === 'members' && pending.isChange && !this.mayRequireAuth)
       this.deps.membership.handleRequest(pending, request);
     else if (request.type !== 'mutate' || this.state.readsRanges(request.command))
       this.readRoundQueue.add(pending);
-    // A command that appears to be forbidden waits for a state that is recent enough to decide. It must not fill the
-    // log.
+    // A write that looks forbidden is checked again on an up-to-date state, rather than proposed: unauthorized clients
+    // must not be able to fill the log.
     else if (this.refusalOf(pending) !== null) this.readRoundQueue.add(pending);
     else this.enqueue(pending, request.command);
   }
 
   /**
-   * True if authentication may be enabled. Commands are authorized again when they are applied, but membership changes
-   * are not. So these wait for a state that is recent enough: a new leader may not know yet that authentication is
-   * enabled.
+   * True if authentication may be enabled; a new leader may not have applied the command that enabled it yet. Writes
+   * are authorized again when they are applied, but membership changes are not, so they wait for a read round.
    */
   private get mayRequireAuth(): boolean {
     return this.state.authState.enabled || this.deps.versions.current >= TOKENS_VERSION;
@@ -227,7 +237,7 @@ export class RequestServer {
     else pending.fail(refusal.code, refusal.message);
   }
 
-  /** Serves a request once the state is recent enough for it. */
+  /** Serves a request once the state has applied `slot`, which makes it recent enough for the request. */
   private readonly serve = (pending: PendingRequest, slot: Slot): void => {
     if (pending.answered) return;
     const { request } = pending;
@@ -245,6 +255,7 @@ export class RequestServer {
     }
   };
 
+  /** Serves a long poll on a job queue. A worker's poll also shows that the worker is connected to this replica. */
   private serveJobs(pending: PendingRequest, request: JobsRequest): void {
     if (request.of === 'worker' && !pending.forwarded && this.mayTakeJobs(pending.token, request.queue))
       this.presence.onPoll(request, pending.sink);
@@ -271,7 +282,7 @@ export class RequestServer {
   }
 
   /**
-   * Prefetches the data for a deletion of very many keys. It is loaded before the command is proposed, because all
+   * Proposes a write that has passed its read round. If it deletes a range, the keys are loaded first, because all
    * other requests wait while the command is applied. A deletion that is too large for one revision is rejected here.
    */
   private prefetch(pending: PendingRequest, command: Uint8Array): void {
@@ -304,6 +315,7 @@ export class RequestServer {
   /** Submits to the core the queued commands and reads that may proceed. */
   submit(): void {
     for (let next = this.forwarder.takeNext(); next; next = this.forwarder.takeNext()) this.route(next);
+    // This token is not an auth token: it identifies a group of reads to the core.
     const token = this.readRoundQueue.takeReadToken(this.node.claimedThrough);
     if (token !== null) this.node.step({ type: 'read', token });
     this.proposeBatches();
@@ -380,8 +392,9 @@ export class RequestServer {
   // Leader changes
 
   /**
-   * Called when there is a leader, to retry the held requests. Repeated requests and those with an idempotency key wait
-   * for the next tick, which updates the time: the process may have been suspended.
+   * Called when a leader becomes known, to route the requests that waited for one. Retries and requests with an
+   * idempotency key wait for the next tick, which updates the clock: the process may have been suspended for so long
+   * that the cluster has forgotten the key, and would execute them twice.
    */
   onLeader(): void {
     const held = this.takeAwaitingLeader();
@@ -421,7 +434,10 @@ export class RequestServer {
     this.retryAll(this.forwarder.takeLost(to), reason);
   }
 
-  /** Handles an attempt that ended without a result. */
+  /**
+   * Handles an attempt that ended without a result: queues the request for another attempt, or fails it. A forwarded
+   * request is failed, because retrying is up to the replica that forwarded it.
+   */
   retry(pending: PendingRequest, reason: string): void {
     if (pending.answered) return;
     if (pending.forwarded || (pending.mayHaveEffect && !pending.retrySafe))
@@ -475,6 +491,7 @@ export class RequestServer {
 
   // Shutdown
 
+  /** Abandons one request of a client, or, without `requestId`, all of them because its connection has closed. */
   dropRequests(sink: ReplySink, requestId?: number): void {
     for (const pending of this.requests)
       if (pending.sink === sink && (requestId ?? pending.requestId) === pending.requestId) pending.abandon();

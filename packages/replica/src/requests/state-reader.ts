@@ -1,4 +1,8 @@
-/** Serves reads from this replica's current state. */
+/**
+ * Serves reads from this replica's state machine. The caller (request-server.ts) has already checked permissions and
+ * waited until the state is recent enough. Cheap reads are answered at once. "Long" reads (scans, history, journals,
+ * and gets at a past revision) are asynchronous, and only a few run at a time.
+ */
 import type { Slot } from '@kvd/paxos';
 import {
   errorResponse,
@@ -30,13 +34,13 @@ const NO_RESPONSE = errorResponse('KVD_STORAGE', '');
 
 /** The concurrency limit for reads of many keys and for historical reads. */
 const LONG_READS_MAX = 8;
-/** The same limit for one token, while other tokens are active. */
+/** The same limit for the clients of one auth token, while other tokens are active. */
 const LONG_READS_PER_TOKEN_MAX = 2;
 
 export interface StateReaderHandler {
   /** Can the state be read, and has it applied the slot? */
   isReadable(slot: Slot): boolean;
-  /** The state was replaced while the request waited. */
+  /** Retries a request elsewhere or later, because the state was replaced while the request waited. */
   retry(pending: PendingRequest, reason: string): void;
   onFailure(error: Error): void;
 }
@@ -66,6 +70,7 @@ export class StateReader {
     const { state } = this;
     switch (request.type) {
       case 'get': {
+        // Revision 0 means the current value.
         if (request.revision !== 0) return this.readLong(pending, request, slot, now);
         const entry = state.get(request.key);
         this.scheduler.onRead(pending.token, entry?.value.length ?? 0);
@@ -80,6 +85,7 @@ export class StateReader {
           type: 'auth',
           report: state.authReport(pending.token, now.wallMs, request.list),
         });
+      // Asks only for the current revision, at which a watch will start. The response is a get's, without an entry.
       case 'now': {
         const revision = this.revisions.after(slot) ?? state.revision;
         return pending.reply({ type: 'entry', entry: null, revision });

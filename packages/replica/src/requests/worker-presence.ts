@@ -1,7 +1,7 @@
 /**
- * Job worker presence. Reports to the cluster when a worker's connection has closed, so that it gets no new jobs while
- * its lease runs out, and when the worker has reconnected. The state machine dispatches nothing to a worker that has an
- * `offline` key.
+ * Tracks whether the job workers that long-poll this replica are still connected. When a worker's connection closes,
+ * this replica writes an `offline` key for it, so that it gets no new jobs while its lease runs out. When the worker
+ * reconnects, the key is deleted.
  *
  * Rule: a replica that holds a worker's long poll deletes that key whenever it sees it.
  * Why: the replica that the worker has left may notice the closed connection only after the worker has reconnected.
@@ -24,6 +24,7 @@ type WorkerName = Pick<JobsRequest, 'queue' | 'name'>;
 interface TrackedWorker extends WorkerName {
   /** The connection of its latest long poll, or null if that has closed. */
   sink: ReplySink | null;
+  /** True while a write of the worker's `offline` key is in flight. */
   isInFlight: boolean;
 }
 
@@ -58,10 +59,12 @@ export class WorkerPresence {
     for (const [id, worker] of this.workers) this.reconcile(id, worker);
   }
 
+  /** Makes the worker's `offline` key agree with its connection, and stops tracking a worker that is gone. */
   private reconcile(id: string, worker: TrackedWorker): void {
     if (worker.isInFlight) return;
     const presence = this.state.presenceOf(worker.queue, worker.name);
     const isConnected = worker.sink !== null;
+    // `absent`: the worker takes no jobs in any case, or the cluster is too old to mark workers as offline.
     if (presence === 'absent' || (presence === 'offline' && !isConnected)) this.workers.delete(id);
     else if ((presence === 'online') !== isConnected) this.report(id, worker, isConnected);
   }
@@ -71,6 +74,7 @@ export class WorkerPresence {
     const offline = keys.keyOf('offline', worker.name);
     const command = encodeCommand({
       type: 'txn',
+      // No client session: the command is not deduplicated.
       origin: NO_ORIGIN,
       compares: [{ key: Buffer.from(keys.keyOf('worker', worker.name)), target: 'exists', exists: true }],
       success: [isConnected ? op.delete(offline) : op.put(offline, '')],

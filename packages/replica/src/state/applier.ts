@@ -1,9 +1,10 @@
 /**
- * Applies chosen slots to the state machine, in order and exactly once (S6). New slots come from memory. After a start,
- * or when they did not fit in memory, they are replayed from the log.
+ * Applies chosen slots to the state machine, in order and exactly once (safety rule S6 of PROTOCOL.md). Newly chosen
+ * slots come from a queue in memory. After a restart, or if the queue was full, they are replayed from the log.
  *
- * It also decides when the state is flushed. A flush waits until the log's chosenThrough covers it, so that the state
- * on disk is never ahead of the log.
+ * It also decides when the state's changes are flushed to disk. A flush first freezes the changes through some slot. It
+ * writes them only once the log on disk records that slot as chosen (`driver.chosenThrough`, the durable commit index),
+ * so that the state on disk is never ahead of the log.
  */
 import type { ChosenEntry, LogEntry, Slot } from '@kvd/paxos';
 import { type CommandResult, PAGE_BYTES_MAX } from '@kvd/protocol';
@@ -13,16 +14,13 @@ import { ApplyError } from './apply-failure.js';
 
 export interface ApplierHandler {
   onApplied(entry: ChosenEntry, results: readonly CommandResult[]): void;
-  /**
-   * Called after applying slots whose values or ranges had to be read asynchronously. Responses may be waiting for
-   * them.
-   */
+  /** Called after slots were applied from an I/O callback rather than the main loop. Responses may wait for them. */
   onAppliedAsync(): void;
   /** The log is truncated beyond the state, so a snapshot is needed. */
   onStateBehindLog(): void;
   /** Reading or writing the state failed. Nothing is applied until resume(). */
   onStateFailure(error: Error): void;
-  /** A flush waits for the log's chosenThrough, which has to be written. */
+  /** Asks the Paxos core to write its commit index to the log, because a flush or a replay waits for it. */
   persistChosenThrough(): void;
   /** Called when the write of a flush begins. Returns a function that is called when it ends. */
   onFlush?(): ((error: Error | null) => void) | undefined;
@@ -39,21 +37,24 @@ const QUEUE_BYTES_MAX = 64 * 1024 * 1024;
 const FLUSH_KEYS = 4000;
 const FLUSH_BYTES = 8 * 1024 * 1024;
 /**
- * The sync of a flush delays the log on the same disk, so it should affect fewer than one in a hundred isolated puts.
+ * Changes are flushed after this long at the latest. The sync of a flush delays log writes on the same disk, so flushes
+ * are kept rare enough to affect fewer than one in a hundred isolated puts.
  */
 const FLUSH_MS = 1000;
 
 export class Applier {
   queue: ChosenEntry[] = [];
   private queuedBytes = 0;
-  /** Ranges for an entry, or a page of the log, are being read. */
+  /** True while waiting for a read: of the key ranges that the next entry needs, or of a page of the log. */
   private busy = false;
   private paused = false;
   /** Incremented on each pause. Completions from an older generation are ignored. */
   private generation = 0;
+  /** The current flush: the last slot that it includes, and whether its write has begun. */
   private flushing: { readonly slot: Slot; writing: boolean } | null = null;
   /** A write of the state is in flight, possibly one from before the last pause. */
   private writing = false;
+  /** The ticks for which there have been unflushed changes. */
   private dirtyTicks = 0;
   /** The slot at which apply last threw, or 0 if it never did. */
   private failedSlot: Slot = 0;
@@ -84,7 +85,7 @@ export class Applier {
     }
   }
 
-  /** Applies what can be applied now. `chosenThrough` is the core's. */
+  /** Applies as many slots as possible without waiting, up to `chosenThrough`, the Paxos core's commit index. */
   pump(chosenThrough: Slot): void {
     while (!this.busy && !this.paused && this.state.appliedThrough < chosenThrough) {
       if (this.mustFlushBeforeRetry) {
@@ -148,6 +149,7 @@ export class Applier {
     this.dirtyTicks = 0;
   }
 
+  /** Removes and returns the queued entry for `slot`, or null if it is not queued. Drops all earlier entries. */
   private takeNext(slot: Slot): ChosenEntry | null {
     let skip = 0;
     while (skip < this.queue.length && (this.queue[skip] as ChosenEntry).slot < slot) skip += 1;
@@ -189,8 +191,8 @@ export class Applier {
   }
 
   /**
-   * A slot at which apply threw is retried only when everything before it is on disk. Otherwise each reload of a stuck
-   * replica would temporarily undo the latest changes, such as the revocation of a token.
+   * A slot at which apply threw is retried only when everything before it is on disk. Each failure reloads the state
+   * from disk, and would otherwise temporarily undo the latest changes, such as the revocation of an auth token.
    */
   private get mustFlushBeforeRetry(): boolean {
     const { appliedThrough, durableThrough } = this.state;
