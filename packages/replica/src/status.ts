@@ -1,4 +1,11 @@
-/** Describes a replica for GET /v1/status, with the reason if it is not an ordinary voter. */
+/**
+ * Builds the response to GET /v1/status: the replica's role, its progress, whether it is ready, and the members that it
+ * knows. If the replica is not an ordinary voter, `reason` says why.
+ *
+ * Some names differ from the usual terms: "founding" means bootstrapping, `level` is the cluster version, and
+ * `cutThrough` is the last truncated log slot. An incarnation is the identity of a data directory, and changes when the
+ * disk is lost. A witness votes but stores no key-value data.
+ */
 import type { Configuration } from '@kvd/paxos';
 import type { ReplicaStatus } from './api.js';
 import { describeHistory } from './leadership/retention.js';
@@ -28,6 +35,7 @@ export function describeStatus(deps: StatusSources): ReplicaStatus {
   const { copying, applyFailure } = deps.stateManager;
   const [role, reason] = roleOf(deps, phase, votes, founded);
   const catchingUp = catchingUpReason(deps);
+  // The auth tokens that cause the most load, by name.
   const busiest = deps.requests.scheduler.busiest((token) => state.authState.nameOf(token));
   return {
     id: identity.replicaId,
@@ -46,6 +54,7 @@ export function describeStatus(deps: StatusSources): ReplicaStatus {
     ready: isReady(deps, leader),
     ...(catchingUp !== '' && { catchingUp }),
     ...(applyFailure !== null && { applyFailure }),
+    // The Paxos roles that chaos testing has killed.
     down: [...deps.killedRoles],
     needsToken: state.authState.enabled,
     pendingRequests: deps.requests.unanswered,
@@ -61,6 +70,12 @@ export function describeStatus(deps: StatusSources): ReplicaStatus {
   };
 }
 
+/**
+ * Returns the role and the reason for it, or '' if it needs none.
+ * @param phase how far the replica is in becoming leader. Probing is Raft's pre-vote.
+ * @param votes whether the replica is a voting member
+ * @param founded whether the replica knows the cluster's initial configuration
+ */
 function roleOf(
   deps: StatusSources,
   phase: 'idle' | 'probing' | 'preparing' | 'leading',
@@ -70,11 +85,13 @@ function roleOf(
   if (deps.isStopped()) return ['stopped', 'stopped'];
   if (!deps.logDriver.isWritable) return ['stopped', 'its log failed, so it does not vote'];
   if (deps.node.rolledBack) return ['stopped', 'its data directory was rolled back to an older copy'];
+  // Why peers ignore this replica, or '' if they do not.
   const muted = deps.ports.transport.whyMuted?.() ?? '';
   if (muted !== '') return ['stopped', muted];
   if (!founded) {
     if (deps.node.knowsCluster)
       return ['founding', 'its data directory is new: it is copying all data from the other replicas'];
+    // `mayFound`: the replica may take part in bootstrapping. Quarantine (moving damaged files aside) forbids that.
     const reason = deps.options.mayFound
       ? 'waiting for all founding members'
       : 'its data directory was quarantined: it is waiting for a peer that knows the cluster';
@@ -94,6 +111,7 @@ function learnerReason({ node, identity, options }: StatusSources): string {
   const members = node.history.latest?.configuration.members ?? [];
   const listed = members.find(({ replicaId }) => replicaId === identity.replicaId);
   if (listed === undefined) {
+    // A replica that an earlier configuration lists, or that was started as an initial member, was once a member.
     const hint =
       node.history.lists(identity) || options.founding?.length
         ? 'it was removed'
@@ -113,15 +131,17 @@ function isReady(deps: StatusSources, leader: number): boolean {
   if (!deps.logDriver.isWritable || deps.node.rolledBack) return false;
   if (deps.ports.transport.whyMuted?.()) return false;
   if (deps.serving.isStateBehindLog) return false;
-  // Until this replica knows slot 1, the leader may be the only one that does.
+  // Slot 1 holds the initial configuration. Until this replica has learned it, only the leader may know it.
   if (!deps.node.history.founded) return false;
+  // A leader is established once it knows everything that was chosen under older ballots.
   if (leader === deps.identity.replicaId) return deps.node.isEstablished;
   return deps.neighbors.has(leader);
 }
 
 /**
- * Why the next replica should not be stopped yet, as a rolling restart does once this one is ready. A learner that is
- * never to vote, or has yet to vote for the first time, does not hold that up.
+ * What this replica still has to catch up on, or '' if nothing. A rolling restart should wait for '' before it stops
+ * the next replica, even if this replica is ready. A lost disk counts only for a voter or witness: the cluster does not
+ * depend on a learner's vote.
  */
 function catchingUpReason({ serving, node, identity, ports }: StatusSources): string {
   const { history, leader } = node;

@@ -35,14 +35,16 @@ export class ApplyError extends KvdError {
   }
 }
 
-/** Detects when apply fails at the same slot twice. */
+/**
+ * Detects that a replica is stuck: applying the same slot has thrown twice, although the state was repaired in between.
+ */
 export class ApplyFailureTracker {
   private last: ApplyError | null = null;
   private attempts = 0;
 
   constructor(private readonly state: { readonly appliedThrough: Slot }) {}
 
-  /** Returns true if this is the failure that makes the replica stuck. */
+  /** Records a failure. Returns true only for the second failure at a slot, so that the caller logs it once. */
   onFailure(error: ApplyError): boolean {
     this.attempts = error.failure.slot === this.last?.failure.slot ? this.attempts + 1 : 1;
     this.last = error;

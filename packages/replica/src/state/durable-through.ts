@@ -2,10 +2,11 @@
 import type { Slot } from '@kvd/paxos';
 
 /**
- * The last slot through which every value is on disk, in the state or in the log.
+ * The last slot through which every chosen value is on disk, in the state (the applied key-value data) or in the log.
  *
- * A state that is not trusted does not count, whatever it reports. If the log continues where the state ends,
- * everything through the log's chosenThrough is on disk. Otherwise there is a gap, and only the state counts.
+ * If the log continues where the state ends, everything through the log's chosenThrough is on disk. If the log was
+ * truncated beyond the end of the state, there is a gap, and only the state counts.
+ * @param isTrusted false if the state has failed or diverged. Such a state counts as empty, whatever it reports.
  */
 export function durableThrough(
   isTrusted: boolean,

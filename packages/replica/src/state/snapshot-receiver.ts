@@ -1,7 +1,10 @@
 /**
- * Receives a snapshot from a peer. It requests one chunk after another, writes them alongside the current state, and
- * finally replaces the whole state atomically (S10). The attempt is aborted if the peer is silent, the snapshot
- * changes, or its hash is wrong. Another peer is then tried.
+ * Receives a snapshot (a copy of the key-value state) from a peer, when this replica has fallen behind the peers' logs
+ * or its own state is damaged. It requests one chunk after another, writes the chunks alongside the current state, and
+ * finally replaces the whole state atomically, as safety rule S10 of PROTOCOL.md demands.
+ *
+ * The attempt is aborted if the peer is silent, the snapshot changes, or its hash is wrong. StateManager, which owns
+ * the receiver, then tries another peer. Time is counted in ticks of the replica's timer.
  */
 import { type ConfigurationAt, RetransmitTimer, type ReplicaId, type Slot } from '@kvd/paxos';
 import type { MessageOf, PeerMessage } from '../wire/peer-codec.js';
@@ -10,28 +13,34 @@ import type { SnapshotInstaller, StateMachine } from '../ports.js';
 interface IncomingSnapshot {
   readonly from: ReplicaId;
   readonly installer: SnapshotInstaller;
+  /** Assigned by the sender. 0 until the first chunk has arrived. */
   snapshotId: number;
   /** The number of the chunk that this replica waits for. */
   sequence: number;
+  /** The last log slot that the snapshot includes. */
   slot: Slot;
+  /** True while a chunk is being written to disk, or the snapshot is being installed. */
   busy: boolean;
   /** True once all chunks have arrived. From then on the sender no longer matters. */
   installing: boolean;
+  /** Ticks spent waiting for the next chunk. */
   silentTicks: number;
   /** Ticks since the snapshot was requested. */
   ticks: number;
   bytes: number;
 }
 
-/** A peer that has been disconnected for this many retransmit intervals may never return. */
+/**
+ * The transfer is aborted early if the sender is disconnected and has been silent for this many retransmit intervals.
+ */
 const DISCONNECTED_RESENDS_MAX = 4;
 
 export interface SnapshotReceiverHandler {
   send(to: ReplicaId, message: PeerMessage): void;
   isConnected(peer: ReplicaId): boolean;
   /**
-   * Called when all chunks have arrived. Returns why the snapshot may not be installed, or '' if it may; in that case
-   * nothing is applied until the attempt ends.
+   * Called when all chunks have arrived. Returns why the snapshot may not be installed, or '' if it may. After
+   * returning '', the handler applies no log slots until `onInstalled()` or `onAborted()` is called.
    */
   beforeInstall(slot: Slot): string;
   onInstalled(slot: Slot, configurations: readonly ConfigurationAt[]): void;
@@ -51,7 +60,11 @@ export class SnapshotReceiver {
     private readonly resendTicks: number,
     private readonly timeoutTicks: number,
     private readonly handler: SnapshotReceiverHandler,
-    /** True for a witness. It needs no state, only the head of the log. (W2) */
+    /**
+     * True for a witness, a member that votes but stores no key-value data. In place of a state it requests only the
+     * "head" of the sender's log: the slot through which that log is truncated, and the configurations that apply
+     * there. (Rule W2 of MEMBERSHIP.md)
+     */
     private readonly headOnly: boolean,
   ) {
     this.retransmitTimer = new RetransmitTimer(resendTicks);
@@ -94,6 +107,7 @@ export class SnapshotReceiver {
   onSenderAborted(from: ReplicaId, snapshotId: number): void {
     const { receiving } = this;
     if (receiving?.from !== from || receiving.snapshotId !== snapshotId || receiving.installing) return;
+    // The sender gave up before its first chunk, so it has no snapshot to offer.
     if (snapshotId === 0) this.handler.onRefused(from);
     this.end(receiving, 'the sender aborted the transfer', false);
   }
@@ -109,7 +123,10 @@ export class SnapshotReceiver {
     else if (this.retransmitTimer.tick()) this.requestChunk(receiving);
   }
 
-  /** A large message is being received. It may be the chunk, so the next tick does not count. */
+  /**
+   * Called while a large message from `peer` is still arriving. It may be the awaited chunk, so the next tick does not
+   * count as silence.
+   */
   onArriving(peer: ReplicaId): void {
     if (this.receiving?.from !== peer || this.receiving.busy) return;
     this.receiving.silentTicks -= 1;

@@ -1,7 +1,10 @@
 /**
- * Sends snapshots of the state, one chunk per request of the receiver. It serves a few receivers at a time, and
- * abandons a snapshot when its receiver is silent. While a snapshot is being sent, the log is retained from its slot
- * on. (S9)
+ * Sends snapshots (copies of the key-value state) to peers that have fallen behind or whose own state is damaged. The
+ * receiver drives the transfer: it requests chunk 0, 1, 2, …, and each request acknowledges the chunk before. The last
+ * chunk has no records and only marks the end. A transfer is abandoned when its receiver is silent.
+ *
+ * While a snapshot is being sent, the log is retained from the snapshot's slot on, because the receiver needs those
+ * slots next. (Safety rule S9 of PROTOCOL.md, which limits log truncation.)
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
@@ -11,16 +14,20 @@ import type { SnapshotReader, StateMachine } from '../ports.js';
 interface OutgoingSnapshot {
   readonly id: number;
   readonly reader: SnapshotReader;
+  /** The number of the chunk that is being read or sent. -1 before the first chunk. */
   sequence: number;
   /** The chunk numbered `sequence`, kept for retransmission; null while it is being read. */
   chunk: { readonly records: Uint8Array; readonly last: boolean } | null;
+  /** Ticks of the replica's timer since the receiver's last request. */
   idleTicks: number;
 }
 
+/** The maximum number of concurrent transfers. Further requests are ignored, and their receivers retransmit them. */
 const SENDING_MAX = 2;
 
 export class SnapshotSender {
   private readonly sending = new Map<ReplicaId, OutgoingSnapshot>();
+  /** The receivers whose snapshot is still being opened. */
   private readonly opening = new Set<ReplicaId>();
   private nextId = 1;
 
@@ -40,6 +47,8 @@ export class SnapshotSender {
 
   onFetch(to: ReplicaId, fetch: MessageOf<'snapshot-fetch'>): void {
     const sending = this.sending.get(to);
+    // Id 0 requests a new snapshot. If a transfer is still at chunk 0, the request is a retransmission. If the transfer
+    // is further along, the receiver has started over.
     if (fetch.snapshotId === 0) {
       if (!sending) this.open(to);
       else if (sending.sequence === 0) this.sendChunk(to, sending);

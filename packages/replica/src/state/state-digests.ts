@@ -1,7 +1,8 @@
 /**
- * Divergence detection: checks that all replicas that applied the same slots have the same state (S12). Each replica
- * keeps the hash of its state at every 1,024th slot. The leader compares the voters' hashes, and sends the majority's
- * hash with its heartbeats. A replica with a different hash has a wrong state.
+ * Divergence detection: checks that all replicas that applied the same log slots have the same key-value state (safety
+ * rule S12 of PROTOCOL.md). After every 1,024th slot, each replica records a digest: the slot and the hash of its
+ * state. Followers send their latest digest with heartbeat responses. The leader compares the voters' digests, and
+ * sends the majority's digest (the verdict) with its heartbeats. A replica with a different hash has a wrong state.
  */
 import { type Digest, majorityOf, type ReplicaId, type Slot } from '@kvd/paxos';
 
@@ -30,7 +31,7 @@ export class StateDigests {
 
   onPeer(peer: ReplicaId, digest: Digest): void {
     if (digest.slot > 0) this.peers.set(peer, digest);
-    // The peer's state was replaced. Its digest of the old state must not contradict us forever.
+    // Slot 0 means no digest, as after the peer's state was replaced. The digest of its old state must not count.
     else this.peers.delete(peer);
   }
 
@@ -46,7 +47,7 @@ export class StateDigests {
     return NONE;
   }
 
-  /** Compares our own state with the majority's digest. */
+  /** Compares our own state with the majority's digest. Also returns 'agrees' if we have no digest for that slot. */
   compare(verdict: Digest): DigestVerdict {
     if (verdict.hash === SPLIT) return 'split';
     const own = this.recent.find((digest) => digest.slot === verdict.slot);

@@ -1,8 +1,15 @@
 /**
- * Manages this replica's state (the key-value data that results from applying the log): applies chosen slots, flushes,
- * sends and receives snapshots, compares hashes (S12), and repairs a state that cannot be trusted (state-trust.ts). A
- * replica without a trusted state serves nothing and does not lead, but it still votes, because its log is independent
- * of the state.
+ * Manages this replica's state (the key-value data that results from applying the log) for the replica's main loop. It
+ * applies chosen slots, flushes the state to disk, sends and receives snapshots, and compares state hashes with peers.
+ *
+ * The state becomes "distrusted" if reading, writing or applying fails, or if its hash differs from the majority's. It
+ * is then repaired by a reload from disk or by a peer's snapshot (state-trust.ts). Meanwhile the replica serves nothing
+ * and does not lead, but it still votes, because its log is independent of the state.
+ *
+ * A witness is a member that votes but keeps no state. Safety rules of PROTOCOL.md that are cited here:
+ * - S9: the log is truncated only behind the state that is on disk.
+ * - S10: a snapshot replaces the state atomically.
+ * - S12: replicas that applied the same slots have the same state.
  */
 import {
   type ChosenEntry,
@@ -34,11 +41,14 @@ import { durableThrough } from './durable-through.js';
 const SNAPSHOT_TIMEOUT_MS = 30_000;
 /** The interval between attempts to repair the state. */
 const REPAIR_EVERY_MS = 1000;
-/** The same while the replica is stuck on an apply failure. Each attempt reloads the state, and few succeed. */
+/**
+ * The interval while the replica is stuck, which means that applying one slot keeps throwing (apply-failure.ts). Each
+ * attempt reloads the state, and few succeed.
+ */
 const STUCK_REPAIR_EVERY_MS = 5000;
 /** If a reloaded state fails again within this time, a peer's snapshot is preferred to another reload. */
 const RELOAD_PROBATION_MS = 60_000;
-/** The snapshot id of a message that carries only the head of the log. */
+/** The snapshot id of the single, empty chunk that `sendHead()` sends to a witness. */
 const HEAD_ONLY = 1;
 
 export interface StateManagerDependencies
@@ -55,11 +65,15 @@ export interface StateManagerDependencies
     | 'isStopped'
     | 'toTicks'
   > {
+  /** `heldThrough`: all voters other than witnesses have every chosen value through this slot on disk. */
   readonly membership: Pick<MembershipManager, 'heldThrough'>;
-  /** Callbacks into the main loop, which documents them. */
+  /** Called after a slot was applied. */
   readonly onApplied: (entry: ChosenEntry, results: readonly CommandResult[]) => void;
+  /** Called when the slots through `slot` were skipped by installing a snapshot. */
   readonly onSkipped: (slot: Slot) => void;
+  /** Called with the error that made the state distrusted, or with null when it is trusted again. */
   readonly onTrustChanged: (error: Error | null) => void;
+  /** Tells the main loop that an asynchronous operation has completed. */
   readonly onProgress: () => void;
 }
 
@@ -75,13 +89,14 @@ export class StateManager {
   private isDistrustedForBug = false;
   /** The number of ticks on which a repair of the distrusted state was possible. */
   private repairTicks = 0;
-  /** The last peer that was asked for a snapshot and had none. */
+  /** The last peer that was asked for a snapshot and had none. 0 if there is no such peer. */
   private lastPeerWithoutSnapshot: ReplicaId = 0;
   /**
-   * Ticks until a snapshot may be requested again, if the only reason is that the log does not reach back to the state.
+   * After an aborted transfer, the ticks to wait before requesting a snapshot again for a state that ends before our
+   * log begins. Repairs of a distrusted state have their own interval.
    */
   private snapshotBackoffTicks = 0;
-  /** True while the learner is killed by chaos testing. */
+  /** True while chaos testing has killed this replica's Paxos learner role, which includes the state. */
   private isLearnerDown = false;
 
   private readonly options: ReplicaOptions;
@@ -166,8 +181,8 @@ export class StateManager {
   // Driven by the replica
 
   /**
-   * Completes a snapshot installation after a crash between its two halves, when the state is the snapshot's but the
-   * log is not truncated yet. (S10)
+   * Called at startup. Installing a snapshot first replaces the state and then truncates the log. After a crash between
+   * the two steps, the state is ahead of the log, and this performs the second step. (S10)
    */
   finishInstall(recovered: RecoveredLog): void {
     const { appliedThrough: slot, configurations } = this.ports.state;
@@ -200,8 +215,7 @@ export class StateManager {
       case 'snapshot-chunk':
         return this.receiver.onChunk(from, message);
       case 'snapshot-gone':
-        // Both the sender and the receiver of a snapshot send this message. The id identifies which snapshot must start
-        // over.
+        // We may be the receiver or the sender of the canceled transfer. Each side ignores ids that are not its own.
         this.receiver.onSenderAborted(from, message.snapshotId);
         return this.sender.onReceiverAborted(from, message.snapshotId);
       case 'heartbeat':
@@ -215,7 +229,10 @@ export class StateManager {
 
   // Snapshots
 
-  /** Tells a witness where our log starts, in place of a snapshot (log-head.ts). (W2) */
+  /**
+   * Sends a witness the "head" of our log in place of a snapshot: the slot through which the log is truncated, and the
+   * configurations that apply there (log-head.ts). The witness skips to that slot. (Rule W2 of MEMBERSHIP.md)
+   */
   sendHead(to: ReplicaId): void {
     const head = logHeadOf(this.driver, this.node.history, this.deps.membership.heldThrough);
     if (head === null) this.deps.traffic.send(to, { type: 'snapshot-gone', snapshotId: 0 });
@@ -234,7 +251,8 @@ export class StateManager {
   startSnapshot(preferred: ReplicaId | null): void {
     const isReloading = this.trust.repair?.type === 'reloading';
     if (this.isLearnerDown || isReloading || preferred === null || this.receiver.active) return;
-    // A peer that has truncated its log may be a witness, or need repair itself.
+    // `preferred` may have no state to offer, because it is a witness or needs repair itself. If it has already
+    // refused, ask another peer.
     const from =
       preferred === this.lastPeerWithoutSnapshot
         ? (this.randomPeerWithState(preferred) ?? preferred)
@@ -291,7 +309,8 @@ export class StateManager {
     // Back off, because the next peer may have nothing to offer either.
     this.snapshotBackoffTicks = this.deps.toTicks(this.options.electionTimeoutMs);
     if (!this.trust.isTrusted) this.trust.onNoSnapshot(whileInstalling);
-    // The failed store must be reopened. It could take a long time until a flush fails and reveals that.
+    // Our own state store failed a write, and must be reopened. Report that now: the next flush, which would also
+    // reveal it, may be a long time away.
     else if (whileInstalling && !this.isLearnerDown) this.onInstallFailure(reason);
   }
 
@@ -301,8 +320,8 @@ export class StateManager {
   }
 
   /**
-   * A state that cannot be read for others cannot be read locally either, unless the only problem was a lack of
-   * capacity.
+   * Called when reading a snapshot for a peer failed. That counts as a failure of our own state, unless the error is a
+   * KvdError other than KVD_STORAGE, such as a lack of capacity.
    */
   onSnapshotUnreadable(error: Error): void {
     this.tracer.event('error', 'snapshot-read-failed', { error: error.message });
@@ -320,8 +339,9 @@ export class StateManager {
   }
 
   /**
-   * Reloads the state. `recovered` returns what the log held when it was read; `done` builds the roles that depend on
-   * this state.
+   * Undoes `killLearner()` by reloading the state from disk.
+   * @param recovered returns what the log held when it was read from disk
+   * @param done called after the reload, to rebuild the Paxos roles that depend on the state
    */
   restoreLearner(recovered: () => RecoveredLog, done: () => void): void {
     this.reloadFromDisk((error) => {
@@ -367,6 +387,7 @@ export class StateManager {
     if (comparison === 'agrees') return;
     const what = comparison === 'split' ? 'no majority agrees' : 'the majority disagrees';
     const { leader } = this.node;
+    // Repair from the leader's snapshot. If no hash has a majority, or we are the leader, ask any peer (null).
     const from = comparison === 'split' || leader === this.driver.replicaId ? null : leader;
     this.tracer.event('error', 'state-diverged', { slot: verdict.slot, what });
     const reason = `${what} about the state after slot ${verdict.slot}`;
@@ -422,7 +443,8 @@ export class StateManager {
       const isTrustworthy = this.trust.onReloaded(this.randomPeerWithState() !== null);
       const { appliedThrough, configurations } = this.ports.state;
       if (error) this.tracer.event('error', 'state-reload-failed', { error: error.message });
-      // The last write of an installation reported a failure, but is on disk. (S10)
+      // A state ahead of the log means that the last write of a snapshot installation reached the disk, although it
+      // reported a failure. Complete that installation. (S10)
       else if (isTrustworthy && appliedThrough > this.node.chosenThrough)
         this.onInstalled(appliedThrough, configurations);
       else if (isTrustworthy) this.resumeTrusted('reload');
@@ -439,7 +461,10 @@ export class StateManager {
     this.deps.onApplied(entry, results);
   }
 
-  /** A follower reports its own hash. A leader reports the majority's, and also compares its own state with that. */
+  /**
+   * Sets the digest (a slot and the state hash after it) that heartbeats and their responses carry. A follower reports
+   * its own digest. A leader reports the majority's, and also compares its own state with that.
+   */
   private updateDigest(): void {
     const configuration = this.node.isLeading ? this.node.history.at(this.node.chosenThrough + 1) : null;
     if (!configuration) {

@@ -1,6 +1,8 @@
 /**
- * Tracks whether this replica trusts its own state, and how the state is to be repaired if not. All transitions are
- * here; `StateManager` executes the repairs that they call for.
+ * Tracks whether this replica trusts its own state (the key-value data that results from applying the log). The state
+ * is distrusted when it fails (it cannot be read or written), or is contradicted (its hash differs from the
+ * majority's). There are two repairs: reload the state from disk, or fetch a peer's snapshot. This class only decides
+ * which repair comes next; `StateManager` performs it.
  *
  *               it fails                      it is read and trusted
  *     trusted ------------> reload --> reloading ---------------------> trusted
@@ -33,8 +35,8 @@ export type TrustState =
 
 export type StateRepair =
   /**
-   * Reload the state from disk. If `trustsReload` is false, a snapshot is requested from a peer before this state is
-   * trusted.
+   * Reload the state from disk. If `trustsReload` is false, the reload only reopens the store so that it accepts
+   * writes, and a peer's snapshot is requested next.
    */
   | { readonly type: 'reload'; readonly trustsReload: boolean }
   /** The state is being read. */
@@ -48,7 +50,7 @@ export class StateTrust {
   private current: TrustState = { type: 'trusted', reloadedAtTick: Number.NEGATIVE_INFINITY };
   private ticks = 0;
 
-  /** @param probationTicks how long a reloaded state must work before its next failure counts as a first failure */
+  /** @param probationTicks if the state fails again within this many ticks of a reload, another reload is not enough */
   constructor(private readonly probationTicks: number) {}
 
   tick(): void {
@@ -70,10 +72,11 @@ export class StateTrust {
   }
 
   /**
-   * Called when the state could not be read or written. It is reopened before anything else, because after a failed
-   * write no other write succeeds, not even that of a snapshot.
+   * Called when the key-value state could not be read or written. The repair always starts with a reload, which reopens
+   * the store: after a failed write, no other write succeeds, not even that of a snapshot.
    *
-   * A state that fails again soon has damage that a reload does not detect. A peer's snapshot is then requested first.
+   * A state that fails again soon has damage that a reload does not detect, so a peer's snapshot is preferred.
+   * @param hasPeer true if a connected peer may have a snapshot to offer
    */
   onFailure(reason: string, hasPeer: boolean): void {
     if (this.current.type === 'distrusted') return;
@@ -82,7 +85,10 @@ export class StateTrust {
     this.current = { type: 'distrusted', reason, isContradicted: false, repair };
   }
 
-  /** The voters' hashes show that this state is wrong. (S12) */
+  /**
+   * Called when the voters' state hashes show that this state is wrong. (Safety rule S12 of PROTOCOL.md: equal logs
+   * give equal states.) `from` is the peer to ask for a snapshot, or null for any peer.
+   */
   onContradicted(reason: string, from: ReplicaId | null): void {
     if (this.current.type === 'distrusted') return;
     this.current = { type: 'distrusted', reason, isContradicted: true, repair: { type: 'fetch', from } };
@@ -93,16 +99,18 @@ export class StateTrust {
       this.current = { ...this.current, repair: { ...this.current.repair, type: 'reloading' } };
   }
 
-  /** Called when the learner was killed during a reload. */
+  /** Called when chaos testing killed the Paxos learner role during a reload. The reload must be repeated. */
   onReloadInterrupted(): void {
     if (this.current.type === 'distrusted' && this.current.repair.type === 'reloading')
       this.current = { ...this.current, repair: { ...this.current.repair, type: 'reload' } };
   }
 
   /**
-   * Called after a reload, whether or not it succeeded. Returns true if the state may be trusted provided that it was
-   * read, and onRepaired() then follows. Otherwise a peer is asked next, if there is one, because damage on the disk
-   * persists.
+   * Called after a reload, whether or not it succeeded. Returns true if a successful reload is enough, in which case
+   * the caller calls onRepaired().
+   *
+   * In case onRepaired() is not called, this also sets the next repair. That is a peer's snapshot, because damage on
+   * the disk persists. Only a failed state with no peer to ask is reloaded again.
    */
   onReloaded(hasPeer: boolean): boolean {
     if (this.current.type === 'trusted' || this.current.repair.type !== 'reloading') return false;
@@ -116,8 +124,11 @@ export class StateTrust {
   }
 
   /**
-   * Called when the requested snapshot did not arrive, or could not be installed. All replicas may have failed at once,
-   * because their disks were full. Then none has a snapshot until one of them reloads its own state.
+   * Called when the requested snapshot did not arrive, or could not be installed (`whileInstalling`).
+   *
+   * A failed state falls back to a reload. All replicas may have failed at once, because their disks were full, and
+   * then none has a snapshot until one of them reloads its own state. A contradicted state can only fetch again, after
+   * reopening the store if the installation failed.
    */
   onNoSnapshot(whileInstalling: boolean): void {
     if (this.current.type === 'trusted') return;

@@ -1,7 +1,7 @@
 /**
- * An in-memory cache of the latest revisions, shared by all watchers. A watcher that reads the history finishes
- * catching up from here. From the history alone it would never catch up under continuous writes, because a read takes
- * longer than the next write.
+ * An in-memory cache of the events of the latest revisions, shared by all watchers. A watcher that is behind first
+ * reads the history on disk, and finishes catching up from this cache. From disk alone it would never catch up under
+ * continuous writes, because the next write arrives before a read ends.
  */
 import { eventBytes, type Revision, type RevisionEvents } from '@kvd/protocol';
 

@@ -1,6 +1,8 @@
 /**
- * Slow-client detection, for clients that read more slowly than their watches produce events. Their watches are stalled
- * until the client has read, and ended if it does not. The limits are here; WatchHub stalls and ends the watches.
+ * Slow-client detection, for clients that read more slowly than their watches produce events. When a client's send
+ * buffer is full ("congested"), WatchHub stalls its watchers: it sends them no events, and adds them here. On each
+ * timer tick, this class tells WatchHub to resume the watchers if the buffer has drained, or to end them if the client
+ * has taken too long.
  */
 import type { WatchClient, Watcher } from './watcher.js';
 
@@ -55,7 +57,10 @@ export class SlowClients {
     }
   }
 
-  /** Resumes watchers round-robin. Those that could not be resumed stay ahead of those that stall again. */
+  /**
+   * Resumes watchers until the buffer is full again. A watcher that stalls again goes to the back of the set, so the
+   * watchers take turns.
+   */
   private resumeAll(client: WatchClient): void {
     client.congestedTicks = 0;
     for (const watcher of client.stalled) {

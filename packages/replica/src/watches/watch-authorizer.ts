@@ -1,7 +1,9 @@
 /**
- * Watch authorization: logs permission changes, and ends watches whose token has lost its permission, either because
- * permissions changed or because the token expired. Each watch is authorized against this replica's state, which may
- * lag. But a replica that has no contact with a leader has no new events to deliver either.
+ * Ends open watches whose auth token may no longer read the watched keys, because permissions changed or the token
+ * expired. It also writes each permission change to the replica's log output, as the event `rights-changed`.
+ *
+ * Watches are authorized against this replica's own state, which may lag behind a revocation. That is acceptable,
+ * because a replica that has no contact with a leader has no new events to deliver either.
  */
 import { requiredPermissionsOfWatch, NO_TOKEN, type Refusal, type WatchRequest } from '@kvd/protocol';
 import type { WatchSink } from '../api.js';
@@ -12,8 +14,12 @@ import type { WatchHub } from './watch-hub.js';
 const EXPIRY_CHECK_MS = 1_000;
 
 export class WatchAuthorizer {
-  /** The authentication state that the watches were last authorized against. A replaced state has a different one. */
+  /**
+   * The tokens and permissions that the watches were last authorized against. The object is a different one after the
+   * replica's state was replaced.
+   */
   private lastAuthState: AuthState | null = null;
+  /** The `version` that `lastAuthState` had then, to detect changes to the same object. */
   private version = 0;
   private wallMs = 0;
   private ticks = 0;
@@ -28,11 +34,12 @@ export class WatchAuthorizer {
     this.expiryCheckTicks = Math.ceil(EXPIRY_CHECK_MS / tickMs);
   }
 
+  /** Why the client behind `sink` may not watch the range, or null if it may. */
   refusalOf(sink: WatchSink, range: Pick<WatchRequest, 'from' | 'to'>): Refusal | null {
     return this.state.refusalOf(() => requiredPermissionsOfWatch(range), sink.token ?? NO_TOKEN, this.wallMs);
   }
 
-  /** Slots were applied. */
+  /** Called after log slots were applied, which may have changed permissions. */
   onApplied(): void {
     const { authState } = this.state;
     if (authState === this.lastAuthState && authState.version === this.version) return;

@@ -2,8 +2,9 @@
  * The watch hub delivers changes to the watchers of their keys: every event from the requested revision on, in order
  * and exactly once. Replica drives it (open, onRevisions after applying, tick, …); it has no timer of its own.
  *
- * A watcher has a **position** in the history: everything before it was delivered, or is not wanted. `live` is the last
- * revision that was dispatched to the live watchers. A watcher is
+ * The "state" is this replica's key-value state machine, and the "history" is its record of past events on disk. A
+ * watcher is one open watch. Its **position** is a revision and an event index within that revision: everything before
+ * it was delivered, or is not wanted. `live` is the last revision that the hub has dispatched. A watcher is
  *
  *     live     if its position is above `live`. onRevisions() delivers new events to it. Its position may be far
  *              above, because a watch may request future revisions, for instance if it resumes from a replica
@@ -16,11 +17,11 @@
  * 1. Events are delivered only by onRevisions() and by catching up. Both deliver the events from the position on, in
  *   order, and advance the position past the last one. Events below the position are skipped, so a revision that is
  *   repeated after the state was reloaded from disk is not delivered again.
- * 2. A page of the history ends at `next`, or at the revision that the state had when it was read. The position
- *   advances exactly there. Later events are read next, or are above `live` and arrive with onRevisions().
- * 3. takeRevisions() returns every revision once there is a watcher. Revisions have no gaps. If one is missing because
- *   a snapshot was installed, watchers below it do not stay live: they read the history, or end if it is compacted
- *   there.
+ * 2. A page of the history ends at its `next` cursor, or else at the revision that the state had when the page was
+ *   read. The position advances exactly there. Later events are in the next page, or arrive with onRevisions().
+ * 3. While there is a watcher, the state's takeRevisions() returns every new revision, without gaps. The exception is
+ *   an installed snapshot, which skips revisions. Watchers that need those revisions stop being live: they read the
+ *   history, or end if it is compacted there.
  *
  * Backpressure: while more than 1 MiB is buffered for a client, its watchers with pending events are stalled, and are
  * notified of that once. They resume when the client has read half of it, and are ended if that takes more than 60 s.
@@ -64,12 +65,12 @@ import { MissedChanges } from './missed-changes.js';
 const PROGRESS_MS = 5_000;
 
 export interface WatchHubOptions {
-  /** The length of a tick. */
+  /** The interval at which `tick()` is called. */
   readonly tickMs?: number;
   readonly watchesMax?: number;
   /** How long watches stay open without a leader. Defaults to forever. */
   readonly leaderlessMs?: number;
-  /** Requests the cluster's current revision. If absent, this state's revision is used. */
+  /** Asks the leader for the cluster's current revision. If absent, this replica's own revision is used. */
   readonly requestCurrentRevision?: (callback: (now: CurrentRevisionResult) => void) => void;
   /** The history could not be read, so the state has failed. */
   readonly onStateFailure?: (error: Error) => void;
@@ -86,15 +87,17 @@ interface WatchEndReason {
 }
 
 export class WatchHub {
+  /** The clients that have watches. A sink is the connection on which a client receives its watch messages. */
   private readonly clients = new Map<WatchSink, WatchClient>();
   private readonly slowClients: SlowClients;
+  /** Watchers whose read of the history failed temporarily, and is retried at the next tick. */
   private readonly retrying = new Set<Watcher>();
   private readonly ranges = new WatchRanges();
   private readonly recent = new RecentRevisions();
   private readonly reads: WatchReads;
   private readonly progress: ProgressSchedule;
   private readonly starts: WatchStarts;
-  /** The changes that several watchers have all missed, while they catch up together. */
+  /** Set only during `onStartRevision()`: the changes since the revision at which several watchers start together. */
   private missed: MissedChanges | null = null;
   private readonly watchesMax: number;
   private readonly leaderlessTicksMax: number;
@@ -148,6 +151,7 @@ export class WatchHub {
     return this.count;
   }
 
+  /** Opens a watch. A `fromRevision` of 0 means "from now": the start is then determined later (watch-starts.ts). */
   open(sink: WatchSink, watchId: number, request: WatchRequest): void {
     const fromRevision = request.fromRevision === 0 ? this.state.revision + 1 : request.fromRevision;
     const duplicate = this.clients.get(sink)?.watches.get(watchId);
@@ -186,23 +190,29 @@ export class WatchHub {
     this.starts.onMutation(pending);
   }
 
-  /** The request for the current revision may have been sent to the leader. Later watches need their own. */
+  /**
+   * Called when the request for the current revision may have been sent to the leader. Watches that are opened later
+   * can no longer share that request.
+   */
   sealStarts(): void {
     this.starts.seal();
   }
 
+  /** Starts watches "from now" after the revision `now`, or ends them if that revision could not be determined. */
   private onStartRevision(watchers: readonly Watcher[], now: Revision | CurrentRevisionError): void {
     for (const watcher of watchers) {
       if (watcher.mode !== 'starting') continue;
       if (typeof now === 'number') watcher.beginAfter(now);
       else this.end(watcher, now);
     }
+    // Scan the recent revisions once for all these watchers, instead of once for each.
     const isShared = typeof now === 'number' && watchers.length > 1 && this.recent.has(now + 1);
     if (isShared) this.missed = new MissedChanges(now + 1, this.recent.since(now + 1), this.ranges);
     for (const client of new Set(watchers.map(({ client: each }) => each))) this.beginReady(client);
     this.missed = null;
   }
 
+  /** Sends `created` for the client's watchers whose start revision is known, and starts delivering to them. */
   private beginReady(client: WatchClient): void {
     for (const watcher of client.takeReady()) {
       watcher.mode = 'moving';
@@ -234,9 +244,10 @@ export class WatchHub {
     return watches.every(({ mode }) => mode === 'live') ? this.live : null;
   }
 
-  /** Slots were applied. */
+  /** Called after log slots were applied. Delivers the new revisions to the live watchers. */
   onRevisions(): void {
     if (this.count === 0) return;
+    // The changes to deliver, for each group of watchers that watch the same range.
     let touched = new Map<WatchGroup, PositionedEvent[]>();
     const deliver = (): void => {
       for (const [group, changes] of touched) this.deliverLive(group, changes);
@@ -255,6 +266,7 @@ export class WatchHub {
       }
     }
     deliver();
+    // If the state is still ahead, revisions were missing. Recover as after a snapshot.
     if (this.state.revision <= this.live) return;
     this.tracer.event('warn', 'watch-gap', { live: this.live, revision: this.state.revision });
     this.onStateReplaced();
@@ -286,9 +298,9 @@ export class WatchHub {
   }
 
   /**
-   * This replica may never learn new slots, because it is partitioned, or was removed and its peers are gone. Its
-   * watchers would see an idle cluster. A client that finds no better replica may return, and gets the same timeout
-   * again.
+   * Ends watches so that their clients move to another replica. Without a leader, this replica may never learn new
+   * slots, because it is partitioned, or was removed and its peers are gone. Its watchers would see an idle cluster.
+   * The timeout restarts, for clients that find no better replica and return.
    */
   private endLeaderlessWatches(): void {
     this.leaderlessTicks = 0;
@@ -325,7 +337,9 @@ export class WatchHub {
 
   // Live watchers
 
-  /** Makes the state report the changes of each revision from now on. */
+  /**
+   * Makes the state collect the events of each revision from now on, and discards any that it has already collected.
+   */
   private followRevisions(): void {
     this.state.watchRevisions(true);
     this.state.takeRevisions();
@@ -349,6 +363,7 @@ export class WatchHub {
     this.reads.pump();
   }
 
+  /** Adds each event to `touched`, under every group that watches its key and has live watchers. */
   private distribute(
     { revision, events }: RevisionEvents,
     touched: Map<WatchGroup, PositionedEvent[]>,
@@ -397,7 +412,10 @@ export class WatchHub {
 
   // Mode transitions
 
-  /** Decides what a watcher does next. The caller calls reads.pump() afterwards. */
+  /**
+   * Moves a watcher to its next mode (see `WatcherMode`). This may queue a read of the history, so the caller must call
+   * `reads.pump()` afterwards, which starts queued reads.
+   */
   advance(watcher: Watcher): void {
     this.detach(watcher);
     const { position, client } = watcher;
@@ -416,6 +434,9 @@ export class WatchHub {
     watcher.notify({ type: 'progress', revision: this.resumeRevisionOf(watcher) - 1, behind: false });
   }
 
+  /**
+   * Delivers what the watcher missed from the in-memory cache, and makes it live unless its client's buffer fills up.
+   */
   private catchUp(watcher: Watcher): void {
     const { group, position } = watcher;
     const changes =
@@ -504,6 +525,7 @@ export class WatchHub {
     if (this.stopped) return { code: 'KVD_UNAVAILABLE', message: 'this replica is stopping' };
     if (to.length > 0 && Buffer.compare(from, to) >= 0)
       return { code: 'KVD_BAD_REQUEST', message: 'the range to watch is empty' };
+    // The limit depends on how many of the watches belong to this client's auth token.
     if (!hasCapacityFor(this.watchesByToken.get(tokenOf(sink)), this.count, this.watchesMax))
       return { code: 'KVD_OVERLOADED', message: `too many watches on this replica (${this.count})` };
     const compactRevision = this.state.compactRevisionOf(request);
@@ -515,6 +537,7 @@ export class WatchHub {
     this.end(watcher, compacted(watcher.position.revision, restart), restart);
   }
 
+  /** Ends a watch, and tells the client the revision to resume from, which is no lower than `atLeast`. */
   private end(watcher: Watcher, { code, message }: WatchEndReason, atLeast: Revision = 0): void {
     const resumeRevision = Math.max(atLeast, this.resumeRevisionOf(watcher));
     this.remove(watcher);
@@ -550,7 +573,10 @@ function compacted(revision: Revision, restart: Revision): WatchEndReason {
   return { code: 'KVD_COMPACTED', message: `revision ${revision} is compacted, restart at ${restart}` };
 }
 
-/** Compares both revision and index, because the state may have gone back into a partly delivered revision. */
+/**
+ * Compares the revision, and then the index of the event within the revision. The index matters after a reload from
+ * disk, when the state may repeat a revision that was partly delivered.
+ */
 function isBefore(a: HistoryPosition, b: HistoryPosition): boolean {
   return a.revision < b.revision || (a.revision === b.revision && a.index < b.index);
 }

@@ -1,4 +1,10 @@
-/** Splits changes into watch messages that each fit into a frame. Pure functions. */
+/**
+ * Turns key changes into the `events` messages that WatchHub sends to watchers, split into chunks that each fit into a
+ * network frame. No I/O.
+ *
+ * A position in the history is a revision and the index of an event within that revision. "Previous" has two meanings:
+ * on a message it is the revision of the last event sent before, and on an event it is the key's old value.
+ */
 import {
   eventBytes,
   type HistoryPosition,
@@ -32,9 +38,11 @@ interface DeliveryState {
 }
 
 /**
+ * Splits changes into messages.
  * @param changes at least one, in order
- * @param previous the revision of the last event before them
- * @param end the position after all of them
+ * @param previous the revision of the last event that was delivered before `changes`
+ * @param withPrevious whether each event includes the key's old value
+ * @param end the watcher's position after the last message
  */
 export function chunksOf(
   changes: readonly PositionedEvent[],
@@ -47,6 +55,7 @@ export function chunksOf(
   let bytes = 0;
   let before = previous;
   const close = (revision: Revision, next: HistoryPosition): void => {
+    // `more` tells the client that this revision continues in the next message.
     const more = next.revision === revision;
     chunks.push({ message: { type: 'events', previous: before, revision, more, events }, next });
     before = revision;
@@ -107,7 +116,7 @@ export class SharedEventChunks {
 
   constructor(private readonly end: HistoryPosition) {}
 
-  /** All lists of changes end with the same change, so their length identifies them. */
+  /** `changes` must always be a suffix of the same list, so its length is enough to identify it in the cache. */
   chunksFor(
     changes: readonly PositionedEvent[],
     { previous, wantsPrevious }: DeliveryState,

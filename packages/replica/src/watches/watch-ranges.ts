@@ -5,7 +5,10 @@
  */
 import { WatchGroup } from './watcher.js';
 
-/** The bounds are key strings, with one character per byte: they sort like the bytes, and can be used as map keys. */
+/**
+ * A range that is neither a single key nor a prefix. `to` is exclusive, and '' means no upper bound. The bounds are key
+ * strings, with one character per byte: they sort like the bytes, and can be used as map keys.
+ */
 interface OpenRange {
   readonly from: string;
   readonly to: string;
@@ -17,6 +20,7 @@ type RangeShape =
   | { readonly kind: 'range'; readonly from: string; readonly to: string };
 
 export class WatchRanges {
+  /** All groups, by `rangeKey`. Each group is also in exactly one of `keys`, `prefixes` and `ranges`. */
   private readonly groups = new Map<string, WatchGroup>();
   private readonly keys = new Map<string, WatchGroup>();
   private readonly prefixes = new Map<string, WatchGroup>();
@@ -25,11 +29,12 @@ export class WatchRanges {
   private readonly ranges = new Map<string, OpenRange>();
 
   /**
-   * Adds a member to the group of this range, and returns the group. The bytes are copied, because they may be part of
-   * a message.
+   * Counts one more watcher in the group of this range, and returns the group. The bounds are copied, because they may
+   * be views on the buffer of a network message.
    */
   join(from: Uint8Array, to: Uint8Array): WatchGroup {
     const fromText = keyStringOf(from);
+    // The length shows where `from` ends, so different ranges never get the same map key.
     const text = `${fromText.length} ${fromText}${keyStringOf(to)}`;
     let group = this.groups.get(text);
     if (group === undefined) {
@@ -68,7 +73,7 @@ export class WatchRanges {
     }
   }
 
-  /** Every group whose range may hold a key from `from` up to `to`, which must not be empty. */
+  /** Every group whose range overlaps [from, to). `to` must be a real bound, not the empty "no upper bound". */
   overlapping(from: Uint8Array, to: Uint8Array): WatchGroup[] {
     const begins = (group: WatchGroup): boolean => Buffer.compare(group.from, to) < 0;
     const ends = (group: WatchGroup): boolean => group.to.length === 0 || Buffer.compare(from, group.to) < 0;

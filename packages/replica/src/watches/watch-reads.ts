@@ -1,6 +1,8 @@
 /**
- * Reads the history for watchers that are behind: a few reads at a time, in the order requested, so that they do not
- * delay each other or anything else. Watchers with the same range and position share a read.
+ * Reads past events from the history on disk, one page at a time, for watchers that are behind. WatchHub queues a
+ * watcher with `add()`, and starts the queued reads with `pump()`. Only a few reads run at once, in the order
+ * requested, so that they do not delay each other or other work. Watchers with the same key range and the same position
+ * in the history share a read.
  */
 import { type HistoryPage, KvdError } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
@@ -9,7 +11,9 @@ import type { Watcher } from './watcher.js';
 const CONCURRENT_READS_MAX = 4;
 
 export interface WatchReadsHandler {
-  /** Called when the watcher's read is about to start. Returns false if the watcher was stalled. */
+  /**
+   * Called when the watcher's read is about to start. Returns false to skip it, because the client's buffer is full.
+   */
   mayRead(watcher: Watcher): boolean;
   onPage(watchers: Iterable<Watcher>, page: HistoryPage): void;
   onReadFailed(watchers: Iterable<Watcher>, error: Error): void;
@@ -19,7 +23,9 @@ export class WatchReads {
   /** The waiting watchers by range and position, in FIFO order. */
   private readonly queue = new Map<string, Set<Watcher>>();
   private inFlight = 0;
+  /** Incremented by `abandon()`. The result of a read that started in an earlier epoch is ignored. */
   private epoch = 0;
+  /** Prevents a callback from reentering `pump()`. */
   private isPumping = false;
 
   constructor(
@@ -43,7 +49,7 @@ export class WatchReads {
     if (watchers?.size === 0) this.queue.delete(readKey);
   }
 
-  /** Abandons the reads in flight, because their state was replaced. */
+  /** Abandons the reads in flight, because the replica's state was reloaded or replaced by a snapshot. */
   abandon(): void {
     this.epoch += 1;
     this.inFlight = 0;
@@ -69,6 +75,7 @@ export class WatchReads {
     const { epoch } = this;
     this.inFlight += 1;
     const { group, position: start, wantsPrevious: previous } = first;
+    // `previous` includes each key's old value (etcd: prev_kv).
     const query = { from: group.from, to: group.to, start, limit: 0, previous };
     this.state.history(query, (error, page) => {
       if (epoch !== this.epoch) return;

@@ -1,16 +1,18 @@
 /**
- * Determines the start revision of watches "from now": after everything that any replica acknowledged before the watch
- * was requested, and before everything that its client requests later.
+ * Determines the start revision of watches "from now" (opened without a revision), for WatchHub. This replica may lag,
+ * so it asks the leader for the current revision. The watch must start after every write that any replica acknowledged
+ * before the watch was opened, and before every write that its client sends later.
  *
- * Rule: the request for the current revision is sent to the leader after the watch arrived, and before any change that
+ * Rule: the request for the current revision is sent to the leader after the watch arrived, and before any write that
  *   arrived later.
- * Why it matters: a client that puts a key right after opening a watch must be notified of that put, and of nothing
- *   that it knew before.
+ * Why it matters: a client that puts a key right after opening a watch must be notified of that put, but not of writes
+ *   that were acknowledged before it opened the watch.
  *
- * A request that was lost, for instance because the leader died, is retried. By then later changes may have been made.
- * Those that arrived at this replica are awaited, and the watch starts before the first of them.
+ * A lost request is retried, for instance after the leader died. The revision in the response may then already include
+ * later writes. So we wait for the results of the writes (mutations) that this replica received after the watch, and
+ * start the watch just before the earliest of them.
  *
- * Watches share one request as long as no change arrives between them.
+ * Watches share one request as long as no write arrives between them.
  */
 import { type ErrorCode, type Response, type Revision, createdRevisionOf } from '@kvd/protocol';
 import type { PendingRequest } from '../requests/pending-request.js';
@@ -18,30 +20,34 @@ import type { Watcher } from './watcher.js';
 
 /** The result of requesting the cluster's current revision. */
 export type CurrentRevisionResult =
+  /** The leader responded. `isRepeated` is true if the request had to be retried. */
   | { readonly type: 'revision'; readonly revision: Revision; readonly isRepeated: boolean }
   /**
-   * Used when some member's release is too old to be asked: "now" is the revision that this replica knew when the watch
-   * arrived.
+   * The leader was not asked, because some member's release does not support the request. The watch starts after the
+   * revision that this replica had when the watch arrived.
    */
   | { readonly type: 'not-asked' }
+  /** The request failed, and the watches end with this error. */
   | { readonly type: 'unknown'; readonly code: ErrorCode; readonly message: string };
 
 export type CurrentRevisionError = Extract<CurrentRevisionResult, { readonly type: 'unknown' }>;
 
+/** Watchers that share one request for the current revision. */
 interface StartGroup {
   readonly watchers: Watcher[];
   /** This replica's revision when the first of the watchers arrived. */
   readonly openedAt: Revision;
-  /** Changes that arrived later and are not answered yet. */
+  /** Writes that arrived after the watchers, and have no response yet. */
   readonly laterMutations: Set<PendingRequest>;
-  /** The first revision that a change from `laterMutations` made. */
+  /** The lowest revision that a write from `laterMutations` created. Infinity if none has. */
   firstLaterRevision: Revision;
-  /** The response to a retried request, held while later changes are awaited. */
+  /** The leader's response to a retried request, kept until `laterMutations` is empty. Null before the response. */
   currentRevision: Revision | null;
 }
 
 export class WatchStarts {
   private readonly groups = new Set<StartGroup>();
+  /** The group that a new watcher may still join, if any. */
   private openGroup: StartGroup | null = null;
 
   constructor(
@@ -72,16 +78,17 @@ export class WatchStarts {
     this.requestCurrentRevision((now) => this.onResponse(group, now));
   }
 
-  /** The request may have been sent. The next watch makes a new one. */
+  /** Closes the open group to new watchers, because its request may already have been sent. */
   seal(): void {
     this.openGroup = null;
   }
 
-  /** Called when a change arrives. */
+  /** Called when a write arrives at this replica. */
   onMutation(pending: PendingRequest): void {
     this.seal();
     if (this.groups.size === 0 || pending.answered) return;
-    // Only watches that are still waiting for "now" are affected. Changes that arrive after that are above it anyway.
+    // Only groups without a response are affected. A write that arrives after the response gets a higher revision
+    // anyway.
     for (const group of this.groups) if (group.currentRevision === null) group.laterMutations.add(pending);
     pending.onFinished = (response) => this.onMutationFinished(pending, revisionIn(response));
   }
@@ -89,7 +96,7 @@ export class WatchStarts {
   private onMutationFinished(pending: PendingRequest, revision: Revision): void {
     for (const group of this.groups) {
       if (!group.laterMutations.delete(pending)) continue;
-      // A retried change is answered with the revision that it made long ago.
+      // Ignore a revision from before the watch: a client's retry of an old write returns the original revision.
       if (revision > group.openedAt) group.firstLaterRevision = Math.min(group.firstLaterRevision, revision);
       this.finish(group);
     }
@@ -115,7 +122,7 @@ export class WatchStarts {
   }
 }
 
-/** The revision that a change made, or 0 if it made none or did not report it. */
+/** The revision that a write created, or 0 if it created none or did not report it. */
 function revisionIn(response: Response | null): Revision {
   return response?.type === 'result' ? createdRevisionOf(response.result) : 0;
 }

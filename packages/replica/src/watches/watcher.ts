@@ -1,6 +1,6 @@
 /**
- * The state of a watch (its range, its position in the history, and its client). WatchHub makes
- * all decisions about a watch.
+ * The records that WatchHub keeps about open watches. `Watcher` is one watch, `WatchClient` is a client connection with
+ * all its watches, and `WatchGroup` is a key range with all watches on it. WatchHub makes all decisions about a watch.
  */
 import type { HistoryPosition, Revision, WatchMessage, WatchRequest } from '@kvd/protocol';
 import type { WatchSink } from '../api.js';
@@ -13,14 +13,14 @@ import type { EventChunk } from './watch-messages.js';
 const BUFFERED_BYTES_MAX = 1024 * 1024;
 const DRAINED_BYTES = BUFFERED_BYTES_MAX / 2;
 
-/** A client with all its watches. */
+/** A client with all its watches. `sink` is the connection on which it receives their messages. */
 export class WatchClient {
   readonly watches = new Map<number, Watcher>();
   /** Watchers that resume when the client has read its buffered data. */
   readonly stalled = new Set<Watcher>();
   /**
-   * Watchers whose `created` message has not been sent yet, in the order in which they were requested. Clients may have
-   * only this order to distinguish them.
+   * Watchers whose `created` message has not been sent yet, in the order in which they were requested. `created`
+   * messages must keep this order, because a client may have no other way to match them to its requests.
    */
   private starting: Watcher[] = [];
   /** For how many ticks the client has not been drained while some of its watchers were stalled. */
@@ -41,6 +41,7 @@ export class WatchClient {
   takeReady(): readonly Watcher[] {
     const waiting = this.starting.findIndex(({ mode, isReady }) => mode === 'starting' && !isReady);
     const ready = this.starting.splice(0, waiting < 0 ? this.starting.length : waiting);
+    // Drop the watchers that were closed while they waited.
     return ready.filter(({ mode }) => mode === 'starting');
   }
 
@@ -53,7 +54,7 @@ export class WatchClient {
   }
 }
 
-/** The watchers of one range of keys. */
+/** The watchers of one range of keys, [from, to). An empty `to` means no upper bound. */
 export class WatchGroup {
   /** The watchers that receive new events immediately. */
   readonly live = new Set<Watcher>();
@@ -97,8 +98,8 @@ export type WatcherMode =
 export class Watcher {
   mode: WatcherMode = 'moving';
   /**
-   * Everything before this position was delivered, or is not wanted. Events that do not concern a live watcher do not
-   * advance it.
+   * The next event to deliver, as a revision and an index within it. Everything before was delivered, or is not wanted.
+   * The position of a live watcher is not updated for events outside its range.
    */
   position: HistoryPosition;
   /** True once the watch's start revision is known. */
@@ -107,13 +108,17 @@ export class Watcher {
   reportedBehind = false;
   /** True if anything was sent to the client since the last progress message. */
   sentSinceProgress = true;
-  /** The revision of the last event delivered, or of `created`. The next message with events includes it. */
+  /**
+   * The revision of the last event delivered, or at first the revision in the `created` message. It is sent as the
+   * `previous` field of the next `events` message.
+   */
   previous: Revision;
 
   constructor(
     readonly client: WatchClient,
     readonly watchId: number,
     readonly group: WatchGroup,
+    /** True if each event is to include the key's old value (etcd: prev_kv). Unrelated to the field `previous`. */
     readonly wantsPrevious: WatchRequest['previous'],
     fromRevision: Revision,
   ) {

@@ -1,12 +1,12 @@
 /**
- * The encoding of a batch of commands, which is what a log slot holds and is opaque to the core. It is one MessagePack
- * array:
+ * The encoding of a batch of client commands, which the leader proposes as the value of one log slot. The Paxos core
+ * treats it as opaque bytes. It is one MessagePack array: `[2^48 + ballot.counter, ballot.replicaId, clusterMs, wallMs,
+ * [command, …]]`.
  *
- *     [2^48 + ballot.counter, ballot.replicaId, clusterMs, wallMs, [command, …]]
+ * The commands are of type bin, exactly the bytes that clients encoded; nothing here decodes them.
  *
- * The commands are of type bin, exactly the bytes that clients encoded; nothing here decodes them. In data directories
- * up to format 3, the first number is a random one below 2^48, and the second is another random number: the leader of
- * those batches is unknown.
+ * The offset 2^48 tells new batches from old ones. In data directories up to format 3, the first two numbers are
+ * random, and the first is below 2^48. The leader of such a batch is unknown, and decodes as NO_LEADER.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import {
@@ -28,6 +28,7 @@ export interface LeaderBallot {
 export interface Batch {
   /** Together with the slot, this identifies one attempt to propose. */
   readonly ballot: LeaderBallot;
+  /** Cluster time: the replicated clock that only the leader advances. Leases and sessions expire by it. */
   readonly clusterMs: ClusterMs;
   /** The leader's wall-clock time, for human readers only. */
   readonly wallMs: number;

@@ -35,7 +35,10 @@ import {
 } from '@kvd/protocol';
 import { BATCH_ENCODED_BYTES_MAX } from './batch.js';
 
-/** Configurations chosen within alpha slots, and the one before them. */
+/**
+ * A configuration (the set of members) takes effect `alpha` slots after the slot in which it is chosen. So a list needs
+ * at most one configuration for each of the last alpha slots, plus the one in effect before them.
+ */
 export const CONFIGURATIONS_MAX = ALPHA_MAX + 1;
 
 const ENTRY_OVERHEAD_BYTES = 128;
@@ -44,6 +47,7 @@ const replicaId = uint('replica id', REPLICA_ID_MAX);
 const incarnation = identifier('incarnation');
 const role = stringEnum<MemberRole>('role', ['voter', 'learner', 'witness']);
 
+/** The ballot that was decoded last. An incarnation is the id of a replica's data directory. */
 let lastBallot: Ballot = { counter: 0, replicaId: 0, incarnation: '0'.repeat(32) };
 
 /**
@@ -71,6 +75,7 @@ export const ballotCodec: Codec<Ballot> = codec(
   },
 );
 
+/** The fields that every member has. A learner that awaits promotion has two more (`writeMember()`). */
 const plainMember = fields<Omit<Member, 'promoteTo' | 'replaces'>>({
   replicaId,
   incarnation,
@@ -80,9 +85,11 @@ const plainMember = fields<Omit<Member, 'promoteTo' | 'replaces'>>({
 const memberCodec: Codec<Member> = codec(writeMember, readMember);
 const memberList = list('members', MEMBERS_MAX, memberCodec);
 
+/** The fields that every configuration has. `level`, the cluster version, is optional and follows them. */
 const plainConfiguration = fields<Omit<Configuration, 'level'>>({
   clusterId: identifier('cluster id'),
   alpha: uint('alpha', ALPHA_MAX),
+  // The slot of the previous configuration, or 0 in the initial one.
   replaces: uint('replaced slot'),
   members: codec(
     (out, members) => memberList.write(out, members),
@@ -97,6 +104,7 @@ const plainConfiguration = fields<Omit<Configuration, 'level'>>({
       return members;
     },
   ),
+  // The number of votes needed to choose a value. 0 means a majority.
   acceptQuorum: uint('accept quorum', MEMBERS_MAX),
 });
 export const configurationCodec: Codec<Configuration> = codec(writeConfiguration, readConfiguration);

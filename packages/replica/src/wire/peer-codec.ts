@@ -1,10 +1,15 @@
 /**
- * The messages between replicas, and their encoding. Those of the core are described in @kvd/paxos.
+ * The messages between replicas, and their encoding. The Paxos messages are documented in @kvd/paxos (the "core"). The
+ * others, for request forwarding, snapshots and membership, are documented here.
  *
- * The first WebSocket message in each direction is one peer-hello. Every later one is a concatenation of messages, each
- * a MessagePack array `[number, marker, fields…]`, where `marker` is the number of the sender's last synced write (S5).
- * Message numbers never change. Anything that does not match the table is rejected with KVD_BAD_FRAME, and the link is
- * closed.
+ * The first WebSocket frame in each direction is one peer-hello. Every later frame is a concatenation of messages, each
+ * a MessagePack array `[type number, marker, fields…]`. `marker` is the sequence number of the sender's last synced log
+ * write. If it ever decreases, the sender's disk was rolled back to an older copy, and its votes must not count (safety
+ * rule S5 of PROTOCOL.md). Other rules are cited likewise: S… from PROTOCOL.md, and W… from MEMBERSHIP.md. The W rules
+ * concern witnesses, which are members that vote but store no key-value data.
+ *
+ * Type numbers never change. Anything that does not match the table `messages` is rejected with KVD_BAD_FRAME, and the
+ * link is closed.
  */
 import type {
   Accept,
@@ -65,15 +70,16 @@ import { ballotCodec, configurationsCodec, logEntryCodec, valueBytesHint, valueC
 export interface PeerHello {
   readonly type: 'peer-hello';
   readonly protocolVersion: number;
-  /** Empty until the founding configuration is known, which matches any cluster. */
+  /** Empty until the sender knows the cluster's initial configuration. An empty id matches any cluster. */
   readonly clusterId: ClusterId;
   readonly replicaId: ReplicaId;
+  /** The identity of the sender's data directory, which changes when the disk is lost. */
   readonly incarnation: Incarnation;
   /** HOST:PORT where the sender listens. */
   readonly address: string;
   /**
-   * The founding list, `ID=HOST:PORT,…` sorted by id, or '' if unknown. A peer that was founded with other members is
-   * refused.
+   * The cluster's initial members, `ID=HOST:PORT,…` sorted by id, or '' if unknown. A peer that was bootstrapped with
+   * other members is refused.
    */
   readonly founding: string;
 }
@@ -92,11 +98,11 @@ export const DIALED_HEADER = 'kvd-dialled';
  */
 export interface ProgressReport {
   readonly type: 'report';
-  /** Its disk holds every chosen value up to this slot, except those that a durable state has replaced. */
+  /** The sender has every chosen value through this slot on disk, either in its log or applied to its state. */
   readonly durableThrough: Slot;
   /**
-   * From an established leader: all voters other than witnesses have everything through this slot on disk (W1). 0
-   * otherwise.
+   * All voters other than witnesses have everything through this slot on disk, so logs may be truncated this far (W1).
+   * 0 unless the sender is a leader that has learned everything chosen under older ballots.
    */
   readonly heldThrough: Slot;
   /** The slot of the latest configuration that heldThrough takes into account. */
@@ -118,20 +124,28 @@ export interface PeerEnvelope {
   readonly message: PeerMessage;
 }
 
+/** The type number of a peer-hello. */
 const HELLO = 0;
 /** A later version may add fields to its hello. */
 const HELLO_FIELDS_MAX = 15;
 const OVERHEAD_BYTES = 160;
 const DIGEST_HASH_BYTES_MAX = 64;
 
-/** The pattern of a ballot, for the rare messages that @msgpack/msgpack encodes. */
+/**
+ * Infrequent messages are declared with `packed()` or `packedVariant()`, which use @msgpack/msgpack and take a pattern:
+ * a schema written as an example value. In a pattern, a number is the maximum allowed, `true` means any boolean, `''`
+ * any text, and `[item]` a list. This is the pattern of a ballot.
+ */
 const BALLOT = { counter: UINT, replicaId: REPLICA_ID_MAX, incarnation: ID };
 const ballot = ballotCodec;
 const slot = uint('slot');
 const round = uint('round');
 const chosenThrough = uint('chosen through');
 const forwardId = uint('forward id');
-/** Encoded with the shortest header, as other encoders do. */
+/**
+ * The topic of an 'owner-message'. Nothing is truncated: `truncatedStr()` is used because it writes the shortest string
+ * header, as other MessagePack encoders do.
+ */
 const topic: Codec<string> = codec(
   (out, text) => out.truncatedStr(text, Buffer.byteLength(text)),
   (reader) => reader.readStr('topic', 64),
@@ -140,6 +154,7 @@ const snapshotId = uint('snapshot id');
 const sequence = uint('sequence');
 const digestSlot = uint('digest slot');
 const digestHash = str('digest', DIGEST_HASH_BYTES_MAX);
+/** A slot and the hash of the state after it. The last argument of `codec()` is the number of values that it writes. */
 const digest: Codec<Digest> = codec(
   (out, { slot: at, hash }) => {
     out.uint(at);
@@ -230,7 +245,9 @@ function heartbeatCodec<M extends EagerAnswer | Heartbeat | HeartbeatAnswer>(typ
   );
 }
 
-/** The messages that do not belong to the core. Their types are derived from their fields. */
+/**
+ * The messages other than those of Paxos, as `name: [type number, fields]`. The TypeScript types are derived from this.
+ */
 const REPLICA_MESSAGES = {
   /** A request that is forwarded to the leader. The leader forwards it no further. */
   forward: [15, { forwardId, request: forwarded }],
@@ -248,7 +265,7 @@ const REPLICA_MESSAGES = {
       headOnly: true,
     }),
   ],
-  /** A part of the state after `slot`. Chunks are numbered from 0, and each repeats the header. */
+  /** A part of the state after `slot`. Chunks are numbered from 0, and each repeats `slot` and `configurations`. */
   'snapshot-chunk': [
     18,
     {
@@ -271,7 +288,7 @@ const REPLICA_MESSAGES = {
    */
   dismissed: [21, packedVariant('dismissed', { slot: UINT, incarnation: ID })],
   /**
-   * A forwarded request of a client that presented a token. Sent only to members that support cluster version 2 or
+   * Like `forward`, for a client that presented an auth token. Sent only to members that support cluster version 2 or
    * higher.
    */
   'forward-asked': [22, { forwardId, token: identifier('token id'), request: forwarded }],
@@ -291,8 +308,9 @@ const REPLICA_MESSAGES = {
       forwardId,
       response: responseCodec,
       /**
-       * The ballot at which the sender leads. Counter 0 means that it no longer leads, and its entries imply nothing
-       * about ours. (S4)
+       * The ballot at which the sender leads. The receiver's entries of this ballot through `appliedThrough` are
+       * chosen, because a ballot has one value for each slot (S4). Counter 0 means that the sender no longer leads, so
+       * the receiver can conclude nothing.
        */
       ballot,
       /** The sender's applied slot when it responded. All slots through this one are chosen. */
@@ -304,9 +322,11 @@ const REPLICA_MESSAGES = {
 export type PeerMessage = Message | OneOf<typeof REPLICA_MESSAGES>;
 export type MessageOf<Type extends keyof typeof REPLICA_MESSAGES> = OneOf<typeof REPLICA_MESSAGES, Type>;
 
+/** All messages, as `name: [type number, fields]`. The final argument 1 reserves one value for the marker. */
 const messages = new Union<PeerMessage>(
   'message',
   {
+    // Raft: pre-vote.
     probe: [1, packedVariant('probe', { attempt: UINT, ballot: BALLOT })],
     'probe-answer': [2, packedVariant('probe-answer', { attempt: UINT, granted: true, promised: BALLOT })],
     prepare: [3, packedVariant('prepare', { ballot: BALLOT, fromSlot: UINT })],
@@ -327,9 +347,13 @@ const messages = new Union<PeerMessage>(
     'heartbeat-answer': [9, heartbeatCodec('heartbeat-answer')],
     fetch: [10, packedVariant('fetch', { fromSlot: UINT, throughSlot: UINT })],
     chosen: [11, { entries: list('chosen entries', PAGE_ENTRIES_MAX, chosenEntry), chosenThrough }],
+    // The response to a fetch of slots that the sender has truncated.
     cut: [12, packedVariant('cut', { cutThrough: UINT })],
+    // Leadership transfer (Raft: TimeoutNow).
     'take-over': [13, packedVariant('take-over', { ballot: BALLOT })],
+    // Tells a replica that its marker has decreased. `heard` is the higher marker seen before.
     'rolled-back': [14, packedVariant('rolled-back', { heard: UINT, incarnation: ID })],
+    // A heartbeat response that asks for a `notice` as soon as the next slot is chosen.
     'eager-answer': [24, heartbeatCodec('eager-answer')],
     notice: [25, { ballot, chosenThrough }],
     ...REPLICA_MESSAGES,

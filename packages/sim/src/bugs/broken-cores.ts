@@ -1,8 +1,10 @@
 /**
- * Deliberately faulty Paxos cores, for planted bugs. Most follow an incorrect rule (`Rules` of @kvd/paxos); the others
- * alter the core's inputs or outputs through its public methods.
+ * Deliberately faulty variants of `PaxosNode` (the "core"), from which core-bugs.ts and member-bugs.ts build planted
+ * bugs: defects that the simulator's invariant checkers must detect (mutation testing).
  *
- * A planted bug is a deliberate defect that the simulator's invariant checkers must detect (mutation testing).
+ * As in etcd/raft, the core takes inputs with `step()`, and returns its messages and disk writes with `takeReady()`.
+ * Most faulty variants replace one of its decision functions (`Rules` of @kvd/paxos). The others alter its inputs or
+ * outputs.
  */
 import {
   type ConfigurationHistory,
@@ -94,7 +96,12 @@ export class IncarnationBlindCore extends PaxosNode {
 
 /** Counts a repeated vote as the vote of a member that has not voted. */
 export class DoubleCountingCore extends PaxosNode {
+  /** The votes counted so far, as "ballot slot incarnation". */
   private readonly counted = new Set<string>();
+  /**
+   * The last marker (log write number) from each peer. A forged vote repeats it, because a lower marker would look like
+   * a disk that was rolled back.
+   */
   private readonly lastMarkers = new Map<string, number>();
 
   override step(input: PaxosInput): void {
@@ -121,6 +128,7 @@ export class DoubleCountingCore extends PaxosNode {
 
 /** Never sends the no-ops that fill the gaps below a value that phase 1 found. */
 export class GapLeavingCore extends PaxosNode {
+  /** The slots of new proposals. Any other value that the leader sends, except a no-op, was found in phase 1. */
   private readonly clientSlots = new Set<Slot>();
   private readonly gaps = new Set<string>();
 
@@ -155,7 +163,7 @@ const EMPTY_READY: Ready = {
   snapshotFrom: null,
 };
 
-/** Confirms an established leader's reads without a read round. */
+/** A leader that has finished recovery serves reads without confirming with a quorum that it leads (no ReadIndex). */
 export class UnconfirmedReadCore extends PaxosNode {
   private unconfirmed: ConfirmedRead[] = [];
 

@@ -20,7 +20,8 @@ export interface Bug extends ReplicaOverrides {
 
 /**
  * Replaces a method of a class from the start of the first replica until the run ends. The bug affects all replicas.
- * The run throws a `PlantError` if the replacement was never installed.
+ * For example, `inClass(Foo, 'bar', (bar, foo) => (x) => bar(x + 1))` gets the original method and the instance, and
+ * returns the replacement. The run throws a `PlantError` if the replacement was never installed.
  */
 export function inClass<T, Name extends keyof T>(
   { prototype }: { readonly prototype: T },
@@ -29,6 +30,7 @@ export function inClass<T, Name extends keyof T>(
 ): ReplicaOverrides {
   let restore: (() => void) | null = null;
   return {
+    // This hook is used only for its timing: it runs whenever a replica's state machine is created.
     state: () => {
       restore ??= wrap(prototype, name, wrapper);
     },

@@ -1,8 +1,9 @@
 /**
  * Planted bugs in the Paxos core: the handling of promises, votes, ballots and chosen values.
  *
- * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
- * (bug.ts).
+ * Each is a deliberate defect that the simulator must detect. `title` describes the defect. `replicas` (the cluster
+ * size), `scenario` and `seed` select a run that exposes it (bug.ts). `withRules()` replaces one of the core's decision
+ * functions with a wrong one.
  */
 import { compareBallots, majorityOf, RULES, votersOf } from '@kvd/paxos';
 import {
@@ -19,6 +20,7 @@ import type { Bug } from './bug.js';
 
 function smallQuorum(name: string, replicas: number): Bug {
   const rules = withRules({
+    // `countedBy` returns the configuration by which the votes for a slot are counted.
     countedBy: (history, slot) => {
       const configuration = history.at(slot);
       if (configuration === null) return null;
@@ -50,6 +52,7 @@ export const CORE_BUGS: readonly Bug[] = [
     name: 'foreign-chosen-through',
     title: "a follower trusts chosenThrough for entries from a ballot other than the leader's",
     seed: 15,
+    // The leader's `chosenThrough` is its commit index. It vouches only for entries accepted at the leader's ballot.
     ...withRules({ isWhatWasChosen: () => true }),
   },
   {
@@ -78,6 +81,7 @@ export const CORE_BUGS: readonly Bug[] = [
     name: 'read-without-round',
     title: 'a leader serves reads without a read round',
     seed: 15,
+    // A read round is Raft's ReadIndex.
     ...withCore(UnconfirmedReadCore),
   },
   {
@@ -99,6 +103,7 @@ export const CORE_BUGS: readonly Bug[] = [
     ...withCore(EntryOmittingCore),
   },
   {
+    // The marker numbers a replica's log writes. A decrease reveals that its disk was restored from an older copy.
     name: 'marker-blind',
     title: 'peers ignore a decrease in the write marker of a replica',
     scenario: 'rolled-back-directory',
@@ -107,6 +112,7 @@ export const CORE_BUGS: readonly Bug[] = [
     ),
   },
   {
+    // A large promise is sent in pages. `throughSlot: null` marks the last page.
     name: 'first-page-is-all',
     title: 'a promise counts when its first page has arrived',
     scenario: 'two-leaders',

@@ -1,8 +1,12 @@
 /**
- * Planted bugs in the data model: leases, watches, compaction, their handling in snapshots, transactions and outcomes.
+ * Planted bugs in the data model: leases, watches, compaction, snapshots, transactions and exactly-once writes.
  *
- * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
- * (bug.ts).
+ * Each is a deliberate defect that the simulator must detect. `title` describes the defect. `replicas` (the cluster
+ * size), `scenario` and `seed` select a run that exposes it (bug.ts). `inClass()` and `wrap()` replace a method: their
+ * last argument has the form `(original, instance) => replacement`.
+ *
+ * System keys are the keys below `kvd/`. They hold queues and journals (append-only lists), and their history can be
+ * compacted further than that of other keys.
  */
 import { leaseNumber } from '@kvd/protocol';
 import {
@@ -22,8 +26,10 @@ import { wrap } from './patch.js';
 
 /** The scenario that exposes most of these bugs. */
 const scenario = 'data-model';
+/** The simulated wall-clock time at the start of a run. */
 const EPOCH_MS = 1_700_000_000_000;
 
+/** Deletes the stored result by which a retry of this write of a client session would be recognized. */
 function discardResult({ sessions }: ExactlyOnce, id: number, sequence: number): void {
   const session = sessions.sessions.get(id);
   if (session !== undefined) sessions.discardResult(session, sequence);
@@ -32,6 +38,7 @@ function discardResult({ sessions }: ExactlyOnce, id: number, sequence: number):
 /** Compacts the on-disk history up to the revision that `through` returns. */
 function compactingThrough(through: (state: KvState) => number): ReplicaOverrides {
   return inClass(KvState, 'continueCompaction', (continueCompaction, state) => () => {
+    // `diskHead` is the metadata of the state on disk, and tells compaction how far to go.
     state.diskHead = { ...state.diskHead, compactRevision: through(state) };
     continueCompaction();
   });
@@ -69,7 +76,8 @@ export const DATA_BUGS: readonly Bug[] = [
       model.clusterMs = clusterMs;
     }),
   },
-  // Neither watch bug affects history reads that request previous values.
+  // The next two bugs patch the history reads by which watchers catch up. They leave alone the reads that request the
+  // keys' old values (`query.previous`).
   {
     name: 'watch-changeover',
     title: 'a watcher misses events when it switches from the history to live events',
@@ -81,6 +89,7 @@ export const DATA_BUGS: readonly Bug[] = [
         'history',
         (history) => (query, done) =>
           history(query, (error, page) => {
+            // The last page claims to reach the current revision, so the events written during the read are skipped.
             const isLast = !query.previous && error === null && page.next === null;
             done(error, isLast ? { ...page, revision: Math.max(page.revision, state.revision) } : page);
           }),
@@ -129,6 +138,7 @@ export const DATA_BUGS: readonly Bug[] = [
     title: 'a snapshot omits the history',
     scenario,
     state: (state) => {
+      // The revision of the installed snapshot. Reads at or below it find only the versions that are still current.
       let installed = 0;
       afterInstall(state, () => {
         installed = state.revision;
@@ -178,6 +188,8 @@ export const DATA_BUGS: readonly Bug[] = [
     }),
   },
   {
+    // A client may ask whether a write was applied. The answer "never" must also block (fence) a late copy of that
+    // write.
     name: 'outcome-without-fence',
     title: 'an operation that is reported as never applied is not fenced',
     scenario,
@@ -229,6 +241,7 @@ export const DATA_BUGS: readonly Bug[] = [
       const liveIn = live(...args);
       return (range) => {
         const found = liveIn(range);
+        // Only a compare has a `target`. For a compare, make all keys but the first appear deleted.
         if (!('target' in range) || !('with' in found)) return found;
         return found.with(found.keys.slice(1).map((key) => [key, null]));
       };
@@ -253,6 +266,7 @@ export const DATA_BUGS: readonly Bug[] = [
     ...inClass(RevisionCommitter, 'commit', (commit, { model }) => (changes, note) => {
       const { journals } = model.journals;
       for (const change of changes) {
+        // The deleted keys: a range deletion lists them in `keys`, and a single deletion has `after` null.
         const keys = 'keys' in change ? change.keys : change.after === null ? [change.key] : [];
         for (const key of keys) {
           const prefix = key.slice(0, key.lastIndexOf('/') + 1);

@@ -1,9 +1,10 @@
 /**
- * Planted bugs in job queues: the job dispatch that the state machine performs after a change, and time-driven
- * transitions.
+ * Planted bugs in job queues. Queues are stored as keys below `kvd/queue/`. After each write, `JobDispatcher` in the
+ * state machine assigns waiting jobs to workers, and adds the resulting key changes (the `draft`) to the same revision.
  *
- * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
- * (bug.ts).
+ * Each bug is a deliberate defect that the simulator must detect. `title` describes the defect, and `scenario` and
+ * `seed` select a run that exposes it (bug.ts). `inClass()` replaces a method: its last argument has the form
+ * `(original, instance) => replacement`.
  */
 import { JobDispatcher } from '@kvd/state';
 import { type Bug, inClass } from './bug.js';
@@ -65,6 +66,7 @@ export const JOB_BUGS: readonly Bug[] = [
     scenario,
     seed: 3,
     ...inClass(JobDispatcher, 'completeRevision', (complete) => (changes, ...rest) => {
+      // When a schedule fires, the first change updates the schedule's key, and the others add the job.
       const isRun = changes[0]?.key.includes('/schedule/') === true;
       return complete(isRun ? changes.slice(0, 1) : changes, ...rest);
     }),
@@ -81,6 +83,7 @@ export const JOB_BUGS: readonly Bug[] = [
     ),
   },
   {
+    // If a worker dies while it runs several jobs (`isShared`), it is unknown which job caused the crash.
     name: 'neighbour-blamed',
     title: 'every job of a dead worker is treated as if it had run alone',
     scenario,
@@ -92,6 +95,7 @@ export const JOB_BUGS: readonly Bug[] = [
     ),
   },
   {
+    // Steps are a job's saved intermediate results. `replaced` tells the dispatcher which jobs were replaced.
     name: 'job-inherits-keys',
     title: 'a job that replaces another one in the same transaction inherits its attempts and steps',
     scenario,

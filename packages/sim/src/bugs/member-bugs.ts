@@ -2,8 +2,13 @@
  * Planted bugs in membership changes: when a replica starts voting, when it counts as caught up, and what a witness may
  * discard.
  *
- * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
- * (bug.ts). A new configuration (set of members) takes effect `alpha` slots after the slot in which it is chosen.
+ * Each is a deliberate defect that the simulator must detect. `title` describes the defect. `replicas` (the cluster
+ * size), `scenario` and `seed` select a run that exposes it (bug.ts). `wrap()` replaces a method: its last argument has
+ * the form `(original) => replacement`.
+ *
+ * A new configuration (set of members) takes effect `alpha` slots after the slot in which it is chosen. A witness votes
+ * but stores no key-value data, and a data voter does both. An incarnation is the identity of a data directory: a
+ * replica that lost its disk has a new one, and votes again only after a new configuration readmits it.
  */
 import { type Configuration, type ConfigurationHistory, phase2Size, type Slot, votersOf } from '@kvd/paxos';
 import type { Replica } from '@kvd/replica';
@@ -43,7 +48,10 @@ function keepRemovedMembers(history: ConfigurationHistory): void {
   });
 }
 
-/** Treats every log truncation as following the replica's own state, never as caused by installing a snapshot. */
+/**
+ * Makes a replica forget that its log was truncated by installing a snapshot. It then lets a witness skip to that
+ * truncation point, although other data voters may still need the skipped slots.
+ */
 function ignoreSnapshotInstalls({ logDriver }: Replica): void {
   overrideProperty(logDriver, 'installedThrough', () => 0);
 }
@@ -85,6 +93,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'slow-newcomer',
     replica: ({ membership }) => {
+      // '' means that the replica has caught up.
       membership.progress.whyBehind = () => '';
     },
   },
@@ -117,6 +126,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     replicas: 5,
     scenario: 'witness-far-behind',
     replica: ({ logDriver, stateManager }) =>
+      // `sendHead()` tells a lagging witness to skip to the slot through which the sender's log is truncated.
       wrap(stateManager, 'sendHead', (sendHead) => (to) => {
         const { truncatedThrough } = logDriver;
         logDriver.truncatedThrough = logDriver.chosenThrough;
@@ -143,7 +153,8 @@ export const MEMBER_BUGS: readonly Bug[] = [
     },
     replica: ignoreSnapshotInstalls,
   },
-  // Skips phase 1 with the voters of a new configuration, so their promises and accepted values are unknown. (S11)
+  // Skips phase 1 with the voters of a new configuration, so their promises and accepted values are unknown. This
+  // breaks safety rule S11 of PROTOCOL.md, on the voters of a slot.
   {
     name: 'unasked-voters',
     title: 'a leader proposes in the slots of a new configuration without promises from its prepare quorum',
@@ -153,6 +164,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     ...withRules({ holdsPromises: () => true }),
   },
   {
+    // A probe is Raft's pre-vote.
     name: 'stranger-probes',
     title: 'a replica that is not a voter sends probes',
     scenario: 'leader-wiped',

@@ -1,10 +1,13 @@
 /**
- * Regression bugs: real bugs that the simulator found in kvd, reintroduced as planted bugs. Each title names the seed
- * that found the bug. The simulator now generates different plans from those seeds, so the bugs are preserved rather
- * than the seeds.
+ * Regression bugs: real bugs that the simulator once found in kvd. Each entry undoes the fix by patching a replica, to
+ * prove that the simulator still detects the bug.
  *
- * `name` is an identifier, and `title` describes the defect. `scenario` and `seed` select a run that exposes it today
- * (bug.ts).
+ * `title` describes the defect, and names the seed that first found it. The simulator has changed since, so that seed
+ * no longer reproduces it. `replicas` (the cluster size), `scenario` and `seed` select a run that exposes it today
+ * (bug.ts). `wrap()` replaces a method: its last argument has the form `(original) => replacement`.
+ *
+ * The "state" is a replica's key-value data. After a disk error it is untrusted until it has been reloaded from disk or
+ * replaced by a peer's snapshot.
  */
 import type { Bug } from './bug.js';
 import { wrap } from './patch.js';
@@ -28,6 +31,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     seed: 42,
     replica: ({ requests }) =>
       wrap(requests, 'failAll', (failAll) => (code, message) => {
+        // A `forwardId` of 0 means that the request is not in flight to the leader.
         for (const pending of requests.requests) pending.forwardId = 0;
         failAll(code, message);
       }),
@@ -39,6 +43,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     scenario: 'damaged-record',
     seed: 4,
     replica: ({ stateManager: { trust } }) =>
+      // `false` claims that no peer has a snapshot, so the repair is always a reload.
       wrap(trust, 'onFailure', (onFailure) => (reason) => onFailure(reason, false)),
   },
   {
@@ -99,6 +104,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     scenario: 'read-error-and-laggard',
     seed: 34,
     replica: ({ stateManager }) => {
+      // '' allows every snapshot.
       stateManager.whyNotInstallable = () => '';
     },
   },
@@ -113,6 +119,8 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     },
   },
   {
+    // Cluster time is the replicated clock by which leases expire. A new leader must resume from the value in the
+    // state.
     name: 'kept-clock',
     title: 'a reelected leader resumes from its own unreplicated cluster time (leaders-take-turns, seed 1)',
     scenario: 'leaders-take-turns',
@@ -135,6 +143,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     },
   },
   {
+    // A witness is a member that votes but stores no key-value data.
     name: 'witness-refers-nobody',
     title: 'a removed replica that knows only a witness never learns that it was removed (seed 910000113)',
     replicas: 3,

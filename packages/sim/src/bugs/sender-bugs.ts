@@ -16,6 +16,7 @@ export const SENDER_BUGS: readonly Bug[] = [
     ...inClass(Sender, 'onLinkLost', (onLinkLost) => (link, nowMs) => {
       const lost = [...link.outstanding.values()];
       onLinkLost(link, nowMs);
+      // `uncertain` records that an attempt may have been applied.
       for (const operation of lost) operation.uncertain = false;
     }),
   },
@@ -25,6 +26,7 @@ export const SENDER_BUGS: readonly Bug[] = [
     replicas: 3,
     ...inClass(Session, 'reportOrigin', (reportOrigin) => () => {
       const origin = reportOrigin();
+      // The cluster may discard the results of this session's writes below `lowestUnanswered`.
       return { ...origin, lowestUnanswered: origin.sequence };
     }),
   },

@@ -1,9 +1,10 @@
 /**
- * Planted bugs in the log, the state machine and the driver: what is durable, what is applied, and what is
- * acknowledged.
+ * Planted bugs in the Paxos log, the state machine (the "state") and the code that drives them: what is durable, what
+ * is applied, and what is acknowledged.
  *
- * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
- * (bug.ts).
+ * Each is a deliberate defect that the simulator must detect. `title` describes the defect, and `scenario` and `seed`
+ * select a run that exposes it (bug.ts). The hooks `log`, `state` and `replica` patch that part of every replica.
+ * `inClass()` and `wrap()` replace a method: their last argument has the form `(original, instance) => replacement`.
  */
 import { type RecoveredLog, ZERO_BALLOT } from '@kvd/paxos';
 import { SessionTable, StateStore } from '@kvd/state';
@@ -25,6 +26,8 @@ export const STORAGE_BUGS: readonly Bug[] = [
         busy = write !== undefined;
         write?.();
       };
+      // The real writes run one at a time in the background. Each is acknowledged after 0.05 ms, with the marker (the
+      // write's sequence number) that it will get.
       wrap(log, 'write', (write) => (batch, done) => {
         marker += 1;
         const promisedMarker = marker;
@@ -53,6 +56,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
         'write',
         (write) => (batch, done) =>
           write(
+            // `cutThrough` is the slot through which this write truncates the log.
             batch.cutThrough === undefined ? batch : { ...batch, cutThrough: batch.cutThrough + 1000 },
             done,
           ),
@@ -93,6 +97,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     scenario: 'torn-tail',
     seed: 8,
     state: (state) =>
+      // The head is the metadata record that a flush writes with the data. Here it keeps the last flush's slot.
       wrap(state, 'writeHead', (writeHead) => (head, ops, done) => {
         const { durableThrough } = state;
         writeHead(
@@ -103,6 +108,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
       }),
   },
   {
+    // Large values are stored out of line, apart from the records of their keys.
     name: 'values-after-records',
     title: 'out-of-line values are written with the records that refer to them instead of before them',
     scenario: 'crash-under-load',
@@ -137,6 +143,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     },
   },
   {
+    // Verification checks a data directory for damage. `verdictOf()` returns no verdict if the check did not finish.
     name: 'silence-is-damage',
     title: 'a directory verification that timed out or was aborted counts as damage',
     scenario: 'late-disks',

@@ -1,8 +1,12 @@
 /**
- * Planted bugs in the write-ahead log (WAL): one for each of its rules (ARCHITECTURE, "The write-ahead log").
+ * Planted bugs in the write-ahead log (WAL): one for each of its rules (ARCHITECTURE, "The write-ahead log"). The WAL
+ * is a file that makes small writes to the Paxos log durable before the database (LevelDB) has them. A checkpoint moves
+ * those writes to the database, and the file is then reused from its start. A round is one pass through the file, from
+ * one checkpoint to the next.
  *
- * Each is a deliberate defect that the simulator must detect. `name` is an identifier, and `title` describes the defect
- * (bug.ts). A round is one pass through the WAL file, from one checkpoint to the next.
+ * Each bug is a deliberate defect that the simulator must detect. `title` describes the defect, and `scenario` selects
+ * runs that expose it (bug.ts). `inClass()` and `wrap()` replace a method: their last argument has the form `(original,
+ * instance) => replacement`.
  */
 import type { LogStore } from '@kvd/replica';
 import { OrderedLogStore, WAL_VERSION, WriteAheadLog, decodeWalWrites } from '@kvd/storage';
@@ -14,9 +18,10 @@ function orderedLogOf(log: LogStore): OrderedLogStore {
   return log;
 }
 
-/** Makes a log write as it would at this cluster version, regardless of its identity file. */
+/** Makes the log behave as if the cluster had this cluster version, whatever its data directory records. */
 export function writeAsAtClusterVersion(log: LogStore, clusterVersion: number): void {
-  // Not wrap(): this is applied along with other bugs, and must not count as a call of their replacements.
+  // wrap() is avoided because it counts calls, to prove that a planted bug was reached. This patch is combined with
+  // other bugs, and its calls must not count for them.
   const { dependencies } = orderedLogOf(log);
   const { recordClusterVersion } = dependencies;
   overrideProperty(dependencies, 'recordClusterVersion', () => (version) => {
@@ -42,6 +47,7 @@ export const WAL_BUGS: readonly Bug[] = [
     log: (log) =>
       wrap(log, 'read', (read) => (...args) => {
         const { wal } = orderedLogOf(log);
+        // Hide the writes that are in the WAL but not yet in the database.
         const { pendingOps } = wal;
         wal.pendingOps = new Map();
         read(...args);
@@ -55,6 +61,7 @@ export const WAL_BUGS: readonly Bug[] = [
     ...inClass(WriteAheadLog, 'opsToReplay', () => () => []),
   },
   {
+    // Releases older than cluster version WAL_VERSION do not read the WAL, so a downgrade would lose its writes.
     name: 'file-before-level',
     title: 'the WAL is used while a downgrade is still possible',
     scenario: 'rolling-upgrade',

@@ -1,8 +1,14 @@
 /**
- * The invariant checker for the data model's guarantees to clients: no lease expires early, a lock has one holder at a
- * time, a counter counts each increment exactly once, bank transfers create no money, and the reported outcome of an
- * operation never changes. It tracks what the clients have observed, and consults the reference model for what the log
- * did.
+ * The simulator's invariant checker for guarantees to clients. Simulated clients report what they observe, and it
+ * checks:
+ * - No lease expires early.
+ * - A lock has one holder at a time.
+ * - A counter counts each increment exactly once.
+ * - Transfers between the accounts of the bank workload leave the total unchanged.
+ * - Once the cluster has told a client that a write was applied, or never will be, that outcome does not change.
+ *
+ * The reference model is an independent implementation of the data model, which applies the same log as the replicas. A
+ * failed check throws `safety(name of the check, message)`.
  */
 import { type Command, type CommandResult, encodeCommand, type Response } from '@kvd/protocol';
 import { crc32 } from 'node:zlib';
@@ -16,6 +22,7 @@ export interface LogResults {
   hasProduced(command: Uint8Array, result: CommandResult): boolean;
 }
 
+/** How many increments were acknowledged (`ok`), and how many may or may not have been applied (`unknown`). */
 interface IncrementCounts {
   ok: number;
   unknown: number;
@@ -47,12 +54,15 @@ export class GuaranteeChecker {
   highestSeenRevision = 0;
   private readonly leases = new Map<number, AcknowledgedLease>();
   private readonly counters = new Map<string, IncrementCounts>();
+  /** Every lock acquisition. `token` is its fencing token, which is a revision. */
   private readonly acquired: { readonly lock: string; readonly token: number }[] = [];
+  /** The successful writes that were conditional on holding a lock with this fencing token. */
   private readonly fencedWrites: {
     readonly lock: string;
     readonly token: number;
     readonly revision: number;
   }[] = [];
+  /** By the CRC-32 of the encoded command. */
   private readonly reportedOutcomes = new Map<number, ReportedOutcome>();
 
   constructor(
@@ -89,7 +99,7 @@ export class GuaranteeChecker {
 
   // Outcomes of operations
 
-  /** Records the outcome that a client received for this command. */
+  /** Records the answer to a client that asked whether this command was applied. `name` is used in messages. */
   onOutcomeReported(command: Command, name: string, status: ReportedOutcome['status']): void {
     const key = crc32(encodeCommand(command));
     const before = this.reportedOutcomes.get(key);
@@ -111,8 +121,9 @@ export class GuaranteeChecker {
   }
 
   /**
-   * Checks that a lease did not expire early. Cluster time advances no faster than the fastest clock, apart from one
-   * tick for each new leader.
+   * Checks that a lease did not expire early. Leases expire by cluster time, a replicated clock that the leader
+   * advances on each timer tick. It runs no faster than the fastest replica's clock, apart from one tick for each new
+   * leader.
    */
   onLeaseExpired(lease: number): void {
     const acknowledgedLease = this.leases.get(lease);
@@ -159,6 +170,7 @@ export class GuaranteeChecker {
 
   // The bank
 
+  /** Checks balances that were read at one revision. The list is empty before the accounts are created. */
   checkBalances(balances: readonly number[], revision: number): void {
     const sum = balances.reduce((total, balance) => total + balance, 0);
     if (balances.length === 0 || (balances.length === ACCOUNTS && sum === ACCOUNTS * FUNDS)) return;
@@ -171,6 +183,7 @@ export class GuaranteeChecker {
   /** Checks locks and counters at the end of the run. */
   checkAtEnd(): void {
     for (const { lock, token, revision } of this.fencedWrites) {
+      // Tokens are revisions, so this finds another holder that acquired the lock before the write took effect.
       const later = this.acquired.find(
         (other) => other.lock === lock && other.token > token && other.token < revision,
       );
@@ -180,6 +193,7 @@ export class GuaranteeChecker {
           `a write with token ${token} of ${lock} got revision ${revision}, after token ${later.token} had acquired the lock`,
         );
     }
+    // The workload uses two counters.
     for (const index of [0, 1]) this.checkCounter(counterAt(index));
   }
 

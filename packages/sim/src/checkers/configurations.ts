@@ -1,9 +1,11 @@
 /**
- * The chain of chosen configurations, and which one governs each slot (S11). The invariant checkers derive it from the
- * contents of the disks. This code must never consult the code under test.
+ * The simulator's own record of the chosen configurations, and of which one governs each log slot (supplies its
+ * voters). The invariant checkers derive it from the contents of the disks. This code must never consult the code under
+ * test.
  *
  * A configuration is a set of members with their roles. It is stored in the log, and takes effect `alpha` slots after
- * the slot in which it is chosen. S11 is a safety rule of PROTOCOL.md.
+ * the slot in which it is chosen, so a slot's voters are known in advance (safety rule S11 of PROTOCOL.md). A witness
+ * is a member that votes but stores no data. An incarnation is the identity of a member's data directory.
  */
 import type { Configuration, ConfigurationAt, Identity, Incarnation, Member, Slot } from '@kvd/paxos';
 
@@ -35,8 +37,8 @@ export class ConfigurationChain {
   }
 
   /**
-   * Records that the next slot was chosen. Returns true if it holds a valid configuration, meaning one that names its
-   * predecessor.
+   * Records that the next slot was chosen. `configuration` is undefined if the slot holds another kind of value.
+   * Returns true if it holds a valid configuration: one whose `replaces` is the slot of the latest configuration.
    */
   recordChosen(slot: Slot, configuration: Configuration | undefined): boolean {
     this.chosenThrough = slot;
@@ -46,8 +48,8 @@ export class ConfigurationChain {
   }
 
   /**
-   * The last configuration chosen at least alpha slots earlier, or else the founding configuration. Returns null if
-   * that cannot be determined yet.
+   * The last configuration chosen at least alpha slots earlier, or else the initial configuration. Returns null if that
+   * cannot be determined yet.
    */
   governing(slot: Slot): Configuration | null {
     if (slot > this.chosenThrough + this.alpha) return null;
@@ -99,6 +101,7 @@ export interface QuorumSizes {
 export function quorumsOf(configuration: Configuration): QuorumSizes {
   const voters = votingMembers(configuration).length;
   const majority = Math.floor(voters / 2) + 1;
+  // An `acceptQuorum` of 0 means majorities. Otherwise phase 1 needs enough voters to overlap every accept quorum.
   const accept = configuration.acceptQuorum || majority;
   const prepare = configuration.acceptQuorum === 0 ? majority : voters - accept + 1;
   return {

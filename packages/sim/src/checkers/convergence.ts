@@ -1,7 +1,8 @@
 /**
- * The membership convergence check. It derives the members from the chosen configurations, and reports whether all
- * automatic changes have finished: lost disks are replaced, learners are promoted, removed replicas have stopped, and
- * the last membership change is complete.
+ * The simulator's check that the membership has settled by the end of a run. It derives the members from the chosen
+ * configurations, and reports whether all automatic changes have finished: replicas that lost their disk are readmitted
+ * with their new data directory (incarnation), learners are promoted, removed replicas have stopped, and a quorum knows
+ * the last membership change.
  */
 import type { Configuration } from '@kvd/paxos';
 import type { Host } from '../machine/host.js';
@@ -10,6 +11,7 @@ import type { SimCluster } from '../run/cluster.js';
 
 /** The parts of the simulated world that the convergence check uses. */
 interface ConvergenceWorld extends SimCluster {
+  /** The simulated administrator, who requests membership changes. */
   readonly operator: { readonly isIdle: boolean };
 }
 
@@ -39,6 +41,8 @@ export class ConvergenceCheck {
       if (host?.isUp !== true) return `${who} is not up`;
       if (host.identity?.incarnation !== incarnation) return `${who} lost its disk and was not readmitted`;
       if (promoteTo === undefined) continue;
+      // The member is a learner that awaits promotion. Build the configuration that would result, without the member
+      // that it `replaces`.
       const members = configuration.members.filter((other) => other.replicaId !== replaces);
       const promoted = members.map((other) =>
         other.replicaId === replicaId ? { ...other, role: promoteTo } : other,
@@ -60,8 +64,8 @@ export class ConvergenceCheck {
   }
 
   /**
-   * True if some member is connected to this machine. If all the members known to it have left, it cannot be notified
-   * of its removal.
+   * True if some member is connected to this machine. A removed replica without such a connection cannot be told of its
+   * removal, for instance if all the members that it knows have left too.
    */
   private isConnectedToMember({ identity }: Host): boolean {
     return this.members.some(
@@ -71,8 +75,8 @@ export class ConvergenceCheck {
 }
 
 /**
- * False when the promotion would leave the configuration without a valid quorum: the learner then stays a
- * learner.
+ * True if there are enough voters for an accept quorum, and no quorum can consist only of witnesses, which store no
+ * data. If a promotion would make this false, the learner rightly stays a learner.
  */
 function hasValidQuorums(configuration: Configuration): boolean {
   const { accept, prepare, voters } = quorumsOf(configuration);

@@ -1,6 +1,8 @@
 /**
- * The invariant checkers' record of what one data directory has on disk, and of what its replica reported to peers
- * about it.
+ * The simulator's record of what each replica's data directory has on disk, and of what the replica told its peers
+ * about that. The invariant checkers keep it up to date (protocol.ts). Directories are identified by their incarnation,
+ * an id that changes when the disk is lost. In the comments below, "it" is the directory, and its "state" is the
+ * key-value data that results from applying the log.
  */
 import type { Ballot, Identity, Incarnation, Slot } from '@kvd/paxos';
 

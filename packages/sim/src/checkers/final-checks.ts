@@ -1,6 +1,7 @@
 /**
- * The final checks at the end of a run: the client-visible history, the replicas' final state, and whether the cluster
- * recovered (liveness).
+ * The checks at the end of a simulation run: the history of client operations, the replicas' final state compared with
+ * the reference model (an independent implementation of the data model), and whether the cluster recovered from the
+ * injected faults (liveness).
  */
 import type { EndedRun, Scenario } from '../scenarios/scenario.js';
 import { bytes } from '../workload/keys.js';
@@ -29,15 +30,18 @@ export function checkRun(run: CheckedRun): void {
   const { scenario, isUnrecoverable, history, guarantees, plan, convergence, reference, hasCaughtUp } = run;
   guarantees.checkAtEnd();
   checkSequenceNumbers(reference.versions.revisions);
+  // Operations with a `seed` make random choices as they run. If there are any, the history may lack some writes.
   const isComplete = plan.operations.every(({ seed }) => seed === undefined);
   const states = hasCaughtUp
     ? convergence.dataMembers.flatMap(({ id, state }) => (state === null ? [] : { id, state }))
     : [];
+  // The final value of every accessed key on every replica.
   const finals = states.flatMap(({ id, state }) =>
     [...history.keys].map((key) => ({ replica: String(id), key, ...observedEntryOf(state.get(bytes(key))) })),
   );
   history.check(finals, isComplete);
   for (const { id, state } of states) checkFinalState(reference, state, id);
+  // A scenario that destroys more disks than the cluster tolerates is not expected to recover.
   if (!isUnrecoverable) assertRecovered(run);
   scenario?.expect?.(run);
 }
@@ -51,6 +55,7 @@ function assertRecovered({
   hasCaughtUp,
 }: CheckedRun): void {
   if (convergence.pendingChange !== '') throw liveness('members', convergence.pendingChange);
+  // After the faults end, each replica is probed by a client with the number PROBE_CLIENT + replica id.
   const unanswered = history.operations.find(
     ({ client, outcome }) => client >= PROBE_CLIENT && outcome !== 'ok',
   );

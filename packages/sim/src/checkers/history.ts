@@ -1,13 +1,14 @@
 /**
- * Records the client-visible history and checks it for linearizability. It uses the same recorder and checker as the
- * drills (@kvd/checker), which treat a scan as a read of each key, and a range deletion as a deletion of each key.
- * Transactions use separate keys and are checked against the reference model.
+ * Records the operations of the simulated clients, and checks that this history is linearizable. It uses the recorder
+ * and checker of @kvd/checker, as do the fault tests on real processes (drills). That checker knows only single keys,
+ * so a scan is recorded as a read of each key, and a range deletion as a deletion of each key. Transactions use
+ * separate keys, and are checked against the reference model, an independent implementation of the data model.
  *
- * The checker's search may be inconclusive. The following rules need no search, because every response carries a
- * revision:
+ * The checker's search for a valid order may be inconclusive. The following rules need no search, because every
+ * response carries a revision:
  *
- * - An operation that began after another one ended does not have a lower revision. A mutation has a higher one, unique
- *   to it.
+ * - An operation that began after another one ended does not have a lower revision. A mutation has a higher revision,
+ *   which no other mutation has.
  * - A put that definitely failed is never observed.
  * - A read at a revision returns what the reference model has at that revision (responses.ts).
  */
@@ -53,14 +54,16 @@ export class HistoryChecker {
   }
 
   /**
-   * Records the invocation of an operation. Returns a function that records its completion and returns the revision of
-   * the response, or 0. That function may throw a Violation.
+   * Records the invocation of an operation. `index` is its number in failure messages. Returns a function to call when
+   * the operation completes. That function may throw a Violation, and returns the revision of the response, or 0 if the
+   * operation did not succeed.
    */
   begin(
     index: number,
     client: number,
     { kind, keys, value = '' }: InvokedOperation,
   ): (outcome: CallOutcome, response: Response | null) => number {
+    // Capture `latest` now: only operations that ended before this one began constrain its revision.
     const { recorder, latest } = this;
     const [op, expected] = KINDS[kind];
     const operation: HistoryChecker['operations'][number] = { client, outcome: 'open' };
@@ -103,6 +106,7 @@ export class HistoryChecker {
         result.type === 'put' ||
         (result.type === 'deleted' && result.deleted > 0) ||
         (result.type === 'txn' && result.results.some(hasChanged));
+      // The revision must be at least that of `latest`, and higher if this operation created it.
       if (revision < latest.revision + Number(createdRevision))
         throw safety('linearizability', `${name} comes before ${latest.name}, which ended before it began`);
       if (createdRevision && this.operationByRevision.has(revision))

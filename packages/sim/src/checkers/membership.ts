@@ -1,10 +1,14 @@
 /**
- * The invariant checker for membership (MEMBERSHIP.md): which replicas may campaign, whether a new voter has caught up,
- * and whether witnesses retain the entries that may still be needed (W1, W3). From the contents of each disk it also
- * determines when a membership change is complete, and which disk losses a configuration survives.
+ * The simulator's invariant checker for membership: which replicas may campaign, whether a new voter has caught up, and
+ * whether log entries are kept while they may be needed. From the contents of each disk it also determines which disk
+ * losses the cluster survives, for the disk budget (faults/disk-budget.ts), which limits the disks that a run destroys.
  *
- * A configuration is a set of members, and takes effect `alpha` slots after it is chosen. A witness votes but stores no
- * data; a data voter does both. The disk budget (faults/disk-budget.ts) limits how many disks a run may destroy.
+ * A configuration is a set of members, and takes effect `alpha` slots after it is chosen. An incarnation is the
+ * identity of a data directory. A witness votes but stores no key-value data (no "state"); a data voter does both.
+ * MEMBERSHIP.md has three rules for clusters with a witness:
+ * - W1: no replica truncates log slots that a data voter lacks.
+ * - W2: a lagging witness skips only slots that the data voters hold.
+ * - W3: a new data voter holds every slot that a witness may have truncated.
  */
 import type {
   Ballot,
@@ -47,8 +51,9 @@ export class MembershipChecker {
   ) {}
 
   /**
-   * S5: only a replica that a configuration has named as a voter may send probes and prepares. A replica that has no
-   * configuration yet may also do so.
+   * Only a replica that a configuration has named as a data voter may send probes (pre-votes) and prepares, or one that
+   * has no configuration yet. (Safety rule S5 of PROTOCOL.md: votes belong to an incarnation.) `what` is the verb for
+   * the failure message.
    */
   assertMayCampaign(identity: Identity, what: string): void {
     const { chain, directories } = this.protocol;
@@ -84,9 +89,9 @@ export class MembershipChecker {
   }
 
   /**
-   * W1: if there is a witness, no log is truncated beyond what a data voter of future slots may still need. A data
-   * replica that installed a snapshot needs no log below it. A witness skips those slots instead, which counts as
-   * truncating them. (W2)
+   * Checks W1 after a log truncation, for the current and upcoming configurations from the first that has a witness. A
+   * data replica is exempt through `installedThrough`, the slot of a snapshot that it installed. A witness is not
+   * exempt: skipping slots counts as truncating them. (W2)
    */
   onTruncated({ identity, truncatedThrough }: DirectoryRecord, installedThrough: Slot): void {
     const { chain } = this.protocol;
@@ -115,7 +120,10 @@ export class MembershipChecker {
     return Math.max(this.contentThrough(identity), this.protocol.directories.recordOf(identity).heldThrough);
   }
 
-  /** The slot through which every chosen value is on the directory's disk, in the log or in the state. */
+  /**
+   * Like `knownThrough()`, but also counts following slots in which the directory has accepted the chosen value without
+   * knowing that it is chosen.
+   */
   contentThrough(identity: Identity): Slot {
     const { directories, chosen } = this.protocol;
     const { valueHashes } = directories.recordOf(identity);
@@ -128,8 +136,8 @@ export class MembershipChecker {
   }
 
   /**
-   * The last slot through which the directory has every chosen value, in its state or its log. If the log was truncated
-   * beyond the state, this is the last slot of the state.
+   * The last slot through which the directory has every chosen value and has recorded it as chosen. If the log was
+   * truncated beyond the state, there is a gap, and this is the last slot of the state.
    */
   knownThrough(identity: Identity): Slot {
     const { chosenThrough, truncatedThrough, stateThrough } = this.protocol.directories.recordOf(identity);
@@ -148,8 +156,8 @@ export class MembershipChecker {
   }
 
   /**
-   * True if the membership change is complete. Only disks that exist at the time of the call are counted. Once
-   * complete, a change stays complete.
+   * True if the membership change is complete, which means that `isKnownToQuorum()` is or was true for the disks alive
+   * at the time of a call. The initial configuration (`replaces` is 0) is always complete.
    */
   isComplete(entry: ConfigurationAt, isAlive: (member: Member) => boolean): boolean {
     if (entry.configuration.replaces === 0 || this.completed.has(entry.slot)) return true;
@@ -182,6 +190,7 @@ export class MembershipChecker {
     const { directories } = this.protocol;
     const proposer = this.firstBallotOf(slot);
     let required = Math.min(directories.recordOf(member).chosenAtFormat, slot - 1);
+    // Search the last 2 × alpha required slots, and stop requiring from the earliest that has a higher ballot.
     for (let other = required; other > required - 2 * configuration.alpha && other > 0; other--)
       if (this.wasChosenAbove(other, proposer)) required = other - 1;
     const held = this.heldThrough(member);
@@ -193,9 +202,9 @@ export class MembershipChecker {
   }
 
   /**
-   * Checks W3 for members that were not already data voters in a configuration with a witness. For the others, W1 has
-   * already limited truncation. If such a member has since lost its state, that is a lost disk, which the disk budget
-   * accounts for.
+   * Checks W3 for the new data voters. Members that were already data voters in a configuration with a witness are
+   * exempt, because W1 has limited truncation for them. If an exempt member has since lost its state, that is a lost
+   * disk, which the disk budget accounts for.
    */
   private assertHoldsTruncatedSlots(before: ConfigurationAt, { slot, configuration }: ConfigurationAt): void {
     const { directories } = this.protocol;

@@ -1,11 +1,13 @@
 /**
- * The invariant checker for monotonic reads. Until a replica reloads its state, it never reports anything older than it
- * has reported before. This holds for every read, including stale reads, and for the start revision of a watch. A
- * revision that it reported as compacted stays compacted.
+ * The simulator's invariant checker for monotonic reads: a replica never reports an older revision than it has reported
+ * before. This holds for every read, including stale reads, and for the start revision of a watch. A revision that the
+ * replica reported as compacted stays compacted.
  *
- * The checker observes requests and responses at the replicas' entry points, because a client may be so close that its
- * next request immediately follows the response. It does not distinguish clients, since a client may use several
- * connections.
+ * The guarantee starts over whenever the replica loads its state from disk or from a snapshot. A "load" below is the
+ * period between two such events. System keys (those below `kvd/`) have their own compact revision.
+ *
+ * The checker observes requests and responses at the replica, not at the client, because a nearby client's next request
+ * may immediately follow the response. It does not distinguish clients, since a client may use several connections.
  */
 import type { Identity } from '@kvd/paxos';
 import {
@@ -24,6 +26,7 @@ import { safety } from './violation.js';
 
 /** The checker's view of the log and the replicas. */
 export interface StatesView {
+  /** The revision and compact revision after the log produced this result for the command, or null if it never did. */
   progressAfter(command: Uint8Array, result: CommandResult): StateProgress | null;
   loadCountOf(identity: Identity): number;
 }
@@ -48,6 +51,7 @@ export class MonotonicReadChecker {
    * that include system keys and for all others.
    */
   private readonly byLoad = new Map<string, StateProgress>();
+  /** Checks that watches "from now" (`fromRevision` 0) start at the right revision. */
   private readonly starts = new WatchStartChecker();
 
   constructor(
@@ -67,11 +71,12 @@ export class MonotonicReadChecker {
     const requestedMs = this.context.nowMs();
     return (response) => {
       if (this.loadOf(replica) === load) checkResponse(replica, request, response, before);
-      // With reordering, a request that arrived later may have been forwarded earlier.
+      // The watch checker assumes that writes take effect in arrival order, which a reordering network breaks.
       if (response.type === 'result' && this.context.isInOrder) onResult?.(response.result);
       const reported = this.progressIn(request, response);
       this.starts.onRevisionReported(reported.revision);
-      // At its deadline, a request is answered with the known result, even if this replica has not applied it yet.
+      // At its deadline, a write is answered with the leader's result even if this replica has not applied it yet. Such
+      // a response says nothing about this replica's state.
       if (this.loadOf(replica) === load && !this.isAtDeadline(request, requestedMs))
         this.recordReported(load, reported, readsSystemKeys);
     };
@@ -116,9 +121,11 @@ export class MonotonicReadChecker {
     { revision, compactRevision }: StateProgress,
     readsSystemKeys: boolean,
   ): void {
+    // Update both records: the one for requests that include system keys (true), and the one for all others.
     for (const each of [true, false]) {
       const before = this.reportedIn(load, each);
-      // System keys may be compacted further than other keys, but never less far.
+      // System keys may be compacted further than other keys, but never less far. So a compact revision that was
+      // reported for system keys says nothing about the others.
       const isKnown = each || !readsSystemKeys;
       this.byLoad.set(`${load} ${each}`, {
         revision: Math.max(before.revision, revision),
@@ -127,6 +134,7 @@ export class MonotonicReadChecker {
     }
   }
 
+  /** True if the request's timeout may have expired by the fastest replica's clock, with two timer ticks of slack. */
   private isAtDeadline({ timeoutMs }: Request, requestedMs: number): boolean {
     const { fastestClockRate, tickMs } = this.context;
     return (this.context.nowMs() - requestedMs) * fastestClockRate + 2 * tickMs >= timeoutMs;
@@ -169,8 +177,9 @@ function progressInError(
 }
 
 /**
- * A revision below `position` may merely echo the watch's own position, from its request or from a state that has since
- * been replaced.
+ * The revisions that a watch message reveals about the replica's state. Except in an `events` message, a revision below
+ * `position` is ignored: it may merely echo the watch's own position. `position` is the requested start revision, or
+ * Infinity if the state was replaced after the watch was opened.
  */
 function progressInWatchMessage(message: WatchMessage, position: number): StateProgress {
   if (message.type === 'ended')

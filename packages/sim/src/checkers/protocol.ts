@@ -1,14 +1,17 @@
 /**
- * The invariant checker for the Paxos protocol. It observes every durable write, every message sent and every slot
- * applied, across all replicas. It checks that there is one value for each slot and ballot; that promises never
- * decrease (S1, S2); that no ballot is used twice; that no vote is cast before the slot's voters can be known (S11);
- * and that nothing is treated as chosen unless a quorum of the slot's configuration, counted by incarnation, has it on
- * disk (S5).
+ * The simulator's invariant checker for the Paxos protocol. It observes every durable write, every message sent and
+ * every slot applied, across all replicas. It counts votes independently, and must never consult the code under test
+ * about what is chosen. It checks that no ballot is used twice, and these safety rules of PROTOCOL.md:
+ * - S1: a promise or vote is on disk before it is sent.
+ * - S2: the promised ballot never decreases.
+ * - S4: there is one value for each slot and ballot.
+ * - S5: nothing is treated as chosen unless a quorum of the slot's voters, counted by incarnation, has it on disk.
+ * - S9: the log is truncated only behind the state (the applied key-value data) that is on disk.
+ * - S11: no vote is cast before the slot's voters can be known.
  *
- * It counts votes independently and must never consult the code under test about what is chosen.
- *
- * S1, S2 and so on are the safety rules of PROTOCOL.md. A directory is one replica's data directory
- * (directory-record.ts).
+ * A directory is one replica's data directory (directory-record.ts), and its incarnation is an id that changes when the
+ * disk is lost. A configuration is a set of members. It is chosen in the log, and takes effect `alpha` slots later.
+ * Slot 1 holds the initial configuration.
  */
 import type {
   Ballot,
@@ -52,10 +55,12 @@ export class ProtocolChecker {
   readonly members: MembershipChecker;
   /** All proposals, by slot and by ballot. */
   private readonly proposals = new Map<Slot, Map<string, Proposal>>();
+  /** Every proposed configuration, by the hash of its value. */
   private readonly configurations = new Map<string, Configuration>();
+  /** For each ballot that was sent in a prepare, the process that sent it. */
   private readonly prepared = new Map<string, string>();
 
-  /** `witnesses` are the replicas whose directories keep no state. */
+  /** `witnesses` are the replicas that vote but keep no state. */
   constructor(witnesses: readonly ReplicaId[] = []) {
     this.members = new MembershipChecker(this, witnesses);
   }
@@ -111,7 +116,10 @@ export class ProtocolChecker {
     this.directories.forget(identity);
   }
 
-  /** Called when a log write has become durable. */
+  /**
+   * Called when a log write has become durable. `durableThrough` is the last slot of the replica's state on disk.
+   * `batch.cutThrough` is the slot through which the write truncates the log.
+   */
   onWritten(identity: Identity, batch: Persist, durableThrough: Slot): void {
     const directory = this.directories.recordOf(identity);
     if ((batch.cutThrough ?? 0) > durableThrough) {
@@ -123,6 +131,7 @@ export class ProtocolChecker {
     for (const entry of batch.entries) {
       const hash = hashOf(entry.value);
       directory.valueHashes.set(entry.slot, hash);
+      // An entry that was fetched from a peer as already chosen is not a vote.
       if (entry.chosen) {
         this.assertChosenValue(identity, entry.slot, hash);
         continue;
@@ -251,7 +260,12 @@ export class ProtocolChecker {
     this.directories.recordChosenThrough(chosenThrough);
   }
 
-  /** S9: a state, and a truncated log, must hold every configuration that later slots may need. */
+  /**
+   * S9: a state, and a truncated log, must hold every configuration that the slots after `through` may need.
+   * @param what 'log' or 'state', for the failure message
+   * @param known the last slot that the replica knows to be chosen. Configurations after it are not required.
+   * @param held the slots of the configurations that the log or state holds
+   */
   private assertHoldsConfigurations(
     what: string,
     { replicaId }: Identity,
@@ -314,6 +328,7 @@ export class ProtocolChecker {
     return configuration;
   }
 
+  /** Extends the chain of configurations over the slots that are now chosen without a gap. */
   private advance(): void {
     const { chain, chosen } = this;
     for (

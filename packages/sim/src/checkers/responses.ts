@@ -1,7 +1,11 @@
 /**
- * The invariant checker for responses. A mutation's result must be the one that applying the log produced. A read at
- * any revision, current or past, must return what the reference model has at that revision. A revision may be reported
- * as compacted or as in the future only if the reference model agrees.
+ * The simulator's checks of read responses, and of each replica's final state. Both are compared with the reference
+ * model, an independent implementation of the data model that applies the same log and keeps every version of every
+ * key.
+ *
+ * A read at any revision, current or past, must return what the model has at that revision. A revision may be reported
+ * as compacted or as in the future only if the model agrees. Values are compared as text, which the `show…` functions
+ * produce. Other checkers use those functions too, for instance to compare the results of mutations.
  */
 import type {
   CommandResult,
@@ -94,6 +98,7 @@ function checkError(
   const requested = requestedRevision(request);
   if (code === 'KVD_COMPACTED') {
     const compactRevision = reference.compactRevisionOf(requestedRange(request) ?? ENTIRE_KEYSPACE);
+    // Values can still be read at the compact revision, but the events of that revision are gone.
     const oldest = compactRevision + (request.type === 'history' ? 1 : 0);
     if (requested >= oldest) fail(`KVD_COMPACTED, but the compact revision is ${compactRevision}`);
   }
@@ -136,6 +141,7 @@ function checkHistoryPage(
   const compactRevision = reference.compactRevisionOf(rangeOf(request));
   if (response.compactRevision > compactRevision)
     fail(`the compact revision ${response.compactRevision}, not ${compactRevision}`);
+  // Revision 0 requests the history from its oldest event.
   const first = start.revision === 0 ? response.compactRevision + 1 : start.revision;
   // Only large revisions are split over pages, and the workload has none.
   const last = response.next === null ? response.revision : response.next.revision - 1;
@@ -152,6 +158,7 @@ export function checkFinalState({ versions, leases }: ReferenceModel, state: Sta
     if (held !== null && held !== expected)
       throw safety('model', `replica ${id} holds ${held} at the end, not ${expected}`);
   }
+  // Lists all leases: 0 means no particular lease, and no cursor.
   const held = state.leases({ type: 'leases', timeoutMs: 0, consistency: 'stale', lease: 0, after: 0 });
   const ids = held.leases.map(({ lease }) => lease).join(', ');
   const expected = [...leases.keys()].sort((a, b) => a - b).join(', ');

@@ -1,9 +1,11 @@
 /**
- * The invariant checker for rollback detection, when a data directory is restored from an older copy (S5). If a running
- * process has seen a later write than the copy contains, the replica must not continue under its old identity.
+ * The simulator's check that kvd detects a data directory that was restored from an older copy. Such a replica has
+ * forgotten promises and votes, so it must give up its incarnation, the identity under which it voted (safety rule S5
+ * of PROTOCOL.md).
  *
  * A marker numbers a replica's log writes. Every frame carries its sender's latest marker, so peers can notice when it
- * decreases.
+ * decreases. Detection is required only if a process that is still running has seen a later write than the copy
+ * contains.
  */
 import type { Identity, Incarnation, MarkerNumber } from '@kvd/paxos';
 import { decodePeerFrame } from '@kvd/replica';
@@ -60,7 +62,8 @@ export class RollbackChecker {
   }
 
   /**
-   * Performs the check at the end of the run.
+   * Checks that no replica whose rollback was detectable still has its old incarnation.
+   * @param identities the identity of each machine at the end of the run
    * @throws Violation
    */
   checkAtEnd(identities: readonly (Identity | null)[]): void {

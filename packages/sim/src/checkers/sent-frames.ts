@@ -3,16 +3,23 @@ import type { Identity } from '@kvd/paxos';
 import { decodePeerFrame } from '@kvd/replica';
 import type { ProtocolChecker } from './protocol.js';
 
-/** The wire type numbers of the messages that make a claim about a disk, or that only a voter may send (peer-codec). */
+/**
+ * The type numbers of probe, prepare, promise and accepted (peer-codec.ts): the messages that make a claim about the
+ * sender's disk, or that only a voter may send.
+ */
 const CHECKED_MESSAGE_TYPES: ReadonlySet<number> = new Set([1, 3, 4, 6]);
 
-/** Passes each message of a frame to `protocol`, inside `guard`. `processNumber` is the number of the sending process. */
+/**
+ * Passes each message of a frame to `protocol`. `guard` runs a check and handles the violation that it may throw.
+ * `processNumber` distinguishes the restarts of a replica.
+ */
 export function checkSentFrame(
   protocol: ProtocolChecker,
   { identity, processNumber }: { readonly identity: Identity; readonly processNumber: number },
   bytes: Uint8Array,
   guard: (check: () => void) => void,
 ): void {
+  // Byte 0 is the MessagePack array header of the first message, and byte 1 is its type number.
   if (!CHECKED_MESSAGE_TYPES.has(bytes[1] ?? 0)) return;
   decodePeerFrame(bytes, ({ message }) => {
     guard(() => protocol.onSent(identity, processNumber, message));

@@ -1,16 +1,24 @@
 /**
- * The invariant checker for the sequence numbers of journals and queues. It inspects only the keys and is independent
- * of how numbers are assigned. Each journal must number its entries 1, 2, 3 and so on, in order, even after all of them
- * were deleted, and must contain each value once. The same holds for the jobs of a queue; a job keeps its number
- * whether it is waiting or running.
+ * The simulator's invariant checker for the sequence numbers of journals (append-only lists) and job queues, which are
+ * both stored as keys. It inspects only the history of those keys, and is independent of how numbers are assigned.
+ *
+ * Each journal must number its entries 1, 2, 3 and so on, in order, even after all of them were deleted. The same holds
+ * for the jobs of a queue; a job keeps its number whether it is waiting or running. No value may be added twice.
  */
 import type { ModelEntry, ModelRevision } from '../reference/versions.js';
 import { FUZZ_QUEUE } from '../workload/keys.js';
 import { safety } from './violation.js';
 
+/** A journal entry: `kvd/journal/NAME/NUMBER`. Captures the prefix and the number. */
 const ENTRY = /^(kvd\/journal\/[^/]*\/)(\d{16})$/;
+/**
+ * `kvd/queue/NAME/ready/NUMBER` or `…/later/TIME-NUMBER`, with an optional priority before NUMBER. The value is the job
+ * id.
+ */
 const WAITING_JOB = /^(kvd\/queue\/[^/]*\/)(?:ready\/|later\/\d{16}-)(?:[+:]\d{6}-)?(\d{16})$/;
+/** A running job: `kvd/queue/NAME/running/JOB_ID`. */
 const RUNNING = /^(kvd\/queue\/[^/]*\/)running\/(.*)$/;
+/** The keys that hold what a client added: a journal entry, or a job's data under `job/`. */
 const WITH_VALUE = /^kvd\/(?:journal|queue)\/[^/]*\/(?:\d{16}$|job\/)/;
 
 interface NumberedItem {
@@ -25,10 +33,12 @@ export function checkSequenceNumbers(revisions: readonly ModelRevision[]): void 
   const jobIds = new Map<string, string>();
   const values = new Set<string>();
   for (const { revision, events: all } of revisions) {
+    // The fuzzer writes the keys of its queue directly, so that queue follows no rules.
     const events = all.filter(({ key }) => !key.startsWith(`kvd/queue/${FUZZ_QUEUE}/`));
     const assigned = events.flatMap(({ after }) => (after === null ? [] : (numberedItemOf(after) ?? [])));
-    // The jobs of one revision may start in a different order.
+    // Sort, because the events of one revision need not be in the order of their sequence numbers.
     for (const { prefix, number, jobId } of assigned.sort((a, b) => a.number - b.number)) {
+      // A known job has moved to another key, and kept its number.
       if (jobId !== '' && jobIds.get(prefix + number) === jobId) continue;
       const expected = (last.get(prefix) ?? 0) + 1;
       if (number !== expected)

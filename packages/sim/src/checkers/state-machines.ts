@@ -1,8 +1,13 @@
 /**
- * The invariant checker for state machines: checks the effect of each slot on every replica. Replicas that applied the
- * same slots must have equal state hashes and produce equal results. Slots are applied in order, exactly once. A
- * mutation with a sequence number takes effect only once. Cluster time never runs ahead of real time. Finally,
- * everything must match what the reference model (reference/) computes from the same log.
+ * The simulator's invariant checker for state machines. It checks the effect of each log slot on every replica. S6 and
+ * so on are safety rules of PROTOCOL.md.
+ * - Slots are applied in order, exactly once, with equal results on all replicas (S6).
+ * - Replicas that applied the same slots have equal state hashes (S12), also after loading a state (S10).
+ * - A retried mutation, recognized by its client session and sequence number, takes effect only once (S8).
+ * - Cluster time, the replicated clock by which leases expire, never runs ahead of real time.
+ * - Everything matches the reference model (reference/), an independent implementation that applies the same log.
+ *
+ * Some scenarios corrupt a replica's state on purpose. The hash of such a "diverged" replica is not compared.
  */
 import type { Identity, Incarnation, ReplicaId, Slot, Value } from '@kvd/paxos';
 import {
@@ -30,6 +35,7 @@ import { bytesOf, ENTIRE_KEYSPACE } from '../workload/keys.js';
 import { safety } from './violation.js';
 import { showResult } from './responses.js';
 
+/** The range of all keys, as bytes. It includes the system keys (below `kvd/`), which may be compacted further. */
 const ALL_BYTES = bytesOf(ENTIRE_KEYSPACE);
 
 /** The parts of a state machine that this checker inspects. */
@@ -67,13 +73,15 @@ export class StateChecker {
   /** The highest slot that any replica has applied. */
   appliedThrough: Slot = 0;
   /**
-   * The results that the log produced, by command checksum, each with the state after the first slot that produced it.
+   * Maps the CRC-32 of a command, and then a result of that command as text, to the revisions after the first slot that
+   * produced the result.
    */
   private readonly produced = new Map<number, Map<string, StateProgress>>();
   private readonly loads = new Map<Incarnation, number>();
   private readonly slots = new Map<Slot, AppliedSlot>();
   /** The replicas whose state was made to diverge and has not been replaced since. */
   private readonly diverged = new Map<Incarnation, ReplicaId>();
+  /** The first result of each mutation, by "session/sequence". */
   private readonly bySession = new Map<string, FirstResult>();
   /** The highest ballot of the applied batches. */
   private leader: LeaderBallot = NO_LEADER;
@@ -128,6 +136,7 @@ export class StateChecker {
     };
     const known = this.slots.get(slot);
     const who = `replica ${identity.replicaId} in slot ${slot}`;
+    // The first replica to apply a slot sets what is expected of the others.
     if (known === undefined) {
       this.slots.set(slot, applied);
       this.appliedThrough = Math.max(this.appliedThrough, slot);
@@ -180,6 +189,7 @@ export class StateChecker {
     for (const [i, command] of commands.entries()) {
       const result = results[i] as CommandResult;
       this.checkExactlyOnce(slot, command, result);
+      // In the log, a command may carry the client's auth token. Remove that, to get the bytes that the client sent.
       const name = crc32(splitToken(command).command);
       const produced = this.produced.get(name) ?? new Map<string, StateProgress>();
       const shown = showResult(result);
@@ -190,8 +200,9 @@ export class StateChecker {
   }
 
   /**
-   * True if a later leader's batch was applied before this one, in which case this batch must have no effect. Called
-   * once for each slot, in order.
+   * True if a batch of commands with a higher ballot was applied before this batch. That happens when a deposed
+   * leader's proposal is chosen late. Such a batch must have no effect, and this throws if it had one. Called once for
+   * each slot, in order.
    */
   private isSuperseded(
     slot: Slot,
@@ -232,7 +243,10 @@ export class StateChecker {
   }
 }
 
-/** An empty transaction stores no result, so the next mutation reuses its sequence number. */
+/**
+ * True for an empty transaction, which a client sends to keep its session alive. It stores no result, so the next
+ * mutation reuses its sequence number.
+ */
 function isSessionKeepAlive(bytes: Uint8Array): boolean {
   const command = decodeCommand(splitToken(bytes).command);
   return command.type === 'txn' && command.success.length + command.failure.length === 0;
@@ -270,6 +284,7 @@ function checkAgainstModel(
 /** Compares each token's quota usage with the reference model. */
 function checkQuotaUsage(reference: ReferenceModel, slot: Slot, state: StateMachineView): void {
   const show = (used: TokenStorageUsage | null): string => `${used?.keys} keys and ${used?.bytes} bytes`;
+  // `true` lists all auth tokens. The wall-clock time (0) does not matter for their usage.
   for (const { name, used } of state.authReport(INTERNAL_TOKEN, 0, true).tokens) {
     const expected = show(reference.usageOf(name));
     if (used !== undefined && show(used) !== expected)
