@@ -56,7 +56,7 @@ export interface ClientSocketOptions {
  * a closed watch may still arrive until the replica has learned that it is closed.
  */
 export interface ClientSocketEvents extends ServerFrameHandler {
-  /** The replica signals that it is receiving a large message. */
+  /** Called on each pong, which the replica also sends unsolicited while it is receiving a large message from us. */
   onTransferProgress(): void;
   /**
    * Called once, as the last event: the connection could not be established, or has closed. Never called before the
@@ -66,6 +66,7 @@ export interface ClientSocketEvents extends ServerFrameHandler {
   onClosed(error: KvdError): void;
 }
 
+/** Pings a replica that has been silent for 10 s, and gives up after 30 s. Partial messages are not limited. */
 const LIVENESS: LivenessLimits = {
   tickMs: 5_000,
   pingAfterMs: 10_000,
@@ -73,10 +74,11 @@ const LIVENESS: LivenessLimits = {
   unfinishedBytesMax: Number.POSITIVE_INFINITY,
 };
 
+/** The most that is read of the HTTP response with which a server rejects the WebSocket upgrade. */
 const REFUSAL_BYTES_MAX = 16 * 1024;
 /** How long close() waits for the replica's close frame. */
 const CLOSE_TIMEOUT_MS = 250;
-/** An address that needs no DNS lookup. */
+/** Given to `DialDeadline` for a pipe, so that it expects no DNS lookup. Nothing connects to this address. */
 const PLACEHOLDER_ADDRESS = '127.0.0.1:1';
 
 export class ClientSocket implements ServerFrameHandler {
@@ -239,12 +241,14 @@ export class ClientSocket implements ServerFrameHandler {
 
   onResponse(requestId: number, response: Response): void {
     if (this.closed) return;
+    // Request id 0 marks an error that concerns the whole connection.
     if (requestId !== 0) this.events.onResponse(requestId, response);
     else if (response.type === 'error') {
       this.fail(new KvdError(response.code, `${this.address}: ${response.message}`, response.outcome));
     }
   }
 
+  /** Ends the connection and reports `error`. With a WebSocket close `code`, sends a close frame; otherwise aborts. */
   private fail(error: KvdError, code?: number): void {
     if (this.closed) return;
     this.release();

@@ -7,12 +7,13 @@ import { lookup, type LookupAddress, type LookupOptions } from 'node:dns';
 import { isIP, type LookupFunction } from 'node:net';
 
 /**
- * A resolver that has lost its first name server responds after 5 s, and queries several names if there are search
- * domains.
+ * The timeout of a DNS lookup. It is long because a resolver whose first name server is down needs 5 s for each query,
+ * and makes several queries if search domains are configured.
  */
 const LOOKUP_MS_MAX = 30_000;
-/** After this time the last known addresses are used. */
+/** If a lookup takes longer than this, the last known addresses are used. */
 const CACHE_FALLBACK_MS = 500;
+/** The cache is emptied when it would hold more host names than this. */
 const NAMES_MAX = 1_000;
 /** Deno 2.3 rejects a request with the `lookup` option, so Deno is left to resolve names itself. */
 const HAS_LOOKUP_OPTION = process.versions['deno'] === undefined;
@@ -59,7 +60,7 @@ class DnsCache {
 /** Shared by all connections of the process, which dial the same few names. */
 const dnsCache = new DnsCache();
 
-/** Aborts a connection attempt when the other end takes too long. */
+/** Calls `onTimeout` if a connection attempt takes too long: first to resolve the name, then to respond. */
 export class DialDeadline {
   /** True while the host name is being resolved. */
   isLookingUp: boolean;
@@ -74,6 +75,7 @@ export class DialDeadline {
   constructor(address: string, timeoutMs: number, onTimeout: (reason: string) => void) {
     this.timeoutMs = timeoutMs;
     this.onTimeout = onTimeout;
+    // Strip the port, and the brackets of an IPv6 address.
     const host = address.slice(0, address.lastIndexOf(':')).replace(/^\[|\]$/g, '');
     this.isLookingUp = HAS_LOOKUP_OPTION && isIP(host) === 0;
     this.timer = this.isLookingUp
@@ -81,7 +83,7 @@ export class DialDeadline {
       : this.wait();
   }
 
-  /** To be passed in the options of the connection. */
+  /** The `lookup` option for the connection. It uses the DNS cache, and starts the connect timeout when it finishes. */
   get lookup(): LookupFunction | undefined {
     return HAS_LOOKUP_OPTION ? this.lookUpName : undefined;
   }

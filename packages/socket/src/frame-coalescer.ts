@@ -24,7 +24,10 @@ export class FrameCoalescer {
     return this.bytes;
   }
 
-  /** Adds one or more complete items, at most frameBytesMax in all. The bytes must not change afterwards. */
+  /**
+   * Queues one or more encoded requests or other protocol messages, at most `frameBytesMax` bytes in all. The caller
+   * must not modify `bytes` afterward.
+   */
   push(bytes: Uint8Array): void {
     if (bytes.length >= UNCOALESCED_BYTES_MIN) {
       this.flush();

@@ -1,13 +1,16 @@
 /**
- * Keepalive: detects connections that are dead without having been closed, because the other end vanished, stopped in
- * the middle of a message, or does not read. One LivenessCheck serves many connections with a single timer.
+ * Keepalive for WebSocket connections: detects those that are dead without having been closed, because the other end
+ * vanished, stopped in the middle of a message, or does not read. One LivenessCheck serves many connections with a
+ * single timer. It counts ticks rather than time, so that a pause of this process does not make its peers appear dead.
  *
- * It counts ticks rather than time, so that a pause of this process does not make the others appear dead.
+ * Large messages need special care. kvd sends each message as a single WebSocket frame, and no ping or pong can be sent
+ * in the middle of a frame. So while a large message crosses a slow link:
  *
- * A message is a single WebSocket frame (maxFragments: 1), and no pong can be sent within a frame. So an end that stops
- * in the middle of a message is silent too. A large message on a slow network link is not: as long as it arrives at
- * SLOWEST_BYTES_PER_S, the connection is alive. The sender's ping would be queued behind that message, so the receiver
- * sends unsolicited pongs (RFC 6455, 5.5.3).
+ * The receiver sees no complete message. It counts the arriving bytes as a sign of life instead, as long as they arrive
+ * at SLOWEST_BYTES_PER_S or faster.
+ *
+ * The sender gets no answer to its ping, which is queued behind the message. The receiver therefore sends unsolicited
+ * pongs (RFC 6455, 5.5.3).
  */
 import { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
@@ -77,17 +80,19 @@ export class LivenessCheck {
 export class CheckedConnection {
   private hadActivity = true;
   private silentTicks = 0;
-  /** Bytes read until the last sign of life. */
+  /** The socket's `bytesRead` at the last complete message, ping or pong. */
   private readAtActivity: number;
+  /** `flushedBytes` and the socket's `bytesRead`, as a tick last saw them. */
   private flushedAtTick = 0;
   private readAtTick = 0;
-  /** What isTransferring() found at its last call. */
+  /** The byte counts at the last call of `isTransferring()`. `hadWaiting`: the socket had unsent bytes then. */
   private lastTransferCheck = { readBytes: 0, flushedBytes: 0, hadWaiting: false };
 
   constructor(
     private readonly ws: WebSocket,
     private readonly socket: Socket | null,
     private readonly onDead: (reason: string) => void,
+    /** The set of checked connections, from which `remove()` deletes this one. */
     private readonly all: Set<CheckedConnection>,
   ) {
     this.readAtActivity = socket?.bytesRead ?? 0;
@@ -134,6 +139,7 @@ export class CheckedConnection {
   }
 
   tick(limits: LivenessLimits): void {
+    // This process pauses reading from a connection to apply backpressure.
     const paused = this.ws.isPaused;
     const isFast = this.takeBytesRead() * 1000 >= SLOWEST_BYTES_PER_S * limits.tickMs;
     const isArriving = isFast && this.unfinishedBytes > 0;
@@ -158,7 +164,10 @@ export class CheckedConnection {
     return this.readAtTick - before;
   }
 
-  /** Nothing is read from a paused connection. Its sign of life is that it consumes what is written to it. */
+  /**
+   * True if the other end has consumed some of our output since the last check. While we have paused reading from a
+   * connection, that is its only sign of life.
+   */
   private hasFlushedSinceTick(): boolean {
     if (this.socket === null) return true;
     const before = this.flushedAtTick;

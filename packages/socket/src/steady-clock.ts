@@ -24,14 +24,17 @@ const SOURCES: ClockSources = {
 };
 
 const CHECK_EVERY_MS = 1_000;
-/** The two clocks differ by less than this unless there was a sleep or the wall clock was set. */
+/** If the wall clock moves by more than this relative to the monotonic clock, the machine may have slept. */
 const WALL_DRIFT_MS = 50;
 /** Without /proc, uptime has a resolution of one second. A smaller difference is not a sleep. */
 const SLEEP_MS_MIN = 1_100;
 
 export class SteadyClock {
+  /** The total time that the machine has slept, which is added to the monotonic clock. */
   private sleptMs = 0;
+  /** The monotonic time of the last check for sleep. */
   private checkedMs = Number.NEGATIVE_INFINITY;
+  /** The wall clock minus the monotonic clock, at that check. */
   private wallAheadMs = 0;
   /** The offset of uptime from the monotonic clock at startup, or null if uptime is not used. */
   private readonly uptimeAheadMs: number | null;

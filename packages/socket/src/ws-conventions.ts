@@ -18,9 +18,12 @@ export const CLOSE = {
   stopping: 1001,
   protocolVersion: 4001,
   wrongCluster: 4002,
+  /** Two replicas were bootstrapped with different lists of initial members. */
   foundingMismatch: 4003,
+  /** The peer is not the replica that was dialed, or has the receiver's own id. */
   wrongIdentity: 4004,
   badFrame: 4005,
+  /** A newer connection from the same replica supersedes this one. */
   replaced: 4006,
   handshakeTimeout: 4007,
   tooManyNonMembers: 4008,
@@ -51,8 +54,8 @@ export function clientOptions(
     ...BOTH_ENDS,
     maxPayload,
     lookup,
-    // The mask protects proxies from scripts in a browser, and neither is used here. With a mask of zeros,
-    // neither end has to change the bytes.
+    // WebSocket masking protects proxies from malicious scripts in browsers, and this client is not a browser. With a
+    // mask of zeros, neither end has to transform the bytes.
     generateMask: (mask) => mask.fill(0),
   };
 }
@@ -73,6 +76,7 @@ export function dialWebSocket(
   return new WebSocket(`wss://${address}${path}`, { ...options, ...tlsOptions });
 }
 
+/** Truncates `text` to fit into a close frame. */
 export function closeReason(text: string): string {
   const bytes = Buffer.from(text);
   if (bytes.length <= REASON_BYTES_MAX) return text;
@@ -106,8 +110,9 @@ export function remoteAddressOf({ socket }: IncomingMessage): string {
 }
 
 /**
- * Returns the error as the reason for rejecting a received message.
- * @throws the same error if it is a fault of this process
+ * For an error caught while handling a received message: returns it if it is a KvdError that blames the message.
+ *
+ * @throws the same error if it indicates a bug in this process
  */
 export function asRefusal(error: unknown): KvdError {
   if (error instanceof KvdError && error.code !== 'KVD_INTERNAL') return error;

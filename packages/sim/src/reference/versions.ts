@@ -1,10 +1,13 @@
 /**
  * The reference model's complete MVCC history: the events of every revision and all versions of every key. It provides
  * the expected results of historical reads, history pages and watches.
+ *
+ * The reference model is the simulator's simple in-memory implementation of the store, against which the responses of
+ * the real replicas are checked. It never compacts this history.
  */
 import type { RevisionNote } from '@kvd/protocol';
 
-/** An entry. Keys and values are latin1 strings, with one character per byte. */
+/** One version of a key. Keys and values are latin1 strings, with one character per byte. `lease` 0 means no lease. */
 export interface ModelEntry {
   readonly key: string;
   readonly value: string;
@@ -25,8 +28,8 @@ export function recordIn(value: string | undefined): Readonly<Record<string, unk
 }
 
 /**
- * Parses the record of a finished job (`done/ID`), without its result. The result is opaque bytes, and need not be
- * JSON.
+ * Parses the record of a finished job (the value of a queue's key `done/ID`), without its last field, `result`. The
+ * result is opaque bytes and need not be JSON, so the text is cut off before it.
  */
 export function doneRecordIn(value: string | undefined): Readonly<Record<string, unknown>> {
   const at = value?.indexOf(',"result":') ?? -1;
@@ -47,6 +50,7 @@ export interface ModelEvent {
 
 export interface ModelRevision {
   readonly revision: number;
+  /** The revision's metadata: its author, time and reason. */
   readonly note: RevisionNote;
   readonly events: readonly ModelEvent[];
 }

@@ -38,6 +38,7 @@ export class VirtualClock {
     return true;
   }
 
+  /** The number of events scheduled so far, including those that have run. */
   get events(): number {
     return this.count;
   }

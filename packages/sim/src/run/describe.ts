@@ -1,4 +1,7 @@
-/** Formats messages as human-readable text for the trace. */
+/**
+ * Formats messages as human-readable text for the trace of a simulator run, such as `prepare 7.2 from slot 40`. The
+ * ballot 7.2 has counter 7 and belongs to replica 2. The message types are documented at `PeerMessage`.
+ */
 import type { Ballot, LogEntry, Value } from '@kvd/paxos';
 import type { Response, WatchMessage } from '@kvd/protocol';
 import { decodePeerFrame, type PeerMessage } from '@kvd/replica';
@@ -89,6 +92,7 @@ export function describeWatchMessage(message: WatchMessage): string {
 function asJson(thing: unknown): string {
   return JSON.stringify(thing, (_, part: unknown) => {
     if (typeof part === 'bigint') return Number(part);
+    // JSON.stringify has already turned each Buffer into `{ type: 'Buffer', data }`. Show its bytes as text.
     const bytes = part as { readonly type?: unknown; readonly data?: unknown } | null;
     return bytes?.type === 'Buffer' ? Buffer.from(bytes.data as number[]).toString('latin1') : part;
   });

@@ -10,19 +10,20 @@ const LINES_MAX = 2_000_000;
 
 export class EventLog {
   readonly lines: string[] = [];
+  /** `low` and `high` are the two 32-bit halves of the running hash. */
   private low = 0;
   private high = 0;
 
   constructor(
     private readonly clock: VirtualClock,
     readonly isTraceEnabled: boolean,
-    /** Null if no recording was requested. */
+    /** The recording for playback in the web console. Null if none was requested. */
     readonly recording: Recording | null = null,
   ) {}
 
   /**
-   * Records an event: its kind, the replica or client that it concerns, and a number that distinguishes it from similar
-   * events.
+   * Mixes an event into the hash. `kind` is from `EVENT_KIND`, `who` is the id of the replica or client concerned, and
+   * `what` is any number that distinguishes the event from similar ones.
    */
   mark(kind: number, who: number, what: number): void {
     this.mix(Math.floor(this.clock.nowMs * 1000));

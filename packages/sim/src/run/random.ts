@@ -24,6 +24,7 @@ export class Random {
 
   /** Draws the seed of another stream. */
   seed(): number {
+    // 52 bits, which a double holds exactly.
     return this.uint32() * 2 ** 20 + (this.uint32() >>> 12);
   }
 

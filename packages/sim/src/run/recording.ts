@@ -1,6 +1,9 @@
 /**
- * Records the replicas' steps and messages for the console, which can play them forward and backward (TESTING.md).
- * Recording never affects the run.
+ * Records a simulator run for the web console, which can play it forward and backward (TESTING.md). The recording has
+ * the faults, the messages between replicas, and each replica's steps (the Paxos actions that it reports to its
+ * `Recorder`). Recording never affects the run.
+ *
+ * A frame is one network transmission, and holds one or more messages.
  */
 import { formatBallot } from '@kvd/paxos';
 import type { JsonFields } from '@kvd/protocol';
@@ -10,7 +13,7 @@ import type { Plan } from '../plan/plan.js';
 import type { VirtualClock } from './clock.js';
 import { times } from './random.js';
 
-/** The maximum number of events to keep. In a longer run, the earliest events are dropped. */
+/** The number of events that a long run keeps. When twice as many have accumulated, the earlier half is dropped. */
 const EVENTS_MAX = 200_000;
 
 interface SentMessage extends JsonFields {
@@ -24,12 +27,16 @@ type InFlightFrames = WeakMap<Uint8Array, Map<number, readonly SentMessage[]>>;
 
 export class Recording {
   #events: JsonFields[] = [];
+  /** The number of events dropped because of `EVENTS_MAX`. */
   #leftOut = 0;
   readonly #sent: InFlightFrames = new WeakMap();
 
   constructor(private readonly clock: VirtualClock) {}
 
-  /** @param isDead returns true once the process has died, even if its code is still running in the same event */
+  /**
+   * Creates the recorder to which a replica reports its steps. `isDead` returns true once the simulated process has
+   * died, even if its code is still running in the same event.
+   */
   recorderOf(replica: number, isDead: () => boolean): Recorder {
     return {
       isRecording: true,
@@ -53,7 +60,10 @@ export class Recording {
     this.#add({ at: this.#nowMs, type: 'fault', text });
   }
 
-  /** @param machine the machine that the frame goes to */
+  /**
+   * Called when replica `from` sends a frame to replica `to`. `machine` is the number of the receiving machine. It can
+   * differ from `to`, because some scenarios run two machines with the same replica id.
+   */
   onSend(from: number, to: number, machine: number, frame: Uint8Array): void {
     const messages: SentMessage[] = [];
     decodePeerFrame(frame, ({ message }) => {
@@ -88,6 +98,7 @@ export class Recording {
     const ids = times(replicas + spares, (i) => i + 1);
     const left = this.#leftOut === 0 ? {} : { leftOut: this.#leftOut };
     return [
+      // The header line. `trace` is the version of the file format.
       { trace: 1, seed, scenario, replicas: ids, ...left },
       ...this.#events,
       {

@@ -4,6 +4,10 @@
  *
  * A plan (plan/plan.ts) lists the faults and client operations of one run. Faults stop at `calmMs`, after which the
  * cluster must recover.
+ *
+ * The cluster is bootstrapped by its initial ("founding") members; spare machines may join later. At
+ * `calmMs + graceMs`, the liveness probe sends a write and a read to every member. By `endMs`, every request must have
+ * been answered and every member must have caught up.
  */
 import {
   NO_TOKEN,
@@ -47,6 +51,7 @@ import type { RunOutcome } from './outcome.js';
 import { Random, times } from './random.js';
 import { Recording } from './recording.js';
 
+/** How often each replica is checked against its resource limits. */
 const BOUNDS_EVERY_MS = 500;
 /**
  * The final liveness probe waits for a membership change in progress, but for at most this fraction of the remaining
@@ -83,7 +88,7 @@ export class World {
   readonly network: Network;
   /** The machines that the plan refers to by id. Replica N is at index N - 1; spares come last. */
   readonly hosts: readonly Host[];
-  /** All machines, including duplicate incarnations. */
+  /** All of `hosts`, followed by the machines added with `addDuplicate()`. */
   readonly machines: Host[];
   readonly protocol: ProtocolChecker;
   readonly states: StateChecker;
@@ -92,10 +97,13 @@ export class World {
   readonly history: HistoryChecker;
   readonly reference: ReferenceModel;
   readonly guarantees: GuaranteeChecker;
+  /** The list of initial members, with which they bootstrap the cluster. */
   readonly founding: Founding;
   readonly scenario: Scenario | undefined;
   readonly faults: FaultInjector;
+  /** Keeps faults from destroying more disks than the cluster can survive. */
   readonly budget = new DiskBudget(this);
+  /** Knows the current members, and whether a membership change is still in progress. */
   readonly convergence = new ConvergenceCheck(this);
   readonly operator: Operator;
   readonly connections: Connections;
@@ -105,6 +113,7 @@ export class World {
   readonly refusals: string[] = [];
   private readonly clients: SimClient[];
   readonly watchers: readonly SimWatcher[];
+  /** The clients of the liveness probe. Empty until the probe starts. */
   private readonly probes: SimClient[] = [];
   violation: Violation | null = null;
   private hasAsyncWork = false;
@@ -119,12 +128,14 @@ export class World {
     this.protocol = new ProtocolChecker(plan.witnesses);
     this.rollbacks = new RollbackChecker(plan.faults.some(({ kind }) => kind === 'roll-back'));
     this.eventLog = new EventLog(clock, trace, record ? new Recording(clock) : null);
+    // Spares have accurate clocks, whose rate is 1.
     const fastestClockRate = Math.max(...plan.clockRates, plan.spares > 0 ? 1 : 0);
     this.reference = new ReferenceModel((lease) => this.guarantees.onLeaseExpired(lease));
     this.states = new StateChecker(() => clock.nowMs, fastestClockRate, this.reference);
     const time = { nowMs: () => clock.nowMs, fastestClockRate, tickMs: plan.tickMs };
     const allConditions = [
       plan.networkConditions,
+      // A `storm` fault temporarily replaces the network conditions with its `weather`.
       ...plan.faults.flatMap((fault) => (fault.kind === 'storm' ? fault.weather : [])),
     ];
     this.monotonicReads = new MonotonicReadChecker(this.states, {
@@ -147,6 +158,7 @@ export class World {
       clock,
       this.random.fork('network'),
       this.eventLog,
+      // Whether frames sent in the same event loop turn are transmitted together.
       this.random.chance(0.7),
       plan.lateFrames,
     );
@@ -154,6 +166,7 @@ export class World {
       this,
       this.random.fork('connections'),
       this.random.fork('watches'),
+      // The token that clients present by default: one with admin permissions, or none.
       plan.authEnabled === true ? INTERNAL_TOKEN : NO_TOKEN,
     );
     this.clients = this.createClients();
@@ -177,8 +190,9 @@ export class World {
       this.network.flush();
     }
     if (this.violation === null) this.guard(() => checkRun(this));
+    // Undo the planted bug, if there is one.
     this.overrides.restore?.();
-    // A bug that could not be planted has not been found.
+    // Tests plant bugs to prove that the checkers find them. A failure to plant one must not pass for a finding.
     if (this.violation?.cause instanceof PlantError) throw this.violation.cause;
     return this.outcome();
   }
@@ -206,6 +220,7 @@ export class World {
     );
   }
 
+  /** Adds a second machine that uses the same replica id as `host`. */
   addDuplicate(host: Host): Host {
     const duplicate = new Host(host.id, this, DUPLICATE_NUMBER_BASE + this.machines.length);
     this.machines.push(duplicate);
@@ -239,8 +254,8 @@ export class World {
   }
 
   /**
-   * Called when a process refuses to start. This is expected if its disk cannot be read, and in scenarios where it has
-   * another replica's directory.
+   * Called when a process refuses to start. This is expected if its disk reports an I/O error or is full, and in
+   * scenarios that give it another replica's directory. Any other refusal is a violation.
    */
   onRefused(host: NetworkNode, error: unknown): void {
     if (error instanceof StoreError && error.kind !== 'damaged') return;
@@ -279,6 +294,7 @@ export class World {
     const { nowMs: atMs } = clock;
     const waitUntilMs =
       plan.calmMs + plan.graceMs + PROBE_WAIT_FRACTION * (plan.endMs - plan.calmMs - plan.graceMs);
+    // `pendingChange` describes the membership change in progress, and is empty if there is none.
     if (convergence.pendingChange !== '' && atMs < waitUntilMs) {
       clock.after(PROBE_POLL_MS, () => this.probe());
       return;
@@ -295,7 +311,8 @@ export class World {
   }
 
   /**
-   * True when all clients have their responses, all replicas have caught up, and no membership change is in progress.
+   * True when all clients have their responses, all replicas and watchers have caught up, all leases have ended, and no
+   * membership change is in progress.
    */
   private get isFinished(): boolean {
     if (

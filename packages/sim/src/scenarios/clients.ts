@@ -1,8 +1,10 @@
 /**
- * Scenarios with clock jumps, client retries, and killed Paxos roles.
+ * Simulator scenarios with clock jumps, client retries, auth tokens, and killed Paxos roles.
  *
- * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
- * plan/plan.ts.
+ * A scenario customizes the plan (the seed-generated description) of a run. `title` states what happens and what must
+ * hold. `shape` overrides settings of the plan, `faults` generates its faults, and `retime` moves its client operations
+ * in time. Faults end at `calmMs`. `crashes('some', 'send')` crashes processes in the middle of sending, and lets only
+ * some of their unfinished writes reach the disk. scenario.ts and plan/plan.ts describe all fields and faults.
  */
 import { inSlowMotion, SLOW_MOTION_FACTORS } from '../plan/generate.js';
 import { laggingFollowerReturns } from '../plan/generate-faults.js';
@@ -50,6 +52,8 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
       clientsWith(plan, {
         session: true,
         attemptMs: Math.round(plan.electionTimeoutMs / 3),
+        // `attemptMs` is shorter than an election, so attempts time out. `hedging` is the probability of also sending a
+        // request to a second replica, and `stickiness` that of retrying at the same replica.
         deadlineMs: plan.electionTimeoutMs * 12,
         hedging: 0.4,
         stickiness: 0,
@@ -67,9 +71,10 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     name: 'expired-session',
     title: 'clients retry after their session has expired: they get an explicit error',
     replicasMin: 1,
+    // Stretch the run, so that it lasts long enough for sessions to expire.
     shape: (plan) => inSlowMotion(plan, SLOW_MOTION_FACTORS[0]),
     faults: firstThree(crashes('some', null)),
-    // Starting a quarter into the run, no requests are sent for longer than the session TTL.
+    // No requests start between 25% and 85% of the fault phase, a gap longer than the session TTL.
     retime: (atMs, { calmMs }) => (atMs > calmMs * 0.25 && atMs < calmMs * 0.85 ? atMs / 4 : atMs),
   },
   {
@@ -80,6 +85,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
       operations: times(TOKEN_LIFECYCLES, (i) => ({
         atMs: (calmMs * (i + 1)) / (TOKEN_LIFECYCLES + 1),
         client: i % clients.length,
+        // This operation creates, uses and revokes one token. It ignores `key`, `span` and `valueBytes`.
         kind: 'rights',
         key: 0,
         span: 1,
@@ -104,6 +110,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     dataOperationScale: 1,
     shape: (plan) => ({
       authEnabled: true,
+      // With so few slots in the pipeline (`alpha`) and between snapshots, a lagging replica needs a snapshot.
       alpha: 2,
       snapshotSlots: 4,
       operations: drawLongRunningClients('tenant', new Random(plan.seed, 'tenants'), plan, 6),
@@ -118,6 +125,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     shape: (plan) => ({
       alpha: 2,
       snapshotSlots: 4,
+      // An `odd-writer` is a fuzzing client (workload/fuzzer.ts).
       operations: drawLongRunningClients('odd-writer', new Random(plan.seed, 'odd writers'), plan, 6),
     }),
     faults: combine(firstThree(crashes('some', 'send')), laggingFollower),
@@ -148,8 +156,8 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     title: 'a replica that led through an idle period is reelected: no lease expires early',
     replicasMin: 2,
     dataOperationScale: 3,
-    // The first leader leads through a long idle period, during which its clock keeps running. Then others become
-    // leader and grant leases.
+    // Two replicas are made to campaign alternately. `first` leads through a long idle period, during which its clock
+    // keeps running. Then `second` leads and grants leases, and `first` is elected again.
     faults: (random) => {
       const first = random.foundingMember();
       const second = (first % random.plan.replicas) + 1;
@@ -160,6 +168,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
         (atMs, i): Fault => ({ kind: 'campaign', replica: i % 2 === 0 ? first : second, atMs }),
       );
     },
+    // Move the operations that would fall into the idle period to after it.
     retime: (atMs, { calmMs }) =>
       atMs < 1000 || atMs > IDLE_UNTIL_MS
         ? atMs

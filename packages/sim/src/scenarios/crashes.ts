@@ -1,8 +1,13 @@
 /**
- * Scenarios with process crashes and lagging replicas.
+ * Simulator scenarios with process crashes and lagging replicas.
  *
- * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
- * plan/plan.ts.
+ * A scenario customizes the plan (the seed-generated description) of a run. `title` states what happens and what must
+ * hold. `shape` overrides settings of the plan, `faults` generates its faults, and `expect` is an extra check at the
+ * end. scenario.ts and plan/plan.ts describe all fields and faults.
+ *
+ * In `crashes(writes, during)`, `writes` says how many of a dying process's unfinished writes reach the disk: none
+ * (`lost`), `some` or `all`. `during` makes it die in the middle of a `write` or a `send`; null means at any moment.
+ * Founding members are the initial members of the cluster.
  */
 import { CLUSTER_VERSION } from '@kvd/protocol';
 import { liveness } from '../checkers/violation.js';
@@ -67,6 +72,7 @@ export const CRASHES: readonly Scenario[] = [
     shape: ({ networkConditions }) => ({
       networkConditions: { ...networkConditions, delayMs: 5, jitterMs: 20 },
     }),
+    // 8 rounds, 2,200 ms apart.
     faults: every(2200, 8, (random, atMs) => rapidRestarts(random, atMs + random.between(0, 1000))),
   },
   {
@@ -85,6 +91,7 @@ export const CRASHES: readonly Scenario[] = [
     name: 'rolling-upgrade',
     title: 'founding members on an older release are upgraded one after the other, while leaders die',
     replicasMin: 2,
+    // `upgradedMs` is the time from which each replica runs the new release. The first generator restarts it then.
     shape: ({ replicas }) => ({ upgradedMs: times(replicas, (i) => 2000 + (i * 16_000) / replicas) }),
     dataOperationScale: 2,
     faults: combine(
@@ -112,6 +119,8 @@ export const CRASHES: readonly Scenario[] = [
       const replica = random.foundingMember();
       const target = random.chance(0.7) ? replica : 'leader';
       return [
+        // Cut the follower off for 3.5 s. Just after it returns, crash it or the leader for 1 ms, within the next 8
+        // writes or sends, which is during the snapshot transfer.
         isolate(replica, 3500, atMs),
         crash(
           target,

@@ -1,8 +1,14 @@
 /**
- * Scenarios with disks that are full, slow, damaged, swapped or wiped.
+ * Simulator scenarios with disks that are full, slow, damaged, swapped or wiped.
  *
- * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
- * plan/plan.ts.
+ * A scenario customizes the plan (the seed-generated description) of a run. `title` states what happens and what must
+ * hold. `shape` overrides settings of the plan, `faults` generates its faults, and `expect` is an extra check at the
+ * end. Faults end at `calmMs`. scenario.ts and plan/plan.ts describe all fields and faults.
+ *
+ * A data directory holds the Paxos `log` and the `state` (the applied keys). Its identity is called an incarnation. A
+ * replica that loses its directory gets a new incarnation, and votes again only after the cluster has readmitted it. A
+ * founding member is one of the initial members. `wipe(replica, downMs, atMs)` empties a directory, and
+ * `isolate(replica, forMs, atMs)` cuts a replica off from the network.
  */
 import { safety } from '../checkers/violation.js';
 import { crash, isolate, wipe } from '../plan/fault-random.js';
@@ -32,6 +38,7 @@ export const DISKS: readonly Scenario[] = [
     faults: atRandomTimes(2, 6, (random) => ({
       kind: 'flip-bit',
       replica: random.anyReplica(),
+      // `side` is the ack file. `where` selects the bit. With `live`, the process keeps running instead of restarting.
       part: random.pick(['log', 'state', 'side', 'identity']),
       where: random.next(),
       live: random.chance(0.3),
@@ -82,6 +89,7 @@ export const DISKS: readonly Scenario[] = [
       const replica = random.foundingMember();
       return [3000, 7000, 11_000].flatMap((atMs) => [
         { kind: 'flip-bit', replica, part: 'state', where: random.next(), live: true, downMs: 1, atMs },
+        // Restarting the learner role reloads the state from disk.
         { kind: 'kill-role', replica, role: 'learner', downMs: 50, atMs: atMs + 20 },
       ]);
     },
@@ -136,12 +144,14 @@ export const DISKS: readonly Scenario[] = [
     expect: (run) => {
       expectRollbackDetected(run);
       if (!run.rollbacks.wasDetectable)
+        // Safety rule S5 in PROTOCOL.md: votes belong to an incarnation.
         throw safety('S5', 'no follower had seen a write that the restored directory lacks');
     },
   },
   {
     name: 'state-diverges',
     title: 'the state of a replica diverges: the replica distrusts it and rebuilds it (S12)',
+    // Replicas compare state hashes every `digestSlots` slots, to enforce safety rule S12: equal logs, equal states.
     shape: (plan) => ({ ...defaultTiming(plan), digestSlots: 2 ** (plan.seed % 3) }),
     faults: spacedOut((random) => ({ kind: 'diverge', replica: random.anyReplica() })),
     expect: ({ states }) => {
@@ -226,6 +236,7 @@ export const DISKS: readonly Scenario[] = [
     replicasMin: 4,
     shape: (plan) => ({ ...defaultTiming(plan), ...shortLogs() }),
     faults: (random, { calmMs }) =>
+      // Of three replicas, the last two have full disks for 7 s. Then the first is wiped, and so needs a snapshot.
       random.sample(random.ids, 3).map((replica, i) =>
         i === 0
           ? wipe(replica, 1, calmMs - 500)
@@ -247,6 +258,7 @@ export const DISKS: readonly Scenario[] = [
     title: 'a leader cannot read its state while a follower needs a snapshot',
     shape: shortLogs,
     faults: atTimes([2000, 8000, 14_000], (random, atMs) => {
+      // Cut off a minority. The leader's reads start to fail just before that minority returns.
       const side = random.sample(random.ids, Math.floor((random.plan.replicas - 1) / 2));
       return [
         { kind: 'partition', side, oneWay: false, noticed: true, forMs: 3500, atMs },

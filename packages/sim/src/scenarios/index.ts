@@ -32,8 +32,9 @@ export function scenarioNamed(name: string): Scenario | undefined {
 }
 
 /**
- * Generates the plan for a seed: the named scenario, or a random mix if `name` is null. If `replicas` is null, the seed
- * determines the cluster size.
+ * Generates the plan (the cluster, faults and client operations of one simulator run) for a seed: the named scenario,
+ * or a random mix if `name` is null. If `replicas` is null, the seed determines the cluster size.
+ *
  * @throws Error for an unknown scenario
  */
 export function planOf(seed: number, replicas: number | null, name: string | null): Plan {
@@ -43,6 +44,7 @@ export function planOf(seed: number, replicas: number | null, name: string | nul
   const { replicasMin = 3, shape, dataOperationScale, retime = (atMs) => atMs } = scenario;
   const random = new Random(seed, `scenario ${name}`);
   const size = replicas ?? Math.max(replicasMin, random.pick([3, 3, 3, 5, 4, 2, 1, 7]));
+  // Start from random settings. The scenario's `shape` overrides some, and its `retime` moves operations in time.
   const drawn = {
     seed,
     scenario: name,

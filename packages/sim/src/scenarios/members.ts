@@ -1,8 +1,14 @@
 /**
- * Scenarios with membership changes: members that join, leave, lose their disks and return.
+ * Simulator scenarios with membership changes: members that join, leave, lose their disks and return.
  *
- * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
- * plan/plan.ts.
+ * A scenario customizes the plan (the seed-generated description) of a run. `title` states what happens and what must
+ * hold. `shape` overrides settings of the plan, `faults` generates its faults and membership changes, and `expect` is
+ * an extra check at the end. Faults end at `calmMs`. scenario.ts and plan/plan.ts describe all fields and faults.
+ *
+ * Founding members are the initial members, with the ids `random.ids`. Spares are machines that may join later;
+ * `random.spare` is the id of the first. A replica that loses its disk votes again only after the cluster has
+ * readmitted it. The fault constructors are `add(atMs, joiner)`, `replace(atMs, leaver, joiner)`,
+ * `wipe(replica, downMs, atMs)` and `crash(replica, downMs, writes, trigger, atMs)`.
  */
 import { liveness, safety } from '../checkers/violation.js';
 import { memberChange, crash, isolate, type FaultRandom, wipe } from '../plan/fault-random.js';
@@ -27,6 +33,7 @@ function expectCompleted(...types: readonly PlannedMemberChange['type'][]): (run
   return ({ operator, plan }) => {
     for (const type of types) {
       const isPlanned = plan.faults.some((fault) => fault.kind === 'members' && fault.ask.type === type);
+      // The operator requests a replacement as an `add` that names the leaver. An empty `refused` means success.
       const name = type === 'replace' ? 'add' : type;
       const done = operator.finished.some(({ change, refused }) => change.type === name && refused === '');
       if (isPlanned && !done) throw liveness('members', `no ${type} change was completed`);
@@ -90,6 +97,7 @@ export const MEMBERS: readonly Scenario[] = [
   {
     name: 'wiped-again',
     title: 'one replica loses its disk again and again, even while it is being readmitted',
+    // With even seeds, logs are truncated early, so that the new disk needs a snapshot.
     shape: ({ seed }) => (seed % 2 === 0 ? { alpha: 2, snapshotSlots: 4 } : {}),
     faults: (random, { calmMs }) => {
       const replica = random.foundingMember();
@@ -159,6 +167,7 @@ export const MEMBERS: readonly Scenario[] = [
             replica: random.spare,
             downMs: random.electionTimeouts(0, 2),
             writes: random.writes(),
+            // `sideLags` reverts the ack file to an older version. `fuse` delays the crash until the Nth write or send.
             sideLags: random.chance(0.3),
             fuse: random.chance(0.7) ? random.crashTrigger(8, ['write', 'send']) : null,
             atMs: beginMs + random.electionTimeouts(0, 8),
@@ -171,6 +180,7 @@ export const MEMBERS: readonly Scenario[] = [
   {
     name: 'quorums-change',
     title: 'the accept quorum changes again and again while leaders are cut off, die and lose disks',
+    // The accept quorum is the Phase 2 quorum size of Flexible Paxos. 0 means a majority.
     shape: ({ seed, replicas }) => ({ acceptQuorum: seed % (replicas + 1), inFlightSlots: 8 }),
     faults: every(3000, 6, (random, atMs) => {
       const later = (): number => atMs + random.electionTimeouts(-1, 4);
@@ -187,6 +197,7 @@ export const MEMBERS: readonly Scenario[] = [
   {
     name: 'all-replaced',
     title: 'every founding member is replaced, one after the other, while leaders die',
+    // Up to 3 spares, and at most 9 machines in all.
     shape: (plan) => withSpares(Math.min(3, 9 - plan.replicas))(plan),
     faults: (random, { replicas }) =>
       random.ids.slice(0, 4).flatMap((leaves) => {
@@ -226,6 +237,7 @@ export const MEMBERS: readonly Scenario[] = [
           forMs: random.electionTimeouts(0.5, 4),
           atMs: atMs + random.electionTimeouts(-0.5, 6),
           oneWay: random.chance(0.3),
+          // If `noticed` is false, connections go silent instead of breaking.
           noticed: random.chance(0.5),
         }),
       ),
@@ -242,6 +254,8 @@ export const MEMBERS: readonly Scenario[] = [
         ? random.electionTimeouts(0, 3)
         : random.electionTimeouts(6, 9) + 1500;
       return [
+        // A `twin` is a second process with the same replica id. The replica gets an empty disk, and `afterMs` later
+        // the twin starts with the old disk.
         { kind: 'twin', replica, disk: 'old', afterMs, forMs: 6000, atMs },
         crash(
           replica,
@@ -266,9 +280,11 @@ export const MEMBERS: readonly Scenario[] = [
       atMs: random.between(2000, 9000),
     }),
     expect: ({ protocol, machines, hosts }) => {
+      // The machines after `hosts` are the second processes. `protocol.chain` lists every configuration chosen.
       for (const { id, identity } of machines.slice(hosts.length)) {
         if (identity === null) throw liveness('members', 'the second process never started');
         if (protocol.chain.everIncluded(identity))
+          // Safety rule S5 in PROTOCOL.md: votes belong to an incarnation, that is, to one data directory.
           throw safety('S5', `a second process of replica ${id} was admitted`);
       }
     },
@@ -286,6 +302,7 @@ export const MEMBERS: readonly Scenario[] = [
     // The cluster must make some progress before the disks are lost.
     retime: (atMs) => atMs * 0.6,
     expect: ({ protocol }) => {
+      // Only the initial configuration may have been chosen.
       if (protocol.chain.all.length > 1) throw safety('S5', 'a minority admitted a replica');
     },
   },

@@ -1,8 +1,12 @@
 /**
- * Scenarios with leaders and network links that fail and recover.
+ * Simulator scenarios with leaders and network links that fail and recover.
  *
- * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
- * plan/plan.ts.
+ * A scenario customizes the plan (the seed-generated description) of a run. `title` states what happens and what must
+ * hold. `shape` overrides settings of the plan, `faults` generates its faults, and `expect` is an extra check at the
+ * end. scenario.ts and plan/plan.ts describe all fields and faults.
+ *
+ * `isolate(replica, forMs, atMs, noticed)` cuts a replica off. If `noticed` is false, its connections go silent instead
+ * of breaking.
  */
 import { liveness } from '../checkers/violation.js';
 import { crash, isolate } from '../plan/fault-random.js';
@@ -40,6 +44,7 @@ export const NETWORKS: readonly Scenario[] = [
     title:
       'the leader is partitioned: it serves no linearizable read, and the others elect a leader within 2 s',
     shape: defaultTiming,
+    // `spacedOut()` replaces the start time 0.
     faults: spacedOut((random) => isolate('leader', 3000, 0, random.chance(0.5))),
     expect: expectFailover,
   },
@@ -94,6 +99,7 @@ export const NETWORKS: readonly Scenario[] = [
       networkConditions: { loss: 0.1, duplication: 0.2, reordering: 0.4, delayMs: 1, jitterMs: 20 },
     }),
     faults: atRandomTimes(0, 3, ({ plan }) => ({
+      // For a while, the network has the even worse conditions in `weather`.
       kind: 'storm',
       weather: { loss: 0.4, duplication: 0.3, reordering: 0.6, delayMs: 1, jitterMs: 60 },
       forMs: plan.electionTimeoutMs * 4,
@@ -103,6 +109,7 @@ export const NETWORKS: readonly Scenario[] = [
     name: 'two-leaders',
     title: 'a partitioned leader accepts alone and its successor dies early: the higher ballot wins',
     shape: (plan) => ({
+      // One command per slot and a deep pipeline, so that the isolated leader accepts values in many slots.
       alpha: 32,
       inFlightSlots: 8,
       batchCommands: 1,
@@ -112,6 +119,7 @@ export const NETWORKS: readonly Scenario[] = [
       const successorMs = random.electionTimeouts(1.1, 2.4);
       return [
         isolate('leader', successorMs + random.electionTimeouts(0, 1), atMs, false),
+        // By now `leader` is the successor. It dies after a few sends.
         crash(
           'leader',
           random.electionTimeouts(3, 6),

@@ -1,9 +1,11 @@
 /**
- * Scenarios in which a replica's Paxos roles (proposer, acceptor, learner) are killed and restored while other faults
- * affect the same machines.
+ * Simulator scenarios in which a replica's Paxos roles (proposer, acceptor, learner) are killed and restored while
+ * other faults affect the same machines. Killing a role stops only that part of the replica; its process keeps running.
  *
- * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
- * plan/plan.ts.
+ * A scenario customizes the plan (the seed-generated description) of a run. `title` states what happens, `shape`
+ * overrides settings of the plan, and `faults` generates its faults. `every(periodMs, count, draw)` generates `count`
+ * rounds of faults. A founding member is one of the initial members, and a spare is a machine that may join later.
+ * scenario.ts and plan/plan.ts describe all fields and faults.
  */
 import { memberChange, crash, isolate, type FaultRandom } from '../plan/fault-random.js';
 import type { Fault, FaultTarget } from '../plan/plan.js';
@@ -51,6 +53,7 @@ export const ROLE_KILLS: readonly Scenario[] = [
     title:
       'roles are killed, states fail, leaders stop and messages are duplicated during snapshot transfers',
     shape: ({ networkConditions }) => ({
+      // Logs are truncated so early that the isolated replica needs a snapshot when it returns at `backMs`.
       alpha: 2,
       inFlightSlots: 2,
       snapshotSlots: 1,
@@ -82,6 +85,7 @@ export const ROLE_KILLS: readonly Scenario[] = [
     shape: ({ seed }) => ({ spares: 1, alpha: seed % 3 === 0 ? 8 : 2, inFlightSlots: 2, snapshotSlots: 4 }),
     faults: every(2600, 8, (random, atMs, i) => {
       const founder = random.foundingMember();
+      // Each round requests the next of these changes. Null stands for adding the spare.
       const type = ([null, 'remove', 'move-leader', 'demote', 'promote'] as const)[i % 5];
       const kill = (replica: FaultTarget): Fault => ({
         kind: 'kill-role',

@@ -3,6 +3,9 @@
  *
  * A scenario is a named kind of simulator run that targets one situation. The seed still determines its timing and its
  * targets.
+ *
+ * Each run follows a plan (plan/plan.ts): the cluster's settings, its faults and its client operations, all generated
+ * from the seed. Faults end at the plan's `calmMs`.
  */
 import { liveness } from '../checkers/violation.js';
 import { memberChange, type FaultRandom } from '../plan/fault-random.js';
@@ -39,10 +42,10 @@ export interface Scenario {
   readonly replicasMin?: number;
   /** Returns overrides for the generated plan. Any operations that it returns are added to the generated ones. */
   readonly shape?: (plan: Plan) => Partial<Plan>;
-  /** Scales the number of operations that use the data model. Default: chosen at random. */
+  /** Scales the number of operations beyond basic reads and writes, such as transactions. Default: random. */
   readonly dataOperationScale?: number;
   readonly faults: FaultGenerator;
-  /** Moves the `i`th operation to another time. */
+  /** Returns a new start time for the plan's `i`th client operation, which was to start at `atMs`. */
   readonly retime?: (atMs: number, plan: Plan, i: number) => number;
   /**
    * True if more disks are lost than the membership tolerates. The cluster need not recover; only safety is checked.
@@ -94,22 +97,29 @@ export function spacedOut(draw: (random: FaultRandom) => FaultAction): FaultGene
 
 // Faults
 
-/** Generates 4 to 10 crashes. If `what` is set, each one occurs in the middle of a send or a write. */
+/**
+ * Generates 4 to 10 crashes. `writes` says how many of the process's unfinished writes reach the disk. If `what` is
+ * set, each crash occurs in the middle of a send or a write.
+ */
 export function crashes(writes: WritesAtCrash, what: CrashTrigger['what'] | null): FaultGenerator {
   return atRandomTimes(4, 10, (random) => ({
     kind: 'crash',
     replica: random.anyReplica(),
     downMs: random.electionTimeouts(0.1, 4),
     writes,
+    // Whether the ack file reverts to an older version, as in a power failure.
     sideLags: random.chance(0.5),
+    // Delays the crash until the process has sent or written `count` times.
     fuse: what && { what, count: random.integer(1, 8) },
   }));
 }
 
+/** Requests that `replica` join the cluster. If `promote` is false, it stays a non-voting learner. */
 export function add(atMs: number, replica: number, promote = true): Fault {
   return memberChange(atMs, { type: 'add', replica, promote });
 }
 
+/** Requests that `replica` join, and that the member `leaves` be removed once `replica` has caught up. */
 export function replace(atMs: number, leaves: number, replica: number): Fault {
   return memberChange(atMs, { type: 'replace', replica, leaves });
 }
@@ -124,6 +134,7 @@ export const GOOD_NETWORK: NetworkConditions = {
   jitterMs: 1,
 };
 
+/** Overrides these settings for every client of the plan. */
 export function clientsWith({ clients }: Plan, change: Partial<ClientPlan>): Partial<Plan> {
   return { clients: clients.map((client) => ({ ...client, ...change })) };
 }
@@ -148,7 +159,11 @@ export function defaultTiming(plan: Plan): Partial<Plan> {
 
 // Expectations
 
-/** Fails unless every founding member that lost its directory votes again with its new incarnation. */
+/**
+ * Fails unless every initial member that lost its data directory votes again with its new incarnation (the identity of
+ * its new directory). `chain` lists the configurations chosen in the run: `founding` is the first, and `members` are
+ * those of the latest.
+ */
 export function expectReadmitted({ protocol: { chain }, hosts }: EndedRun): void {
   for (const { replicaId, incarnation } of chain.founding?.members ?? []) {
     const host = hosts[replicaId - 1];

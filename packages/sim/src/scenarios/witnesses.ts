@@ -1,9 +1,13 @@
 /**
- * Scenarios with witnesses. Two data replicas and a third replica that only votes survive the loss of any one of the
- * three.
+ * Simulator scenarios with witnesses. A witness is a member that votes and stores the Paxos log, but holds no keys. Two
+ * data replicas and a witness survive the loss of any one of the three.
  *
- * `title` states what each scenario does and expects. The other fields are described in scenario.ts, and the faults in
- * plan/plan.ts.
+ * A scenario customizes the plan (the seed-generated description) of a run. `title` states what happens and what must
+ * hold. `shape` overrides settings of the plan, `faults` generates its faults, and `expect` is an extra check at the
+ * end. scenario.ts and plan/plan.ts describe all fields and faults.
+ *
+ * `isolate(replica, forMs, atMs)` cuts a replica off, and `wipe(replica, downMs, atMs)` empties its disk. A wiped
+ * replica must be readmitted before it votes again. A spare is a machine that may join later.
  */
 import { crash, isolate, type FaultRandom, wipe } from '../plan/fault-random.js';
 import type { Plan } from '../plan/plan.js';
@@ -52,6 +56,7 @@ export const WITNESSES: readonly Scenario[] = [
       'a witness is away until the logs are truncated past it, while data replicas return and lose disks',
     shape: withWitnesses,
     faults: atTimes([2000, 9000, 15_000], (random, atMs) => {
+      // Witnesses have the highest ids.
       const witness = random.plan.replicas;
       const other = dataReplica(random);
       const forMs = random.between(1800, 2500);
@@ -115,6 +120,7 @@ export const WITNESSES: readonly Scenario[] = [
     title: 'all data replicas are replaced while one is away: it comes back, knows only witnesses, and stops',
     shape: (plan) => ({
       ...withWitnesses(plan),
+      // One spare for each data replica, but at most 9 machines in all.
       spares: Math.min(Math.floor(plan.replicas / 2) + 1, 9 - plan.replicas),
     }),
     faults: (random, { witnesses, spares }) => {

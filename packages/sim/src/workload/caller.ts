@@ -1,4 +1,4 @@
-/** The client interface through which workload operations send their requests. */
+/** The interface through which the simulator's workload operations send their requests. `SimClient` implements it. */
 import type { Command, ErrorCode, Origin, Request, Response, TokenId } from '@kvd/protocol';
 import type { VirtualClock } from '../run/clock.js';
 import type { HistoryChecker } from '../checkers/history.js';
@@ -15,8 +15,9 @@ export type CallCallback = (
   sentMs: number,
 ) => void;
 
-/** A sequence number in a session. */
+/** A sequence number reserved in the client's session. The cluster applies each (session, sequence) at most once. */
 export interface SequenceReservation {
+  /** The session and sequence number to put into the command. */
   readonly origin: Origin;
   /** Signals that the response is no longer awaited. */
   readonly release: () => void;
@@ -26,12 +27,14 @@ export interface WorkloadClient {
   readonly id: number;
   readonly plan: ClientPlan;
   readonly clock: VirtualClock;
+  /** Records when each operation began and ended, for the linearizability check. */
   readonly history: HistoryChecker;
+  /** Checks responses against the reference model, and tracks leases, locks and counters. */
   readonly guarantees: GuaranteeChecker;
   /** True if the client starts no new operations. */
   readonly isRetired: boolean;
   reserveSequence(): SequenceReservation;
-  /** @param token a token to use instead of the client's own */
+  /** `accepts` lists the errors that complete the call as `refused`. `token` replaces the client's own auth token. */
   read(
     request: Exclude<Request, { type: 'mutate' }>,
     callback: CallCallback,
@@ -43,6 +46,7 @@ export interface WorkloadClient {
     options: {
       /** True if it is safe to retry even though an earlier attempt may have been applied. */
       readonly retrySafe: boolean;
+      /** The deadline of the whole call, including retries. Default: that of the client's plan. */
       readonly forMs?: number;
       readonly accepts?: readonly ErrorCode[];
       readonly token?: TokenId;

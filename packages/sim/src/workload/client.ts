@@ -5,6 +5,9 @@
  *
  * This file replaces sockets and timers. It chooses replicas, and treats a connection as broken when a response is
  * late. Requests and responses pass through the real codec.
+ *
+ * A session numbers a client's mutations, so that the cluster applies a retried mutation only once. A call is one
+ * request of the workload, and an attempt is one transmission of that request.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import {
@@ -86,11 +89,13 @@ const NOT_LISTENING = errorResponse('KVD_UNAVAILABLE', 'the replica is not liste
 const SESSION_DEADLINE_MS = 600_000;
 /**
  * The options for the Sender's internal requests. A session keep-alive may arrive late. It shares its sequence number
- * with the next mutation, which may have been fenced by then.
+ * with the next mutation, which may have been fenced by then: an outcome query has reported that mutation as never
+ * applied, and the cluster rejects its sequence number from then on.
  */
 const INTERNAL_CALL: CallOptions = { accepts: ['KVD_SEQUENCE_FORGOTTEN', 'KVD_FENCED'] };
 
 export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
+  /** True once the client starts no new operations. */
   isRetired = false;
   current: SimConnection | null = null;
   private readonly sender: Sender<SimConnection>;
@@ -189,6 +194,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     const name = operationId(sequenceNumber.session, sequenceNumber.sequence);
     this.reservations.set(name, sequenceNumber);
     const release = (): void => {
+      // Tells the session that the outcome is no longer awaited, so that the cluster may discard the stored result.
       sequenceNumber.state = 'known';
       this.reservations.delete(name);
     };
@@ -209,6 +215,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     const { session, sequence } = peekCommand(bytes);
     const sequenceNumber = this.reservations.get(operationId(session, sequence));
     this.begin(
+      // `repeatable` is the Sender's task for a command that is already encoded, and is resent unchanged.
       { type: 'repeatable', command: bytes },
       options.forMs ?? this.plan.deadlineMs,
       options,
@@ -249,6 +256,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
       const at = random.chance(0.5) ? answeredBy : random.pick(network.replicaIds);
       network.watch(this, at, next.fromRevision, random.fork('watch'));
     }
+    // A `look` is a stale read, which must go to the replica that has just answered.
     if (next?.type === 'look')
       this.begin(
         next.request,
@@ -264,10 +272,12 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     return ++this.lastId;
   }
 
+  /** Called by the Sender when a replica has completed a request. */
   onProgress(): void {
     if (this.random.chance(SWITCH_PROBABILITY)) this.maybeSwitchReplica(0);
   }
 
+  /** Called by the Sender when a replica has rejected a request. False means that the connection was not at fault. */
   onRefused(_: SimConnection, code: ErrorCode): boolean {
     if (ERRORS[code].retry) this.maybeSwitchReplica(this.plan.stickiness);
     return false;
@@ -279,6 +289,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     this.clock.after(0, () => this.connect(this.random.pick(this.network.replicaIds)));
   }
 
+  /** Makes a new connection the current one. With `overtake`, requests unanswered on other connections are resent. */
   private connect(to: ReplicaId, overtake = false): void {
     const connection: SimConnection = {
       to,
@@ -294,6 +305,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
   private attempt(connection: SimConnection, operation: Sent): void {
     const { clock, plan, guarantees } = this;
     const call = this.calls.get(operation) ?? INTERNAL_CALL;
+    // `uncertain` means that an earlier attempt may have been applied. `outstanding` counts unanswered attempts.
     if (call.retrySafe === false && (operation.uncertain || operation.outstanding > 1))
       throw new KvdError('KVD_OUTCOME_UNKNOWN', 'the request has no sequence number and must not be retried');
     const request = { ...operation.request(clock.nowMs), timeoutMs: plan.attemptMs };
@@ -357,6 +369,7 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
 
   // Time
 
+  /** Runs the Sender's timeouts and retries at `atMs`, unless an earlier wake-up is already scheduled. */
   private wakeAt(atMs: number): void {
     if (atMs >= this.nextWakeMs) return;
     this.nextWakeMs = atMs;

@@ -2,6 +2,10 @@
  * Workload operations for the data model: transactions, counters, bank transfers, compaction, and outcome queries.
  *
  * The bank is a set of account keys whose balances must always have the same sum.
+ *
+ * Each operation is performed by a simulated client (`caller`), which reports what it observes to the `guarantees`
+ * checker. To make a retry safe, a command carries either an `origin` (a session and a sequence number) or an
+ * idempotency key (`keyed()`). An outcome query asks the cluster whether such a command was applied.
  */
 import { type Command, encodeCommand, NO_ORIGIN, op, type Origin } from '@kvd/protocol';
 import { times } from '../run/random.js';
@@ -14,7 +18,10 @@ import { unconditional, drawParts, type TxnParts } from './transactions.js';
 /** An idempotency key expires an hour after its first use. Retries must have finished by then. */
 const IDEMPOTENCY_SAFE_MS = 1_200_000;
 
-/** The errors that are legitimate responses to these operations. */
+/**
+ * The errors that are legitimate responses to these operations. KVD_FENCED: an outcome query has already reported the
+ * command as never applied. KVD_LEVEL_TOO_LOW: the cluster version is too old for the command.
+ */
 const EXPECTED_ERRORS = [
   'KVD_NOT_AN_INTEGER',
   'KVD_LEASE_NOT_FOUND',
@@ -46,7 +53,7 @@ export const DATA_OPERATIONS = {
         ['KVD_COMPACTED', 'KVD_FUTURE_REVISION', 'KVD_LEVEL_TOO_LOW'],
       );
     }
-    // `compact-programs` compacts only the system keyspace.
+    // `compact-programs` compacts only the system keyspace (the keys below `kvd/`).
     const type = stream('programs').pick(['compact', 'compact-programs']);
     caller.mutate(
       { type, revision },
@@ -67,7 +74,10 @@ export const DATA_OPERATIONS = {
     ),
 } satisfies Performers;
 
-/** Sends a transaction, sometimes wrapped in an idempotency key or a note, and records its revision. */
+/**
+ * Sends a transaction and records its revision. Sometimes the transaction has an idempotency key, and sometimes it is
+ * wrapped in a `noted` command, which adds an author and a reason for the history.
+ */
 function send(task: WorkloadTask, parts: TxnParts, then?: CallCallback): void {
   const { caller, index, random } = task;
   const end = recorded(task, { kind: 'txn', keys: [] }, then);
@@ -83,13 +93,15 @@ function send(task: WorkloadTask, parts: TxnParts, then?: CallCallback): void {
 }
 
 /**
- * Sends an increment and abandons it almost immediately. Then queries its outcome, which fences it. Sometimes resends
- * it afterward, as a late duplicate.
+ * Sends an increment and abandons it almost immediately. Then queries its outcome. If the increment has not been
+ * applied, the query fences it: the cluster will never apply it. Sometimes resends the increment afterward, as a late
+ * duplicate.
  */
 function fencedAdd({ caller, index, key, random, done }: WorkloadTask): void {
   const counter = counterAt(key);
   const { origin, release } = caller.reserveSequence();
   const numbered: Command = { type: 'txn', origin, ...unconditional(op.add(counter, 1)) };
+  // Session 0 means that the client has no session.
   const isKeyed = origin.session === 0 || random.chance(0.3);
   const name = `fate-${index}`;
   const command = isKeyed ? keyed(name, { ...numbered, origin: NO_ORIGIN }) : numbered;
@@ -125,6 +137,7 @@ function transfer(task: WorkloadTask): void {
   const { caller, random } = task;
   readBank(caller, 0, (balances) => {
     if (balances === null) return task.done();
+    // The first transfer creates the accounts.
     if (balances.length === 0)
       return send(task, {
         ...unconditional(...times(ACCOUNTS, (i) => op.put(accountAt(i), String(FUNDS)))),

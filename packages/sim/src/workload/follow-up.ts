@@ -1,6 +1,7 @@
 /**
- * Requests that a user might send immediately after a response: a stale read from the same replica, or a watch from the
- * current revision. After a compaction, they request compacted revisions.
+ * Generates the request that a simulated client sometimes sends immediately after a response: a stale read from the
+ * same replica, or a watch from the current revision. This tests that a replica never shows an older state than it has
+ * just reported. After a compaction, the follow-up asks for a revision at or just below the compact revision.
  */
 import {
   type GetRequest,

@@ -2,6 +2,10 @@
  * A fuzzing client that writes what no real kvd client would: malformed, deeply nested, large and wrongly typed values
  * under reserved keys, and as the data, results and errors of jobs. It has its own queue, in which it also runs jobs,
  * so that the state machine reads those values. The reference model treats an invalid field as absent.
+ *
+ * The queue's state is stored as JSON under `kvd/queue/odd/` (JOBS.md lists the keys). For example, `worker/W` with the
+ * value `{"room":2}` registers worker W with concurrency 2. The reference model is the simulator's own implementation
+ * of the store, which provides the expected results.
  */
 import { op, QUEUE_RECORD_BYTES_MAX, type TxnOperation } from '@kvd/protocol';
 import { type Random, times } from '../run/random.js';
@@ -10,7 +14,7 @@ import { mutateOnce, resultOf, type WorkloadTask } from './requests.js';
 import { unconditional } from './transactions.js';
 
 const PREFIX = `kvd/queue/${FUZZ_QUEUE}/`;
-/** The errors that are legitimate responses to its writes. `EXPECTED_READ_ERRORS` are those for its reads. */
+/** The legitimate errors for the fuzzer's writes. KVD_LEVEL_TOO_LOW means that the cluster version is too old. */
 const EXPECTED_WRITE_ERRORS = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_BAD_REQUEST'] as const;
 const EXPECTED_READ_ERRORS = [
   'KVD_LEVEL_TOO_LOW',
@@ -36,6 +40,7 @@ const MALFORMED = [
 ];
 const LARGE = `"${'x'.repeat(QUEUE_RECORD_BYTES_MAX)}"`;
 
+/** Obtains a lease, sends 10 to 25 random writes, and finally lists the queue's jobs. */
 export function performFuzzer({ caller, random, ttlMs = 0, done }: WorkloadTask): void {
   // This takes a long time, so let the client start its next operation now.
   done();
@@ -65,6 +70,7 @@ export function performFuzzer({ caller, random, ttlMs = 0, done }: WorkloadTask)
       queue: FUZZ_QUEUE,
     } as const;
     for (const of of ['waiting', 'delayed', 'running', 'failed', 'done'] as const)
+      // `of` is the job state to list. The other fields ask for the first page.
       caller.read({ ...read, of, name: '', after: 0, limit: 0 }, () => undefined, EXPECTED_READ_ERRORS);
   }
 }
@@ -84,6 +90,8 @@ function drawOperation(random: Random, lease: number): TxnOperation {
   const put = (key: string, content: string | Uint8Array) => op.put(bytes(key), content, { lease });
   const inQueue = (...keys: readonly string[]): string => PREFIX + random.pick(keys);
   const to = random.pick(['done', 'failed', 'delayed', 'waiting']);
+  // In order: workers; jobs with bad data or results; bad queue-wide records; records of a job that does not exist
+  // (`none`); bad records of real jobs and workers; a bad schedule; and bad keys of other features.
   const operations: readonly TxnOperation[] = [
     put(`${PREFIX}worker/${worker}`, '{"room":2}'),
     put(`${PREFIX}worker/${worker}`, `{"room":1,"more":${nested(8_000)}}`),

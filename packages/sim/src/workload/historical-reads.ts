@@ -1,6 +1,10 @@
 /**
  * Workload operations for historical reads and paginated range reads. Every response is checked as it arrives
  * (checkers/responses.ts).
+ *
+ * Each entry of `HISTORICAL_READS` is one kind of operation that a simulated client (`caller`) performs. In a request,
+ * revision 0 means the current revision, except that a `history` request then starts at the oldest retained one. The
+ * bank is a set of account keys whose balances must always have the same sum.
  */
 import {
   type Consistency,
@@ -35,6 +39,7 @@ export const HISTORICAL_READS = {
   'scan-past': (task) => {
     const { caller, random, key, done } = task;
     const { revision, consistency } = drawReadOptions(task);
+    // The range from `k` to `l` holds the basic keys, such as `k0001`. An empty `to` means no upper bound.
     const range = random.pick([ENTIRE_KEYSPACE, { from: 'k', to: 'l' }, { from: keyAt(key), to: '' }]);
     const shape = {
       consistency,
@@ -68,7 +73,7 @@ export const HISTORICAL_READS = {
     readHistoryPages(caller, all, LOCAL_READ, 0, () =>
       scanPages(caller, all, LOCAL_READ, oldest, () =>
         scanPages(caller, all, LOCAL_READ, Math.floor((oldest + highestSeen) / 2), () => {
-          // The keys that sort after the system keyspace may retain a longer history.
+          // The system keyspace (`kvd/`) is compacted separately, so the keys after it may retain a longer history.
           const [, others] = NON_SYSTEM_RANGES;
           const { compactRevision } = reference;
           readHistoryPages(caller, others, LOCAL_READ, 0, () =>

@@ -1,4 +1,4 @@
-/** The keys that the workload uses. `ENTIRE_KEYSPACE` covers all of them. */
+/** The keys that the simulator's clients use. Each kind of operation has its own prefix. */
 import type { KeyRange } from '@kvd/protocol';
 import type { ModelRange } from '../reference/versions.js';
 
@@ -17,7 +17,9 @@ export function keyAt(index: number): string {
 
 /** Accounts of the bank. Money is moved between them but never created. */
 export const ACCOUNTS = 5;
+/** The initial balance of each account. */
 export const FUNDS = 100;
+/** The range of all keys that start with `bank`. */
 export const BANK = { from: 'bank', to: 'banl' } as const;
 export function accountAt(index: number): string {
   return `bank${index}`;

@@ -6,13 +6,16 @@
 import type { ReplicaId } from '@kvd/paxos';
 import type { ClientPlan, PlannedOperation, OperationKind, Plan } from '../plan/plan.js';
 
+/** Probe clients, their keys and their operation indices are numbered from these bases, clear of the workload's. */
 export const PROBE_CLIENT = 1000;
 const PROBE_KEY = 9000;
 const PROBE_INDEX = 1_000_000;
 
+/** The settings of a probe client. With `stickiness` 1, it always retries at the same replica. */
 export function probeClient({ electionTimeoutMs, endMs }: Plan): ClientPlan {
   return {
-    // A write whose slot arrives in a snapshot gets an unknown outcome. With a session, it can be retried.
+    // If a replica skips the slot of a write by installing a snapshot, it reports an unknown outcome. With a session,
+    // the write can be retried safely.
     session: true,
     concurrency: 1,
     // With one command per slot and one slot in flight, other clients' retries can fill the queue for a while.
@@ -26,8 +29,9 @@ export function probeClient({ electionTimeoutMs, endMs }: Plan): ClientPlan {
 }
 
 /**
- * Generates a write, a read, and writes to a subset of the keys. Together the probes write every key, which forces
- * every replica to read its stored record of each. A witness is not audited, because it holds no data.
+ * Generates the operations of the probe for replica `id`: a write, a read, and writes to its `shard` of the workload's
+ * keys. Together the probes write every key, which forces every replica to read its stored record of each key. Last
+ * comes an `audit`, which reads everything from the replica. A witness (a member that only votes) has no data to audit.
  */
 export function probeOperations(
   plan: Plan,

@@ -2,6 +2,8 @@
  * A workload client that holds a distributed lock. It has a lease and a key attached to that lease, and its writes
  * carry the key's create revision as a fencing token. At the end it revokes the lease, disappears, or sleeps until the
  * lease has expired and then writes once more, as a paused process would.
+ *
+ * Each result is reported to the simulator's `guarantees` checker. A transaction succeeds if its compares hold.
  */
 import { op } from '@kvd/protocol';
 import { runWorker } from './queue-worker.js';
@@ -27,6 +29,7 @@ export function holdLock(task: WorkloadTask): void {
       const lease = resultOf(response, 'lease')?.lease;
       if (lease === undefined) return;
       caller.guarantees.onLeaseGranted(lease, ttlMs, beganMs);
+      // Half of the holders also run a queue worker on the same lease.
       const workerRandom = stream('worker');
       if (workerRandom.chance(0.5)) runWorker(caller, lease, ttlMs * 0.3, workerRandom);
       holdWith(task, lease, ttlMs);
@@ -35,6 +38,7 @@ export function holdLock(task: WorkloadTask): void {
   );
 }
 
+/** Competes for the lock with a granted lease, writes a few times while holding it, and then ends. */
 function holdWith(
   { caller, index, random, key: lockIndex }: WorkloadTask,
   lease: number,
@@ -43,7 +47,7 @@ function holdWith(
   const { clock, guarantees } = caller;
   const lock = lockAt(lockIndex);
   const key = bytes(lock);
-  /** The create revision of its key, or 0 if it does not hold the lock. */
+  /** The fencing token: the create revision of the lock's key, or 0 until this client has acquired the lock. */
   let token = 0;
   let isFinished = false;
   const rounds = random.integer(1, 5);

@@ -5,6 +5,10 @@
  *
  * A requested change may still take effect later. `possibleConfigurations` returns the configurations that could
  * result, so that no disk that one of them needs is destroyed.
+ *
+ * A spare is a machine that has not joined yet. An incarnation is the identity of a data directory: a replica with a
+ * new disk has a new incarnation, and must be readmitted before it votes. `protocol.chain` lists the configurations
+ * chosen so far, and `chain.members` are those of the latest. Faults end at `plan.calmMs`.
  */
 import type { Configuration, Member, ReplicaId } from '@kvd/paxos';
 import {
@@ -26,6 +30,7 @@ import type { Random } from '../run/random.js';
 /** The parts of the simulated world that the operator uses. */
 interface OperatorWorld extends SimCluster {
   readonly connections: Connections;
+  /** Decides whether the cluster can survive the loss of another disk. */
   readonly budget: DiskBudget;
 }
 
@@ -33,6 +38,7 @@ interface OperatorWorld extends SimCluster {
 const OPERATOR_CLIENT_ID = 999;
 /** Within this time, every replica detects that a machine has died, because its connections are found to be dead. */
 const FAILURE_DETECTION_MS = 2000;
+/** The operator gives up on a change that the cluster has refused more often than this. */
 const REFUSALS_MAX = 12;
 
 interface RequestedChange {
@@ -41,14 +47,16 @@ interface RequestedChange {
   refusals: number;
   /** The change may take effect until this time, even if the response indicated otherwise. */
   mayApplyUntilMs: number;
+  /** The replica that received the last attempt, or 0 before the first. */
   lastReplica: ReplicaId;
   isFinished: boolean;
 }
 
 export class Operator {
   readonly id = OPERATOR_CLIENT_ID;
+  /** The extra delay of responses, which `Connections` reads from every client. */
   readonly slowMs = 0;
-  /** The changes that completed, and those that were rejected on every retry. */
+  /** The changes that completed (`refused` is empty) or were given up after refusals (`refused` is the last error). */
   readonly finished: { readonly change: MemberChange; readonly refused: string }[] = [];
   private readonly requested: RequestedChange[] = [];
   private readonly waiting = new Map<number, RequestedChange>();
@@ -109,7 +117,8 @@ export class Operator {
   }
 
   /**
-   * Starts a spare, or a removed replica with a new disk. Returns null when its old disk may not be lost now.
+   * Starts a spare, or restarts a removed replica with a new disk. Returns null if the cluster cannot afford to lose
+   * the removed replica's old disk now.
    */
   start(host: Host): Host | null {
     if (host.isInstalled && !host.isRemoved) return host;
@@ -121,7 +130,7 @@ export class Operator {
     return host;
   }
 
-  /** The configurations that may soon follow the latest one. */
+  /** The configurations that may soon follow `latest`: after each pending change alone, and after all of them. */
   possibleConfigurations(latest: Configuration): Configuration[] {
     const { nowMs } = this.world.clock;
     const open = this.requested.filter(
@@ -174,14 +183,17 @@ export class Operator {
     };
     const drawn = random.pick(world.hosts);
     // Never send to the same replica twice in a row: a joining replica may have no leader for a long time.
+    // Ids start at 1, so the index `drawn.id` is the next machine.
     const host =
       drawn.id === requested.lastReplica ? (world.hosts[drawn.id % world.hosts.length] ?? drawn) : drawn;
     // A careful operator checks first, and does not remove a voter right after a disk was lost.
     if (!host.isUp || clock.nowMs < world.budget.lastLossMs + FAILURE_DETECTION_MS) return retry();
     requested.lastReplica = host.id;
     const timeoutMs = plan.electionTimeoutMs * 4;
+    // `plan: true` would be a dry run.
     const request = { type: 'members', timeoutMs, change, plan: false, force: false } as const;
     const requestId = this.nextRequestId++;
+    // A generous bound, because the request may wait in a stalled process long after its timeout.
     requested.mayApplyUntilMs = clock.nowMs + timeoutMs * 4 + FAILURE_DETECTION_MS + longestStallMs(plan) * 2;
     this.waiting.set(requestId, requested);
     world.connections.request(this, host.id, encodeRequest(requestId, request));
@@ -245,6 +257,7 @@ export class Operator {
     if (planned.type === 'accept-quorum') return planned;
     if (planned.type === 'add') {
       const host = this.pickJoiner(planned.replica);
+      // `replaces` is the id of the member to remove, or 0 for none.
       return host && { type: 'add', replicaId: host.id, promote: planned.promote, replaces: 0 };
     }
     if (planned.type === 'replace') {
@@ -275,6 +288,7 @@ export class Operator {
     return chosen?.replicaId ?? preferred;
   }
 
+  /** Predicts the effect of a change on quorums. A demoted member no longer votes, so it counts as removed. */
   private configurationAfter(configuration: Configuration, change: MemberChange): Configuration {
     const { members } = configuration;
     const without = (...ids: ReplicaId[]): Member[] =>

@@ -1,8 +1,9 @@
 /**
- * Dispatches each operation of the plan to its implementation. The operations on single keys and ranges are implemented
- * here. No value is written twice.
+ * Performs one operation of a simulated client, by dispatching on its kind. The kinds are described in plan/plan.ts.
  *
- * The kinds of operation are described in plan/plan.ts.
+ * The basic operations on keys and ranges are implemented here. `recorded()` enters each in the history that is checked
+ * for linearizability. No value is written twice, so a read identifies the write that it saw. `keyed-put` is a put with
+ * an idempotency key instead of a session's sequence number (`origin`).
  */
 import { NO_ORIGIN } from '@kvd/protocol';
 import type { PlannedOperation, OperationKind } from '../plan/plan.js';

@@ -4,6 +4,10 @@
  *
  * A claim is a number that identifies one dispatch of a job to a worker. In the worker's record, `room` is its
  * concurrency.
+ *
+ * The worker uses the queue's keys directly (JOBS.md): `worker/W` registers worker W, `started/W` is the highest claim
+ * that it has started, `offline/W` marks it as disconnected, `limit` is the queue's rate limit, and `schedule/ID` adds
+ * jobs periodically.
  */
 import { op, QueueKeys, type StoredJob, type TxnOperation } from '@kvd/protocol';
 import type { Random } from '../run/random.js';
@@ -13,7 +17,7 @@ import { unconditional } from './transactions.js';
 
 const QUEUE = 'a';
 const KEYS = new QueueKeys(QUEUE);
-/** The errors that are legitimate responses to its writes. `EXPECTED_READ_ERRORS` are those for its polls. */
+/** The legitimate errors for the worker's writes. KVD_LEVEL_TOO_LOW means that the cluster version is too old. */
 const EXPECTED_WRITE_ERRORS = ['KVD_LEVEL_TOO_LOW', 'KVD_LEASE_NOT_FOUND', 'KVD_BAD_REQUEST'] as const;
 const EXPECTED_READ_ERRORS = [
   'KVD_LEVEL_TOO_LOW',
@@ -22,6 +26,7 @@ const EXPECTED_READ_ERRORS = [
   'KVD_STATE_DIVERGED',
 ] as const;
 
+/** Registers a worker that is named after `lease` and ends with it, and polls a few times, `pauseMs` apart. */
 export function runWorker(caller: WorkloadClient, lease: number, pauseMs: number, random: Random): void {
   const name = lease.toString(16);
   let rounds = random.integer(2, 8);
@@ -35,7 +40,7 @@ export function runWorker(caller: WorkloadClient, lease: number, pauseMs: number
   const reports = reportsStarts ? [startedThrough(0)] : [];
   send([worker, ...reports, ...random.pick([[], [], [limit], [schedule]])], () => poll(0));
 
-  /** Polls for the jobs dispatched to this worker after this claim. */
+  /** Polls for the jobs dispatched to this worker whose claim is higher than `after`. */
   function poll(after: number): void {
     if (rounds-- === 0 || caller.isRetired) return;
     caller.read(
@@ -63,12 +68,15 @@ export function runWorker(caller: WorkloadClient, lease: number, pauseMs: number
   }
 
   function finishJob({ id, claim }: StoredJob): void {
+    // The job's next state. `forgotten` is not a state: the worker abandons the job without reporting anything.
     const to = random.pick(['done', 'done', 'done', 'delayed', 'failed', 'waiting', 'forgotten']);
+    // Sometimes store a step: an intermediate result of the job.
     if (random.chance(0.3)) send([op.put(KEYS.step(id, random.integer(1, 2)), '{"name":"s","result":1}')]);
     if (to === 'forgotten') return;
     const result = to === 'done' && random.chance(0.3) ? claim : undefined;
     const delayMs = to === 'delayed' || (to === 'waiting' && random.chance(0.5)) ? 300 : 0;
-    // The data is unique, because checkSequenceNumbers takes two equal job records for one that was added twice.
+    // Sometimes reuse the finished job's id in the same transaction. The data is unique, because the checker
+    // (`checkSequenceNumbers`) would mistake two equal job records for one job that was added twice.
     const reenqueue =
       to === 'done' && random.chance(0.3)
         ? [op.enqueue(QUEUE, `${id} after ${claim}`, { id, attempts: 2 })]

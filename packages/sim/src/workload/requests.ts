@@ -1,4 +1,4 @@
-/** Helpers that all workload operations share, for sending requests and reading responses. */
+/** Helpers that the operations of the simulator's clients share, for sending requests and reading responses. */
 import {
   type Command,
   type CommandResult,
@@ -15,7 +15,7 @@ import type { Random } from '../run/random.js';
 import type { WorkloadClient, CallCallback } from './caller.js';
 import { bytes, bytesOf } from './keys.js';
 
-/** An operation of the plan that a client performs. */
+/** One operation of the run's plan (plan/plan.ts), with what a client needs to perform it. */
 export interface WorkloadTask extends PlannedOperation {
   readonly caller: WorkloadClient;
   /** Its index in the plan. */
@@ -27,10 +27,13 @@ export interface WorkloadTask extends PlannedOperation {
   readonly done: () => void;
 }
 
+/** The implementation of each kind of operation, by its name. */
 export type Performers = Record<string, (task: WorkloadTask) => void>;
 
 /**
- * Sends a mutation with the next sequence number of the client's session. Without a session, it is never sent twice.
+ * Sends a mutation so that it is applied at most once. `command` builds it from its `origin`: the client's session and
+ * the next sequence number. Without a session (session 0), the mutation is never sent twice. `accepts` lists the errors
+ * that are legitimate responses.
  */
 export function mutateOnce(
   caller: WorkloadClient,
@@ -51,8 +54,8 @@ export function keyed(key: string, command: Command): Command {
 }
 
 /**
- * Records an operation's invocation in the history. Returns a callback that records its completion and then calls
- * `end`.
+ * Records an operation's invocation in the history that is checked for linearizability. Returns a callback that records
+ * its completion and then calls `end`.
  */
 export function recorded(
   { caller, index, done }: WorkloadTask,
@@ -61,6 +64,7 @@ export function recorded(
 ): CallCallback {
   const ended = caller.history.begin(index, caller.id, invoked);
   return (outcome, response, sentMs) => {
+    // `ended()` returns the revision in the response.
     caller.guarantees.onRevisionSeen(ended(outcome === 'refused' ? 'failed' : outcome, response));
     end(outcome, response, sentMs);
   };

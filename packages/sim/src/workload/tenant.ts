@@ -1,8 +1,10 @@
 /**
- * The quota workload. A tenant is a token with a quota: it writes keys, journal entries and jobs until it is rejected,
- * and deletes some of them again. Tenants overwrite each other's keys while an admin changes their quotas and
- * permissions. The reference model (quota-model.ts) determines which writes must be rejected, and each token's usage
- * after each slot.
+ * The simulator's quota workload. A tenant is a client whose auth token has a quota on stored keys and bytes. It writes
+ * keys, queue jobs and entries of a journal (an append-only stream), runs into its quota, and deletes some data again.
+ * Tenants overwrite each other's keys while an admin changes their quotas and permissions.
+ *
+ * Nothing is checked here. The reference model (quota-model.ts) determines which writes must be rejected, and each
+ * token's usage after each log slot.
  */
 import { type Command, type Grant, NO_ORIGIN, op, tokenIdOf, type TxnOperation } from '@kvd/protocol';
 import type { Random } from '../run/random.js';
@@ -14,7 +16,7 @@ import { unconditional } from './transactions.js';
 const QUEUE = 'tenants';
 const QUEUE_PREFIX = `kvd/queue/${QUEUE}/`;
 const PREFIXES = ['own/', 'shared/', QUEUE_PREFIX, 'kvd/journal/tenants/'] as const;
-/** The errors that are legitimate responses to these commands. */
+/** The legitimate errors for these commands. KVD_LEVEL_TOO_LOW means that the cluster version is too old. */
 const EXPECTED_ERRORS = [
   'KVD_FORBIDDEN',
   'KVD_UNAUTHENTICATED',
@@ -27,11 +29,13 @@ const EXPECTED_ERRORS = [
 export function performTenant({ caller, index, random, ttlMs = 0, done }: WorkloadTask): void {
   // A tenant runs for a long time, so let the client start its next operation now.
   done();
+  // `origin` would be a session and sequence number. These commands use an idempotency key (`keyed()`) instead.
   const origin = NO_ORIGIN;
   const name = `tenant-${index}`;
   const token = tokenIdOf(name);
   let sent = 0;
 
+  // The token's permissions. It never expires (`endsMs: 0`) and has no request rate limit (`rate: 0`).
   const rights = { admin: false, grants: grantsOf(PREFIXES), endsMs: 0, rate: 0 };
   asAdmin({ type: 'token-create', origin, name, token, rights, quota: drawQuota(random) }, (outcome) => {
     if (outcome !== 'ok') return;
@@ -43,6 +47,7 @@ export function performTenant({ caller, index, random, ttlMs = 0, done }: Worklo
     );
   });
 
+  /** Sends `left` more commands, one at a time, and then sometimes revokes the token. */
   function step(lease: number, left: number): void {
     if (caller.isRetired) return;
     if (left === 0) {
@@ -71,12 +76,14 @@ function grantsOf(prefixes: readonly string[]): Grant[] {
   return prefixes.map((prefix) => ({ access: 'write', prefix: bytes(prefix) }));
 }
 
+/** In a quota, 0 means unlimited. */
 function drawQuota(random: Random) {
   return { maxKeys: random.pick([0, 2, 4, 8]), maxBytes: random.pick([0, 150, 400, 900]), rateBytes: 0 };
 }
 
 /** Generates a change of the quota or of the permissions: fewer prefixes, or only part of one. */
 function drawChange(random: Random, name: string): Command {
+  // Null leaves the token's expiry and rate limit unchanged.
   const [origin, limits] = [NO_ORIGIN, { endsMs: null, rate: null }];
   if (random.chance(0.5)) return { type: 'token-limit', origin, name, limits, quota: drawQuota(random) };
   const grants = grantsOf(random.sample([...PREFIXES, 'shared/1'], 4));
@@ -100,13 +107,16 @@ function drawWrite(random: Random, unique: string, lease: number): Command {
     () => ({ type: 'delete', origin, key: bytes(key) }),
     () => txn(op.put(key, value, { lease }), op.add('shared/sum', 995)),
     () => txn(op.deleteRange({ prefix: 'own/' }), op.put('shared/0', value)),
+    // Appends to the journal that has the same name as the queue.
     () => txn(op.append(QUEUE, value)),
     () => txn(op.enqueue(QUEUE, value, { id: job, delayMs: random.pick([0, 0, 300]) })),
+    // Registers a queue worker with concurrency (`room`) 2, so that jobs are dispatched.
     () => txn(op.put(`${QUEUE_PREFIX}worker/${lease.toString(16)}`, '{"room":2}', { lease })),
     () => txn(op.moveJob(QUEUE, job, random.pick(['done', 'failed', 'waiting']), { value })),
   ];
-  // The lease ends the schedule, which would otherwise keep the run from becoming idle.
   if (random.chance(0.95)) return random.pick(writes)();
+  // Rarely, create a schedule, which adds a job every 900 ms with the data in `scheduled/`. The schedule is attached to
+  // the lease, because it would otherwise keep the run from becoming idle.
   return txn(
     op.put(`${QUEUE_PREFIX}schedule/${unique}`, '{"everyMs":900}', { lease }),
     op.put(`${QUEUE_PREFIX}scheduled/${unique}`, JSON.stringify(value), { lease }),

@@ -2,6 +2,10 @@
  * The authorization workload, which runs through a token's lifecycle: an admin creates it, a guest uses it, and the
  * admin revokes it. Each step starts after the previous one was acknowledged, so that step must be in effect on every
  * replica, whichever is the leader.
+ *
+ * The steps, whose callbacks are defined below in reverse order, are: create the token and enable authentication; write
+ * a permitted key; fail to write a forbidden key; revoke the token during concurrent writes; fail to write; fail to
+ * read.
  */
 import { type Command, NO_ORIGIN, tokenIdOf } from '@kvd/protocol';
 import { safety } from '../checkers/violation.js';
@@ -18,7 +22,7 @@ export function performTokenLifecycle(task: WorkloadTask): void {
   const name = `guest-${index}`;
   const token = tokenIdOf(name);
   let sent = 0;
-  /** Sends a command as the admin, or with the guest's token. */
+  /** Sends a command with an idempotency key (`keyed()`): as the admin, or with the guest's token if `by` has it. */
   const send = (command: Command, end: CallCallback, by: { readonly token?: string } = {}): void =>
     caller.mutate(
       keyed(`${name}-${sent++}`, command),
@@ -46,6 +50,7 @@ export function performTokenLifecycle(task: WorkloadTask): void {
     };
 
   const grants = [{ access: 'write', prefix: bytes(PREFIX) }] as const;
+  // The token's permissions. It never expires (`endsMs: 0`) and has no rate limit (`rate: 0`).
   const rights = { admin: false, grants, endsMs: 0, rate: 0 };
   const create: Command = { type: 'token-create', origin: NO_ORIGIN, name, token, rights };
   const enable: Command = {
@@ -68,6 +73,7 @@ export function performTokenLifecycle(task: WorkloadTask): void {
    * the reference model checks whether they are authorized.
    */
   const revokeWhileUsed = (): void => {
+    // The writes and the revocation each call `ended()`, so the last of them takes `open` to -1.
     let open = CONCURRENT_WRITES;
     let next = done;
     const ended = (): void => {

@@ -1,6 +1,9 @@
 /**
- * Generates random transactions: a few compares and operations on a few keys. If one operation fails, none may take
- * effect.
+ * Generates random transactions for the simulator's clients: a few compares and operations on a few keys. As in etcd,
+ * the `success` branch runs if all compares hold, and otherwise the `failure` branch. `ranges` are compares on whole
+ * key ranges. Some operations are meant to fail, and then none of the transaction may take effect.
+ *
+ * The keys are `tx0` to `tx3`, and `tz00` to `tz19` for range deletions (keys.ts).
  */
 import { type Compare, op, type RangeCompare, type TxnCommand, type TxnOperation } from '@kvd/protocol';
 import { type Random, times } from '../run/random.js';
@@ -41,11 +44,14 @@ function drawBranch(random: Random): TxnOperation[] {
     const type = random.pick(['put', 'put', 'put', 'add', 'delete', 'nothing']);
     if (type === 'add') return op.add(key, random.integer(-3, 3));
     if (type === 'delete') return op.delete(key);
+    // `nothing` puts an empty value.
     if (type === 'nothing') return op.put(key, '');
+    // Lease 1 is not one that this client was granted, so such a put is likely to be rejected.
     const isLeased = random.chance(0.06);
     const value = random.pick(['1', '2', 'x']);
     return op.put(key, value, isLeased ? { lease: 1 } : { keepLease: value === 'x' });
   });
+  // This range is always empty.
   if (random.chance(0.15)) operations.push(op.deleteRange({ from: 'ty', to: 'tz' }));
   if (random.chance(0.4)) operations.push(op.get(txnKeyAt(random.integer(0, 3))));
   return operations;
@@ -62,7 +68,8 @@ function drawRanges(random: Random): RangeCompare[] {
 }
 
 /**
- * Sometimes adds many range deletions, often more than older members support, or puts some of the keys in those ranges.
+ * Sometimes adds many range deletions, often more than older cluster versions allow in one transaction. At other times,
+ * puts keys into those ranges, so that later deletions find something.
  */
 function withManyRanges(random: Random, parts: Required<TxnParts>): TxnParts {
   if (random.chance(0.6)) return parts;
@@ -80,6 +87,7 @@ function withManyRanges(random: Random, parts: Required<TxnParts>): TxnParts {
     bytesOf({ from: rangeKeyAt(keyIndex), to: rangeKeyAt(keyIndex + 1) }),
   );
   const deletions = keyRanges.map((keyRange) => op.deleteRange(keyRange));
+  // Each range holds at most one key, so "count < 2" always holds, and "count < 1" holds only if the range is empty.
   const number = random.chance(0.8) ? 2 : 1;
   const counted = keyRanges.map(
     (keyRange): RangeCompare => ({ ...keyRange, target: 'count', comparison: '<', number }),
@@ -93,8 +101,8 @@ function withManyRanges(random: Random, parts: Required<TxnParts>): TxnParts {
 }
 
 /**
- * Lets some transactions add entries to journals and jobs to queues, or delete all of them. `index` is the number of
- * the transaction: no two write the same value.
+ * Lets some transactions add jobs to queues and entries to journals (append-only streams), or delete everything under
+ * `kvd/`, where both are stored. `index` is the transaction's number, which makes its values unique.
  */
 function withEntries(random: Random, parts: TxnParts, index: number): TxnParts {
   if (random.chance(0.5)) return parts;
@@ -118,6 +126,7 @@ function drawEntry(random: Random, value: string): TxnOperation {
     attempts: random.integer(1, 5),
     backoffMs: 100,
     ...(name === 'a' && {
+      // `terms` are the optional job settings. Only the priority is used.
       terms: { startMs: 0, attemptTimeoutMs: 0, keepMs: 0, priority: random.pick([0, 0, 7]) },
     }),
   };

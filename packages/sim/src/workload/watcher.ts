@@ -1,8 +1,13 @@
 /**
- * A simulated watcher of a key range. It receives events from one replica until that replica dies or ends the watch, or
- * the watcher switches replicas, and then resumes from the same revision on another. Sometimes it reads slowly. It
- * checks everything against the reference model: it must receive all events of its range, in order and exactly once,
- * and each batch must carry the revision of the previous batch.
+ * A simulated client that watches a key range. It receives events from one replica until that replica dies or ends the
+ * watch, or until the watcher decides to switch. It then resumes on another replica where it left off. Sometimes it
+ * reads slowly.
+ *
+ * The watcher checks everything against the reference model, the simulator's own record of what each revision changed.
+ * It must receive all events of its range, in order and exactly once. Events arrive in batches, and each batch must
+ * name the revision of the previous batch. A batch with `more` set ends in the middle of a revision.
+ *
+ * The plan (the description of the run) creates watchers that last until the end. Clients also start short watches.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import {
@@ -68,8 +73,9 @@ export function startShortWatch(
 }
 
 export class SimWatcher {
-  /** The first revision that it has not received yet. 0 means that the first replica determines the start revision. */
+  /** The first revision not yet received completely. 0 until a watch from the current revision has been created. */
   next = 0;
+  /** Whether events are to include the key's previous value, like etcd's `prev_kv`. */
   private readonly withPrevious: boolean;
   private readonly switchIntervalMs: number;
   private readonly reconnectMs: number;
@@ -143,6 +149,7 @@ export class SimWatcher {
     const link = world.connections.watch(
       this.id,
       to ?? randomReplica,
+      // Whether the watcher reads more slowly than events are sent.
       random.chance(0.2),
       (frame) => {
         if (this.link !== link) return;
@@ -153,6 +160,7 @@ export class SimWatcher {
           },
         });
       },
+      // Called when the replica goes down.
       () => {
         if (this.link !== link) return;
         this.link = null;
@@ -186,6 +194,8 @@ export class SimWatcher {
       case 'events':
         return this.onEvents(message);
       case 'progress': {
+        // The replica claims to have sent everything through this revision. Any expected event beyond the `partial`
+        // ones already received was skipped.
         const missed = this.expected(message.revision)[this.partial];
         if (missed !== undefined)
           throw this.violation(
@@ -212,6 +222,7 @@ export class SimWatcher {
     if (!more && received.length < expected.length)
       throw this.violation(`missed ${expected[received.length]}`);
     if (more) {
+      // The events of the unfinished revision that earlier batches delivered.
       const before = revision > this.next ? 0 : this.partial;
       this.partial = before + events.filter((event) => revisionOf(event) === revision).length;
       this.next = revision;
@@ -241,7 +252,7 @@ export class SimWatcher {
     this.connectLater();
   }
 
-  /** The events that it must receive, from revision `next` through `through`. */
+  /** The events that the watcher must receive, as text, from revision `next` through `through`. */
   private expected(through: number): string[] {
     return this.world.reference.versions
       .events(this.range, this.next, through)

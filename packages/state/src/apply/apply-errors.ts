@@ -1,4 +1,8 @@
-/** Distinguishes bugs in apply from disk failures, and describes them for operators (APPLY-FAILURES, "Detection"). */
+/**
+ * Classifies an exception thrown while a log slot is applied to the state machine. A StoreError is a disk failure.
+ * Anything else is a bug, and becomes an ApplyError that tells operators which command triggered it, without revealing
+ * users' values (APPLY-FAILURES, "Detection").
+ */
 import type { Slot, Value } from '@kvd/paxos';
 import { commandSummary, decodeCommand, type JsonFields, INTERNAL_TOKEN, splitToken } from '@kvd/protocol';
 import { ApplyError, decodeBatch, type AuthState } from '@kvd/replica';
@@ -43,7 +47,9 @@ export function describeLoggedCommand(
   auth: Pick<AuthState, 'nameOf'>,
 ): JsonFields & { readonly type: string } {
   const { token, command } = splitToken(bytes);
+  // The client's free-text `reason` is left out, because it may contain user data.
   const { kind, reason: _freeText, ...summary } = commandSummary(command);
+  // INTERNAL_TOKEN marks a command that a replica issued itself.
   const name = token === INTERNAL_TOKEN ? '' : auth.nameOf(token);
   return {
     type: String(kind),
@@ -54,8 +60,9 @@ export function describeLoggedCommand(
 }
 
 /**
- * Lists the queues, schedules or leases that a leader-initiated command acts on (`tend-queues` fires queue timers).
- * That is where an operator has to remove the cause.
+ * Lists the queues, schedules or leases that a command proposed by the leader itself acts on, so that an operator knows
+ * which of them to repair or delete. `tend-queues` fires queue timers, and its `times` name the job schedules
+ * concerned.
  */
 function subjectsOfLeaderCommand(bytes: Uint8Array): JsonFields {
   const command = decodeCommand(bytes);
@@ -73,6 +80,7 @@ function withoutQuotedText(message: string): string {
   const start = message.slice(0, MESSAGE_LENGTH_MAX);
   const first = start.search(/["'`]/);
   if (first < 0) return start;
+  // Quotes may be nested or unbalanced, so drop everything from the first quotation mark to the last.
   const last = Math.max(...['"', "'", '`'].map((mark) => message.lastIndexOf(mark)));
   const rest = last > first ? message.slice(last + 1) : '';
   return `${start.slice(0, first)}"…"${rest}`.slice(0, MESSAGE_LENGTH_MAX);

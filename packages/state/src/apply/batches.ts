@@ -4,6 +4,8 @@
  * A logged command may be wrapped in envelopes, whose names are part of the wire format: `asked` adds the requesting
  * token, `keyed` an Idempotency-Key, `noted` the author and reason for the history, and `guarded` the preconditions
  * that etcd's API needs.
+ *
+ * The cluster version is the feature level that all members support. Each command requires some minimum version.
  */
 import {
   type Command,
@@ -28,6 +30,7 @@ export type DecodedCommand =
       readonly command: PlainCommand;
       /** The author's name, as claimed by the client. Empty if the client did not provide one. */
       readonly principal: string;
+      /** The client's reason for the change, to record in the history. Empty if it gave none. */
       readonly reason: string;
       /** The cluster version that the command requires. */
       readonly requiredVersion: number;
@@ -35,6 +38,7 @@ export type DecodedCommand =
   | {
       readonly type: 'keyed';
       readonly idempotencyKey: Uint8Array;
+      /** The inner command, still encoded. */
       readonly bytes: Uint8Array;
       readonly inner: DecodedCommand;
     }
@@ -44,8 +48,11 @@ export type PlainCommand = Exclude<Command, { type: 'keyed' | 'noted' | 'asked' 
 export type ErrorResult = Extract<CommandResult, { type: 'error' }>;
 
 export interface DecodedBatch {
+  /** The ballot of the leader that proposed the batch. */
   readonly ballot: LeaderBallot;
+  /** Cluster time when the batch was proposed: the replicated clock by which leases and sessions expire. */
   readonly clusterMs: number;
+  /** The leader's wall-clock time then. */
   readonly wallMs: number;
   readonly commands: readonly DecodedCommand[];
   /** For each command, the token that submitted it. */
@@ -150,7 +157,10 @@ export function errorResult(code: KvdError['code'], message: string): ErrorResul
   return { type: 'error', code, message };
 }
 
-/** Decodes one command, discarding the token that submitted it. */
+/**
+ * Decodes one command, discarding the token that submitted it. Only the recursive call passes `principal` and `reason`,
+ * from a `noted` envelope.
+ */
 export function decodeSlotCommand(bytes: Uint8Array, principal = '', reason = ''): DecodedCommand {
   try {
     const command = decodeLoggedCommand(bytes);

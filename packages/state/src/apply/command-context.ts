@@ -17,17 +17,17 @@ export const NO_IDEMPOTENCY_KEY = new Uint8Array(0);
 
 /** The context in which a command runs. */
 export interface CommandContext {
-  /** A number that identifies the slot and the command's index in its batch. */
+  /** Identifies the command in the log: slot * COMMANDS_PER_SLOT + its index in the slot's batch. */
   readonly position: number;
   /** The leader's wall-clock time when it proposed the batch. */
   readonly wallMs: number;
-  /** The key ranges that were prefetched for the slot. */
+  /** The on-disk keys of the ranges that the slot deletes or compares, read before apply began. */
   readonly ranges: PreparedRanges;
-  /** Totals that all commands of the slot share. */
+  /** Counts the keys that the slot's range deletions have deleted so far. All commands of the slot share it. */
   readonly slotTally: SlotTally;
   /**
-   * The target of a point-in-time restore, at which a command that creates several revisions must stop. Infinity on a
-   * replica.
+   * During a point-in-time restore, the revision to restore: a command that creates several revisions must stop there.
+   * Infinity on a running replica.
    */
   readonly lastRevision: number;
   /** Empty if the request had none. */
@@ -37,7 +37,7 @@ export interface CommandContext {
   readonly isAdmin: boolean;
   /** The token whose quota is charged for the keys written, or null if there is none. */
   readonly chargedPrincipal: Principal | null;
-  /** The owner of the requesting token, used to decide whether it may acquire more resources. */
+  /** Who will own the sessions, leases and journals that the command creates, for the limits on those. */
   readonly quotaOwner: QuotaOwner;
   /** The author to record in the history: the token's name, or else the name that the client claims. */
   readonly author: string;
@@ -45,7 +45,10 @@ export interface CommandContext {
   readonly reason: string;
 }
 
-/** Returns the history note for a revision that a client's command creates. */
+/**
+ * Returns the history note for a revision that a client's command creates. `origin` is the command's session and
+ * sequence number. If the command names no author, the name with which the session was opened is used.
+ */
 export function clientNote(
   model: StateModel,
   origin: Origin,
@@ -63,7 +66,10 @@ export function clientNote(
   };
 }
 
-/** Returns the history note for a revision that no client requested. `reason` is replicated, and must never change. */
+/**
+ * Returns the history note for a revision that no client requested, such as a lease expiry. `reason` becomes part of
+ * the replicated state, so all releases must pass the same text.
+ */
 export function systemNote(model: StateModel, { wallMs }: CommandContext, reason: string): RevisionNote {
   return {
     wallMs,

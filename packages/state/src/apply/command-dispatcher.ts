@@ -1,4 +1,11 @@
-/** Routes each command to the feature that implements it. Add a new command here. */
+/**
+ * Routes each command of the replicated log to the feature that implements it. slot-applier.ts calls `run()`. Add a new
+ * command here.
+ *
+ * A client's mutation passes through `ExactlyOnce` if it has an idempotency key (a `keyed` command), or a session and
+ * sequence number (its `origin`). `ExactlyOnce` returns the stored result for a retry, and otherwise calls back into
+ * `run()` or `mutate()`.
+ */
 import type { CommandResult } from '@kvd/protocol';
 import { applyAuthCommand, revokeToken } from '../auth/apply-auth.js';
 import { compact, setRetention } from '../history/apply-history.js';
@@ -29,6 +36,7 @@ export class CommandDispatcher {
       nowMs: () => model.clusterMs,
       run: (decoded, context) => this.run(decoded, context),
       mutate: (command, context, session) => this.mutate(command, context, session),
+      // Only for `kvctl recover`, which can skip commands. `position` encodes a slot and an index in its batch.
       isSkipped: (position) =>
         options.isSkipped?.(Math.floor(position / COMMANDS_PER_SLOT), position % COMMANDS_PER_SLOT) ?? false,
     });
@@ -51,12 +59,14 @@ export class CommandDispatcher {
         const author = context.tokenName || decoded.principal;
         return this.runPlain(
           decoded.command,
+          // Avoid copying the context when there is neither an author nor a reason.
           author + reason === '' ? context : { ...context, author, reason },
         );
       }
     }
   }
 
+  /** Runs a command whose idempotency key, author and reason have been unwrapped. */
   runPlain(command: PlainCommand, context: CommandContext): CommandResult {
     switch (command.type) {
       case 'open-session':
@@ -77,11 +87,13 @@ export class CommandDispatcher {
       case 'compact':
       case 'compact-programs':
         return compact(this.model, command);
+      // A client asks whether an earlier mutation was applied, by sequence number or by idempotency key.
       case 'outcome':
         return this.exactlyOnce.outcome(command.session, command.sequence, context);
       case 'keyed-outcome':
         return this.exactlyOnce.keyedOutcome(command.idempotencyKey, context);
       default:
+        // Session 0 means no session, so there is no sequence number to deduplicate by.
         return command.origin.session === 0
           ? this.mutate(command, context, null)
           : this.exactlyOnce.mutateOnce(command, context);
@@ -91,7 +103,8 @@ export class CommandDispatcher {
   /** Runs a mutation that is not a retry: exactly-once.ts has found no stored result for it. */
   mutate(command: Mutation, context: CommandContext, session: Session | null): CommandResult {
     const { model } = this;
-    // Checked after the stored results, so that a retry always gets its original response.
+    // A slot may delete or compare only so many ranges; `refused` holds the excess. This is checked only after the
+    // lookup of stored results, so that a retry always gets its original response.
     if (rangeGroupsOf(command).some((group) => group.some((range) => context.ranges.refused.has(range))))
       return errorResult('KVD_OVERLOADED', 'too many ranges are deleted or compared at once');
     switch (command.type) {
@@ -115,7 +128,7 @@ export class CommandDispatcher {
         );
       case 'set-retention':
         return setRetention(model, command);
-      // Sets a journal's retention policy.
+      // Sets the retention policy of a journal (an append-only stream).
       case 'keep-journal':
         return setJournalRetention(model, command, context);
       case 'token-create':
@@ -153,12 +166,14 @@ export class CommandDispatcher {
         'KVD_COMPACTED',
         `the history is compacted through revision ${model.compactRevision}`,
       );
+    // The auth revision starts at 1, and increases with each change of users or roles.
     if (authRevision > 0 && authRevision !== 1 + model.auth.changeCount)
       return errorResult('KVD_CONDITION_FALSE', 'users or roles have changed since they were read');
     const result =
       command.type === 'compact'
         ? compact(model, command)
         : this.mutate({ ...command, origin }, context, session);
+    // etcd's responses always carry a revision, so add one to the results that lack it.
     if (result.type !== 'done' && result.type !== 'lease') return result;
     return { type: 'applied', revision: model.revision, lease: result.type === 'lease' ? result.lease : 0 };
   }

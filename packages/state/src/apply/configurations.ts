@@ -1,11 +1,17 @@
 /**
- * The membership configurations that a state retains (S9): the one in effect for the next slot, and all later ones.
+ * Maintains the list of membership configurations that the state machine stores: the one in effect for the next slot,
+ * and all later ones. The state must keep them because the log slots that chose them may be truncated (safety rule S9
+ * in PROTOCOL.md).
  *
- * A configuration chosen in slot s takes effect at slot s + alpha. Rule numbers such as S9 refer to PROTOCOL.md.
+ * A configuration chosen in slot s takes effect at slot s + alpha, as in Lamport's Multi-Paxos. Each configuration also
+ * sets the cluster version: the feature level that all members support.
  */
 import { type Configuration, type ConfigurationAt, clusterVersionOf, type Slot } from '@kvd/paxos';
 
-/** Adds the configuration chosen in `slot`. One that does not replace the latest is a no-op (S11). */
+/**
+ * Adds the configuration chosen in `slot`. Its `replaces` is the slot of the configuration that it was derived from. If
+ * that is no longer the latest one, the change is a no-op (safety rule S11: the voters of a slot are known in advance).
+ */
 export function addConfiguration(
   list: readonly ConfigurationAt[],
   slot: Slot,

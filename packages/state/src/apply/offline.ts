@@ -1,4 +1,10 @@
-/** Applies slots to a state outside a running replica: during a recovery, and when an archive is replayed. */
+/**
+ * Applies log slots to a state machine outside a running replica: during a recovery, and when a log archive is
+ * replayed.
+ *
+ * Applied changes stay in memory ("dirty") until a flush. A flush first freezes the changes, and then writes the frozen
+ * set to disk while new changes accumulate separately.
+ */
 import type { Slot, Value } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
 import { asPromise } from '@kvd/storage';
@@ -39,6 +45,7 @@ export class BackgroundFlush {
    */
   async onApplied(keys: number, bytes: number): Promise<void> {
     const { state } = this;
+    // While a flush is running, allow twice as many dirty keys before blocking on it.
     const thresholdFactor = this.#isBusy ? 2 : 1;
     if (state.dirtyKeys >= thresholdFactor * keys || state.dirtyBytes >= bytes) {
       await this.#writing;
@@ -50,7 +57,7 @@ export class BackgroundFlush {
       // The error is thrown where the promise is awaited.
       this.#writing.catch(() => undefined);
     } else if (this.#isBusy && (this.#entries += 1) % ENTRIES_PER_TURN === 0) {
-      // The pages of a flush are generated in separate event loop turns.
+      // A flush prepares its writes over several event loop turns, so it progresses only if we yield.
       await new Promise((resolve) => setImmediate(resolve));
     }
   }

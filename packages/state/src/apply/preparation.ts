@@ -1,6 +1,9 @@
 /**
  * Prefetches what a slot needs from disk before it is applied, because apply must not block on I/O: the ranges that are
  * deleted or compared, and the keys of leases that are revoked or expire.
+ *
+ * For each slot, the caller invokes `prepare()`, waits for it if necessary, and passes the result of `take()` to apply.
+ * `prefetch()` is an optimization that reads a command's ranges even earlier, before the command is proposed.
  */
 import type { Value } from '@kvd/paxos';
 import { type CommandResult, splitToken } from '@kvd/protocol';
@@ -57,17 +60,21 @@ export class SlotPreparer {
     const prepared: PreparedSlot = { value, batch, ranges: NO_RANGES };
     this.prepared = prepared;
     const clusterVersion = model.clusterVersionAt(model.appliedThrough + 1);
-    // A command above the slot's cluster version is a no-op. Members on that version cannot decode its ranges, so no
-    // replica counts them.
+    // A command that needs a newer cluster version (feature level) than the slot's is a no-op. Older members cannot
+    // even decode its ranges, so no replica may count them toward the limit below.
     const supported = batch.commands.filter((_, index) => requiredVersionAt(batch, index) <= clusterVersion);
     const groups = supported.map(plainCommandOf).flatMap(rangeGroupsOf);
     const all = groups.flat();
+    // Only leases with many keys are prefetched. Apply looks up the keys of smaller leases individually.
     const endingLeases = largeLeasesOf(batch, model.leases, model.keySpace.bulkDeleteKeysMin);
     if (all.length === 0 && endingLeases.length === 0) return true;
     const rangesMax = rangesPerSlotMax(clusterVersion);
     const ranges = all.slice(0, rangesMax);
+    // Apply rejects the commands whose ranges exceed the slot's limit.
     const refused = new Set(all.slice(rangesMax));
+    // An upper bound on the keys that the batch itself can add to or remove from these ranges.
     const changes = changesMax(batch, ranges, model.leases);
+    // Reuse what `prefetch()` has already read.
     const prefetched = this.prefetcher.take(ranges, changes);
     prepared.ranges = { ...NO_RANGES, disk: prefetched, refused };
     const missing = groups
@@ -76,6 +83,7 @@ export class SlotPreparer {
     if (missing.length === 0 && endingLeases.length === 0) return true;
     function* load(): Coroutine {
       try {
+        // The changes that are still only in memory, newest first. They take precedence over the disk.
         const layers = model.keySpace.writeBack.layers();
         const disk = new Map([...prefetched, ...(yield* loadRanges(model, layers, missing, changes))]);
         prepared.ranges = { disk, refused, leases: yield* loadLeasedKeys(model, layers, endingLeases) };
@@ -106,6 +114,7 @@ export class SlotPreparer {
     const { model } = commands;
     const decoded = decodeSlotCommand(command);
     const owner = model.auth.ownerOf(splitToken(command).token);
+    // The result of a retry does not depend on any keys, so nothing has to be read.
     if (commands.exactlyOnce.hasFixedResult(decoded, owner)) return model.store.defer(() => done(null));
     this.prefetcher.read(model, rangeGroupsOf(plainCommandOf(decoded)), (error, disk) => {
       try {

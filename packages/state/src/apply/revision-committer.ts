@@ -1,6 +1,11 @@
 /**
- * Commits the changes of a command as one revision. If they touch a queue, the job dispatcher adds the changes that
- * follow from them to the same revision.
+ * Commits the key changes of a command as one revision.
+ *
+ * Job queues are stored as ordinary keys under `kvd/queue/`. If a command changes such keys, the job dispatcher adds
+ * the consequences to the same revision. For example, adding a job may also assign it to an idle worker.
+ *
+ * A change is either a `KeyRecordChange`, for one key, or a `DeleteSet`, a bulk deletion of many keys. `note` is the
+ * revision's metadata: author, time and reason.
  */
 import {
   type CommandResult,
@@ -23,6 +28,7 @@ export class RevisionCommitter {
     this.jobDispatcher = new JobDispatcher(model.keySpace, model.journals, model.queues);
   }
 
+  /** `triggers` gives the job dispatcher further reasons to act, such as queue timers that have fired. */
   commit(
     changes: readonly (KeyRecordChange | DeleteSet)[],
     note: RevisionNote,
@@ -73,10 +79,13 @@ export class RevisionCommitter {
     const bulkDeletesJobs = changes.some(
       (change) => change instanceof DeleteSet && containsQueueKeys(change),
     );
+    // `isStrict` is true from cluster version STRICT_QUEUES_VERSION on. Older clusters never dispatch jobs in a
+    // revision with a bulk deletion, and all replicas must behave alike.
     if (this.model.queues.isStrict && !bulkDeletesJobs) {
       const completed = this.withQueueChanges(changes.filter(isSingleKeyChange), note, triggers);
       return this.model.keySpace.commitLarge(inOriginalOrder(changes, completed), note);
     }
+    // Only update the in-memory queue indexes, without dispatching.
     for (const change of changes)
       if (change instanceof DeleteSet) this.model.queues.updateForBulkDeletion(change);
       else this.model.queues.update(change.key, change.after);
@@ -95,6 +104,7 @@ export class RevisionCommitter {
         { clusterMs: this.model.clusterMs, wallMs },
         triggers,
       );
+    // In clusters older than JOBS_VERSION, the state machine dispatches no jobs. Only update the in-memory indexes.
     for (const { key, after } of changes) this.model.queues.update(key, after);
     return changes;
   }
@@ -105,8 +115,8 @@ function isSingleKeyChange(change: KeyRecordChange | DeleteSet): change is KeyRe
 }
 
 /**
- * Returns `changes` with the single-key changes replaced by those in `completed`. Changes that appear only in `completed`
- * come last.
+ * Returns `changes` with each single-key change replaced by the change of the same key in `completed` (the job
+ * dispatcher's output), or dropped if there is none. Changes that appear only in `completed` come last.
  */
 function inOriginalOrder(
   changes: readonly (KeyRecordChange | DeleteSet)[],

@@ -4,6 +4,10 @@
  *
  * Rule: the outcome depends only on the log. Apply has no clock other than the times in the batch, reads nothing but
  *   the state, and never writes to disk. (S6)
+ *
+ * S6 is the safety rule in PROTOCOL.md that slots are applied in order, without gaps, once. Cluster time is a clock
+ * that the leader advances through the log. The cluster version is the feature level that all members support, and the
+ * `…_VERSION` constants are the versions that introduced each feature.
  */
 import type { Slot, Value } from '@kvd/paxos';
 import {
@@ -56,17 +60,21 @@ export class SlotApplier {
     if (value.type === 'configuration') {
       model.configurations = addConfiguration(model.configurations, slot, value.configuration);
     }
+    // Journals (append-only streams) need the cluster id and the slot to number their entries.
     model.journals.beginSlot(model.configurations.at(-1)?.configuration.clusterId ?? '', slot);
     const batch = this.isSuperseded(decoded.ballot) ? NO_BATCH : decoded;
+    // Counter 0 means that the slot has no batch, or a superseded one.
     if (batch.ballot.counter > 0) model.leader = batch.ballot;
     this.advanceClock(batch.clusterMs);
     model.slotClusterVersion = model.clusterVersionAt(slot);
     model.queues.setClusterVersion(model.slotClusterVersion, model.keySpace);
+    // Older tokens expire by the wall clock. From this cluster version on, all expire by cluster time.
     if (model.slotClusterVersion >= TOKEN_IDENTITY_VERSION && batch.wallMs > 0)
       model.auth.convertExpiryToClusterTime(batch.wallMs);
 
     const results = this.runCommands(slot, batch, ranges, lastRevision);
 
+    // Store the quota usage that the commands changed, and sample the size of the history for its retention limit.
     model.auth.accounts.writeChanged();
     for (const meter of Object.values(model.keySpace.meters)) meter.mark(model.clusterMs);
     model.appliedThrough = slot;
@@ -87,9 +95,11 @@ export class SlotApplier {
     const slotTally = { deleted: 0 };
     const results = batch.commands.map((command, index) => {
       this.commandIndex = index;
+      // Only a point-in-time restore sets `lastRevision`.
       if (model.revision >= lastRevision) return DONE;
       if (requiredVersionAt(batch, index) > clusterVersion) return CLUSTER_VERSION_TOO_LOW;
       const token = batch.tokens[index] ?? NO_TOKEN;
+      // The identity and permissions of the auth token that submitted the command. Null if there is none.
       const principal = model.auth.principalOf(token, wallMs);
       const refusal = model.permissionChecker.authorizeCommand(command, principal, clusterVersion);
       if (refusal !== null) return errorResult(refusal.code, refusal.message);
@@ -103,6 +113,7 @@ export class SlotApplier {
         idempotencyKey: NO_IDEMPOTENCY_KEY,
         tokenName: principal?.name ?? '',
         isAdmin: principal?.admin ?? false,
+        // INTERNAL_TOKEN marks commands that a replica issued itself. They are charged to no quota.
         chargedPrincipal: clusterVersion >= QUOTAS_VERSION && token !== INTERNAL_TOKEN ? principal : null,
         quotaOwner: { owner: principal?.owner ?? '', isReplica: token === INTERNAL_TOKEN, clusterVersion },
         author: principal?.name ?? '',
@@ -140,8 +151,8 @@ export class SlotApplier {
   }
 
   /**
-   * Extends the running hash, a hash chain over all slots that replicas compare to detect divergence (S12). It covers
-   * every effect of the slot, because it includes the content hash.
+   * Extends the running hash, a hash chain over all slots that replicas compare to detect divergence (safety rule S12:
+   * equal logs, equal states). It covers every effect of the slot, because it includes the hash of all keys and tables.
    */
   updateRunningHash(slot: Slot): void {
     const { model } = this;
@@ -152,7 +163,7 @@ export class SlotApplier {
     for (const value of [slot, revision, clusterMs, content.a, content.b, latest])
       model.runningHash.mix(value);
     for (const value of [compactRevision, keepRevisions, keepMs]) model.runningHash.mix(value);
-    // Below SYSTEM_HISTORY_VERSION this is always 0, and members on a lower cluster version do not have it.
+    // In clusters older than SYSTEM_HISTORY_VERSION this is always 0. Older releases do not hash it, so 0 is left out.
     if (model.systemCompactRevision > 0) model.runningHash.mix(model.systemCompactRevision);
   }
 }

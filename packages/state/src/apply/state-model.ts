@@ -1,6 +1,10 @@
 /**
  * The replicated state as it is held in memory: the keyspace, the tables, the queue indexes and the position in the
  * log. slot-applier.ts changes it, the read requests of each feature query it, and kv-state.ts flushes it.
+ *
+ * The tables hold what is not a key: sessions, idempotency keys, leases, auth data and journals (append-only streams).
+ * The system keyspace is the keys below `kvd/`, such as jobs and locks; its history is compacted separately from that
+ * of other keys. The cluster version is the feature level that all members support.
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import {
@@ -31,10 +35,10 @@ import type { SessionTable } from '../session/session-table.js';
 import { clusterVersionAt } from './configurations.js';
 
 export class StateModel {
-  /** The key prefix under which this state is stored. Each snapshot install uses a new one (state-records.ts). */
+  /** The number that prefixes this state's keys on disk. Each installed snapshot gets a new one (state-records.ts). */
   readonly generation: number;
   readonly keySpace: KeySpace;
-  /** Where earlier versions are stored on disk. */
+  /** Locates the superseded versions of keys on disk, for reads at past revisions. */
   readonly spans: VersionSpans;
   readonly compactedRevision = new CompactedRevision();
   readonly sessions: SessionTable;
@@ -45,11 +49,14 @@ export class StateModel {
   readonly queues: QueueTable;
   readonly permissionChecker: PermissionChecker;
   appliedThrough: Slot;
+  /** Cluster time: the replicated clock, advanced by the leader, by which leases and sessions expire. */
   clusterMs: ClusterMs;
   compactRevision: Revision;
   /** The compact revision of the system keyspace. It applies if it is higher than `compactRevision`. */
   systemCompactRevision: Revision;
+  /** How much history to keep. */
   retention: Retention;
+  /** The membership configuration in effect for the next slot, and all later ones. */
   configurations: readonly ConfigurationAt[];
   /** The highest ballot of any applied batch. */
   leader: LeaderBallot;
@@ -80,6 +87,7 @@ export class StateModel {
     this.keySpace = new KeySpace(store, head, leases, auth.accounts, options);
     this.queues = queues;
     this.spans = new VersionSpans(options.spanRevisions, options.versionLayout);
+    // The stored content hash covers keys and tables. Subtracting the tables leaves the hash of the keys alone.
     for (const { hash } of tables.all) this.keySpace.hash.subtract(hash);
     this.appliedThrough = head.appliedThrough;
     this.clusterMs = head.clusterMs;
@@ -117,8 +125,9 @@ export class StateModel {
   }
 
   /**
-   * Runs a read as of a revision. If the revision is compacted during the read, that error replaces any other, since it
-   * explains them.
+   * Runs a read as of a revision. If the revision is compacted during the read, KVD_COMPACTED replaces the read's
+   * result or error, because the compaction may have deleted records that the read needed.
+   *
    * @throws as checkRevision()
    */
   *asOf<T>(revision: Revision, range: KeyStringRange, read: Coroutine<T>): Coroutine<T> {
@@ -149,8 +158,8 @@ export class StateModel {
     const { generation, appliedThrough, revision, clusterMs, configurations, compactRevision, retention } =
       this;
     const { user, system } = this.keySpace.meters;
-    // Members on a lower cluster version would not understand the marks (samples of the history size,
-    // history-meter.ts).
+    // Marks are samples of the history's size (history-meter.ts). Releases older than SYSTEM_HISTORY_VERSION would not
+    // understand them.
     const hasMarks = this.clusterVersionAt(appliedThrough + 1) >= SYSTEM_HISTORY_VERSION;
     const marks = {
       user: hasMarks ? [...user.marks] : [],
