@@ -1,7 +1,11 @@
 /**
- * The invariant checker for watches that start at the current revision. Such a watch must start after every revision
- * that any replica had reported when the watch was requested, and before every change that arrived later at the same
- * replica. A client therefore receives events for its subsequent writes, and none for what it had already seen.
+ * The simulator's invariant checker for watches that start at the current revision. It enforces two bounds:
+ *
+ * 1. The watch starts after every revision that any replica had reported when the watch was requested. The client
+ * therefore gets no events for what it has already seen.
+ *
+ * 2. The watch starts before every write (change) that arrived later at the same replica. The client therefore gets
+ * events for its subsequent writes.
  */
 import { type CommandResult, type Revision, createdRevisionOf } from '@kvd/protocol';
 import { crc32 } from 'node:zlib';
@@ -32,7 +36,8 @@ interface CommandArrival {
 interface ReplicaArrivals {
   readonly replicaId: number;
   /**
-   * True if a retried change arrived, which may have been applied long before. Watches start before such a change, too.
+   * True if a retried write arrived here. Its first attempt may have been applied long before, and a replica starts a
+   * watch before such a write, too. Bound 1 is then not checked.
    */
   hasRetries: boolean;
   readonly starts: WatchStart[];
@@ -42,10 +47,10 @@ interface ReplicaArrivals {
 export class WatchStartChecker {
   /** The highest revision that any replica has reported. */
   private latest: Revision = 0;
-  /** Assigns sequence numbers to incoming requests. */
+  /** The next `arrivalIndex`. Commands and watches at all replicas share this counter. */
   private count = 0;
   private readonly byReplica = new Map<number, ReplicaArrivals>();
-  /** The commands received, by checksum. */
+  /** The commands received, by checksum. A checksum that is seen twice means a retry. */
   private readonly commands = new Map<number, CommandArrival>();
 
   onRevisionReported(revision: Revision): void {
@@ -62,7 +67,8 @@ export class WatchStartChecker {
     arrival.at.add(arrivals);
     return (result) => {
       const revision = createdRevisionOf(result);
-      // If the same command was also sent to another replica, that replica may have applied it long before.
+      // Revision 0 means that the command changed nothing. If the same command was also sent to another replica, that
+      // replica may have applied it long before.
       if (revision === 0 || arrival.at.size > 1) return;
       const { arrivalIndex } = arrival;
       arrivals.changes.push({ arrivalIndex, revision });

@@ -1,6 +1,8 @@
 /**
- * The kvd-sim command: runs seeds, shows progress, and shrinks and prints failures. Results go to stdout, everything
- * else to stderr.
+ * The kvd-sim command, which runs deterministic simulations of a cluster. A seed determines a plan: the cluster, the
+ * faults and the client operations of one run. The command runs one seed or many. It shrinks a failing run, by removing
+ * the faults and operations that the failure does not need, and prints a command line that replays it. Results go to
+ * stdout, everything else to stderr.
  */
 import { writeFile } from 'node:fs/promises';
 import { runSeeds, type SeedResult } from './seed-runner.js';
@@ -22,7 +24,8 @@ type Run = typeof simulate;
 const REPORTED_FAILURES_MAX = 5;
 
 /**
- * Receives the exit status so far whenever a violation is found, before it is printed: printing may end the process.
+ * Receives the exit status so far whenever a violation is found. It is called before the violation is printed, because
+ * printing to a closed pipe ends the process (cli.ts).
  */
 type StatusListener = (status: number) => void;
 
@@ -85,6 +88,7 @@ async function runMany(options: SimOptions, onStatus: StatusListener): Promise<n
       const { kind, rule, message } = result.violation;
       print(`seed ${result.seed}: ${kind}, ${rule}: ${message}`);
     }
+    // Keep running the remaining seeds.
     return true;
   });
   progress.end();
@@ -102,7 +106,11 @@ async function runMany(options: SimOptions, onStatus: StatusListener): Promise<n
   return failed.length > 0 ? EXIT.liveness : EXIT.ok;
 }
 
-/** @throws Error when the file cannot be written */
+/**
+ * Writes the run's trace as JSON Lines, for playback in the web console.
+ *
+ * @throws Error when the file cannot be written
+ */
 async function writeRecording(file: string, { recording = [] }: RunOutcome): Promise<void> {
   await writeFile(file, recording.map((line) => `${JSON.stringify(line)}\n`).join(''));
 }

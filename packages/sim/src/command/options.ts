@@ -1,4 +1,7 @@
-/** Parses the command line of kvd-sim. Unknown options are errors. */
+/**
+ * Parses the command line of kvd-sim, the deterministic cluster simulator. `USAGE` describes the options. Unknown
+ * options are errors.
+ */
 import { parseArgs } from 'node:util';
 import { SCENARIOS, scenarioNamed } from '../scenarios/index.js';
 import { times } from '../run/random.js';
@@ -8,6 +11,7 @@ export interface SimOptions {
   /** The first seed, and the number of seeds. */
   readonly seed: number;
   readonly seeds: number;
+  /** For `replicas` and `scenario`, null means that the seed decides. */
   readonly replicas: number | null;
   readonly scenario: string | null;
   readonly jobs: number;
@@ -15,6 +19,7 @@ export interface SimOptions {
   /** The file to which to write the trace for playback in the console, or null for none. */
   readonly traceFile: string | null;
   readonly shrink: boolean;
+  /** The indices given with --faults and --operations. A null list keeps all. */
   readonly selection: PlanSelection;
   readonly list: boolean;
   readonly help: boolean;
@@ -140,8 +145,9 @@ function indices(name: string, text: string | undefined): number[] | null {
   });
 }
 
-/** Formats a list of numbers in the syntax that `indices` parses. */
+/** Formats ascending numbers in the syntax that `indices` parses: [0, 3, 4, 5] becomes `0,3-5`. */
 export function formatIndices(list: readonly number[]): string {
+  // The first and the last number of each run of consecutive numbers.
   const firsts = list.filter((number) => !list.includes(number - 1));
   const lasts = list.filter((number) => !list.includes(number + 1));
   return firsts.map((first, i) => (first === lasts[i] ? first : `${first}-${lasts[i]}`)).join(',') || 'none';

@@ -60,6 +60,7 @@ async function runShard(
   }
 }
 
+// This file is also the entry point of the worker threads.
 if (parentPort !== null) {
   await runShard(workerData as SeedShard, (result) => {
     parentPort?.postMessage(result);

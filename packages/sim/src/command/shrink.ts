@@ -23,6 +23,7 @@ export async function shrink(
   let selection = { faults: [...plan.faults.keys()], operations: [...plan.operations.keys()] };
   let outcome = failed;
   let runs = 0;
+  // Faults get a second pass, because fewer of them may be needed once operations have been removed.
   for (const list of ['faults', 'operations', 'faults'] as const) {
     for (let size = selection[list].length; size >= 1; size = Math.floor(size / 2)) {
       for (let from = 0; from < selection[list].length && runs < runsMax; runs++) {

@@ -1,11 +1,16 @@
 /**
- * The fault budget for disk loss: decides whether a disk can be destroyed now without permanent data loss. It considers
- * the disks of all machines and is exactly as strict as kvd's guarantee: every configuration that is or may come into
- * force survives the loss of its stated number of disks. A lost disk counts against the budget until its replica has
- * been readmitted and that membership change is complete (MEMBERSHIP.md).
+ * Decides whether the simulator may destroy a machine's disk now, without causing data loss that kvd does not promise
+ * to survive. The fault injector asks before it wipes or damages a disk.
  *
- * A configuration is a set of members. An incarnation identifies one data directory, so a replica that loses its disk
- * returns as a new incarnation.
+ * Each configuration (set of members) tolerates the loss of a certain number of its voting members' disks. A loss is
+ * allowed only if that limit holds for every configuration that is in force or may come into force.
+ *
+ * An incarnation identifies one data directory, so a replica that loses its disk returns as a new incarnation. The lost
+ * disk counts against the budget until the replica has been readmitted, which means that a completed membership change
+ * lists the new incarnation (MEMBERSHIP.md).
+ *
+ * `world.protocol` is the invariant checker that sees every disk write. Its `chain` lists the chosen configurations.
+ * `foundingHosts` are the machines of the initial members.
  */
 import type { Configuration, Member } from '@kvd/paxos';
 import { quorumsOf, votingMembers } from '../checkers/configurations.js';
@@ -14,7 +19,7 @@ import type { SimCluster } from '../run/cluster.js';
 
 /** The parts of the simulated world that the budget uses. */
 interface BudgetedWorld extends SimCluster {
-  /** Returns the configurations that may soon follow the latest one. */
+  /** The simulated administrator. Returns the configurations that its membership requests may soon produce. */
   readonly operator: { possibleConfigurations(latest: Configuration): Configuration[] };
 }
 
@@ -24,7 +29,7 @@ export class DiskBudget {
 
   constructor(private readonly world: BudgetedWorld) {}
 
-  /** Charges this machine's disk to the budget if it may be wiped or damaged. Otherwise returns false. */
+  /** Like allows(), but also records the time of the loss if it is allowed. */
   tryCharge(host: Host): boolean {
     if (!this.allows(host)) return false;
     this.lastLossMs = this.world.clock.nowMs;
@@ -35,6 +40,7 @@ export class DiskBudget {
   allows(host: Host): boolean {
     const { protocol, isUnrecoverable } = this.world;
     if (!this.survivesBootstrapLoss(host)) return false;
+    // Some scenarios deliberately lose more disks than the membership tolerates.
     if (isUnrecoverable) return true;
     const wouldBeLost = (member: Member): boolean =>
       !this.isIntact(member) || member.incarnation === host.identity?.incarnation;
@@ -49,8 +55,8 @@ export class DiskBudget {
   }
 
   /**
-   * True if this incarnation's disk exists and is intact. The disk of a duplicate incarnation exists only temporarily,
-   * so it does not count.
+   * True if this member's disk exists and is intact. A fault can start a second, temporary machine with the same
+   * replica id. Such a machine is not in `hosts`, so its disk does not count.
    */
   isIntact({ replicaId, incarnation }: Member): boolean {
     return this.world.hosts.some(
@@ -59,9 +65,9 @@ export class DiskBudget {
   }
 
   /**
-   * True if another founding member has a record that the cluster exists. Founding members with empty disks would
-   * bootstrap a new cluster, so without such a member the machine must be started in join mode, as an operator would
-   * start it (docs/MEMBERS.md).
+   * True if an initial member other than `host` has a record that the cluster exists. If none has, initial members with
+   * empty disks would bootstrap a new cluster. The caller must then start `host` in join mode, as an operator would
+   * (docs/MEMBERS.md).
    */
   isClusterKnownElsewhere(host: Host): boolean {
     const { protocol, foundingHosts } = this.world;
@@ -75,7 +81,10 @@ export class DiskBudget {
     );
   }
 
-  /** The configurations that may replace the latest one before it can be prevented. */
+  /**
+   * The configurations that may still become the next one, whatever the simulator does now: those already proposed,
+   * those that the operator's requests may produce, and those that follow from promoting their learners.
+   */
   private possibleConfigurations(): Configuration[] {
     const { protocol, operator, machines } = this.world;
     const { latest } = protocol.chain;
@@ -90,13 +99,15 @@ export class DiskBudget {
   }
 
   /**
-   * True if the founding configuration survives the loss of this disk. Bootstrapping requires all founding members, and
-   * no write is acknowledged before it completes (S11), so every other founding member must have the configuration on
-   * disk. Having it in memory is not enough, because a power failure may occur at the same time.
+   * True if the initial configuration survives the loss of this disk. Bootstrapping requires all initial members, and
+   * no write is acknowledged before it completes (safety rule S11 of PROTOCOL.md: a slot's voters are known before
+   * anything is proposed in it). So every other initial member must have the configuration on disk. Having it in memory
+   * is not enough, because a power failure may occur at the same time.
    */
   private survivesBootstrapLoss(host: Host): boolean {
     const { protocol, foundingHosts } = this.world;
     if (!protocol.isBootstrapped) return false;
+    // A second configuration has been chosen, so bootstrapping is complete.
     if (protocol.chain.all.length > 1) return true;
     if (foundingHosts.some(({ identity }) => identity === null)) return false;
     return foundingHosts.every(

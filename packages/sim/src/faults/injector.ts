@@ -1,9 +1,14 @@
 /**
- * Injects a plan's faults and reverts them. Any fault still active when the fault-free (calm) phase begins is repaired
- * then. Targets are chosen so that the cluster can recover: no more disks are lost at once than the membership
+ * Injects faults into a simulated cluster, and repairs them later. The plan (plan/plan.ts) lists the faults of a run
+ * with their times, and describes each kind. At `plan.calmMs` the fault-free calm phase begins, and every fault that is
+ * still active is repaired.
+ *
+ * The cluster must be able to recover, so a fault is skipped if it would destroy more disks at once than the membership
  * tolerates (`DiskBudget`).
  *
- * Each kind of fault, and its fields, is described in plan/plan.ts.
+ * In `host.crash(writes, ackFileLags)`, `writes` says which unfinished writes still reach the disk. If `ackFileLags` is
+ * true, the ack file reverts to an older version, as in a power failure. That file records the number of the last
+ * acknowledged log write, so that a restart can detect lost writes.
  */
 import type { Host } from '../machine/host.js';
 import type { NetworkNode } from '../network/network-node.js';
@@ -46,6 +51,7 @@ export class FaultInjector {
 
   private inject(fault: Fault): void {
     const { world } = this;
+    // Faults that name no replica do not use `host`.
     const host = findTarget(world, 'replica' in fault ? fault.replica : 'leader');
     const { disk, replica } = host;
     switch (fault.kind) {
@@ -54,6 +60,7 @@ export class FaultInjector {
           host.crash(fault.writes, fault.sideLags);
           this.keepDown(host, fault.downMs);
         };
+        // A `fuse` delays the crash until the process has sent or written a given number of times.
         return fault.fuse === null ? crash() : host.armCrashTrigger(fault.fuse, crash);
       }
       case 'crash-all':
@@ -95,7 +102,8 @@ export class FaultInjector {
       case 'roll-back':
         return this.rollBack(host, fault.ageMs, fault.downMs);
       case 'diverge':
-        // Only one replica may diverge: two that diverge identically would form a majority of three.
+        // Corrupts the replica's state hash. Replicas repair divergence by comparing hashes, so only one replica may
+        // diverge at a time: two that diverge identically would form a majority of three.
         if (world.states.unrepaired.length === 0) host.diverge();
         return;
       case 'swap-disks':
@@ -113,16 +121,20 @@ export class FaultInjector {
         replica?.campaign();
         return;
       case 'storm':
+        // `weather` is a temporary, worse set of loss rates and delays.
         world.network.conditions = fault.weather;
         return this.repairAfter(fault.forMs, () => {
           world.network.conditions = world.plan.networkConditions;
         });
       case 'members':
+        // The simulated administrator requests the membership change `ask`.
         return world.operator.request(fault.ask);
       case 'join':
+        // Starts a spare machine, which can then be added to the cluster.
         world.operator.start(host);
         return;
       case 'return':
+        // Restarts a removed replica on its old data directory.
         if (host.isRemoved) host.install();
         return;
       case 'move':
@@ -147,14 +159,18 @@ export class FaultInjector {
   private damage(host: Host, fault: Extract<Fault, { kind: 'flip-bit' | 'lose-tail' | 'wipe' }>): void {
     const { world } = this;
     const { disk } = host;
+    // With an outdated ack file, the replica could not detect that its last writes are missing.
     if (fault.kind === 'lose-tail' && !disk.isAckFileCurrent) return;
     if (!world.budget.tryCharge(host)) return;
+    // Bookkeeping for the budget. The argument says that no startup check can detect the loss.
     host.loseDisk(fault.kind === 'wipe');
+    // A `live` bit flip happens while the process keeps running.
     const live = fault.kind === 'flip-bit' && fault.live && (fault.part === 'log' || fault.part === 'state');
     if (!live) host.crash('some', false);
     switch (fault.kind) {
       case 'wipe':
         disk.wipe();
+        // Start in join mode if the empty replica could otherwise bootstrap a second cluster.
         if (!world.budget.isClusterKnownElsewhere(host)) host.joinNext();
         break;
       case 'lose-tail':
@@ -177,6 +193,7 @@ export class FaultInjector {
       host.crash('all', false);
       host.disk.memory = copy;
       if (host.identity !== null) {
+        // Tell the invariant checkers that this directory has lost its later promises and writes.
         world.protocol.forget(host.identity);
         world.rollbacks.onRestored(host.identity);
       }
@@ -200,8 +217,8 @@ export class FaultInjector {
   }
 
   /**
-   * Starts a duplicate incarnation: a second process with the same replica id, on a copy of its directory or on an
-   * empty disk.
+   * Starts a second machine with the same replica id as `host`. If `disk` is `empty`, the duplicate has an empty disk.
+   * If it is `old`, the duplicate takes over the directory of `host`, which restarts with an empty disk.
    */
   private startDuplicate(host: Host, { disk, afterMs, forMs }: Extract<Fault, { kind: 'twin' }>): void {
     const { world } = this;
@@ -221,6 +238,10 @@ export class FaultInjector {
     });
   }
 
+  /**
+   * Blocks traffic from `side` to all other machines, and back unless `oneWay`. If `noticed`, the connections break
+   * after a timeout; otherwise they just go silent.
+   */
   private partition(side: readonly Host[], oneWay: boolean, noticed: boolean, forMs: number): void {
     const { network, machines } = this.world;
     const pairs: [number, number][] = [];

@@ -1,6 +1,7 @@
 /**
- * A human-readable view of the logs on the simulated disks, for the Paxos lessons and the playground: the promises, and
- * the entry in each slot.
+ * A human-readable view of the Paxos logs on the simulated disks: the promised ballot, and the entry in each slot. The
+ * web console's Paxos lessons and the playground display it. It is built by intercepting each replica's log writes.
+ * Disks are identified by incarnation, the id of a data directory, which changes when the disk is wiped.
  */
 import { compareBallots, formatBallot, type LogEntry, type Persist, type Slot, type Value } from '@kvd/paxos';
 import { decodeCommand } from '@kvd/protocol';
@@ -19,8 +20,10 @@ const MEMBERS = 'members';
 export const EMPTY = 'empty';
 
 export class DiskView {
+  /** The highest ballot promised, as text such as `2.3` (round 2, replica 3). Empty if there is none. */
   promised = '';
   chosenThrough: Slot = 0;
+  /** The same ballot as `promised`, in comparable form. */
   #highest: Persist['promised'];
   readonly #entries = new Map<Slot, EntryView>();
 
@@ -85,6 +88,7 @@ export class DiskViews {
     return this.#votes.get(slot)?.get(ballot)?.value;
   }
 
+  /** Records the entry as a vote of this disk. An entry that was fetched as already chosen is not a vote. */
   #count(entry: EntryView | undefined, voter: string): void {
     if (entry === undefined || entry.ballot === '') return;
     const { slot, ballot, value } = entry;
@@ -100,7 +104,10 @@ function entryViewOf({ slot, ballot, value, chosen }: LogEntry): EntryView {
   return { slot, ballot: chosen ? '' : formatBallot(ballot), value: valueText(value) };
 }
 
-/** The value that was put, or else the type of the value. */
+/**
+ * Describes a slot's value: `empty` for a no-op, `members` for a configuration, or the batch's commands. A put is shown
+ * as the value that it stores, any other command as its type.
+ */
 export function valueText(value: Value): string {
   if (value.type !== 'batch') return value.type === 'noop' ? EMPTY : MEMBERS;
   const commands = decodeBatch(value.bytes).commands.map(decodeCommand);

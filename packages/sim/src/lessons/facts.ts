@@ -1,8 +1,11 @@
 /**
- * The verified claims from which a lesson's narration is built. Each method checks its claim against the run's
- * recording and the disks, and returns the text for it. If the claim is false, the method throws and the lesson fails.
+ * The statements from which the Paxos lessons of the web console are narrated. A lesson is a script that drives a
+ * simulated three-replica cluster and describes it step by step. Each method of `FactChecker` checks one claim against
+ * the run and returns its text: `leads(2)` returns "replica 2 is the leader with ballot 2.2". If the claim is false,
+ * the method throws, so a lesson cannot tell the reader something that did not happen.
  *
- * Claims about events consider only what happened since the lesson's previous narrated step (moment).
+ * `id` is a replica id. A `value` is a word that a client put, such as `green`. Ballot `2.3` is round 2 of replica 3.
+ * Claims about events consider only what happened since the lesson's previous narrated step.
  */
 import { EMPTY } from './disk-view.js';
 import { lastWith, REPLICAS, type LessonCluster, type RecordedStep } from './stage.js';
@@ -17,7 +20,7 @@ export class FalseClaimError extends Error {}
 export class FactChecker {
   constructor(
     readonly cluster: LessonCluster,
-    /** The steps that happened since the last moment. */
+    /** The replica events and messages recorded since the previous narrated step. */
     readonly recentSteps: readonly RecordedStep[],
   ) {}
 
@@ -89,6 +92,7 @@ export class FactChecker {
     return fact(this.#putOf(value)?.replica === id, `a client asks replica ${id} to store ${value}`);
   }
 
+  /** The client that put `value` was told that the put succeeded (`done`), or got an error (`unknown`). */
   gotResponse(value: string, answer: 'done' | 'unknown'): Fact {
     const words = {
       done: `an acknowledgment for ${value}`,
@@ -152,7 +156,7 @@ export class FactChecker {
     return fact(entries.length === 0 && promised === '', `the disk of replica ${id} is empty`);
   }
 
-  /** The configuration lists the replica with its current disk (incarnation). */
+  /** The membership lists the replica's current data directory. After a disk loss, that takes a membership change. */
   isAdmitted(id: number): Fact {
     return fact(this.cluster.isMember(id), `replica ${id} is readmitted with its new disk`);
   }
@@ -166,12 +170,13 @@ export class FactChecker {
     return fact(ballot, `replica ${id} campaigns with ballot ${ballot}`);
   }
 
+  /** Replica `id` promised a ballot of the candidate `to`. */
   promised(id: number, to: number): Fact {
     const ballot = this.#last({ type: 'promised', replica: id, to })?.ballot;
     return fact(ballot, `replica ${id} promises to reject ballots below ${ballot}`);
   }
 
-  /** In its promise, the replica reports an accepted value that it does not know to be chosen. */
+  /** In its promise to candidate `to`, replica `id` reports an accepted value that it does not know to be chosen. */
   reported(id: number, to: number, value: string): Fact {
     const slot = this.#slotOf(value);
     const has = this.cluster.disk(id).at(slot)?.value === value && this.cluster.knownThrough(id) < slot;
@@ -215,6 +220,7 @@ export class FactChecker {
     return fact(isProposed, `replica ${id} proposes ${describeValue(value)} in slot ${slot}`);
   }
 
+  /** Replica `id` wrote the value to disk at ballot `at`. */
   accepted(id: number, value: string, at: string): Fact {
     const isAccepted = this.recentSteps.some(
       ({ type, replica, slot = 0, ballot }) =>
@@ -226,12 +232,13 @@ export class FactChecker {
     return fact(isAccepted, `replica ${id} accepts ${describeValue(value)} at ballot ${at}`);
   }
 
+  /** Replica `id` sent a rejection (nack) to the proposer `from`. */
   refused(id: number, from: number): Fact {
     const isRefused = this.#last({ message: 'nack', from: id, to: from });
     return fact(isRefused, `replica ${id} rejects the proposal of replica ${from}`);
   }
 
-  /** The last step or message since the previous moment that has these fields. */
+  /** The last of `recentSteps` that has these fields. */
   #last(fields: Partial<RecordedStep>): RecordedStep | undefined {
     return lastWith(this.recentSteps, fields);
   }

@@ -1,7 +1,14 @@
 /**
- * A Paxos lesson for the console, about a new leader that completes its predecessor's slot. The script drives a
- * simulated cluster (stage.ts) and narrates it (story.ts). Each `f.…()` is a claim that is verified against the run
- * (facts.ts).
+ * A Paxos lesson for the web console, about a new leader that completes its predecessor's slot. The script drives a
+ * simulated cluster of replicas 1, 2 and 3, in which replica 1 starts as the leader (stage.ts).
+ *
+ * Each `narrate(sentence, why, question)` call is one step that the reader sees. Each `f.…()` is a phrase that is
+ * verified against the run (facts.ts). In a question, each answer maps to the fact that would prove it, and `fails`
+ * explains the wrong answers.
+ *
+ * Colors are the values that clients put, and `'empty'` is a no-op. Leader 0 means none. Arguments:
+ * `disk(replica).at(slot)`, `untilStored(replica, slot)`, `proposed(leader, value, slot)`, and `(acceptor, candidate)`
+ * for promises and reports.
  */
 import { type Lesson, sentenceOf } from './story.js';
 

@@ -1,7 +1,14 @@
 /**
- * A Paxos lesson for the console, about why a new leader adopts the value with the highest ballot. The script drives a
- * simulated cluster (stage.ts) and narrates it (story.ts). Each `f.…()` is a claim that is verified against the run
- * (facts.ts).
+ * A Paxos lesson for the web console, about why a new leader adopts the value with the highest ballot. The script
+ * drives a simulated cluster of replicas 1, 2 and 3, in which replica 1 starts as the leader (stage.ts).
+ *
+ * Each `narrate(sentence, why, question)` call is one step that the reader sees. Each `f.…()` is a phrase that is
+ * verified against the run (facts.ts). In a question, each answer maps to the fact that would prove it, and `fails`
+ * explains the wrong answers.
+ *
+ * `green` is a value that a client puts, and `'empty'` is a no-op. Ballot `1.1` is round 1 of replica 1. Arguments:
+ * `disk(replica).at(slot)`, `proposed(leader, value, slot)`, `accepted(acceptor, value, ballot)`, and `(acceptor,
+ * candidate)` for promises and reports.
  */
 import { type Lesson, sentenceOf } from './story.js';
 

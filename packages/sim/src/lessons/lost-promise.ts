@@ -1,12 +1,20 @@
 /**
- * A Paxos lesson for the console, about why a promise must be durable before it is sent. The script drives a simulated
- * cluster (stage.ts) and narrates it (story.ts). Each `f.…()` is a claim that is verified against the run (facts.ts).
+ * A Paxos lesson for the web console, about why a promise must be durable before it is sent. The script drives a
+ * simulated cluster of replicas 1, 2 and 3, in which replica 1 starts as the leader (stage.ts).
+ *
+ * Each `narrate(sentence, why, question)` call is one step that the reader sees. Each `f.…()` is a phrase that is
+ * verified against the run (facts.ts). In a question, each answer maps to the fact that would prove it, and `fails`
+ * explains the wrong answers.
+ *
+ * `green` is a value that a client puts, and `'empty'` is a no-op. Ballot `2.3` is round 2 of replica 3. Arguments:
+ * `promised(acceptor, candidate)`, `refused(acceptor, proposer)`, `accepted(acceptor, value, ballot)`,
+ * `untilStored(replica, slot)`, `hasTwoValues(slot)`.
  */
 import type { ReplicaOverrides } from '../overrides.js';
 import type { LessonCluster, LessonPut } from './stage.js';
 import { type Lesson, sentenceOf, type Narrator } from './story.js';
 
-/** A planted bug: replica 2 sends its promise without writing it to disk. */
+/** A deliberate bug: replica 2 sends its promise to candidate 3 without writing the promise to disk. */
 const WRITES_NO_PROMISE: ReplicaOverrides = {
   log: (log, { id }) => {
     if (id !== 2) return;
@@ -67,6 +75,7 @@ export const LOST_PROMISE: Lesson = {
       'The write was acknowledged to the client, but a majority now has a different value in that slot. This violates safety, which is why a promise must be durable before it is sent.',
     );
 
+    // Replay the same events on a new cluster, without the bug.
     const again = await startWithPartitionedLeader(narrator);
     await again.cluster.untilPromised(2, 3);
     await crash(again.cluster);
@@ -103,7 +112,8 @@ async function startWithPartitionedLeader(
 }
 
 /**
- * Crashes replica 2 just after it has sent its promise. After the restart, it can reach replica 1 but not replica 3.
+ * Crashes replica 2 as soon as its promise has made replica 3 the leader. After the restart, replica 2 can reach
+ * replica 1 but not replica 3.
  */
 async function crash(cluster: LessonCluster): Promise<void> {
   await cluster.untilElected(3);

@@ -1,12 +1,14 @@
-/** A human-readable view of the messages between replicas, for the console's Paxos lessons. */
+/** Summarizes the recorded messages between simulated replicas, for display in the web console's Paxos lessons. */
 import type { LessonCluster } from './stage.js';
 
 export interface MessageView {
   readonly from: number;
+  /** All receivers. `lost` lists those whose copy was lost. */
   readonly to: readonly number[];
   readonly lost: readonly number[];
   /** The receivers that the message has not reached yet. */
   readonly underWay: readonly number[];
+  /** The message type, such as `prepare`. */
   readonly message: string;
   readonly ballot: string;
   /** 0 if the message does not concern a single slot. */
@@ -43,11 +45,13 @@ export function messageViews(cluster: LessonCluster, sinceMs: number): MessageVi
     ballot = '',
     arrives = null,
   } of cluster.steps) {
+    // `at` is the time of sending. `arrives` is the time of arrival, or null if the message has not arrived.
     if (type !== 'message' || !SHOWN_TYPES.has(message) || Math.max(at, arrives ?? 0) <= sinceMs) continue;
     const isReceiverUp = cluster.host(to).isUp;
     if (arrives === null && !isReceiverUp) continue;
     const isInFlight =
       arrives === null && !cluster.blockedLinks.has(`${from}-${to}`) && cluster.nowMs - at < IN_FLIGHT_MS;
+    // Copies of one message share this key. The latest copy to a receiver decides whether it counts as lost.
     const name = `${from} ${message} ${ballot} ${slot}`;
     const first = { from: Number(from), to: [], lost: [], underWay: [], message, ballot, slot, value: '' };
     const known = shown.get(name) ?? first;
@@ -62,7 +66,10 @@ export function messageViews(cluster: LessonCluster, sinceMs: number): MessageVi
   return [...shown.values()];
 }
 
-/** Adds the values to the messages. The values are read from the disks, so some become known only slightly later. */
+/**
+ * Fills in `value` for accept and accepted messages. A value is known only once some disk has it, which can be after
+ * the message was sent, so this is called at the end of the lesson.
+ */
 export function withValues(messages: readonly MessageView[], cluster: LessonCluster): MessageView[] {
   return messages.map((each) =>
     each.message === 'accept' || each.message === 'accepted'

@@ -1,7 +1,7 @@
 /**
  * The simulated three-replica cluster on which a lesson runs: real replicas on a virtual network and virtual disks. A
- * lesson waits for a condition, then injects a fault or sends a request at exactly that moment. The same seed always
- * produces the same run.
+ * lesson is a script that teaches Paxos in the web console. It waits for a condition, then injects a fault or sends a
+ * request at exactly that moment. The same seed always produces the same run.
  */
 import { decodeServerFrame, encodeCommand, encodeRequest, NO_ORIGIN, type Response } from '@kvd/protocol';
 import type { LogStore } from '@kvd/replica';
@@ -18,7 +18,11 @@ const WAIT_TIMEOUT_MS = 8_000;
 export const REPLICAS = [1, 2, 3] as const;
 const KEY = 'colour';
 
-/** A replica's step or a message, in the format of the trace files that the console plays (TESTING.md). */
+/**
+ * One recorded event, in the format of the trace files that the console plays (TESTING.md). Either something that
+ * `replica` did (`type` is `promised`, `proposed` and so on), or a message (`type` is `message`) that was sent at the
+ * time `at` and received at the time `arrives`.
+ */
 export interface RecordedStep {
   readonly type: string;
   readonly at: number;
@@ -35,13 +39,14 @@ export interface RecordedStep {
 export interface LessonPut {
   readonly value: string;
   readonly replica: number;
-  /** Null until the response arrives. */
+  /** `done` for success, `unknown` for any error, and null until the response arrives. */
   answer: 'done' | 'unknown' | null;
 }
 
 export class LessonCluster {
   readonly world: World;
   readonly puts: LessonPut[] = [];
+  /** The blocked directions, as `FROM-TO`: for example, `1-3`. */
   readonly blockedLinks = new Set<string>();
   /** The number of faults that the lesson has injected so far. */
   faults = 0;
@@ -49,7 +54,7 @@ export class LessonCluster {
 
   private constructor(
     seed: number,
-    /** The overrides that plant a bug. */
+    /** Patches that give the replicas a deliberate bug, or NO_OVERRIDES. */
     readonly bug: ReplicaOverrides,
   ) {
     const log = (store: LogStore, context: OverrideContext): void => {
@@ -151,7 +156,7 @@ export class LessonCluster {
     return lastWith(this.steps, fields) !== undefined;
   }
 
-  /** True if the latest chosen configuration includes the replica with its current disk (incarnation). */
+  /** True if the latest chosen configuration lists the replica's current data directory (its incarnation). */
   isMember(id: number): boolean {
     return this.world.protocol.chain.members.some(
       ({ incarnation }) => incarnation === this.host(id).identity?.incarnation,
@@ -184,6 +189,7 @@ export class LessonCluster {
   /** Sends a client's put to a replica. */
   put(replica: number, value: string): LessonPut {
     const put: LessonPut = { value, replica, answer: null };
+    // NO_ORIGIN: the put belongs to no client session.
     const command = encodeCommand({
       type: 'put',
       origin: NO_ORIGIN,
@@ -210,6 +216,7 @@ export class LessonCluster {
     this.#eachWay(some, others, (from, to) => {
       if (this.blockedLinks.has(`${from}-${to}`)) return;
       this.blockedLinks.add(`${from}-${to}`);
+      // `false`: the connection goes silent, and neither replica is told.
       this.world.network.block(from, to, false);
     });
   }
@@ -220,6 +227,7 @@ export class LessonCluster {
     });
   }
 
+  /** Crashes the replica, which loses its unfinished writes and stays down until start() is called. */
   kill(id: number): void {
     this.faults += 1;
     this.host(id).crash('lost');
@@ -237,6 +245,7 @@ export class LessonCluster {
     this.host(id).start();
   }
 
+  /** Kills the replica and erases its disk. */
   wipe(id: number): void {
     const host = this.host(id);
     host.loseDisk(true);
@@ -256,7 +265,7 @@ export class LessonCluster {
       }
   }
 
-  /** Runs the next event, if it is due by `endMs`. */
+  /** Runs the next event and returns true, or returns false if none is due by `endMs`. */
   async #step(endMs: number): Promise<boolean> {
     const { world } = this;
     let hasStepped = false;
@@ -281,7 +290,10 @@ export function lastWith(
   );
 }
 
-/** The plan for lessons: kvd's real timing, with a network and disks that have no faults or jitter. */
+/**
+ * The simulator settings for lessons (plan/plan.ts describes each field): kvd's real timing, with a network and disks
+ * that have no faults or jitter.
+ */
 export function lessonPlan(seed: number): Plan {
   return {
     seed,
@@ -307,6 +319,7 @@ export function lessonPlan(seed: number): Plan {
     syncMs: 0.5,
     readMs: 0.1,
     keys: 1,
+    // In effect never: the script decides when faults end and when the run is over.
     calmMs: 1e9,
     graceMs: 1e9,
     endMs: 1e9,

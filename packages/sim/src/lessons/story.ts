@@ -1,7 +1,10 @@
 /**
- * Collects the narrated steps (moments) of a Paxos lesson. Each has a sentence built from verified facts, the disk
- * contents at that time, and the messages since the previous moment. The console displays them
- * (packages/console/src/learn).
+ * Turns the script of a Paxos lesson into the data that the web console displays (packages/console/src/learn).
+ *
+ * A script, such as duel.ts, drives a simulated cluster and calls `Narrator.narrate()` at each interesting point. Each
+ * call records one moment: a sentence, the disk contents, the messages since the previous moment, and optionally a
+ * multiple-choice question. The sentence is assembled from facts, which are phrases such as "replica 1 crashes" that
+ * facts.ts has verified against the run.
  */
 import { type Fact, FactChecker, FalseClaimError } from './facts.js';
 import { type ReplicaOverrides, NO_OVERRIDES } from '../overrides.js';
@@ -34,6 +37,7 @@ export interface LessonMoment {
   /** The values that a majority has had on disk, by slot. */
   readonly chosen: readonly { readonly slot: number; readonly values: readonly string[] }[];
   readonly messages: readonly MessageView[];
+  /** The puts so far. `answer` is `done`, `unknown` (an error), or empty while there is no response. */
   readonly clients: readonly { readonly value: string; readonly replica: number; readonly answer: string }[];
 }
 
@@ -48,7 +52,7 @@ export interface LessonQuestion {
 
 export interface ReplicaView {
   readonly id: number;
-  /** In order: leader, candidate, follower, without a leader, not running. The console maps these values to labels. */
+  /** `leads`: leader. `stands`: candidate. `follows`: follower. `waits`: knows no leader. `down`: not running. */
   readonly state: 'leads' | 'stands' | 'follows' | 'waits' | 'down';
   readonly promised: string;
   /** The replicas that it cannot reach. */
@@ -73,7 +77,7 @@ interface QuestionSpec {
 /** The only words allowed between facts, so that a sentence cannot make an unverified claim. */
 const CONNECTIVES =
   /^(?:[\s,.;:]|\b(?:and|but|so|then|now|while|because|before that|after that|once more|meanwhile|although)\b)*$/i;
-/** Words that would make a general rule sound like an event of this run. */
+/** Matches a number, a named replica or an example value, none of which may occur in a moment's `why` text. */
 const SPECIFIC = /\d|\breplica (?:one|two|three)\b|\b(?:blue|green|orange)\b/i;
 
 export class Narrator {
@@ -103,14 +107,18 @@ export class Narrator {
     return this.#currentCluster;
   }
 
-  /** Omits everything that happened since the last moment. */
+  /** Makes the next moment ignore everything that has happened so far. */
   skip(): void {
     this.#from = this.#cluster.steps.length;
     this.#sinceMs = this.#cluster.nowMs;
     this.#faults = this.#cluster.faults;
   }
 
-  /** @throws FalseClaimError if the sentence claims something that did not happen */
+  /**
+   * Records a moment. `why` explains the general Paxos rule behind it.
+   *
+   * @throws FalseClaimError if the sentence claims something that did not happen
+   */
   narrate(sentence: (facts: FactChecker) => string, why = '', question: QuestionSpec | null = null): void {
     const cluster = this.#cluster;
     const since = cluster.steps.slice(this.#from);
@@ -156,6 +164,7 @@ export class Narrator {
       text,
       answers: Object.keys(answers),
       right: right.indexOf(true),
+      // Insert an empty explanation at the position of the correct answer.
       fails: fails.toSpliced(right.indexOf(true), 0, ''),
     };
     this.moments[this.moments.length - 1] = { ...last, question };
@@ -167,7 +176,7 @@ export class Narrator {
   }
 }
 
-/** Joins facts into a sentence. */
+/** A template tag that joins facts into text, and capitalizes the start of each sentence. */
 export function sentenceOf(words: TemplateStringsArray, ...facts: readonly Fact[]): string {
   const unverified = words.find((text) => !CONNECTIVES.test(text));
   if (unverified !== undefined) throw new FalseClaimError(`“${unverified.trim()}” is not a verified fact`);

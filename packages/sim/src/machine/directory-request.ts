@@ -1,4 +1,7 @@
-/** The options with which a simulated process opens its data directory. Some vary from one restart to the next. */
+/**
+ * The options with which a simulated kvd process opens its data directory. Some vary from one restart to the next, so
+ * that a run exercises several storage layouts on the same data.
+ */
 import { DEFAULT_STATE_OPTIONS } from '@kvd/state';
 import type { openMemoryDirectory } from '@kvd/directory';
 import type { Random } from '../run/random.js';
@@ -14,10 +17,12 @@ const FIRST_PROCESS = 1;
 
 interface ProcessSettings {
   readonly replicaId: number;
-  /** The list of founding members, or an empty string for a replica that joins. */
+  /** The cluster's initial members (`1=HOST:PORT,2=…`), or an empty string for a replica that joins. */
   readonly founding: string;
   readonly witness: boolean;
+  /** A counter that grows with each restart of the machine. The first process has number 1. */
   readonly processNumber: number;
+  /** The highest cluster version that the simulated release supports. */
   readonly supportedVersion: number;
 }
 
@@ -37,7 +42,7 @@ export function directoryOptions(
       spanRevisions: SPAN_REVISIONS,
       // Some processes delete the keys of a range in bulk, others one by one. The resulting state is the same.
       bulkDeleteKeysMin: processNumber % 2 === 0 ? 2 : 1_000,
-      // The first process writes versions in the layout of a release without spans.
+      // The first process writes old versions of keys in the legacy layout (`one-order`), which has no spans.
       versionLayout: processNumber === FIRST_PROCESS ? 'one-order' : 'spans',
       supportedVersion,
     },

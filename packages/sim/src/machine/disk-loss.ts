@@ -1,12 +1,14 @@
 /**
- * Tracks that a machine's disk was lost or damaged, until it is known to be intact again. Only the simulator has this
- * information; the process must detect the damage itself.
+ * Remembers that a fault destroyed or damaged a simulated machine's disk, until the disk is known to be intact again.
+ * The fault injector uses this to limit how many disks are lost at once. The kvd process is not told: it must detect
+ * the damage itself.
  */
 import type { Identity, Incarnation, Slot } from '@kvd/paxos';
 
 interface Loss {
+  /** The id of the affected data directory. A newly created directory has another id, and is not affected. */
   readonly incarnation: Incarnation;
-  /** Number of the process that ran when the disk was lost. */
+  /** The restart counter of the machine when the disk was lost. */
   readonly processNumber: number;
   /** The disk had recorded the slots through this one as chosen. */
   readonly through: Slot;
@@ -29,8 +31,8 @@ export class DiskLoss {
   }
 
   /**
-   * Clears the loss once a later start has verified the disk and the state has caught up to its previous slot. That
-   * start may have dropped the state.
+   * Clears the loss once a later process has verified the disk at startup. That process may have discarded a damaged
+   * state machine, so its stored state (`stateThrough`) must also have caught up to the slot that the disk had before.
    */
   clearIfRepaired(processNumber: number, stateThrough: Slot): void {
     const { loss } = this;

@@ -1,9 +1,12 @@
 /**
- * A simulated disk: an in-memory data directory with read and write latency. It tracks the writes in flight, which a
- * crash loses. Writes complete in order. With two queues, log writes and state writes are ordered independently.
+ * A simulated disk: an in-memory data directory with read and write latency, and methods that inject disk faults. It
+ * tracks the writes in flight, which a crash may lose. Writes complete in order, except that a run may give the state
+ * its own write queue, independent of the log's.
  *
- * The ack file records the number of the last acknowledged log write, so that a restart can detect a log that lost its
- * last writes (its tail). Fault plans call it `side`, and the in-memory directory calls the WAL `ahead`.
+ * The directory has four parts. `log` is the Paxos log: a database plus a write-ahead log (WAL) file, named `ahead`.
+ * `state` is the applied key-value data, in the stores `state` and `values`. `identity` is the identity file. `side` is
+ * the ack file, which records the number of the last acknowledged log write, so that a restart can detect a log that
+ * lost its last writes (its tail).
  */
 import { type MemoryContent, type Schedule, StoreError } from '@kvd/storage';
 import { MemoryDisk } from '@kvd/directory';
@@ -13,6 +16,7 @@ import type { Random } from '../run/random.js';
 
 /** The number of earlier versions of the ack file to keep. A power failure can revert the file to one of them. */
 const ACK_FILE_VERSIONS = 8;
+/** A version of the ack file is saved once in this many writes. */
 const ACK_FILE_VERSION_EVERY = 3;
 /** The number of initial versions that are never evicted: the one that was synced when the directory was formatted. */
 const SYNCED_AT_FORMAT = 1;
@@ -73,7 +77,10 @@ export class VirtualDisk {
     this.isTampered = true;
   }
 
-  /** Creates the I/O schedule for a process that is starting. */
+  /**
+   * Creates the function through which a starting process submits its reads and writes. `onWrite` is called for each
+   * write submitted.
+   */
   newSchedule(onWrite: () => void): Schedule {
     this.processNumber += 1;
     return this.schedule(this.queues[0], onWrite);
@@ -101,8 +108,9 @@ export class VirtualDisk {
   }
 
   /**
-   * Simulates a process crash. Returns how many of the writes in flight still reached the disk; none of them is
-   * acknowledged.
+   * Simulates a process crash. `writes` says whether none (`lost`), some or all of the writes in flight still reach the
+   * disk; none of them is acknowledged. Returns how many did. With `ackFileLags`, the ack file reverts to an older
+   * version.
    */
   crash(writes: WritesAtCrash, ackFileLags: boolean): number {
     let persisted = 0;
@@ -118,6 +126,7 @@ export class VirtualDisk {
     this.writes = [];
     this.heldCompletions = [];
     this.memory.crash();
+    // Never revert the ack file while it is the only evidence of a lost tail.
     const mayLag = ackFileLags && !this.hasLostTail && this.ackFileVersions.length > 0;
     const older = mayLag ? this.random.pick(this.ackFileVersions) : null;
     if (older !== null && this.memory.ackFile !== null) {
@@ -128,6 +137,7 @@ export class VirtualDisk {
     return persisted;
   }
 
+  /** While the disk is stuck, no read or write completes. */
   setStuck(stuck: boolean): void {
     this.stuck = stuck;
     if (stuck) return;
@@ -187,7 +197,8 @@ export class VirtualDisk {
   loseTail(part: 'log' | 'state', batches: number): void {
     this.isTampered = true;
     const contents = this.contents(part);
-    // The log's database and its WAL file lose their last writes independently.
+    // The log's database and its WAL file lose their last writes independently. Only one of the two is hit here, and
+    // the random number `batches` also selects which.
     if (part === 'log') contents[batches % contents.length]?.loseTail(batches);
     else for (const content of contents) content.loseTail(batches);
     if (part === 'log') this.hasLostTail = true;
@@ -197,6 +208,7 @@ export class VirtualDisk {
   flipBit(part: DamagedPart, where: number): boolean {
     this.isTampered = true;
     const { memory } = this;
+    // Derives a second fraction from `where`: `where` selects the record, and `within` the position in it.
     const within = (where * 7919) % 1;
     if (part === 'side') {
       if (memory.ackFile === null) return false;
@@ -216,7 +228,8 @@ export class VirtualDisk {
     const records = this.contents(part).flatMap((content) => content.keys().map((key) => ({ content, key })));
     const record = records[Math.floor(where * records.length)];
     if (record !== undefined && record.content === memory.wal) {
-      // Only the ack file distinguishes a flipped bit in the last write from a torn write.
+      // A flipped bit in the WAL's last write looks like a write torn by a crash, which recovery discards. Only a
+      // current ack file reveals that the write had been acknowledged, so without one the fault is skipped.
       if (!this.isAckFileCurrent) return false;
       this.hasLostTail = true;
     }
@@ -269,6 +282,7 @@ export class VirtualDisk {
     this.clock.at(atMs, arrive);
   }
 
+  /** A random latency with this mean: a fixed quarter, plus an exponentially distributed rest. */
   private duration(meanMs: number): number {
     return (meanMs / 4 + this.random.exponential((meanMs * 3) / 4)) * this.latencyFactor;
   }

@@ -2,6 +2,10 @@
  * One simulated machine of the cluster: its disk, its clock, and its process, which is the production Replica running
  * on the production stores. Starts, stops, kills and pauses the process, and restarts it after it exits, as a
  * supervisor would.
+ *
+ * `world` is the rest of the simulation. `world.plan` holds the run's settings. `world.protocol`, `world.states` and
+ * `world.rollbacks` are invariant checkers, which this class informs of what the process does. `world.overrides` are
+ * patches with which a test plants a deliberate bug. `world.guard()` turns an exception into a failed run.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { CLUSTER_VERSION, type TokenId } from '@kvd/protocol';
@@ -46,17 +50,24 @@ export class Host implements NetworkNode {
   address: string;
   readonly disk: VirtualDisk;
   phase: HostPhase = 'down';
+  /** The replica id and the incarnation (the id of the data directory). Null until the first start. */
   identity: Identity | null = null;
   replica: Replica | null = null;
   state: StateMachine | null = null;
-  /** The state, unless this is a witness. */
+  /** The same object as `state`, or null on a witness, which votes but stores no keys. */
   private kvState: KvState | null = null;
-  /** Number of the current process, or of the next one while none runs. */
+  /**
+   * Incremented whenever a process starts or ends. Callbacks capture it, and do nothing if it has changed, because
+   * their process is gone.
+   */
   processNumber = 0;
-  /** True if this machine has a replica to start: a founding member, or one that is to join. */
+  /**
+   * True if this machine should run a replica: it is an initial member, or a spare that was started in order to join.
+   */
   isInstalled: boolean;
   /** True if the replica was notified of its removal from the cluster, and has stopped. */
   isRemoved = false;
+  /** The error of the machine's wall clock, which clock-jump faults change. */
   wallOffsetMs = 0;
   /** The rate of its clock. At 2, it ticks twice as often. */
   clockRate = 1;
@@ -75,8 +86,9 @@ export class Host implements NetworkNode {
   /** The number of asynchronous operations in progress, such as opening the data directory. */
   private asyncWork = 0;
   clusterId = '';
-  /** The cluster version that its release supports (WIRE.md). */
+  /** The highest cluster version (feature level) that the simulated release supports (WIRE.md). */
   supportedVersion = CLUSTER_VERSION;
+  /** The cluster version in force, as last reported by the replica. Peers that do not support it are refused. */
   private clusterVersion = 0;
   private readonly dialer: Dialer;
   /** True if it joins an existing cluster instead of bootstrapping one. */
@@ -144,7 +156,8 @@ export class Host implements NetworkNode {
   }
 
   /**
-   * Records that the disk's content is lost or incorrect. If `isUndetectable` is true, no startup check can detect it.
+   * Records that a fault destroyed or damaged the disk, without changing the disk itself. If `isUndetectable` is true,
+   * no startup check can detect the loss.
    */
   loseDisk(isUndetectable: boolean): void {
     const { processNumber, identity, world } = this;
@@ -172,6 +185,7 @@ export class Host implements NetworkNode {
     if (this.phase !== 'down' || this.downFaults > 0 || !this.isInstalled || this.isRemoved) return;
     const { world, id } = this;
     this.processNumber += 1;
+    // Until its planned upgrade time, the machine runs the release that predates cluster versions (version 0).
     this.supportedVersion = world.clock.nowMs < (world.plan.upgradedMs?.[id - 1] ?? 0) ? 0 : CLUSTER_VERSION;
     const { processNumber, supportedVersion } = this;
     this.phase = 'opening';
@@ -184,6 +198,7 @@ export class Host implements NetworkNode {
     const stateSchedule = world.plan.hasSeparateWriteQueues
       ? this.disk.stateSchedule(this.onWrite)
       : schedule;
+    // The list of initial members, with which the replica bootstraps the cluster.
     const founding = this.joins ? '' : world.founding.list;
     const settings = { replicaId: id, founding, witness: this.isWitness, processNumber, supportedVersion };
     const request = directoryOptions(this.random, settings);
@@ -210,7 +225,10 @@ export class Host implements NetworkNode {
     );
   }
 
-  /** Kills the process at once. */
+  /**
+   * Kills the process at once. `writes` says which writes in flight still reach the disk. With `ackFileLags`, the file
+   * that records the last acknowledged log write reverts to an older version, as in a power failure.
+   */
   crash(writes: WritesAtCrash = 'lost', ackFileLags = false): void {
     if (this.phase === 'down') return;
     this.isDying = true;
@@ -232,6 +250,7 @@ export class Host implements NetworkNode {
     const end = (): void => {
       if (processNumber === this.processNumber && this.phase === 'up') this.crash();
     };
+    // Kill the process if it has not stopped by then.
     this.world.clock.after(2000, end);
     replica.stop(() => this.world.clock.after(0, end));
   }
@@ -247,7 +266,7 @@ export class Host implements NetworkNode {
     inbox.resume(() => processNumber === this.processNumber);
   }
 
-  /** Arms a crash trigger, which kills the process on its `count`th send or write from now. */
+  /** Schedules a crash for the process's `trigger.count`th send or write from now. `fire` performs the crash. */
   armCrashTrigger(trigger: CrashTrigger, fire: () => void): void {
     if (this.phase !== 'down') this.crashTrigger = { ...trigger, fire };
   }
@@ -307,7 +326,9 @@ export class Host implements NetworkNode {
     return this.isUp && isSameCluster && other.supportedVersion >= this.clusterVersion;
   }
 
-  /** Creates a reply sink that forwards responses until the process ends. */
+  /**
+   * Creates the channel for responses to a client that presents `token`. It drops responses once the process has died.
+   */
   sink(reply: ReplySink['reply'], token: TokenId): ReplySink {
     const { processNumber } = this;
     return {
@@ -365,16 +386,20 @@ export class Host implements NetworkNode {
     observeState(this.state, opened.identity, kvState !== null, world);
     const guard = this.createStorageGuard(opened);
     const { address, joins, isWitness, supportedVersion } = this;
+    // Whether this directory may take part in bootstrapping. It may not after a damaged directory was quarantined.
     const { mayFound } = opened;
     const newClusterId = this.random.identifier();
     const options: ReplicaOptions = {
       ...replicaOptions(world, { address, joins, isWitness, supportedVersion, mayFound, newClusterId }),
+      // After the machines have changed addresses, exercise both ways to find peers: replicas with even ids are given
+      // each peer's address, the others only a list of addresses to try.
       ...(this.candidateAddresses.length > 0 &&
         (id % 2 === 0 ? { contacts: world.contacts } : { fallbackAddresses: this.candidateAddresses })),
     };
     this.dialer.set(options.founding ?? options.contacts ?? []);
     observeLog(opened.log, opened.identity, this.storageProcess(), world);
-    // Search for a rare bug with the WAL disabled, so that its seed does not depend on the timing of WAL checkpoints.
+    // Only a rare planted bug has a `seed`: the one known to expose it. Such a bug runs with the write-ahead log (WAL)
+    // disabled, as at cluster version 0, so that the seed does not depend on the timing of WAL checkpoints.
     if ('seed' in overrides) writeAsAtClusterVersion(opened.log, 0);
     overrides.log?.(opened.log, context);
     const ports: ReplicaPorts = {
@@ -417,6 +442,7 @@ export class Host implements NetworkNode {
     );
     world.network.onNodeUp(this);
     this.scheduleTick(this.processNumber, this.random.between(0, world.plan.tickMs));
+    // Verify the stored state in the background.
     guard.scrub();
   }
 
@@ -472,7 +498,8 @@ export class Host implements NetworkNode {
         for (let ticks = wasDoubleInterval && isIdle ? 2 : 1; ticks > 0; ticks -= 1)
           this.run(() => replica.tick(wallMs));
       }
-      // Mirrors the daemon's ticker (kvd/src/time/ticker.ts).
+      // Like the daemon's ticker (kvd/src/time/ticker.ts), wake an idle replica half as often. If it is still idle
+      // then, the loop above gives it two ticks.
       this.scheduleTick(processNumber, ((isIdle ? 2 : 1) * world.plan.tickMs) / this.clockRate, isIdle);
     });
   }
@@ -508,6 +535,7 @@ export class Host implements NetworkNode {
         });
       },
       onRemoved: () => {
+        // In the other 30% of cases, the process dies before it has recorded its removal, and is restarted.
         this.isRemoved = this.random.chance(0.7);
         return this.isRemoved;
       },
@@ -524,8 +552,8 @@ export class Host implements NetworkNode {
   }
 
   /**
-   * Only a running process has verified its disk. While the machine is down, the disk stays as the last process left
-   * it.
+   * Clears the record of a disk loss if the disk is intact again. Only a running process has verified its disk, so
+   * nothing is cleared while the machine is down.
    */
   private clearLossIfRepaired(): void {
     if (this.isUp && this.state !== null)

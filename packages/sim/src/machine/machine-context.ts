@@ -14,15 +14,18 @@ import type { Random } from '../run/random.js';
 import type { Founding } from './founding.js';
 
 export interface MachineContext {
+  /** The settings, faults and operations of this run. */
   readonly plan: Plan;
   readonly overrides: ReplicaOverrides;
   readonly clock: VirtualClock;
   readonly random: Random;
   readonly eventLog: EventLog;
   readonly network: Network;
+  /** `protocol`, `states` and `rollbacks` are the invariant checkers. */
   readonly protocol: ProtocolChecker;
   readonly states: StateChecker;
   readonly rollbacks: RollbackChecker;
+  /** The initial members, which bootstrap the cluster. */
   readonly founding: Founding;
   /** The addresses that a joining replica may contact. */
   readonly contacts: NonNullable<ReplicaOptions['contacts']>;

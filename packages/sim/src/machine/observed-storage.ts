@@ -1,4 +1,9 @@
-/** Instruments a process's stores, so that the invariant checkers observe every write, load and applied slot. */
+/**
+ * Wraps the methods of a simulated replica's Paxos log and state machine, so that the simulator's invariant checkers
+ * see every write, load and applied slot. `world.protocol` checks the Paxos rules, and `world.states` checks the state
+ * machines. `world.guard()` turns an exception into a failed run. `eventLog.mark()` adds an event to the run's digest,
+ * and `eventLog.trace()` adds a line to the readable trace.
+ */
 import type { Identity, Persist, Slot } from '@kvd/paxos';
 import type { LogStore, StateMachine } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
@@ -34,6 +39,7 @@ export function observeLog(
   log.read = (from, through, bytesMax, done) =>
     read(from, through, bytesMax, (error, entries) => {
       world.guard(() => {
+        // `isTampered` is true only if a fault has touched the disk. Otherwise a report of damage is a bug.
         if (error instanceof StoreError && error.kind === 'damaged' && !host.disk.isTampered)
           throw safety('false-alarm', `replica ${id} reported damage on an intact disk: ${error.message}`);
       });
@@ -42,11 +48,12 @@ export function observeLog(
   log.write = (batch, done) => {
     eventLog.trace(id, () => `writes ${describePersist(batch)}`);
     write(batch, (error, marker) => {
+      // `marker` is the sequence number of the write; -1 stands for a failed write.
       eventLog.mark(EVENT_KIND.disk, id, error === null ? marker : -1);
       eventLog.trace(id, () =>
         error === null ? `write ${marker} is on disk` : `a write failed: ${error.message}`,
       );
-      // Notify the checkers before the writer itself.
+      // Notify the checkers before `done`, so that they know of the write when the replica acts on it.
       if (error === null)
         world.guard(() => {
           if (host.disk.memory.log?.isRejectingWrites === true)

@@ -1,17 +1,21 @@
-/** Builds a replica's options from the plan. */
+/**
+ * Builds the options of a simulated replica. Most are copied from the plan, which holds the settings that the seed of a
+ * simulator run determines. plan/plan.ts describes each of them.
+ */
 import type { ReplicaOptions } from '@kvd/replica';
 import type { MachineContext } from './machine-context.js';
 
 /** Options that differ from machine to machine. */
 export interface MachineOptions {
   readonly address: string;
-  /** True if it joins an existing cluster instead of bootstrapping one. */
+  /** True if the replica joins an existing cluster instead of bootstrapping one. */
   readonly joins: boolean;
   readonly isWitness: boolean;
-  /** The cluster version that its release supports. */
+  /** The highest cluster version (feature level) that the simulated release supports. */
   readonly supportedVersion: number;
   /** True if its data directory may take part in bootstrapping a new cluster. */
   readonly mayFound: boolean;
+  /** The id that the cluster gets if this replica bootstraps it. */
   readonly newClusterId: string;
 }
 
@@ -20,9 +24,11 @@ export function replicaOptions(
   { address, joins, isWitness, supportedVersion, mayFound, newClusterId }: MachineOptions,
 ): ReplicaOptions {
   return {
+    // A replica gets either the initial members, to bootstrap with, or the addresses to contact in order to join.
     founding: joins ? null : founding.replicas,
     contacts: joins ? contacts : [],
     acceptQuorum: plan.acceptQuorum,
+    // Whether the leader automatically takes back a member that has lost its disk.
     readmit: plan.readmit,
     witness: isWitness,
     supportedVersion,
@@ -37,7 +43,9 @@ export function replicaOptions(
     batchBytes: 64 * 1024,
     batchCommands: plan.batchCommands,
     snapshotSlots: plan.snapshotSlots,
+    // The number of log entries in one page of a Paxos promise.
     promiseEntries: plan.promiseEntries,
+    // Replicas compare their state hashes once in this many slots.
     digestSlots: plan.digestSlots,
     // Most runs are short, so flush often enough for crashes to coincide with flushes.
     flushMs: plan.seed % 4 === 0 ? 1000 : 100,

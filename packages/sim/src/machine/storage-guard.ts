@@ -1,7 +1,8 @@
 /**
- * Handles the failures that prevent a simulated process from continuing, as the daemon's `StorageGuard` does. When the
- * disk is full, it reopens and verifies the log, with exponential backoff. After any other failure it exits the
- * process, which is then restarted. A removed replica exits permanently.
+ * Handles the failures that prevent a simulated kvd process from continuing, as the daemon's `StorageGuard` does. When
+ * the disk is full, the guard reopens and verifies the log, with exponential backoff. After other log failures it exits
+ * the process, which is then restarted. A failure of the state machine is only logged. A replica that was removed from
+ * the cluster exits permanently.
  */
 import type { Replica, ReplicaFailure } from '@kvd/replica';
 import { KvState } from '@kvd/state';
@@ -14,6 +15,7 @@ const RECOVER_MAX_MS = 10_000;
 /** The guard's view of the process. None of these methods is called after the process has ended. */
 export interface GuardedProcess {
   readonly opened: OpenedDirectory;
+  /** Null once the process has died. */
   replica(): Replica | null;
   after(delayMs: number, run: () => void): void;
   log(what: string): void;
@@ -40,6 +42,7 @@ export class SimStorageGuard {
         process.log(`the state failed: ${failure.error.message}`);
         return;
       case 'rolled-back':
+        // The directory is an older copy of itself, so the replica may have forgotten promises and votes.
         process.opened.markLogCorrupt('a peer has heard a newer write from it');
         process.exit('the directory was rolled back');
         return;

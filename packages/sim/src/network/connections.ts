@@ -1,6 +1,7 @@
 /**
- * Simulated connections from clients and watchers to replicas, carrying real wire frames. A watcher's frames stay in
- * order. When a process dies, the frames in flight to it are lost.
+ * Simulated connections from clients to replicas, carrying real wire frames with random delays. Each request travels
+ * independently. A watcher (a client that holds watches) has a lasting connection whose frames stay in order. When a
+ * process dies, the frames in flight to it are lost: the machine's `processNumber` has changed by the time they arrive.
  */
 import type { ReplicaId } from '@kvd/paxos';
 import {
@@ -20,8 +21,8 @@ import { EVENT_KIND } from '../run/event-log.js';
 import type { Random } from '../run/random.js';
 
 /**
- * A slow client's unread bytes are multiplied by this factor, so that a run does not need a million events to fill its
- * buffer.
+ * A replica limits the bytes that a watcher has not read yet. A slow watcher's unread bytes are multiplied by this
+ * factor, so that a run reaches the limit without a million events.
  */
 const SLOW_WEIGHT = 30_000;
 const SLOW_MS = 150;
@@ -40,7 +41,7 @@ const IGNORE_CLIENT_FRAMES: ClientFrameHandler = {
   onUnwatch: () => undefined,
 };
 
-/** The receiver of responses: a workload client, or the operator. */
+/** The receiver of responses: a simulated client, or the simulated administrator (the operator). */
 export interface ResponseReceiver {
   readonly id: number;
   /** The additional delay before a response arrives. */
@@ -48,7 +49,7 @@ export interface ResponseReceiver {
   onFrame(frame: Uint8Array): void;
 }
 
-/** The corresponding handler that ignores every frame from a replica. */
+/** A handler that ignores every frame from a replica; callers override the methods they need. */
 export const IGNORE_SERVER_FRAMES = {
   onWelcome: () => undefined,
   onResponse: () => undefined,
@@ -73,7 +74,7 @@ export class Connections {
     private readonly world: SimCluster,
     private readonly random: Random,
     private readonly watchRandom: Random,
-    /** The token for clients that have none of their own. */
+    /** The auth token for clients that have none of their own. */
     private readonly token: TokenId,
   ) {}
 
@@ -82,9 +83,10 @@ export class Connections {
     const { world } = this;
     const host = this.listeningHost(to);
     if (host === null) return false;
-    // The event log identifies the sender and the receiver by one number.
+    // Add the frame to the run's digest. Sender and receiver are packed into one number: sender * 16 + receiver.
     world.eventLog.markBytes(EVENT_KIND.client, client.id * 16 + to, frame);
     const { processNumber, identity } = host;
+    // Set when the request arrives: checks that the response does not go back in time (monotonic reads).
     let check: (response: Response) => void = () => undefined;
     const sink = host.sink((requestId, response) => {
       world.guard(() => check(response));
@@ -129,6 +131,7 @@ export class Connections {
     let check: (message: WatchMessage) => void = () => undefined;
     const open: OpenLink = { hostId: to, onLost };
     this.watching.add(open);
+    // The arrival time of the last frame in each direction: `up` to the replica, `down` to the watcher.
     const arrivesMs = { up: 0, down: 0 };
     /** Runs `run` after everything sent earlier in the same direction. */
     const inOrder = (direction: 'up' | 'down', delayMs: number, run: () => void): void => {

@@ -2,9 +2,10 @@
 import type { Identity, ReplicaId } from '@kvd/paxos';
 
 export interface NetworkNode {
-  /** Unique among all machines, including duplicate incarnations. */
+  /** The machine's number. Unlike `id`, it is unique even when a fault runs two machines with the same replica id. */
   readonly number: number;
   readonly id: ReplicaId;
+  /** The replica id and the id of its data directory. Null until the machine has first started. */
   readonly identity: Identity | null;
   /** The number of the process currently running on the machine. */
   readonly processNumber: number;

@@ -1,10 +1,13 @@
 /**
  * The simulated network between replicas: connections that open and break, and frames of real bytes that are delayed,
- * lost, duplicated and reordered. It identifies machines by number and never inspects a frame. As in kvd, a replica
- * dials the peers that it wants to send to, and is notified of the peers that dial it.
+ * lost, duplicated and reordered. It identifies machines by number and never inspects a frame.
+ *
+ * Each pair of machines has one `Link`, which stands for the connections in both directions. As in kvd, a replica can
+ * send only to the peers that it dials, and is notified of the peers that dial it.
  *
  * Real connections keep frames in order and lose none while they are open. This network is deliberately worse. Urgent
- * frames are ordered separately, as if they used another connection.
+ * frames (heartbeats that must not wait behind a long frame) are ordered separately, as if they used another
+ * connection.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { PRIORITY_HEARTBEAT_VERSION } from '@kvd/protocol';
@@ -16,9 +19,11 @@ import type { Random } from '../run/random.js';
 
 /** The timeout after which a silent connection is dropped. */
 const SILENCE_MS = 1500;
+/** The maximum time to establish a connection. */
 const CONNECT_MS = 20;
+/** The time until a machine learns that its peer has closed the connection. */
 const RESET_MS = 3;
-/** If frames can outlast their connection, this fraction of them is delayed by up to `LATE_MS` more. */
+/** With `hasLateFrames`, this fraction of all frames is delayed by up to `LATE_MS` more. */
 const LATE_FRAME_PROBABILITY = 0.02;
 const LATE_MS = 1500;
 /** The maximum number of bytes in flight on one connection. Above this limit, sends are rejected (backpressure). */
@@ -30,13 +35,15 @@ interface LinkEnd {
   readonly node: NetworkNode;
   /** True when the process at this end believes that the connection is open. */
   open: boolean;
-  /** The replica at the other end, as known to the process at this end. */
+  /** The replica that dials this end, once the process at this end has been notified of it. Otherwise null. */
   peer: Identity | null;
+  /** Frames sent during the current event, which flush() transmits together. */
   outbox: Uint8Array[];
   /** When the last normal frame arrives at this end. */
   lastArrivalMs: number;
   /** When the last urgent frame, which may overtake normal frames, arrives at this end. */
   lastAheadMs: number;
+  /** The bytes that this end has sent and that have not arrived yet. */
   bytesInFlight: number;
 }
 
@@ -52,6 +59,7 @@ export class Network {
   private readonly nodes: NetworkNode[] = [];
   private readonly links: Link[] = [];
   private readonly byPair = new Map<number, Link>();
+  /** The machines whose process is running. */
   private readonly up = new Set<NetworkNode>();
   /** The blocked directed pairs of machines, each with the number of faults that block it. */
   private readonly blocks = new Map<number, number>();
@@ -90,11 +98,15 @@ export class Network {
    * it.
    */
   isBacklogged(from: NetworkNode, to: NetworkNode): boolean {
+    // Older releases cannot send or receive urgent frames.
     if (Math.min(from.supportedVersion, to.supportedVersion) < PRIORITY_HEARTBEAT_VERSION) return false;
     const end = this.byPair.get(pair(from.number, to.number))?.ends.find(({ node }) => node === from);
     return end !== undefined && end.open && end.bytesInFlight > LONG_BYTES;
   }
 
+  /**
+   * Returns false if the frame is rejected because there is no connection or it is full. An accepted frame may be lost.
+   */
   send(from: NetworkNode, to: NetworkNode, bytes: Uint8Array, isUrgent = false): boolean {
     const link = this.byPair.get(pair(from.number, to.number));
     if (link === undefined || !from.dials(to)) return false;
@@ -143,6 +155,7 @@ export class Network {
       local.open = false;
       local.peer = null;
       dropFrames(local);
+      // A reset cannot cross a partition, so in that case the peer notices only by timeout.
       this.breakLink(link, this.isBlocked(node.number, other.node.number) ? SILENCE_MS : RESET_MS);
     }
   }
@@ -202,6 +215,7 @@ export class Network {
     const { random, conditions } = this;
     const [from, to] = endsOf(link, sender);
     const receiver = to.node;
+    // Add the frame to the run's digest, with both machine numbers packed into one.
     this.eventLog.markBytes(EVENT_KIND.send, sender.number * 16 + receiver.number, bytes);
     const { identity } = sender;
     const lost =
@@ -221,6 +235,7 @@ export class Network {
       link.epoch !== epoch && !(this.hasLateFrames && receiver.processNumber === processNumber);
     for (let copy = 0; copy < copies; copy++) {
       let atMs = this.clock.nowMs + conditions.delayMs + random.exponential(conditions.jitterMs);
+      // A reordered frame gets an extra delay. Any other frame arrives no earlier than the frame before it.
       if (random.chance(conditions.reordering)) atMs += random.between(0, 10 * (conditions.jitterMs + 1));
       else atMs = Math.max(atMs, to[order]);
       if (copy === 0) to[order] = Math.max(to[order], atMs);
@@ -319,12 +334,13 @@ function newEnd(node: NetworkNode): LinkEnd {
   return { node, open: false, peer: null, outbox: [], lastArrivalMs: 0, lastAheadMs: 0, bytesInFlight: 0 };
 }
 
-/** Drops the frames that this end has sent. No more of them arrive, whether or not its process notices. */
+/** Forgets the frames that this end has queued or in flight, when its connection ends. */
 function dropFrames(end: LinkEnd): void {
   end.outbox = [];
   end.bytesInFlight = 0;
 }
 
+/** Packs a directed pair of machine numbers into one map key. */
 function pair(from: number, to: number): number {
   return from * 256 + to;
 }

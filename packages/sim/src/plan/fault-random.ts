@@ -1,9 +1,10 @@
 /**
- * Building blocks for the faults of random plans and scenarios: cluster-aware random draws, and constructors for common
- * faults.
+ * Building blocks for generating the faults of a simulator run: random draws that know the cluster's size and timing,
+ * and constructors for common faults.
  *
- * A plan is the description of one simulator run (plan.ts). The founding members are those that bootstrap the cluster;
- * spare machines may join later.
+ * A plan (plan.ts) describes one run, and is either random or written by hand as a scenario. Machines 1 to
+ * `plan.replicas` are the initial (founding) members; spare machines have higher numbers and may join later. In a
+ * fault, `atMs` is when it happens, `forMs` how long it lasts, and `downMs` how long the process stays down.
  */
 import { Random, times } from '../run/random.js';
 import type {
@@ -49,6 +50,7 @@ export class FaultRandom extends Random {
     return this.plan.electionTimeoutMs * this.between(low, high);
   }
 
+  /** The store that a disk fault hits: the Paxos log, or the state machine's data. */
   part(): 'log' | 'state' {
     return this.pick(['log', 'state']);
   }
@@ -57,6 +59,7 @@ export class FaultRandom extends Random {
     return this.pick(['acceptor', 'learner', 'proposer']);
   }
 
+  /** How many of the writes in flight reach the disk in a crash: none (`lost`), some or all. */
   writes(): WritesAtCrash {
     return this.pick(['lost', 'some', 'all']);
   }
@@ -66,11 +69,16 @@ export class FaultRandom extends Random {
     return this.pick(['lost', 'some']);
   }
 
+  /** Draws a trigger that delays a crash until the process's Nth send or disk write, with N at most `countMax`. */
   crashTrigger(countMax: number, kinds: readonly CrashTrigger['what'][] = ['send', 'write']): CrashTrigger {
     return { what: this.pick(kinds), count: this.integer(1, countMax) };
   }
 }
 
+/**
+ * A process crash: immediate if `fuse` is null, otherwise when that trigger fires. `sideLags: false` means that the ack
+ * file (the record of the last acknowledged log write) survives unchanged.
+ */
 export function crash(
   replica: FaultTarget,
   downMs: number,

@@ -1,16 +1,17 @@
 /**
- * Generates the faults and the network conditions of a random plan. Faults are grouped into episodes, because two
- * simultaneous faults find more bugs than two that are an hour apart.
+ * Generates the faults and the network conditions of a random simulator run. Faults come in bursts (episodes), because
+ * two simultaneous faults find more bugs than two that are an hour apart. An episode is either a few independent faults
+ * or a recipe: a hand-written combination, at the end of this file. No fault starts after `plan.calmMs`.
  *
- * Each kind of fault, and its fields, is described in plan.ts. S3, S7 and so on are the safety rules of PROTOCOL.md.
+ * plan.ts describes each kind of fault and its fields. S3, S7 and so on are the safety rules of PROTOCOL.md.
  */
 import { type Random, times } from '../run/random.js';
 import { crash, isolate, type FaultRandom, sortedByTime } from './fault-random.js';
 import type { Fault, FaultAction, FaultTarget, NetworkConditions } from './plan.js';
 
 /**
- * A weighted list: each kind appears in proportion to its probability. The other kinds occur only in scenarios, or
- * concern membership (generate-members.ts).
+ * A weighted list: a kind that is listed three times is three times as likely. Kinds that are not listed occur only in
+ * hand-written scenarios, or concern membership (generate-members.ts).
  */
 const FAULT_KINDS = [
   'crash',
@@ -40,6 +41,7 @@ const FAULT_KINDS = [
 export function drawFaults(random: FaultRandom): Fault[] {
   if (random.chance(0.03)) return [];
   const { calmMs, electionTimeoutMs } = random.plan;
+  // Each run uses a random subset of the kinds, so that some runs concentrate on a few of them.
   const kinds = random.sample(FAULT_KINDS, random.pick([1, 2, 3, 5, FAULT_KINDS.length]));
   const episodes = times(random.pick([1, 3, 5, 8]), () => {
     const beginMs = random.between(200, calmMs - 500);
@@ -73,6 +75,7 @@ function drawFault(random: FaultRandom, kind: (typeof FAULT_KINDS)[number]): Fau
   // Networks
   if (kind === 'partition' || kind === 'flap' || kind === 'storm') {
     const forMs = drawMs();
+    // A storm temporarily replaces the network conditions with the worse ones in `weather`.
     if (kind === 'storm')
       return { kind, weather: { ...drawNetworkConditions(random), loss: random.pick([0.1, 0.4]) }, forMs };
     if (kind === 'flap')
@@ -90,6 +93,7 @@ function drawFault(random: FaultRandom, kind: (typeof FAULT_KINDS)[number]): Fau
 
   // Processes
   const replica = random.anyReplica();
+  // 1 ms is an immediate restart.
   const drawDownMs = (): number => (random.chance(0.3) ? 1 : drawMs());
   switch (kind) {
     case 'pause':
@@ -101,8 +105,10 @@ function drawFault(random: FaultRandom, kind: (typeof FAULT_KINDS)[number]): Fau
         kind,
         replica,
         downMs: drawDownMs(),
+        // Usually delay the crash until one of the next 12 sends or disk writes, so that it interrupts an event.
         fuse: random.chance(0.7) ? random.crashTrigger(12) : null,
         writes: random.writes(),
+        // The ack file (`side`), which records the last acknowledged log write, reverts to an older version.
         sideLags: random.chance(0.3),
       };
     case 'crash-all':
@@ -112,7 +118,7 @@ function drawFault(random: FaultRandom, kind: (typeof FAULT_KINDS)[number]): Fau
     case 'kill-role':
       return { kind, replica, downMs: drawDownMs(), role: random.role() };
     case 'campaign':
-      // Without this draw, existing seeds would produce different plans.
+      // The result is unused, but removing this draw would change the plans of existing seeds.
       drawDownMs();
       return { kind, replica };
     default:
@@ -160,7 +166,10 @@ function drawFault(random: FaultRandom, kind: (typeof FAULT_KINDS)[number]): Fau
  */
 export type FaultRecipe = (random: FaultRandom, atMs: number) => Fault[];
 
-/** A leader is paused and resumes while partitioned, still considering itself the leader. (S7) */
+/**
+ * A leader is paused and resumes while partitioned, still considering itself the leader. Tests S7: a quorum confirms
+ * every linearizable read.
+ */
 export const pausedLeader: FaultRecipe = (random, atMs) => {
   const forMs = random.electionTimeouts(1.5, 4);
   return [
@@ -170,8 +179,8 @@ export const pausedLeader: FaultRecipe = (random, atMs) => {
 };
 
 /**
- * A partitioned leader keeps proposing, but only it accepts the proposals. Its successor dies while few replicas have
- * its proposals. (S3)
+ * A partitioned leader keeps proposing values that no other replica accepts. Its successor then dies while few replicas
+ * have accepted the successor's proposals. Tests S3: a leader proposes only safe values.
  */
 const twoLeaders: FaultRecipe = (random, atMs) => {
   const forMs = random.electionTimeouts(1.5, 3.5);
@@ -212,7 +221,10 @@ export const rapidRestarts: FaultRecipe = (random, atMs) =>
     atMs: atMs + i * random.plan.electionTimeoutMs * random.between(0.1, 0.5),
   }));
 
-/** A replica that is far behind comes back while others restart. (S9, S10) */
+/**
+ * A replica that is far behind comes back, and then it and the leader crash. Tests S9 (the log is truncated only behind
+ * the durable state) and S10 (a snapshot replaces the state atomically).
+ */
 export const laggingFollowerReturns: FaultRecipe = (random, atMs) => {
   const replica = random.foundingMember();
   const forMs = random.electionTimeouts(4, 10);

@@ -1,6 +1,7 @@
 /**
- * Generates the membership part of a plan: spare machines, the changes that the operator requests, and additional disk
- * losses. Two in five seeds have such a part. It uses its own random stream.
+ * Adds membership changes to the plan of a random simulator run (plan.ts): spare machines that may join, changes that
+ * the simulated administrator requests, and additional disk losses. Two in five seeds get them. The initial members
+ * have ids 1 to `replicas`, and the spares follow.
  */
 import { type Random, times } from '../run/random.js';
 import { sortedByTime } from './fault-random.js';
@@ -9,8 +10,9 @@ import type { Fault, FaultAction, PlannedMemberChange, Plan, FaultTarget } from 
 const MEMBERSHIP_PROBABILITY = 0.4;
 const REPLICAS_MAX = 9;
 /**
- * A weighted list: each change appears in proportion to its probability. `readmit` matters only if the leader does not
- * readmit replicas automatically.
+ * A weighted list: a change that is listed three times is three times as likely. `readmit` takes back a replica that
+ * lost its disk, and matters only if the leader does not do that automatically. `accept-quorum` sets the size of the
+ * Paxos phase-2 quorum.
  */
 const CHANGE_TYPES: readonly PlannedMemberChange['type'][] = [
   'add',
@@ -44,7 +46,7 @@ export function withMembers(random: Random, drawn: Plan): Plan {
   };
 }
 
-/** Adds spares, witnesses and an accept quorum. */
+/** Adds spare machines, witnesses (members that vote but store no keys), and a phase-2 quorum size (0: a majority). */
 function withMachines(random: Random, drawn: Plan): Plan {
   const { replicas } = drawn;
   const spares = Math.min(REPLICAS_MAX - replicas, replicas <= 3 ? random.pick([1, 2, 2, 3]) : 1);
@@ -65,7 +67,10 @@ function withMachines(random: Random, drawn: Plan): Plan {
   };
 }
 
-/** Generates an episode of changes: in isolation, in quick succession, or close to other faults. */
+/**
+ * Generates one to three membership events in quick succession. Half of these episodes start near an existing fault.
+ * All happen well before `calmMs`, when faults stop.
+ */
 function drawEpisode(random: Random, plan: Plan): Fault[] {
   const { electionTimeoutMs, calmMs, faults } = plan;
   const beginMs =
@@ -93,6 +98,7 @@ function drawChange(random: Random, { electionTimeoutMs, replicas, spares }: Pla
       downMs: random.chance(0.5) ? 1 : electionTimeoutMs * random.between(0.3, 4),
       replica: member(),
     };
+  // `join` starts a spare machine. `return` restarts a removed replica on its old data directory.
   if (roll < 0.36) return { kind: 'join', replica: spare() };
   if (roll < 0.42) return { kind: 'return', replica: anyId() };
   return { kind: 'members', ask: drawRequest(random.pick(CHANGE_TYPES), spare()) };

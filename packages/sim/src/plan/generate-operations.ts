@@ -1,7 +1,9 @@
 /**
- * Generates the client operations of a plan. Most of them are timed to overlap with faults.
+ * Generates the client operations of a random simulator run. Most of them are timed to overlap with faults, which stop
+ * at `calmMs`.
  *
- * The kinds of operation are described in plan.ts.
+ * There are two groups: basic reads and writes, and "data" operations, which exercise the rest of the data model
+ * (transactions, locks, leases, history and watches). `OperationKind` in plan.ts describes each kind.
  */
 import { type Random, times } from '../run/random.js';
 import { sortedByTime } from './fault-random.js';
@@ -28,11 +30,11 @@ const DATA_KINDS = weighted({
   leases: 1,
   watch: 1,
 });
-/** The number of data model operations for each unit of `amount`. */
+/** The number of data operations for each unit of drawOperations()'s `amount`. */
 const OPERATIONS_PER_SCALE = 8;
 const TTL_MS_MIN = 150;
 
-/** `amount` scales the number of operations that use the data model. Default: chosen at random. */
+/** `amount` scales the number of data operations; 0 means none. Default: chosen at random. */
 export function drawOperations(
   random: Random,
   shape: PlanShape,
@@ -61,6 +63,7 @@ function drawBasic(
       client: random.integer(0, clients.length - 1),
       kind: random.pick(BASIC_KINDS),
       key,
+      // The number of keys in the range, for scans and range deletes.
       span: random.integer(1, Math.max(1, keys - key)),
       valueBytes: random.chance(0.05) ? random.integer(100, 5000) : 0,
     };
@@ -80,10 +83,11 @@ function drawData(
         ? random.pick(faults).atMs + random.between(-1, 3) * electionTimeoutMs
         : random.between(0, calmMs);
     return {
-      // A holder keeps its lock for a while, and all leases must have expired before the run ends.
+      // `hold` keeps a lock for a while, and its lease must expire before the run ends, so it starts earlier.
       atMs: Math.min(Math.max(0, atMs), calmMs * (kind === 'hold' ? 0.8 : 1)),
       client: random.integer(0, clients.length - 1),
       kind,
+      // Locks, transactions and counters use only four key indices, so that they contend.
       key: kind === 'hold' || kind === 'txn' || kind === 'add' ? random.integer(0, 3) : key,
       span: 1,
       valueBytes: 0,
@@ -99,8 +103,9 @@ function drawData(
 }
 
 /**
- * Generates `count` long-running clients that start during the fault phase. A `tenant` is a token with a quota, and
- * requires a plan with `authEnabled`. An `odd-writer` is a fuzzer that writes malformed values.
+ * Generates `count` long-running clients that start while faults are being injected. A `tenant` is a client whose auth
+ * token has a storage quota, and requires a plan with `authEnabled`. An `odd-writer` is a fuzzer that writes malformed
+ * values.
  */
 export function drawLongRunningClients(
   kind: 'tenant' | 'odd-writer',

@@ -1,6 +1,10 @@
 /**
- * Generates a plan from a seed: the cluster's size, timing and network conditions, the kinds and frequency of faults,
- * and the client operations. Each seed draws its own mix, so faults occur both alone and in combination.
+ * Generates the plan of a simulator run from a seed: the cluster's size, timing and network conditions, the faults, and
+ * the client operations. plan.ts describes each field. Each seed draws its own mix, so faults occur both alone and in
+ * combination.
+ *
+ * `new Random(seed, name)` is an independent random stream. A new draw in one stream leaves the others unchanged, so
+ * known seeds keep reproducing the same runs.
  */
 import { Random, times } from '../run/random.js';
 import { FaultRandom, sortedByTime } from './fault-random.js';
@@ -19,9 +23,9 @@ const SIZES = [3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 3, 5, 5, 5, 4, 2, 3, 5, 4, 1, 7, 6,
 /** One in this many runs is in slow motion: hours of cluster time pass, so sessions and idempotency keys expire. */
 const SLOW_MOTION_EVERY = 24;
 export const SLOW_MOTION_FACTORS = [60, 240] as const;
-/** One run in this many has tokens with quotas. */
+/** One run in this many has tenants: clients whose auth tokens have storage quotas. */
 const TENANTS_EVERY = 5;
-/** One run in this many has malformed values under reserved keys. */
+/** One run in this many has fuzzers (`odd-writer`), which write malformed values to kvd's reserved keys. */
 const FUZZERS_EVERY = 9;
 
 /** If `replicas` is null, the seed determines the cluster size. */
@@ -48,7 +52,7 @@ function withFuzzers(plan: Plan): Plan {
   return { ...plan, operations: sortedByTime([...plan.operations, ...writers]) };
 }
 
-/** In some runs, tokens with quotas write alongside the other clients. */
+/** Adds one to three tenants to some runs, and enables authentication for them. */
 function withTenants(plan: Plan): Plan {
   if (plan.seed % TENANTS_EVERY !== 0) return plan;
   const random = new Random(plan.seed, 'tenants');
@@ -65,7 +69,8 @@ export function drawShape(random: Random, replicas: number, limits: Random): Pla
   const heartbeatMs = tickMs * random.integer(3, 5);
   const electionTimeoutMs = heartbeatMs * random.integer(3, 6);
   const drifting = random.chance(0.35);
-  // The last alpha slots stay in the log. Snapshots are only needed when alpha is small.
+  // A membership change takes effect `alpha` slots after it is chosen, so the last alpha slots stay in the log. In a
+  // short run, a lagging replica therefore needs a snapshot only if alpha is small.
   const alpha = random.pick([2, 2, 2, 8, 8, 32, 256]);
   return {
     replicas,
@@ -98,9 +103,9 @@ export function drawShape(random: Random, replicas: number, limits: Random): Pla
       slowMs: random.chance(0.1) ? random.between(30, 150) : 0,
       stickiness: random.pick([0.2, 0.9]),
     })),
-    // These limits are much lower than in production, because runs are short and values are small. However, a
-    // membership change fills alpha slots, and a candidate that needs many more round trips than fit into an election
-    // is never elected.
+    // These limits are often much lower than in production, so that short runs with small values reach them.
+    // `promiseEntries` is the page size of a Paxos promise. A membership change fills alpha slots, so the page size is
+    // at least alpha / 8: a candidate that had to fetch many more pages would time out and never be elected.
     promiseEntries: Math.max(limits.pick([1024, 1024, 1024, 1, 2, 3, 8]), Math.ceil(alpha / 8)),
     digestSlots: limits.pick([1024, 64, 16, 4, 1]),
     lateFrames: limits.chance(0.25),
@@ -108,7 +113,10 @@ export function drawShape(random: Random, replicas: number, limits: Random): Pla
   };
 }
 
-/** Makes everything take `factor` times as long, except the network and the disks. */
+/**
+ * Makes timers, faults and operations take `factor` times as long. Disk latency and the network's base delay stay the
+ * same; network jitter is scaled by a quarter of the factor.
+ */
 export function inSlowMotion(plan: Plan, factor: number): Plan {
   const slow = (ms: number): number => Math.round(ms * factor);
   return {

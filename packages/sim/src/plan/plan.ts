@@ -1,10 +1,11 @@
 /**
- * The plan of a run: everything that a seed determines, as plain data. It describes the cluster, the network
- * conditions, the faults and the operations. Faults and operations are lists that can be shortened, so a failing run
- * can be shrunk and replayed. This file executes nothing.
+ * The plan of one run of the deterministic cluster simulator: everything that a seed determines, as plain data. It
+ * describes the cluster, the network conditions, the faults and the client operations. A plan is either random or
+ * written by hand (a scenario). Faults and operations are lists, so a failing run can be minimized by removing items.
  *
  * Faults are printed as JSON in traces and failure reports. In a fault, `forMs` is its duration, and `downMs` is how
- * long the process stays down.
+ * long the process stays down. In disk faults, `log` is the Paxos log and `state` the state machine's data. The
+ * operator is the simulated administrator of the cluster.
  */
 import type { PaxosRole } from '@kvd/replica';
 
@@ -20,7 +21,10 @@ export interface CrashTrigger {
 /** What happens to the writes in flight when a process dies: none, some or all of them reach the disk. */
 export type WritesAtCrash = 'lost' | 'some' | 'all';
 
-/** The parts of a data directory that can be damaged. `side` is the ack file, and `identity` the identity file. */
+/**
+ * The parts of a data directory that can be damaged. `side` is the ack file, which records the number of the last
+ * acknowledged log write. `identity` is the file that says which replica the directory belongs to.
+ */
 export type DamagedPart = 'log' | 'state' | 'side' | 'identity';
 
 export type FaultAction =
@@ -49,6 +53,7 @@ export type FaultAction =
       readonly forMs: number;
     }
   | {
+      // The replica is partitioned from the others for the first half of every period.
       readonly kind: 'flap';
       readonly replica: FaultTarget;
       readonly periodMs: number;
@@ -89,6 +94,7 @@ export type FaultAction =
       readonly downMs: number;
     }
   | {
+      // Kills the process, and removes the most recent writes from its disk although they were synced.
       readonly kind: 'lose-tail';
       readonly replica: FaultTarget;
       readonly part: 'log' | 'state';
@@ -115,6 +121,7 @@ export type FaultAction =
   | { readonly kind: 'pause'; readonly replica: FaultTarget; readonly forMs: number }
   | { readonly kind: 'clock-jump'; readonly replica: FaultTarget; readonly byMs: number }
   | {
+      // Stops one Paxos role (acceptor, proposer or learner) inside a running process.
       readonly kind: 'kill-role';
       readonly replica: FaultTarget;
       readonly role: PaxosRole;
@@ -131,14 +138,14 @@ export type FaultAction =
   /** A replica that was removed and has stopped is started again, with its old directory. */
   | { readonly kind: 'return'; readonly replica: number }
   /**
-   * All machines stop, and each restarts at another one's address. Some are given the new address of each replica,
-   * others only the list of possible addresses. Only in scenarios.
+   * All machines stop, and each restarts at another machine's address. Some replicas are told each peer's new address;
+   * the others get only a list of addresses to try. Only in scenarios.
    */
   | { readonly kind: 'move'; readonly downMs: number }
   /**
-   * A duplicate incarnation: for a while, a second process has the same replica id. With `empty`, it has a new
-   * directory. With `old`, it gets the replica's own directory, `afterMs` after the replica itself was given an empty
-   * disk. Only in scenarios.
+   * For a while, a second machine runs with the same replica id. If `disk` is `empty`, the second machine has a new
+   * data directory. If it is `old`, the original machine is given an empty disk, and `afterMs` later the second machine
+   * starts on the original's directory. Only in scenarios.
    */
   | {
       readonly kind: 'twin';
@@ -195,11 +202,12 @@ export interface ClientPlan {
 }
 
 /**
- * The kinds of client operation (workload/perform.ts). The `-past` kinds read at a past revision. `keyed-put` uses an
- * idempotency key. `transfer` moves money between bank accounts. `fenced-add` abandons an increment and queries its
- * outcome. `hold` acquires and holds a lock. `audit` reads everything from one replica. `watch` starts a watcher that
- * stays for the rest of the run. `rights` runs through the lifecycle of a token. `odd-writer` is the fuzzer, and
- * `tenant` is a token with a quota.
+ * The kinds of client operation (workload/perform.ts). `get-past` and `scan-past` read at a past revision. `keyed-put`
+ * uses an idempotency key. `transfer` moves money between keys that act as bank accounts, and `bank-past` reads those
+ * accounts. `fenced-add` abandons an increment and queries its outcome. `hold` acquires and holds a lock. `audit` reads
+ * everything from one replica. `watch` starts a watcher that stays for the rest of the run. `rights` runs through the
+ * lifecycle of an auth token. `odd-writer` is a fuzzer that writes malformed values. `tenant` is a client whose token
+ * has a storage quota.
  */
 export type OperationKind =
   | 'put'
@@ -245,18 +253,19 @@ export interface PlannedOperation {
 export interface Plan {
   readonly seed: number;
   readonly scenario: string;
-  /** The number of founding members. They are replicas 1 to N. */
+  /** The number of initial members, which bootstrap the cluster. They are replicas 1 to N. */
   readonly replicas: number;
-  /** The number of spare machines, which may join. Their ids follow those of the founding members. */
+  /** The number of spare machines, which may join. Their ids follow those of the initial members. */
   readonly spares: number;
-  /** Ids of founders and spares that are witnesses. */
+  /** The ids of the initial members and spares that are witnesses: they vote, but store no keys. */
   readonly witnesses: readonly number[];
-  /** The accept quorum of the founding configuration. 0 means a majority. */
+  /** The size of the Paxos phase-2 quorum in the initial configuration. 0 means a majority. */
   readonly acceptQuorum: number;
+  /** Who takes back a member that has lost its disk: the leader by itself (`auto`), or the operator. */
   readonly readmit: 'auto' | 'manual';
   /**
-   * For each founding member, the time until which it runs the release that predates cluster versions. If absent, none
-   * does.
+   * For rolling upgrades: for each initial member, the time until which it runs the old release that predates cluster
+   * versions. If absent, all members run the current release.
    */
   readonly upgradedMs?: readonly number[];
   /** If true, authentication may be enabled, so all clients present an admin token. Default: false. */
@@ -266,12 +275,15 @@ export interface Plan {
   readonly heartbeatMs: number;
   /** The Paxos pipeline window: a new configuration takes effect this many slots after it is chosen. */
   readonly alpha: number;
+  /** The number of slots in which the leader may have new values in flight at once. */
   readonly inFlightSlots: number;
+  /** The maximum number of commands in one slot. */
   readonly batchCommands: number;
+  /** The number of applied slots that stay in the log. A replica that lags further needs a snapshot. */
   readonly snapshotSlots: number;
-  /** Number of entries in one page of a promise. */
+  /** A Paxos promise reports accepted entries in pages. This is the number of entries in one page. */
   readonly promiseEntries: number;
-  /** States are compared at every `digestSlots`th slot. */
+  /** Replicas compare their state hashes once in this many slots. */
   readonly digestSlots: number;
   /** True when frames can arrive after their connection has ended. */
   readonly lateFrames: boolean;
@@ -287,7 +299,7 @@ export interface Plan {
   readonly keys: number;
   /** The start of the calm phase, in which no faults occur. */
   readonly calmMs: number;
-  /** The time after `calmMs` at which a write and a read are sent to every replica. */
+  /** How long after `calmMs` the cluster has to recover. Then a write and a read are sent to every replica. */
   readonly graceMs: number;
   /**
    * The deadline by which every client must have its responses and every replica must have caught up. The run ends

@@ -1,10 +1,13 @@
 /**
- * The reference model of tokens and authorization: two maps, plus the production table of the permissions that each
- * command requires. The permission check itself also uses the production function, so this model verifies only that all
- * replicas apply it identically.
+ * The simulator's reference model of authentication: a deliberately simple implementation with whose results the
+ * replicas are compared. It stores tokens and roles in two maps. The permission check itself calls the production
+ * functions, so for that check the model verifies only that all replicas apply it identically.
  *
- * The field names follow the commands of @kvd/protocol: `rights` are a token's permissions, `more` its key ranges and
- * roles, and `endsMs` its expiry by the wall clock.
+ * A token is a named credential, like an etcd user. A principal is a token's identity with its effective permissions.
+ * Cluster time is a clock in the replicated log that only the leader advances.
+ *
+ * The field names follow the commands of @kvd/protocol: `rights` are a token's permissions, `more` its additional key
+ * ranges and roles, and `endsMs` its expiry by the wall clock (0: never).
  */
 import {
   type Principal,
@@ -35,8 +38,8 @@ import {
 interface ModelToken extends Token {
   rights: TokenPermissions;
   /**
-   * The log position at which it was created, which distinguishes it from earlier tokens of the same name. 0 before
-   * TOKEN_IDENTITY_VERSION.
+   * The log position at which the token was created, which distinguishes it from earlier tokens of the same name. 0 in
+   * clusters older than version TOKEN_IDENTITY_VERSION.
    */
   readonly identity: number;
   /** Its expiry in cluster time, or 0 if it has none. */
@@ -48,8 +51,10 @@ interface ModelToken extends Token {
 
 export interface AuthCommandContext {
   readonly position: number;
+  /** The wall-clock time of the command. */
   readonly createdMs: number;
   readonly clusterVersion: number;
+  /** The name of the token that sent the command. Empty if kvd itself or an unauthenticated client sent it. */
   readonly principalName: string;
 }
 
@@ -63,6 +68,9 @@ export class AuthModel {
 
   constructor(private readonly owners: OwnerLookup) {}
 
+  /**
+   * Null if the token is unknown or has expired. INTERNAL_TOKEN marks kvd's own commands, which have admin permissions.
+   */
   principalOfToken(id: TokenId, wallMs: number): Principal | null {
     if (id === INTERNAL_TOKEN) return principalOf({ name: '', rights: ADMIN });
     const token = [...this.tokens.values()].find((each) => each.id === id || each.password?.login === id);
@@ -84,13 +92,16 @@ export class AuthModel {
     return principalOf({ ...token, rights: { ...token.rights, admin: isAdmin(token) }, ranges: all });
   }
 
-  /** From TOKEN_IDENTITY_VERSION on, tokens expire by cluster time. */
+  /**
+   * Converts wall-clock expiries to cluster time. Called once the cluster has reached version TOKEN_IDENTITY_VERSION.
+   */
   expireByClusterTime(wallMs: number): void {
     for (const token of this.tokens.values()) if (token.endsAtMs === 0) this.setExpiry(token, wallMs);
   }
 
   private setExpiry(token: ModelToken, wallMs: number): void {
     const { endsMs } = token.rights;
+    // Keep the remaining lifetime. The result is at least 1, because 0 means no expiry.
     token.endsAtMs = endsMs === 0 ? 0 : Math.max(1, this.clusterMs + endsMs - wallMs);
   }
 
@@ -108,7 +119,7 @@ export class AuthModel {
       : null;
   }
 
-  /** Returns null on success. */
+  /** Applies a command that manages tokens or roles. Returns its error code, or null on success. */
   run(command: AuthCommand, call: AuthCommandContext): ErrorCode | null {
     const { createdMs, principalName: principal, clusterVersion, position } = call;
     const make = (name: string, id: TokenId, rights: TokenPermissions): ModelToken => {
@@ -169,6 +180,7 @@ export class AuthModel {
       case 'token-revoke':
         return this.revoke(command.name);
       case 'auth-enable': {
+        // This command creates an admin token or replaces its secret. Once authentication is on, no client may send it.
         if (this.enabled && principal !== '') return 'KVD_CONDITION_FALSE';
         const before = this.tokens.get(command.name);
         const created = make(command.name, command.token, ADMIN);
@@ -178,6 +190,7 @@ export class AuthModel {
         return code;
       }
       case 'auth-resume':
+        // Turns authentication back on with the existing tokens, so one of them must be a permanent admin.
         if (![...this.tokens.values()].some((token) => adminRankOf(token) > 0)) return 'KVD_CONDITION_FALSE';
         this.enabled = true;
         return null;
@@ -249,7 +262,10 @@ export class AuthModel {
     return null;
   }
 
-  /** True if the change would leave no admin token as strong as this one. */
+  /**
+   * True if changing `token` to `after` (null: revoking it) would lower the best adminRankOf() among all tokens, while
+   * authentication is enabled.
+   */
   private wouldLockOutAdmins(token: ModelToken, after: ModelToken | null): boolean {
     const others = [...this.tokens.values()].filter(({ name }) => name !== token.name);
     const left = [...others, ...(after === null ? [] : [after])].map(adminRankOf);

@@ -1,11 +1,19 @@
 /**
- * The reference model of the automatic behavior of job queues, as specified in JOBS.md. It scans all keys every time,
- * so it has no index that could become stale.
+ * The simulator's reference model of what job queues do by themselves (JOBS.md): dispatching jobs, firing timers and
+ * requeuing the jobs of dead workers. The replicas are compared with it. It scans all keys every time, so it has no
+ * index that could become stale.
  *
- * A queue is a set of keys under `kvd/queue/NAME/`. `job/ID` holds a job's data. Its state is a key under `ready/`
- * (waiting), `later/` (delayed), `running/`, `failed/` or `done/`. `tries/ID` counts its attempts, `worker/NAME`
- * registers a worker, and `begun` lists recent starts for the rate limit. In the stored JSON, `room` is a worker's
- * concurrency, `place` a job's sequence number, and `order` its position including its priority.
+ * A queue is a set of keys under `kvd/queue/NAME/`. `job/ID` holds a job's data. One more key gives the job's state:
+ * `ready/ORDER` (waiting) or `later/TIME-ORDER` (delayed), whose value is the job id, or else `running/ID`, `failed/ID`
+ * or `done/ID`. ORDER is an optional priority prefix plus a 16-digit sequence number, so key order is dispatch order.
+ * In stored JSON, `order` is ORDER and `place` is the sequence number alone.
+ *
+ * A job may also have `tries/ID` (attempts used), `error/ID` (last error), `notes/ID` (progress), `step/ID/…` (saved
+ * results of completed steps) and `crashes/ID` (workers that died while running it).
+ *
+ * `worker/NAME` registers a worker for as long as its lease lasts; its field `room` is the worker's concurrency. A
+ * claim identifies one dispatch of a job: it is the mod revision of `running/ID`. `started/NAME` holds the highest
+ * claim that the worker has started. A worker with an `offline/NAME` key gets no jobs.
  */
 import { STRICT_QUEUES_VERSION } from '@kvd/protocol';
 import {
@@ -25,10 +33,15 @@ export interface ModelTime {
   readonly clusterVersion: number;
 }
 
+/** The range of all queue keys: `0` is the character after `/`. */
 const QUEUES = { from: 'kvd/queue/', to: 'kvd/queue0' };
 
-/** A view of the keys with the events applied. */
+/**
+ * Computes one revision. It starts from the stored keys (`versions`) plus the changes that a command made (`events`),
+ * and adds the queues' own changes. In private methods, `queue` is the key prefix `kvd/queue/NAME/`.
+ */
 export class QueueModel {
+  /** The new entry of each key changed in this revision, or null if the key is deleted. */
   private readonly changed: Map<string, ModelEntry | null>;
 
   constructor(
@@ -43,6 +56,7 @@ export class QueueModel {
     return [...this.changed].map(([key, after]) => ({ key, before: this.versions.get(key), after }));
   }
 
+  /** True if the cluster version has the newer queue features: crash tracking, steps, `offline/` and `started/`. */
   private get isStrict(): boolean {
     return this.time.clusterVersion >= STRICT_QUEUES_VERSION;
   }
@@ -55,6 +69,7 @@ export class QueueModel {
   settle(due: readonly string[] = [], added: ReadonlyMap<string, string> = new Map()): readonly ModelEvent[] {
     const changed = [...this.changed];
     const touched = changed.flatMap(([key]) => /^kvd\/queue\/([^/]+)\//.exec(key)?.[1] ?? []);
+    // A new job may reuse an id, so remove what the previous job with that id left behind.
     if (this.isStrict) for (const [job, waiting] of added) this.deleteJobKeys(job, waiting);
     for (const [key, after] of changed) if (after === null) this.deleteJobKeys(key);
     for (const queue of due) this.processDueTimers(`kvd/queue/${queue}/`);
@@ -65,7 +80,7 @@ export class QueueModel {
     return this.events;
   }
 
-  /** If `key` is a job's `job/ID` key, deletes the job's other keys. */
+  /** If `key` is a job's `job/ID` key, deletes the job's other keys, except `exceptKey`. */
   private deleteJobKeys(key: string, exceptKey = ''): void {
     const [, queue = '', id] = /^(kvd\/queue\/[^/]+\/)job\/(.+)$/.exec(key) ?? [];
     if (id === undefined) return;
@@ -79,11 +94,13 @@ export class QueueModel {
       if (this.get(place)?.value === id && place !== exceptKey) this.delete(place);
     this.delete(`${queue}running/${id}`);
     this.delete(`${queue}failed/${id}`);
+    // If the job was running, rewrite its worker's key unchanged. The new mod revision signals that it lost a job.
     const own = this.get(`${queue}worker/${String(worker)}`);
     if (worker !== undefined && own !== null && (own.lease !== 0 || !this.isStrict))
       this.put(own.key, own.value, own.lease);
   }
 
+  /** Moves due delayed jobs to `ready/`, and deletes finished jobs whose retention has ended. */
   private processDueTimers(queue: string): void {
     const { wallMs } = this.time;
     for (const key of this.keys(`${queue}later/`)) {
@@ -113,6 +130,7 @@ export class QueueModel {
     for (const name of [...workers].sort()) {
       if ((this.get(`${queue}worker/${name}`)?.lease ?? 0) !== 0) continue;
       const lost = this.running(queue).filter(({ worker }) => worker === name);
+      // Only a job that the worker had started uses up an attempt. Without a `started/` key, all jobs count as started.
       const mark = this.isStrict ? this.get(`${queue}started/${name}`) : null;
       const started = lost.filter(
         ({ claim }) => mark === null || claim <= nonNegativeInteger(Number(mark.value)),
@@ -130,16 +148,20 @@ export class QueueModel {
   }
 
   /**
-   * Records that a job's worker died during this attempt. `wasAlone` is true if the worker had started no other job.
+   * Records that a job's worker died during this attempt. `wasAlone` is true if the worker had started no other job. In
+   * the record, `count` is the number of such deaths, and `excused` the number not held against the job because other
+   * jobs ran there too. `isolatedAttempt` is the attempt that must run alone on a worker, or 0 for none.
    */
   private recordCrash(queue: string, id: string, attempt: number, wasAlone: boolean): void {
     const before = recordIn(this.get(`${queue}crashes/${id}`)?.value);
+    // The job's maximum number of attempts. The pattern finds the field after the job's data, which may be any text.
     const attempts = Number(
       /"attempts":(\d+)[^{}]*\}$/.exec(this.get(`${queue}job/${id}`)?.value ?? '')?.[1] ?? 3,
     );
     const count = nonNegativeInteger(before['count']) + 1;
     const excused = wasAlone ? 0 : nonNegativeInteger(before['excused']) + 1;
     const attemptsLeft = attempts - attempt;
+    // Isolate after repeated deaths or for the last attempt, unless the job ran alone and has no attempts left.
     const isIsolated = (count > 1 || attemptsLeft <= 1) && (attemptsLeft > 0 || !wasAlone);
     this.put(
       `${queue}crashes/${id}`,
@@ -161,6 +183,8 @@ export class QueueModel {
   private dispatch(queue: string): void {
     if (this.get(`${queue}paused`) !== null) return;
     const { clusterMs, wallMs } = this.time;
+    // The rate limit allows `jobs` dispatches in `perMs`. The key `begun` lists recent dispatches as [time, count]
+    // pairs.
     const limit = recordIn(this.get(`${queue}limit`)?.value);
     const perMs = nonNegativeInteger(limit['perMs']);
     const hasLimit = perMs > 0 && nonNegativeInteger(limit['jobs']) > 0;
@@ -191,6 +215,7 @@ export class QueueModel {
       dispatched += 1;
     }
     if (!hasLimit || dispatched === 0) return;
+    // Record the dispatches. Those in the same sixteenth of the window share one pair, which keeps the list short.
     const last = marks.at(-1);
     const bucketMs = perMs / 16;
     if (last !== undefined && Math.floor(last[0] / bucketMs) === Math.floor(clusterMs / bucketMs))

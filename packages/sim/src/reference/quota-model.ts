@@ -1,6 +1,10 @@
 /**
- * The reference model of quotas, as described in SECURITY.md ("Teams"). The production code keeps running totals. This
- * model only records which token is charged for each key, and sums the keys on every query, so no total can drift.
+ * The simulator's reference model of storage quotas, as described in SECURITY.md ("Teams"). A quota limits the keys and
+ * bytes that an auth token may store. Each key is charged to the token that wrote it last. A `Principal` is a token
+ * with its permissions and quota, and an event is the change of one key, with its entry `before` and `after`.
+ *
+ * The production code keeps running totals. This model only records which token is charged for each key, and sums the
+ * keys on every query, so no total can drift.
  */
 import {
   type Principal,
@@ -17,8 +21,12 @@ export interface Charge {
   readonly range: KeyRange;
 }
 
-/** Workers write these keys of a queue while they run jobs. Such writes may use twice the quota. */
+/**
+ * The kinds of key (`kvd/queue/NAME/KIND/…`) that job workers write while they run jobs. A command that writes only
+ * such keys may use twice the quota.
+ */
 const WORKER_KINDS = ['ready', 'later', 'running', 'failed', 'done', 'tries', 'error', 'notes', 'worker'];
+/** The same list for clusters at version STRICT_QUEUES_VERSION or newer. */
 const STRICT_WORKER_KINDS = [...WORKER_KINDS, 'step', 'started'];
 
 export class QuotaModel {
@@ -40,7 +48,10 @@ export class QuotaModel {
     else this.charges.set(key, charge);
   }
 
-  /** To be called after each revision. A key that a queue rewrites by itself keeps its charge. */
+  /**
+   * Drops the charges of deleted keys. Called only once a revision is complete, so that a key which a job queue deletes
+   * and rewrites within the revision keeps its charge.
+   */
   forgetDeleted(): void {
     for (const key of this.charges.keys()) if (this.versions.get(key) === null) this.charges.delete(key);
   }
@@ -73,13 +84,17 @@ export class QuotaModel {
     const factor = events.every(({ key, after }) => after === null || isWorkerKey(key, clusterVersion))
       ? 2
       : 1;
+    // A `max` of 0 means no limit.
     const isOver = (unit: keyof TokenStorageUsage, max: number): boolean =>
       max > 0 && added[unit] > removed[unit] && used[unit] - removed[unit] + added[unit] > max * factor;
     return isOver('keys', writer.quota.maxKeys) || isOver('bytes', writer.quota.maxBytes);
   }
 }
 
-/** No quota refuses a transaction that only moves jobs, with errors and results of at most 512 bytes. */
+/**
+ * True if the transaction is exempt from quotas: it only moves jobs to another state, with errors and results of at
+ * most 512 bytes.
+ */
 export function onlyEndsJobs(operations: readonly TxnOperation[], clusterVersion: number): boolean {
   const others = operations.filter((each) => each.type !== 'move-job' || each.value.length > 512);
   return clusterVersion >= STRICT_QUEUES_VERSION && others.length === 0;
@@ -90,7 +105,10 @@ function chargeFor(writer: Principal | null, key: string): Charge | undefined {
   return writer === null || range === undefined ? undefined : { owner: writer.owner, range };
 }
 
-/** A key counts only while the token may still write somewhere in the range through which it wrote the key. */
+/**
+ * True if the charge counts toward this token's usage: the token wrote the key, and may still write somewhere in the
+ * permission range that allowed that write.
+ */
 function countsFor(token: Principal, charge: Charge | undefined): boolean {
   return charge?.owner === token.owner && token.writable.overlaps(charge.range);
 }

@@ -1,11 +1,16 @@
 /**
- * The reference model: replays the chosen log as simply as possible, on maps from which nothing is ever removed just to
- * save space. It shares only the codec with the production code. Every result, every revision and every response to a
- * historical read is compared with it.
+ * The simulator's reference model of kvd's state machine. It replays the chosen log as simply as possible, on maps from
+ * which nothing is ever removed just to save space. Apart from the permission check, it shares only the codec with the
+ * production code. Every result, every revision and every response to a historical read is compared with it.
  *
  * Some commands wrap another one: `keyed` adds an idempotency key, `noted` an author and a reason, `asked` the
- * requesting token, and `guarded` preconditions for the etcd API. `tend-queues` runs the queue timers, and
- * `compact-programs` compacts the system keyspace.
+ * requesting auth token, and `guarded` preconditions for the etcd API. `tend-queues` runs the timers of job queues.
+ * `compact-programs` compacts the system keyspace: the keys under `kvd/`, which hold queues, journals and locks.
+ *
+ * A session numbers a client's writes and keeps their results, so that a retry is applied only once. A command's
+ * `origin` is its session and sequence number. Sessions and leases expire by `clusterMs`, a clock in the log that only
+ * the leader advances. Each `…_VERSION` constant is the cluster version that introduced a behavior. A note is the audit
+ * record of a revision: who made it, when and why.
  */
 import type { Configuration, ConfigurationAt } from '@kvd/paxos';
 import {
@@ -51,8 +56,14 @@ import { type ModelEvent, type ModelRange, MvccModel } from './versions.js';
 
 /** Session activity is recorded only if the last recorded activity is at least this old. */
 const ACTIVITY_GRAIN_MS = 10_000;
-/** The number of ranges that one slot may read: before MANY_RANGES_VERSION, and from then on. */
+/**
+ * The number of key ranges that one slot's commands may read: in clusters older than MANY_RANGES_VERSION, and in
+ * others.
+ */
 const RANGES_MAX = [16, 1024] as const;
+/**
+ * A command's position is slot * POSITIONS_PER_SLOT + its index in the batch. Sessions and leases use it as their id.
+ */
 const POSITIONS_PER_SLOT = 2 ** 16;
 const DONE: CommandResult = { type: 'done' };
 
@@ -63,6 +74,7 @@ interface ModelSession {
   activeMs: number;
   /** The lowest sequence number whose result is still kept. */
   lowestSequence: number;
+  /** The session's owner: the owner id of the token that opened it, or else the name that the client gave. */
   readonly principal: string;
   readonly results: Map<number, CommandResult>;
 }
@@ -70,7 +82,7 @@ interface ModelSession {
 export interface ModelLease {
   readonly ttlMs: number;
   readonly expiresMs: number;
-  /** The name of the token that it was granted to. */
+  /** The owner id of the token that the lease was granted to. */
   readonly owner: string;
 }
 
@@ -105,8 +117,10 @@ export class ReferenceModel {
   private clusterVersion = 0;
   compactRevision = 0;
   private systemCompactRevision = 0;
+  /** As in etcd: the number of changes to tokens and roles, plus one. */
   private authRevision = 1;
   private readonly sessions = new Map<number, ModelSession>();
+  /** Results by idempotency key. `command` is null if an outcome query blocked the key before any command used it. */
   private readonly idempotentResults = new Map<
     string,
     { readonly createdMs: number; readonly command: string | null; readonly result: CommandResult }
@@ -128,6 +142,7 @@ export class ReferenceModel {
 
   /** The compact revision for this range: older revisions of its keys cannot be read. */
   compactRevisionOf({ from, to }: ModelRange): number {
+    // The system keys are the range from `kvd/` to `kvd0`. An empty `to` means no upper bound.
     const includesSystemKeys = from < 'kvd0' && (to === '' || to > 'kvd/');
     return includesSystemKeys
       ? Math.max(this.compactRevision, this.systemCompactRevision)
@@ -141,14 +156,15 @@ export class ReferenceModel {
   }
 
   /**
-   * Records a configuration, which takes effect alpha slots later. It is ignored unless it replaces the latest one
-   * (S11).
+   * Records a membership configuration, which takes effect alpha slots later. It is ignored unless it replaces the
+   * latest one (safety rule S11 of PROTOCOL.md: the voters of a slot are known before anything is proposed in it).
    */
   configure(slot: number, configuration: Configuration): void {
     if (configuration.replaces === (this.configurations.at(-1)?.slot ?? 0))
       this.configurations.push({ slot, configuration });
   }
 
+  /** The cluster version (`level`) of the configuration in force at this slot. */
   private clusterVersionAt(slot: number): number {
     const [first] = this.configurations;
     const known = this.configurations.filter((each) => each.slot <= slot - each.configuration.alpha);
@@ -201,6 +217,7 @@ export class ReferenceModel {
 
   private run(command: Command, context: ModelCommandContext): CommandResult {
     if (command.type === 'keyed') return this.runKeyed(command, context);
+    // apply() has removed the outermost `asked` wrapper. A nested one is invalid.
     if (command.type === 'asked') return error('KVD_BAD_REQUEST');
     if (command.type === 'noted') {
       const { reason } = command;
@@ -275,6 +292,7 @@ export class ReferenceModel {
       case 'keyed-outcome': {
         const unscoped = text(command.idempotencyKey);
         const key = this.scopedKey(unscoped, context);
+        // A non-admin token may query only the idempotency keys in its own namespace.
         const isForeign =
           this.auth.enabled && context.tokenName !== '' && !context.isAdmin && key === unscoped;
         return isForeign ? error('KVD_FORBIDDEN') : this.keyedOutcome(key);
@@ -286,11 +304,13 @@ export class ReferenceModel {
 
   private runMutation(command: Mutation, context: ModelCommandContext): CommandResult {
     const { session: id, sequence, lowestUnanswered } = command.origin;
+    // Session 0 means no session, so retries are not detected.
     if (id === 0) return this.mutate(command, context, '');
     const session = this.sessions.get(id);
     if (session === undefined) return error('KVD_SESSION_EXPIRED');
     this.touch(session);
     if (sequence < session.lowestSequence) return error('KVD_SEQUENCE_FORGOTTEN');
+    // The client has received all responses before `lowestUnanswered`, so their results can be dropped.
     session.lowestSequence = Math.max(session.lowestSequence, lowestUnanswered);
     for (const known of session.results.keys())
       if (known < session.lowestSequence) session.results.delete(known);
@@ -339,6 +359,7 @@ export class ReferenceModel {
       }
       case 'guarded': {
         const { origin, historyFrom, authRevision, command: inner } = command;
+        // Preconditions, each disabled by 0: revision `historyFrom` is not compacted, and permissions have not changed.
         if (historyFrom !== 0 && this.compactRevision >= historyFrom) return error('KVD_COMPACTED');
         if (authRevision !== 0 && this.authRevision !== authRevision) return error('KVD_CONDITION_FALSE');
         const result =
@@ -403,6 +424,10 @@ export class ReferenceModel {
     return writer !== null && this.auth.enabled && this.quotas.exceeds(writer, events, this.clusterVersion);
   }
 
+  /**
+   * Stores the events as a new revision, together with the changes that job queues make in response. Returns the
+   * resulting revision. `added` lists the jobs that the command added.
+   */
   private commit(
     events: readonly ModelEvent[],
     note: RevisionNote,
@@ -427,6 +452,7 @@ export class ReferenceModel {
     });
   }
 
+  /** Fires the due schedules (`times`), then processes the timers of `queues`. */
   private runQueueTimers(
     { queues, times }: Extract<UnwrappedCommand, { type: 'tend-queues' }>,
     context: ModelCommandContext,
@@ -439,6 +465,7 @@ export class ReferenceModel {
       if (events.length > 0) versions.commit(events, note);
       this.quotas.forgetDeleted();
     };
+    // In newer clusters, each schedule gets its own revision. In older ones, all share one transaction.
     const isStrict = this.clusterVersion >= STRICT_QUEUES_VERSION;
     if (isStrict) for (const time of times) commit(this.runSchedule(time, context), []);
     const batchedOperations = isStrict
@@ -451,7 +478,10 @@ export class ReferenceModel {
     return DONE;
   }
 
-  /** Charges the job to the token that wrote the schedule, or skips the job if that token's quota is used up. */
+  /**
+   * Fires a schedule, which adds a job. The job is charged to the token that wrote the schedule, or skipped if that
+   * token's quota is used up.
+   */
   private runSchedule(time: ScheduleTime, context: ModelCommandContext): ModelTxnResult {
     const { versions, quotas } = this;
     const [schedule = '', data = ''] = ['schedule', 'scheduled'].map(
@@ -461,10 +491,12 @@ export class ReferenceModel {
     const tokenOf = ({ owner }: Charge): Principal | null => this.auth.principalNamed(nameOfOwner(owner));
     const hasQuota = (token: Principal | null): boolean =>
       token !== null && token.quota.maxKeys + token.quota.maxBytes > 0;
+    // The schedule and its job data may have different writers. Prefer the one that has a quota.
     const charge = charges.find((each) => hasQuota(tokenOf(each))) ?? charges[0];
     const chargeOf = (key: string): Charge | undefined => (key === schedule ? quotas.chargeOf(key) : charge);
     const operations = scheduleOperations(versions, time, context.wallMs);
     const done = this.transact(operations, context) as ModelTxnResult;
+    // A single operation only updates the schedule, and adds no job to pay for.
     const payer = charge !== undefined && operations.length > 1 && this.auth.enabled ? tokenOf(charge) : null;
     if (payer !== null && quotas.exceeds(payer, done.events, this.clusterVersion, chargeOf))
       return this.transact(
@@ -513,8 +545,8 @@ export class ReferenceModel {
   }
 
   /**
-   * While authentication is enabled, each token has its own namespace of idempotency keys, in addition to the keys
-   * recorded before.
+   * Returns the map key under which an idempotency key's result is stored. While authentication is enabled, each token
+   * has its own namespace, `OWNER\0KEY`. A result that was already recorded without a namespace is still found.
    */
   private scopedKey(key: string, { owner }: ModelCommandContext): string {
     if (owner === '') return key;
@@ -524,6 +556,11 @@ export class ReferenceModel {
       : own;
   }
 
+  /**
+   * Answers whether a session's write was applied. `forgotten`: the session is gone. `answered`: the client already
+   * received the result, which is no longer kept. `never`: the write was not applied, and is now fenced, so that a late
+   * copy fails with KVD_FENCED.
+   */
   private outcome(id: number, sequence: number): CommandResult {
     const session = this.sessions.get(id);
     if (session === undefined) return outcomeResult({ status: 'forgotten' });
@@ -534,6 +571,7 @@ export class ReferenceModel {
     return outcomeResult({ status: 'never' });
   }
 
+  /** Like outcome(), for a write with an idempotency key. */
   private keyedOutcome(key: string): CommandResult {
     const stored = this.idempotentResults.get(key);
     if (stored !== undefined) return outcomeOfResult(stored.result);
@@ -555,7 +593,9 @@ function rangesIn(command: Command): number {
   return ranges.length + [...success, ...failure].filter(({ type }) => type === 'delete-range').length;
 }
 
-/** The number by which kvd's clients refer to a lease whose id has more than 53 bits. */
+/**
+ * Converts a 64-bit etcd lease id to kvd's lease number. An id of more than 53 bits is folded into the safe integers.
+ */
 function leaseNumberOf(id: bigint): number {
   return Number(id < 2n ** 53n ? id : 2n ** 52n + (id % 2n ** 52n));
 }

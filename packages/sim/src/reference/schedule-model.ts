@@ -1,14 +1,17 @@
 /**
- * The reference model of what a schedule does when it fires, as specified in JOBS.md.
+ * The simulator's reference model of what a job schedule (a cron expression or an interval) does when it fires, as
+ * specified in JOBS.md. The replicas are compared with it.
  *
- * A schedule is stored in its queue's key `schedule/ID`, and the data of its jobs in `scheduled/ID`.
+ * A schedule is stored in its queue's key `schedule/ID`, and the data of its jobs in `scheduled/ID`. Waiting jobs are
+ * listed under `ready/`.
  */
 import { op, type ScheduleTime, type SkipReason, type TxnOperation } from '@kvd/protocol';
 import { recordIn, type MvccModel, nonNegativeInteger } from './versions.js';
 
 /**
- * Returns the put that stores the schedule's next run time, and the enqueue of its job if it adds one. `skipped` is the
- * reason why it must not add one.
+ * Returns the operations for the firing that is due at `atMs`: a put that stores the next run time (`nextMs`, 0 for
+ * none), and usually an enqueue of the job. Returns nothing if the firing is outdated or not due yet. If `skipped` is
+ * set, no job is added, and that reason is stored.
  */
 export function scheduleOperations(
   versions: MvccModel,
@@ -25,9 +28,11 @@ export function scheduleOperations(
   const job = op.enqueue(queue, null, { id: `${id}@${new Date(atMs).toISOString()}` });
   const last = `${id}@${new Date(Number(record['lastMs'] ?? 0)).toISOString()}`;
   const waiting = versions.keysIn({ from: `${prefix}ready/`, to: `${prefix}ready0` });
+  // A paused queue gets no new job while the schedule's previous job still waits.
   const isBlocked =
     versions.get(`${prefix}paused`) !== null &&
     waiting.some((waitingKey) => versions.get(waitingKey)?.value === last);
+  // `atMs` is 0 if the schedule has no run time yet. That firing only stores the first one.
   const isRun = atMs > 0 && !isBlocked && skipped === undefined;
   const next = {
     ...record,

@@ -1,7 +1,15 @@
 /**
- * The reference model of transactions: exactly as @kvd/protocol specifies them, on plain maps.
+ * The simulator's reference model of transactions: exactly as @kvd/protocol specifies them, on plain maps. The replicas
+ * are compared with it. As in etcd, the compares select the `success` or the `failure` branch. `versions` is the stored
+ * keyspace, which this file only reads; the result lists the changes as events.
  *
- * Transactions also append to journals, and add and move jobs. The keys of a job queue are described in queue-model.ts.
+ * Transactions also append to journals (append-only lists under `kvd/journal/NAME/`), and add and move jobs. A job
+ * queue is a set of keys under `kvd/queue/NAME/`: `job/ID` holds a job's data, and `ready/ORDER`, `later/TIME-ORDER`,
+ * `running/ID`, `failed/ID` or `done/ID` its state. ORDER is an optional priority prefix plus a 16-digit sequence
+ * number. queue-model.ts describes all keys.
+ *
+ * JOBS_VERSION and STRICT_QUEUES_VERSION are cluster versions that changed how queues behave. The model reproduces
+ * older clusters too; `isStrict` means that the cluster has reached STRICT_QUEUES_VERSION.
  */
 import {
   type Compare,
@@ -40,6 +48,7 @@ export interface ModelTxnResult {
 export interface ModelTxnContext {
   readonly isLease: (lease: number) => boolean;
   readonly lastNumber: (prefix: string) => number;
+  /** The command's unique position in the log, from which job ids are generated. */
   readonly position: number;
   readonly wallMs: number;
   /** The cluster version of the slot. */
@@ -49,6 +58,7 @@ export interface ModelTxnContext {
 interface TxnBranchState {
   readonly versions: MvccModel;
   readonly context: ModelTxnContext;
+  /** The new entry of each key changed so far, or null if the key is deleted. */
   readonly changed: Map<string, ModelEntry | null>;
   readonly numbers: Map<string, number>;
   readonly added: Map<string, string>;
@@ -106,7 +116,8 @@ export function rangeOf({ from, to }: { readonly from: Uint8Array; readonly to: 
 
 function run(branch: TxnBranchState, operation: TxnOperation): TxnOperationResult | ErrorCode {
   const { versions, changed, context } = branch;
-  // The keys that a branch names are all distinct, but one of them may be the key of a new journal entry.
+  // A branch may write each key only once. The keys that it names are all distinct, but one of them may collide with a
+  // key generated for a new journal entry.
   const isTaken = 'key' in operation && operation.type !== 'get' && changed.has(text(operation.key));
   switch (operation.type) {
     case 'get': {
@@ -114,6 +125,7 @@ function run(branch: TxnBranchState, operation: TxnOperation): TxnOperationResul
       return { type: 'entry', entry: entry && bytesOf(entry) };
     }
     case 'put': {
+      // `keeps` is etcd's ignore_value and ignore_lease: the key must exist, and keeps its value or its lease.
       const { keeps, keepLease = keeps?.lease } = operation;
       const key = text(operation.key);
       const before = versions.get(key);
@@ -161,6 +173,9 @@ function run(branch: TxnBranchState, operation: TxnOperation): TxnOperationResul
   }
 }
 
+/**
+ * Adds a job, unless a job with this id exists. An empty `id` is generated. `terms` holds the optional job settings.
+ */
 function enqueue(
   branch: TxnBranchState,
   { queue, data, id, delayMs, attempts, backoffMs, terms }: Extract<TxnOperation, { type: 'enqueue' }>,
@@ -183,16 +198,19 @@ function enqueue(
   const doneKey = `${prefix}done/${utf8(name)}`;
   const done = (isStrict ? changed.get(doneKey) : null) ?? versions.get(doneKey);
   const { keepMs: keptMs, endMs } = doneRecordIn(done?.value);
+  // The id of a finished job can be reused once the job's `keepMs` has passed.
   const isRetentionExpired =
     context.clusterVersion >= JOBS_VERSION &&
     (keptMs === 0 || Number(endMs) + Number(keptMs) <= context.wallMs);
   if (currentEntry(branch, jobOf(name)) !== null && !isRetentionExpired)
     return { type: 'enqueued', id: name, added: false };
   const { priority = 0, startMs = 0, attemptTimeoutMs = 0, keepMs = 0 } = terms ?? {};
+  // The priority prefix. `+` sorts before the digits and `:` after them, so higher priorities come first in key order.
   const rank =
     priority === 0
       ? ''
       : `${priority > 0 ? '+' : ':'}${String(priority > 0 ? 999_999 - priority : -priority).padStart(6, '0')}-`;
+  // 0 means that the job can run at once.
   const dueMs = Math.max(
     delayMs === 0 ? 0 : context.wallMs + delayMs,
     startMs > context.wallMs ? startMs : 0,
@@ -211,6 +229,7 @@ function enqueue(
   changed.set(jobOf(name), putEntry(versions, jobOf(name), record));
   changed.set(prefix + place, putEntry(versions, prefix + place, utf8(name)));
   branch.added.set(jobOf(name), prefix + place);
+  // Delete the keys of the previous job with this id. In newer clusters, queue-model.ts does that.
   if (isRetentionExpired && !isStrict)
     for (const kind of ['done', 'error', 'notes', 'tries'])
       if (versions.get(`${prefix}${kind}/${utf8(name)}`) !== null)
@@ -219,8 +238,9 @@ function enqueue(
 }
 
 /**
- * Moves a job to the state `to`. A running job moves only if `claim` is 0 or identifies its current dispatch. A delayed
- * or failed job can only be moved to `waiting`.
+ * Moves a job to the state `to`. `value` is its result or error. A claim identifies one dispatch to a worker: it is the
+ * mod revision of `running/ID`. A running job moves only if `claim` matches, or is 0 (any dispatch). A delayed or
+ * failed job can only be moved to `waiting`.
  */
 function moveJob(
   { versions, changed, context, added }: TxnBranchState,
@@ -242,6 +262,7 @@ function moveJob(
   if (!isHeld && !mayRequeue) return { type: 'job-moved', moved: false };
   const sourceKey = (isHeld ? running?.key : (later ?? failed?.key)) ?? '';
   const record = recordIn((running ?? failed)?.value);
+  // The job keeps its ORDER. In a `later/` key, that follows 17 characters: the 16-digit time and a dash.
   const order = sourceKey.includes('/later/')
     ? sourceKey.slice(`${prefix}later/`.length + 17)
     : orderIn(record);
@@ -249,12 +270,14 @@ function moveJob(
     if (text !== null) changed.set(prefix + key, putEntry(versions, prefix + key, text));
     else if (versions.get(prefix + key) !== null) changed.set(prefix + key, null);
   };
+  // The keys to delete. A job that finishes without a result and without `keepMs` is deleted entirely.
   const keys = [
     sourceKey,
     ...(to === 'done' && value.length === 0 && keepMs === 0 ? [`${prefix}job/${id}`] : []),
   ];
   if (keys.some((key) => changed.has(key))) return 'KVD_BAD_REQUEST';
   changed.set(sourceKey, null);
+  // As stored in JSON: `place` is the sequence number, and `order` is present only if the job has a priority.
   const place = { place: Number(order.slice(-16)), ...(order.length > 16 && { order }) };
   const json = text(value);
   const start = 'startMs' in record ? `,"startMs":${Number(record['startMs'])}` : '';
@@ -276,6 +299,7 @@ function moveJob(
     );
   else if (keys.length > 1) set(`job/${id}`, null);
   else {
+    // The result is kept for at least a minute, even if the id can be reused earlier.
     const untilMs = context.wallMs + Math.max(keepMs, 60_000);
     const result = json === '' ? '' : `,"result":${json}`;
     set(`done/${id}`, `{"untilMs":${untilMs},"keepMs":${keepMs},"endMs":${context.wallMs}${start}${result}}`);
@@ -292,7 +316,7 @@ function currentEntry({ versions, changed }: TxnBranchState, key: string): Model
   return changed.has(key) ? (changed.get(key) ?? null) : versions.get(key);
 }
 
-/** Skips any number whose key already exists. */
+/** Allocates the next sequence number of a journal or queue, skipping any number whose key already exists. */
 function nextNumber(
   { numbers, context, versions }: TxnBranchState,
   prefix: string,
@@ -308,7 +332,7 @@ export function digits(number: number): string {
   return String(number).padStart(16, '0');
 }
 
-/** Keys and values are latin1 strings here, with one byte per character. */
+/** Encodes a name as UTF-8, in this model's representation of bytes: a latin1 string, with one byte per character. */
 function utf8(name: string): string {
   return Buffer.from(name, 'utf8').toString('latin1');
 }
