@@ -11,7 +11,10 @@ export interface KvStateOptions {
    * The keys of a range or a lease are deleted in bulk (delete-set.ts) if there are at least this many. Default: 256.
    */
   readonly bulkDeleteKeysMin?: number;
-  /** The number of revisions in a history span (version-spans.ts). Must never change for a data directory. */
+  /**
+   * The number of revisions in a span, an on-disk partition of the keys' earlier versions (version-spans.ts). Must
+   * never change for a data directory.
+   */
   readonly spanRevisions: number;
   /**
    * Where superseded versions are written. `one-order` sorts them by key alone. It is the layout of data directories
@@ -31,9 +34,9 @@ export interface KvStateOptions {
    */
   readonly supportedVersion?: number;
   /**
-   * Only for `kvctl recover`, never for a replica. A recovery replaces each command that it skips with an outcome
-   * query, which stores an error for retries of that command. This returns true for such a placeholder, so that the
-   * error states that the command was skipped.
+   * Only for `kvctl recover`, never for a replica. A recovery may skip commands of the log. It replaces each with a
+   * placeholder, an outcome query, which stores an error for clients that retry the command. This function returns true
+   * if the command at `index` in the slot is such a placeholder, so that the error can say that it was skipped.
    */
   readonly isSkipped?: (slot: number, index: number) => boolean;
 }

@@ -6,9 +6,14 @@
  * replaced by a snapshot. It must never contain a partial slot, and nothing may be applied after an apply that failed
  * midway.
  *
- * A flush has two steps: `freeze()` captures the pending changes, and `writeFrozen()` writes them while later slots
- * are applied. It ends with the head, the state's metadata record. A snapshot is installed under a new key prefix,
- * called a generation (state-records.ts).
+ * A flush has two steps: `freeze()` captures the pending changes, and `writeFrozen()` writes them while later slots are
+ * applied. Every write ends with the head, the state's metadata record. The pending changes are those of the keys
+ * (`writeBack`), of their history, and of the tables (leases, sessions, tokens and so on). The methods without comments
+ * are documented in `StateMachine`. A snapshot is installed under a new key prefix, called a generation
+ * (state-records.ts).
+ *
+ * `epoch` is incremented whenever the whole state is replaced, by a reload or a snapshot. Background work compares it
+ * to detect that the state it began with is gone.
  */
 import type { Slot, Value } from '@kvd/paxos';
 import type { CommandResult, Revision } from '@kvd/protocol';
@@ -49,9 +54,11 @@ import { type FrozenState, inPages, operationsOf } from './persistence/frozen-st
 import { StateQueries } from './state-queries.js';
 
 export class KvState extends StateQueries implements StateMachine {
+  /** The last slot whose effects are on disk. */
   durableThrough: Slot;
 
   private readonly queue = new SerialQueue();
+  /** Reads the key ranges that a slot needs from disk before it is applied, because apply cannot wait for I/O. */
   private readonly slotPreparer = new SlotPreparer();
   slotApplier: SlotApplier;
   /** Number of the last flush written. */
@@ -62,6 +69,7 @@ export class KvState extends StateQueries implements StateMachine {
   private compacting = false;
   /** The revisions up to which nothing is left to remove from disk: for all keys, and for the system keyspace. */
   private compacted = NOT_COMPACTED;
+  /** True if the events of new revisions are collected for watchers. */
   private watched = false;
   private frozen: FrozenState | null = null;
   /** The error that prevents flushing until a reload. */
@@ -110,6 +118,7 @@ export class KvState extends StateQueries implements StateMachine {
 
   /** @param lastRevision skips the commands after the one that created this revision. Replicas never pass it. */
   apply(slot: Slot, value: Value, lastRevision?: Revision): readonly CommandResult[] {
+    // Safety rule S6 in PROTOCOL.md: slots are applied in order, without gaps, and once.
     if (slot !== this.appliedThrough + 1)
       throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
     if (this.applyError !== null) throw this.applyError;
@@ -204,8 +213,8 @@ export class KvState extends StateQueries implements StateMachine {
   }
 
   /**
-   * Reads the whole state on disk, page by page, and compares it with its content hash. Errors: StoreError
-   * damaged; the state must then be replaced by a snapshot, or dropped.
+   * Reads the whole state on disk, page by page, and compares it with the hash of all records in the head. Errors:
+   * StoreError damaged; the state must then be replaced by a snapshot, or dropped.
    */
   scrub(done: Done<void>, pause?: (resume: () => void) => void): void {
     scrubState(this.store, done, pause);
@@ -219,7 +228,8 @@ export class KvState extends StateQueries implements StateMachine {
     const { store } = this;
     const failure =
       (yield* failureOf((done) => store.close(done))) ?? (yield* failureOf((done) => store.open(done)));
-    // A database with a corrupt state is still open. Only an install, which replaces the whole state, may write to it.
+    // After corruption, the database is still open. Only `applyError` is set, below, so that a snapshot install can
+    // still write to the database and replace the whole state.
     this.flushError = isCorruption(failure) ? null : failure;
     if (this.flushError !== null) throw this.flushError;
     try {
@@ -292,13 +302,15 @@ export class KvState extends StateQueries implements StateMachine {
     this.frozen = null;
   }
 
+  /** Writes `ops` and a new head in one synced batch. */
   writeHead(head: StateHead, ops: readonly StoreOp[], done: Done<void>): void {
     this.writePages([ops], () => head, done);
   }
 
   /**
    * Writes one synced batch: `pages`, then the head, which is known only after the pages have been generated, and the
-   * flush marker. Must run in the serial queue, so that nothing changes while the pages are generated.
+   * flush marker, a record of the flush's number, last slot and record count. Must run in the serial queue, so that
+   * nothing changes while the pages are generated.
    */
   private writePages(
     pages: Iterable<readonly StoreOp[]>,
@@ -330,7 +342,10 @@ export class KvState extends StateQueries implements StateMachine {
     });
   }
 
-  /** Switches to the installed generation in one batch. The old generation is removed later. (S10) */
+  /**
+   * Switches to the installed generation in one batch. The old generation is removed later. (Safety rule S10 in
+   * PROTOCOL.md: a snapshot replaces the state atomically.)
+   */
   private *commitInstall(epoch: number, head: StateHead, tables: Tables): Coroutine {
     if (epoch !== this.epoch)
       throw new StoreError('closed', 'the state was replaced during the installation');
@@ -374,6 +389,8 @@ export class KvState extends StateQueries implements StateMachine {
     const failure = this.applyError ?? this.flushError;
     if (failure !== null) throw failure;
     const head = this.diskHead;
+    // Once the pass over all keys is done, compact the system keyspace (the keys below `kvd/`), whose compact revision
+    // can be higher.
     const systemKeysOnly = this.compacted.all === head.compactRevision;
     const page = yield* compactPage(this.model, head, this.lastFlushNumber + 1, systemKeysOnly);
     if (epoch !== this.epoch) return;
@@ -383,7 +400,7 @@ export class KvState extends StateQueries implements StateMachine {
         : { ...this.compacted, all: head.compactRevision };
     const after = { ...head, ...page.head };
     if (page.ops.length > 0) return yield* wait((done) => this.writeHead(after, page.ops, done));
-    // The next write persists this.
+    // The page removed nothing, so its progress needs no write of its own. The next write persists the head.
     this.diskHead = after;
     // Under load the sweep, which deletes unreferenced values (state-store.ts), is deferred to a later round, because
     // it is more efficient in large batches.

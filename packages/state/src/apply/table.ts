@@ -1,6 +1,7 @@
 /**
  * The base class of the state's tables, which hold everything except the keys: leases, tokens, idempotency results and
- * so on. Tables are held in memory, and flushes write what changed.
+ * so on. Tables are held in memory, and each flush (the periodic write of the state to disk) stores the changed
+ * records.
  *
  * A record's logical key is its disk key without the generation prefix (state-records.ts). A key string holds one byte
  * in each character. To seal a record is to wrap it in a checksummed envelope (record-envelope.ts).
@@ -8,7 +9,7 @@
 
 import { Hash64, keyBytes, keyText, recordHash, seal, type StoreOp } from '@kvd/storage';
 export class Table {
-  /** The table's contribution to the content hash. */
+  /** The sum of the records' hashes. It is part of the content hash, which covers the whole state. */
   readonly hash = new Hash64();
   /** The record bodies to write, by logical key as a key string. Null marks a deletion. */
   protected dirty = new Map<string, Uint8Array | null>();

@@ -3,6 +3,7 @@ import { type CommandResult, TOKEN_IDENTITY_VERSION, type AuthCommand } from '@k
 import type { CommandContext, CommandOf } from '../apply/command-context.js';
 import type { StateModel } from '../apply/state-model.js';
 
+/** Passes the command to the auth table (auth-table.ts), with the facts about its log slot and its sender. */
 export function applyAuthCommand(
   model: StateModel,
   command: AuthCommand,
@@ -22,6 +23,7 @@ export function revokeToken(
   command: CommandOf<'token-revoke'>,
   context: CommandContext,
 ): CommandResult {
+  // Sessions belong to the token's owner name, which can be looked up only while the token still exists.
   const owner = model.auth.ownerOfName(command.name);
   const result = applyAuthCommand(model, command, context);
   if (result.type !== 'error' && context.quotaOwner.clusterVersion >= TOKEN_IDENTITY_VERSION)

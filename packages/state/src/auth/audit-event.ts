@@ -7,7 +7,10 @@
 import type { RangeGrant, AuthChange, AuthCommand } from '@kvd/protocol';
 import type { TokenEntry } from './token-entry.js';
 
-/** `entry` is the token that the command names, as it is after the change. `requesterName` is the name of the requesting token. */
+/**
+ * `entry` is the token that the command names, as it is after the change. `requesterName` is the name of the token that
+ * sent the command.
+ */
 export function auditEventOf(
   command: AuthCommand,
   entry: TokenEntry | undefined,

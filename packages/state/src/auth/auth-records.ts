@@ -1,6 +1,7 @@
 /**
- * The on-disk records of the auth table. Each is stored under a name: a token under its own, and every other record
- * under one that no token can have.
+ * The on-disk records of the auth table. That table (auth-table.ts) holds tokens, which are kvd's user accounts, and
+ * their roles. A token's record is stored under the token's name. Every other record uses a name that no token can
+ * have: the empty string, or one that starts with a control character.
  *
  * The strings that are passed to the codecs label the fields in decoding errors. "Rights" is the older word for
  * permissions.
@@ -27,15 +28,21 @@ import {
 } from '@kvd/protocol';
 import { extendedRecord } from '@kvd/storage';
 
-/** A token as stored in the state. The fields added at TOKEN_IDENTITY_VERSION are 0 in older tokens. */
+/**
+ * A token as stored in the state. The three numbers are 0 in tokens created before the cluster reached
+ * TOKEN_IDENTITY_VERSION.
+ */
 export interface StoredToken extends Token {
   /** A number assigned to each new token. It is preserved when the token's secret or permissions change. */
   readonly identity: number;
-  /** The expiry time in cluster time. If 0, `rights.endsMs` applies, in wall-clock time. */
+  /**
+   * The expiry time in cluster time, a clock in the log that only the leader advances. If 0, the wall-clock expiry time
+   * `rights.endsMs` applies.
+   */
   readonly endsAtMs: ClusterMs;
   /**
-   * Certificates that became valid before this time do not authenticate as this token, because the name was revoked at
-   * that time.
+   * When an earlier token of this name was revoked, or 0. A TLS client certificate authenticates as the token that it
+   * names, but not if the certificate became valid before this time.
    */
   readonly certificatesFromMs: number;
   /** Its roles, and its permissions on key ranges. */
@@ -52,10 +59,11 @@ export const REVOKED_PREFIX = '\x01';
 export const ROLE_PREFIX = '\x02';
 export const LOGIN_KEYS_KEY = '\x03';
 export const CHANGE_COUNT_KEY = '\x04';
+/** The key prefix for quota accounts, which count the keys and bytes that a token stores (quota-accounts.ts). */
 export const ACCOUNT_PREFIX = '\x05';
 /** The number of changes to tokens, roles and settings (`AuthTable.changeCount`). */
 export const CHANGE_COUNT = uint('changes of rights');
-/** The concatenated login keys, newest last. */
+/** The public keys with which replicas sign password logins, concatenated, newest last. */
 export const LOGIN_KEYS_RECORD = record<{ keys: Uint8Array }>('login keys', {
   keys: bin('login keys', LOGIN_KEYS_MAX * LOGIN_KEY_BYTES),
 });
@@ -77,6 +85,9 @@ export const REVOCATION = record<Revocation>('revoked name', {
 /**
  * A token's record. Later cluster versions appended two groups of fields. A group is omitted while it holds only
  * defaults, so that earlier releases can read the record.
+ *
+ * The arguments after the label are: the original fields; the first appended group; its defaults; the test for omitting
+ * it; and the same three things for the second group.
  */
 export const TOKEN = extendedRecord<
   Token,

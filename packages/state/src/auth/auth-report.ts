@@ -12,7 +12,7 @@ import {
 import type { StateModel } from '../apply/state-model.js';
 
 /**
- * Fields that members on a lower cluster version do not support are omitted.
+ * Omits the fields that are newer than the cluster version, which some members may not support.
  * @param list report all tokens, not only the requesting one
  */
 export function authReport(model: StateModel, token: TokenId, wallMs: number, list: boolean): AuthReport {

@@ -1,7 +1,11 @@
 /**
- * The authentication and authorization table: tokens, their permissions, and whether authentication is enabled. The
- * table is part of the replicated state and depends only on the log. It is held in memory, and flushes write what
- * changed. The rules are in AUTH.md. The error texts are replicated, so they must never change.
+ * The authentication and authorization table: tokens, their permissions, and whether authentication is enabled. A token
+ * is kvd's user account. A client authenticates as a token with its secret, with a login (issued for its password and
+ * signed by a replica), or with a TLS client certificate for its name. Requests carry a `TokenId`, the id of whichever
+ * credential was presented. A principal is a token with its effective permissions, including those of its roles.
+ *
+ * The table is part of the replicated state and depends only on the log. It is held in memory, and each flush writes
+ * the changed records to disk. The rules are in AUTH.md. The error texts are replicated, so they must never change.
  *
  * Some serialized field names need explaining: `rights` holds a token's basic permissions, `more` its roles and key
  * range permissions, and `endsMs` its expiry time. `given` is true for a grant and false for a revocation.
@@ -77,10 +81,13 @@ interface AuthCommandContext {
   readonly requesterName: string;
 }
 
+/** An empty list of login keys. */
 const NO_KEYS = new Uint8Array(0);
 const ENABLED_SETTINGS = encodeAs(SETTINGS, { enabled: true });
 
+/** An admin that never expires and has no rate limit. */
 const ADMIN: TokenPermissions = { admin: true, grants: [], endsMs: 0, rate: 0 };
+/** The principal of the requests that replicas make themselves (INTERNAL_TOKEN). */
 const REPLICA_PRINCIPAL: Principal = principalOf({ name: '', rights: ADMIN });
 
 export class AuthTable extends Table {
@@ -92,12 +99,12 @@ export class AuthTable extends Table {
    */
   changeCount = 0;
   private isEnabled = false;
-  /** Set by the state machine whenever cluster time advances. */
+  /** Cluster time, a clock in the log that only the leader advances. The state machine keeps this field current. */
   clusterMs: ClusterMs = 0;
   readonly accounts = new QuotaAccounts((name, body) => this.store(ACCOUNT_PREFIX + name, body));
   private readonly byName = new Map<string, TokenEntry>();
   private readonly byId = new Map<TokenId, TokenEntry>();
-  /** In order of revocation. */
+  /** The names of revoked tokens, oldest revocation first. */
   private readonly revoked = new Map<string, Revocation>();
   private readonly roles = new RoleTable();
   private loginKeyBytes: Uint8Array = NO_KEYS;
@@ -140,9 +147,12 @@ export class AuthTable extends Table {
   private find(presentedId: TokenId): TokenEntry | undefined {
     const id = wireIdOf(presentedId, TOKEN_IDENTITY_VERSION);
     const existing = this.byId.get(id);
-    // A member that is on a lower cluster version, or is lagging, does not send the certificate's date.
+    // The id is that of the token's secret or login.
     if (existing?.token.id === id || existing?.token.password?.login === id) return existing;
+    // The id is that of a certificate without its date, as an older or lagging member sends it. Such a certificate
+    // might predate a revocation, so it is accepted only if the name was never revoked.
     if (existing !== undefined) return existing.token.certificatesFromMs === 0 ? existing : undefined;
+    // Otherwise the id can only be a certificate's: a hash of the token's name, then the start of its validity.
     const { undated, validFromMs } = splitWireId(id);
     const named = this.byId.get(undated);
     // Certificate dates have a resolution of one second.
@@ -162,7 +172,7 @@ export class AuthTable extends Table {
     return this.byName.get(name)?.principal.owner ?? '';
   }
 
-  /** Returns the principal whose quota the keys of an account count against, or null if there is none. */
+  /** Returns the principal that owns a quota account (quota-accounts.ts), or null if there is none. */
   principalOfAccount(number: number): Principal | null {
     const owner = this.accounts.ownerOf(number);
     return owner === '' ? null : (this.byName.get(nameOfOwner(owner))?.principal ?? null);
@@ -212,6 +222,7 @@ export class AuthTable extends Table {
     return this.isEnabled ? (this.find(id)?.token.quota.rateBytes ?? 0) : 0;
   }
 
+  /** Applies a command from the log. If it succeeds, counts the change and queues an audit event. */
   run(command: AuthCommand, context: AuthCommandContext): CommandResult {
     const result = this.change(command, context);
     if (
@@ -240,6 +251,7 @@ export class AuthTable extends Table {
         this.replace({ ...token, endsAtMs: this.expiryOf(token.rights, wallMs) });
   }
 
+  /** Converts the wall-clock expiry time to cluster time. 0 means never, so a time long past becomes 1. */
   private expiryOf({ endsMs }: TokenPermissions, wallMs: number): ClusterMs {
     if (endsMs === 0) return 0;
     // The sum can exceed what a record holds if the wall clock is behind cluster time, as one that starts in 1970 is.
@@ -251,7 +263,7 @@ export class AuthTable extends Table {
     return this.pendingAuditEvents.splice(0);
   }
 
-  /** Loads one record. @throws StoreError damaged */
+  /** Loads one record from disk, given its key and its checksummed value. @throws StoreError damaged */
   load(logical: Buffer, sealed: Buffer): void {
     const { body } = unseal(logical, sealed);
     const name = logical.toString('utf8', 1);
@@ -283,8 +295,8 @@ export class AuthTable extends Table {
   }
 
   /**
-   * For a state that has lost records: enables authentication if there are tokens, because the record that enables it
-   * may be among those lost.
+   * Used when salvaging a damaged state. Enables authentication if there are tokens, because the record that enables it
+   * may be among the lost records.
    */
   enableIfTokensExist(): void {
     if (this.byName.size > 0) this.setEnabled(true);
@@ -324,6 +336,7 @@ export class AuthTable extends Table {
         return this.enable({ ...created, identity, certificatesFromMs, more, password: existing });
       }
       case 'auth-resume':
+        // Enables authentication again with the existing tokens. No token is named '', so all of them are checked.
         if (!hasPermanentAdmin(this.tokensExcept('')))
           return errorResult('KVD_CONDITION_FALSE', 'there is no token of an admin that does not end');
         this.setEnabled(true);
@@ -341,6 +354,7 @@ export class AuthTable extends Table {
           return errorResult('KVD_FORBIDDEN', 'only replicas sign logins');
         if (command.key.length !== LOGIN_KEY_BYTES)
           return errorResult('KVD_BAD_REQUEST', `a login key has ${LOGIN_KEY_BYTES} bytes`);
+        // Keep only the newest LOGIN_KEYS_MAX keys.
         this.setLoginKeys(
           Buffer.concat([this.loginKeyBytes, command.key]).subarray(-LOGIN_KEYS_MAX * LOGIN_KEY_BYTES),
         );
@@ -380,6 +394,7 @@ export class AuthTable extends Table {
     const existing = this.byName.get(name);
     if (existing === undefined) return tokenNotFound(name);
     const token = { ...existing.token, ...change(existing.token) };
+    // Passing ROLES_VERSION selects the stricter form of the check (last-admin.ts).
     return this.lastAdminRefusal(existing, token, ROLES_VERSION) ?? this.put(token);
   }
 
@@ -413,6 +428,7 @@ export class AuthTable extends Table {
     return this.put(token);
   }
 
+  /** Replaces the token's secret. `id` is the id of the new secret. */
   private rotate(name: string, id: TokenId, wallMs: number): CommandResult {
     const existing = this.byName.get(name);
     return existing === undefined
@@ -478,6 +494,7 @@ export class AuthTable extends Table {
     return [...this.byName.values()].map(({ token }) => token).filter((token) => token.name !== name);
   }
 
+  /** Remembers the revocation, so that old certificates stay invalid. Only the newest TOKENS_MAX are kept. */
   private recordRevocation(name: string, revocation: Revocation): void {
     this.revoked.delete(name);
     this.revoked.set(name, revocation);
@@ -494,6 +511,7 @@ export class AuthTable extends Table {
     return result;
   }
 
+  /** Stores a new or changed token, unless one of its credential ids is reserved or belongs to another token. */
   private put(token: StoredToken): CommandResult {
     const ids = idsOf(token);
     const isTaken = ids.some((id) => (this.byId.get(id)?.token.name ?? token.name) !== token.name);

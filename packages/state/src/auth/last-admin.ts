@@ -30,7 +30,8 @@ export function hasPermanentAdmin(tokens: readonly StoredToken[]): boolean {
 /**
  * Returns an error if changing or revoking `token` would lock the admins out. `remaining` holds all tokens as they
  * would be afterward. A certificate-only admin is no substitute for one with a secret or a password, because the
- * certificate may not be in anyone's possession. Members on a lower cluster version do not make that distinction.
+ * certificate may not be in anyone's possession. In clusters older than ROLES_VERSION, any remaining admin that does
+ * not expire is enough.
  */
 export function checkLastAdmin(
   token: StoredToken,

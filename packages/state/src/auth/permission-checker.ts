@@ -1,6 +1,7 @@
 /**
- * Authorizes commands when they are applied, and reads when they are served. Besides the permissions, the only state it
- * needs is the ownership of sessions and leases.
+ * Authorizes commands when they are applied, and reads when they are served. It compares the permissions that a request
+ * requires with those of the principal (the authenticated token), and looks up who owns the sessions and leases that
+ * the request uses.
  */
 import {
   type Principal,
@@ -60,5 +61,6 @@ export class PermissionChecker {
 function requiredPermissionsOf(decoded: DecodedCommand): readonly RequiredPermission[] {
   if (decoded.type === 'error') return [];
   if (decoded.type === 'plain') return requiredPermissionsOfCommand(decoded.command);
+  // The command is wrapped with an idempotency key, which requires a valid token of any kind.
   return [{ type: 'token' }, ...requiredPermissionsOf(decoded.inner)];
 }

@@ -1,6 +1,8 @@
 /**
  * Storage quotas: tracks the keys and bytes that each token uses, and enforces its quota (AUTH.md, "Quotas"). A token
- * has one account for each range that it has written to, and a key's record refers to the account of its last writer.
+ * (kvd's user account) has one quota account, a counter of keys and bytes, for each of its writable key ranges that it
+ * has written to. A key's record holds the account number of its last writer. A token's usage is the sum of the
+ * accounts whose ranges it may still write to. A `Principal` is a token with its current permissions.
  *
  * Rule: an account holds the totals of the live records that refer to it. An account number is never reused.
  * Why it holds: every change to a key goes through `count()` with the old and the new record (key-space.ts), and the
@@ -38,7 +40,7 @@ type Account = Omit<Decoded<typeof ACCOUNT>, keyof TokenStorageUsage> & { keys: 
 
 /** The record with the empty name holds the most recently allocated account number. */
 const LAST_ACCOUNT_NUMBER = uint('last account');
-/** Workers may use this multiple of a quota, because they have to write in order to drain a queue. */
+/** Queue workers may use this multiple of a quota, because they have to write in order to drain a queue. */
 const WORKER_QUOTA_FACTOR = 2;
 
 export class QuotaAccounts {
@@ -97,7 +99,7 @@ export class QuotaAccounts {
     this.changed.add(account);
   }
 
-  /** Writes the modified accounts. Must be called at the end of each slot. */
+  /** Writes the modified accounts. Must be called after the commands of each log slot. */
   writeChanged(): void {
     if (this.changed.size === 0) return;
     for (const account of this.changed) this.write(String(account.number), encodeAs(ACCOUNT, account));
@@ -189,7 +191,8 @@ export class QuotaAccounts {
   }
 
   /**
-   * Resets all accounts to zero, for a state that has lost records. Returns a function to call for each remaining key.
+   * Resets all accounts to zero, when salvaging a damaged state. Returns a function to call for each surviving key,
+   * which counts the key again. Account numbers found in those keys are marked as used, even if the account was lost.
    */
   startRecount(): (key: string, kvRecord: KvRecord) => void {
     for (const account of this.byNumber.values())
@@ -202,6 +205,7 @@ export class QuotaAccounts {
     };
   }
 
+  /** Records that all account numbers up to `last` are taken. */
   private allocateThrough(last: number): void {
     this.lastNumber = last;
     this.write('', encodeAs(LAST_ACCOUNT_NUMBER, last));

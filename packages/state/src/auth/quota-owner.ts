@@ -1,7 +1,7 @@
 /**
  * Cluster-wide limits that all clients share, such as the number of sessions or leases. The quota owner is the client
- * that a new resource is charged to. A reserve above each limit is kept for owners that hold little, so that one client
- * cannot lock out the others (capacity-reserve.ts in protocol).
+ * that a new resource is charged to. Once a limit is reached, owners that hold few such resources may still exceed it
+ * by a small reserve, so that one client cannot lock out the others (capacity-reserve.ts in protocol).
  */
 import { hasCapacityFor, TOKEN_IDENTITY_VERSION } from '@kvd/protocol';
 
@@ -10,7 +10,7 @@ export interface QuotaOwner {
   readonly owner: string;
   /** True for a replica acting on its own behalf, which always counts as holding nothing. */
   readonly isReplica: boolean;
-  /** The cluster version at the slot. Members on lower versions keep no reserve. */
+  /** The cluster version when the command is applied. Clusters older than TOKEN_IDENTITY_VERSION have no reserve. */
   readonly clusterVersion: number;
 }
 

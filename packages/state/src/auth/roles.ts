@@ -54,6 +54,7 @@ export class RoleTable {
     const { role } = command;
     const ranges = this.byName.get(role);
     if (command.type === 'role-create') {
+      // The backup role is built in: it exists without being stored here.
       if (ranges !== undefined || role === BACKUP_ROLE)
         return errorResult('KVD_CONDITION_FALSE', `there is a role ${role}`);
       if (this.byName.size >= ROLES_MAX) return errorResult('KVD_OVERLOADED', `there are ${ROLES_MAX} roles`);
@@ -68,7 +69,7 @@ export class RoleTable {
     return this.grant(role, ranges, command);
   }
 
-  /** Adds a permission to the role if `given` is true, and otherwise revokes it. */
+  /** Grants the permission if `given` is true, replacing any for exactly the same range. Otherwise revokes it. */
   private grant(
     role: string,
     ranges: readonly RangeGrant[],

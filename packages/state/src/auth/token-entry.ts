@@ -1,5 +1,6 @@
 /**
- * A token as the auth table holds it in memory, and the functions that derive values from one.
+ * A token (kvd's user account) as auth-table.ts holds it in memory, and helper functions for tokens. A token's
+ * principal is what requests are authorized against: its own permissions combined with those of its roles.
  *
  * In a stored token, `rights` holds the basic permissions, and `more` the roles and key range permissions.
  */
@@ -47,8 +48,9 @@ export class TokenEntry {
 }
 
 /**
- * Returns the ids under which the token is indexed: those of its secret, of its logins, and of a certificate for its
- * name, with and without a date.
+ * Returns the ids of all credentials that authenticate as this token: its secret, its password login, and a TLS client
+ * certificate for its name. A certificate id has two forms, without and with the certificate's start date. The second
+ * form is indexed with the date set to 0.
  */
 export function idsOf({ name, id, password: storedPassword }: StoredToken): readonly TokenId[] {
   const logins = storedPassword === null ? [] : [storedPassword.login];

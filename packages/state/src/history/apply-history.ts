@@ -5,8 +5,8 @@ import type { CommandOf } from '../apply/command-context.js';
 import type { StateModel } from '../apply/state-model.js';
 
 /**
- * Advances the compact revision: of all keys, or with `compact-programs` of the system keyspace (the keys below `kvd/`)
- * only. compactor.ts removes the records from disk later.
+ * Advances the compact revision. `compact` applies to all keys. `compact-programs` applies only to the system keyspace,
+ * the keys below `kvd/` that hold queues, journals and locks. compactor.ts removes the records from disk later.
  */
 export function compact(
   model: StateModel,
@@ -15,6 +15,7 @@ export function compact(
   if (revision > model.revision) {
     return errorResult('KVD_FUTURE_REVISION', `the cluster is at revision ${model.revision}`);
   }
+  // The meters keep samples (marks) of the history's size. Samples of compacted revisions are no longer needed.
   const { user, system } = model.keySpace.meters;
   system.dropMarksBefore(revision);
   if (type === 'compact') {

@@ -1,7 +1,10 @@
 /**
- * Finds the revisions that changed the keys in a range without scanning unrelated revisions. It uses the current
- * records and the earlier versions, which are stored in partitions (spans) that are sorted by key (version-spans.ts).
- * Each version holds the revision that created it and the one that superseded it.
+ * Finds the revisions that changed the keys in a range without scanning unrelated revisions. History reads use this for
+ * keys that change rarely.
+ *
+ * The revisions come from the keys' current records and from their earlier versions. Each earlier version holds the
+ * revision that created it and the revision that superseded it. On disk, earlier versions are partitioned by revision
+ * into spans, and sorted by key within a span (version-spans.ts).
  */
 import type { Revision, ScanRequest } from '@kvd/protocol';
 import { nextPairs, type Coroutine } from '@kvd/storage';
@@ -30,6 +33,7 @@ export function* findRangeChanges(
   const range = keyStringRangeOf(request);
   const { store, generation, spans, revision } = model;
   const compactRevision = model.compactRevisionOf(range);
+  // Start with the versions that have not been written to disk yet.
   const found = new Set(model.keySpace.history.changesOf((key) => isInRange(key, range)));
   const foundSince = (since: Revision): RangeChanges => ({
     revisions: [...found].filter((each) => each < before).sort((a, b) => b - a),
@@ -57,7 +61,7 @@ export function* findRangeChanges(
       for (const [logical, body] of pairs.map(unsealPair))
         found.add(revisionOfVersion(logical)).add(supersededBy(body));
       count += pairs.length;
-      // The versions of a single key are read newest first.
+      // The versions of a single key are read newest first, so a partial list is complete back to the last one read.
       if (count >= VERSIONS_MAX) return isOneKey ? foundSince(revisionOfVersion(last[0])) : null;
     }
   } finally {

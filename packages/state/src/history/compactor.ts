@@ -1,14 +1,19 @@
 /**
  * History compaction. Removes from disk, page by page, everything that no read at or above the compact revisions can
- * need. For each revision in turn, it removes the versions that the revision superseded, and then the revision's own
- * record. A record that also describes a later revision is left intact.
+ * need. kv-state.ts writes each page as one batch.
  *
- * The system keyspace is compacted further than other keys (system-keyspace.ts in protocol). When only the events of
- * system keys are removed from a record, the rest of it is rewritten. Each event keeps its index within its revision,
- * because a reader may resume from there.
+ * The history has two kinds of records (history-records.ts): earlier versions of keys, and revision records, which list
+ * the events (puts and deletes) of revisions. For each revision in turn, compaction removes the versions that the
+ * revision superseded, and then its revision record. Small revisions share a record, which stays until all of them are
+ * compacted.
  *
- * A revision's events are stored in one or more parts (history-records.ts). The head is the state's metadata record. It
- * holds the count and hash of the history records on disk, so each page also returns its updated fields.
+ * The system keyspace (the keys below `kvd/`) has its own compact revision, which can be ahead of that of other keys
+ * (system-keyspace.ts in protocol). When only the events of system keys are removed from a record, the rest of it is
+ * rewritten. Each event keeps its index within its revision, because a reader may resume from there.
+ *
+ * A revision's events are stored in one or more parts, each a run of consecutive events. `index` is the position of a
+ * part's first event in its revision, and `more` says that another part follows. The head is the state's metadata
+ * record. It holds the count and hash of the history records on disk, so each page also returns its updated fields.
  */
 import { type HistoryPosition, isSystemKey, type Revision } from '@kvd/protocol';
 import {
@@ -40,7 +45,10 @@ const PAGE_RECORDS = 256;
 interface CompactedPage {
   /** Empty if there is nothing to remove here. */
   readonly ops: StoreOp[];
-  /** How far the on-disk history is compacted after this page. */
+  /**
+   * The progress after this page: `retainedHistory` for all keys, and `systemHistoryFrom`, the position at which the
+   * next pass over system keys resumes.
+   */
   readonly head: Pick<StateHead, 'retainedHistory' | 'systemHistoryFrom'>;
   /** False if there may be more to remove. */
   readonly isLast: boolean;
@@ -95,9 +103,11 @@ export function* compactPage(
     ops.push({ key: diskKey, value: null });
   };
   const removeVersion = ({ key, before }: StoredEvent, superseded: Revision): void => {
+    // `before` is the revision of the version that the event superseded, or 0 if the key did not exist.
     if (before === 0) return;
     const found = spans.find(readFromDisk, key, before, superseded);
     remove(stateKey(generation, found.logical), found.sealed);
+    // A stub is a record whose large value is stored under a separate disk key, which must be deleted too.
     if (!isStub(found.record)) return;
     const valueDiskKey = stateKey(generation, valueKey(keyBytes(key), before));
     values.push({ key: valueDiskKey, value: null, freedBytes: sizeOf(found.record) });
@@ -111,6 +121,7 @@ export function* compactPage(
     if (revision > through) break;
     for (const part of parts)
       for (const event of part.events) if (isRemoved(event.key)) removeVersion(event, part.revision);
+    // etcd clients may start a watch at the compact revision itself, so keep its events in memory.
     if (!systemKeysOnly && revision === through) compactedRevision.retain(parts.at(-1) as RevisionPart);
     const rest = parts.flatMap((part) => survivingParts(part, isRemoved));
     if (rest.length === 0) remove(diskKey, sealed);

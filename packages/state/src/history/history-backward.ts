@@ -22,7 +22,8 @@ import {
 
 /**
  * A page of the changes before `query.before`. The history is read in parts, each a run of consecutive events of one
- * revision. Compacted history is omitted without an error.
+ * revision. A position is a revision and the index of an event within it. The base class filters the events by key
+ * range and enforces the page limits. Compacted history is omitted without an error.
  */
 export class BackwardHistoryPage extends HistoryPageBuilder {
   /** Events before this position are still to be read. */
@@ -32,11 +33,12 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
 
   constructor(model: StateModel, query: HistoryBackQuery) {
     super(model, { ...query, previous: true });
+    // Revision 0 means: start with the newest change.
     this.position = query.before.revision === 0 ? { revision: model.revision + 1, index: 0 } : query.before;
   }
 
   *read(initialScanEvents = INITIAL_SCAN_EVENTS): Coroutine<HistoryPage> {
-    // The previous page came from another replica, and this one lags behind it.
+    // The cursor is ahead of this replica if the previous page came from a more current one. The check then throws.
     if (this.nextRevision > this.revision) this.model.checkRevision(this.nextRevision, this.range);
     try {
       yield* this.readSequentially(initialScanEvents);
@@ -60,6 +62,7 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
   /** Scans up to about this many events sequentially. */
   private *readSequentially(eventsMax: number): Coroutine {
     let remaining = eventsMax;
+    // `isEnd` becomes true at compacted history. The callback returns true to continue reading.
     let isEnd = false;
     const reachedStart = yield* readPartsBefore(this.model, this.position, (part) => {
       if (this.isAfter(part)) return true;
@@ -68,12 +71,14 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
       return !isEnd && this.addPart(part) && remaining > 0;
     });
     if (!isEnd && !reachedStart) return;
+    // The stored history ended above the compact revision. That is corruption, unless the missing revisions changed
+    // only system keys (below `kvd/`), which are compacted earlier than other keys.
     if (this.nextRevision > this.compactRevision && !this.model.mayLackSystemEvents(this.nextRevision))
       throw missingHistoryError(this.nextRevision);
     this.isAtEnd = true;
   }
 
-  /** Reads only these revisions. */
+  /** Reads only the listed revisions. The list is complete back to revision `since`. */
   private *readChanges({ revisions, since }: RangeChanges): Coroutine {
     const oldest = Math.max(since, this.compactRevision + 1);
     for (const revision of revisions.filter((each) => each >= oldest)) {
@@ -81,6 +86,7 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
       yield* readPartsBefore(
         this.model,
         this.position,
+        // Skip parts that were already read, then continue until the revision's first part has been added.
         (part) => this.isAfter(part) || (part.revision >= revision && this.addPart(part) && part.index > 0),
       );
       if (this.isFull) return;

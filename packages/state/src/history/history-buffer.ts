@@ -1,7 +1,10 @@
 /**
  * The write buffer for history that is not yet on disk: earlier versions of keys, and the events of revisions. Like the
- * memtables of an LSM tree it has two layers: the active one takes new changes while a flush writes the frozen one.
- * They are frozen and flushed together with those of write-back.ts.
+ * memtables of an LSM tree it has two layers: the active one takes new changes while a flush writes the frozen one. The
+ * layers are frozen and flushed together with the layers of current records (write-back.ts).
+ *
+ * A version is a key's record as it was from the revision that created it until the revision that superseded (replaced
+ * or deleted) it. A revision record lists the events of one or more revisions (history-records.ts).
  */
 import type { HistoryPosition, Revision } from '@kvd/protocol';
 import { addSealed, ByteArena, Hash64, seal, type StoreOp } from '@kvd/storage';
@@ -18,7 +21,7 @@ import {
 import { RevisionLog } from './revision-log.js';
 import type { VersionSpans } from './version-spans.js';
 
-/** The keys of one bulk deletion. */
+/** A bulk deletion: many keys with their last records, and the revision that deleted them. */
 interface Deletion {
   readonly deleteSet: DeleteSet;
   readonly superseded: Revision;
@@ -30,8 +33,9 @@ function versionIn({ deleteSet, superseded }: Deletion, i: number): Version {
 }
 
 /**
- * Versions are stored in arrays and an arena instead of one object each, because they all live until the next flush.
- * The index by key is built only when a historical read needs it.
+ * One layer of the buffer. Versions are stored in parallel arrays, with their records in an arena (`bytes`, addressed
+ * by `offsets` and `lengths`). One object for each version would burden the garbage collector until the next flush. The
+ * index by key is built only when a historical read needs it.
  */
 export class HistoryLayer {
   readonly revisions = new RevisionLog();
@@ -110,7 +114,7 @@ export class HistoryBuffer {
   /** An empty layer that becomes the active one next. */
   private spare: HistoryLayer | null = null;
 
-  /** Number of changes that a flush would write. Each costs about as much as a key. */
+  /** An estimate of the pending changes, used to decide when to flush. Each costs about as much as a changed key. */
   get size(): number {
     const { active, frozen } = this;
     return Math.max(active.versionCount, active.revisions.count) + (frozen?.revisions.count ?? 0);
@@ -136,7 +140,10 @@ export class HistoryBuffer {
         if (isWanted(key) && wasCurrentAt(version, revision)) yield [key, withCopiedRecord(version)];
   }
 
-  /** Returns the in-memory revision records from `revision` onward. The first record may begin earlier. */
+  /**
+   * Returns the in-memory revision records from `revision` onward. The first record may begin earlier. Each is returned
+   * as a function that decodes the record as it is now.
+   */
   revisionsFrom(revision: Revision): (() => readonly RevisionPart[])[] {
     return this.records()
       .filter(({ through }) => through >= revision)
@@ -159,6 +166,7 @@ export class HistoryBuffer {
         if (isWanted(key)) yield* [revision, superseded];
   }
 
+  /** Begins a flush: returns the layer to write, and starts a new active layer. */
   freeze(): HistoryLayer {
     this.frozen = this.active;
     this.frozen.revisions.end();
@@ -167,6 +175,7 @@ export class HistoryBuffer {
     return this.frozen;
   }
 
+  /** Ends a flush. The frozen layer's memory is kept for reuse. */
   releaseFrozen(): void {
     this.spare = this.frozen;
     this.spare?.clear();
@@ -189,7 +198,7 @@ export class HistoryBuffer {
   }
 }
 
-/** The version with a copy of its record. */
+/** Copies the record out of the layer's arena, which is reused after a flush. */
 function withCopiedRecord(version: Version): Version {
   return { ...version, record: Buffer.from(version.record) };
 }
@@ -198,7 +207,10 @@ function wasCurrentAt(version: Version, revision: Revision): boolean {
   return version.revision <= revision && revision < version.superseded;
 }
 
-/** Generates a layer's records one at a time, under logical keys, and counts what they add to the disk. */
+/**
+ * Turns a layer into the disk writes of flush number `flush`, one at a time. Keys are logical keys: the caller adds the
+ * state's key prefix. `count` and `hash` total the records generated so far.
+ */
 export class HistoryRecords {
   count = 0;
   readonly hash = new Hash64();

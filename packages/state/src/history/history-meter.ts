@@ -3,21 +3,22 @@
  * (leader-maintenance.ts). There is one meter for the system keyspace and one for all other keys (system-keyspace.ts in
  * protocol).
  *
- * A meter keeps a small number of samples, called marks. Each holds a revision, its cluster time, and the cumulative
- * number of revisions and bytes. When there are too many, it drops one where they are densest, so that each covers
- * about the same share of the retained history.
+ * A meter keeps a small number of samples, called marks. Each holds a revision, its cluster time (a clock in the log
+ * that only the leader advances), and the cumulative number of revisions and bytes. When there are too many, the meter
+ * drops a mark where the marks are densest, so that each mark covers about the same share of the retained history.
  */
 import type { ClusterMs, Revision } from '@kvd/protocol';
 import type { HistoryMark } from '@kvd/replica';
 
 export const MARKS_MAX = 64;
-/** Marks that are closer together than both of these limits are not worth keeping. */
+/** The last mark is overwritten by the next while it is within both of these distances of its predecessor. */
 const MARK_SPACING_MIN_MS = 1_000;
 const MARK_SPACING_MIN_BYTES = 256 * 1024;
 
 export class HistoryMeter {
   /** In ascending order. The last mark is that of the latest change. */
   readonly marks: HistoryMark[];
+  // The latest revision added, and the running totals of revisions and bytes.
   private revision: Revision;
   private revisions: number;
   private bytes: number;
@@ -37,7 +38,7 @@ export class HistoryMeter {
     this.bytes += bytes;
   }
 
-  /** Called after each slot. */
+  /** Takes a sample, if anything has changed. Called after each log slot is applied. */
   mark(clusterMs: ClusterMs): void {
     const { revision, revisions, bytes, marks } = this;
     const last = marks.at(-1);
@@ -53,12 +54,16 @@ export class HistoryMeter {
     if (marks.length > MARKS_MAX) this.dropDensestMark();
   }
 
-  /** Drops the marks for history that is compacted up to this revision. */
+  /** Drops the marks for history that is compacted up to this revision. The last mark stays: it holds the totals. */
   dropMarksBefore(revision: Revision): void {
     const firstRetained = this.marks.findIndex((mark) => mark.revision >= revision);
     this.marks.splice(0, firstRetained < 0 ? this.marks.length - 1 : firstRetained);
   }
 
+  /**
+   * Drops the inner mark whose removal leaves the smallest gap. A gap is measured as a fraction of the whole history,
+   * in time, revisions or bytes, whichever fraction is largest.
+   */
   private dropDensestMark(): void {
     const { marks } = this;
     const [first, last] = [marks[0], marks.at(-1)] as [HistoryMark, HistoryMark];

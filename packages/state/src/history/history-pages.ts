@@ -1,6 +1,9 @@
 /**
- * Builds pages of history. The base class, shared by forward and backward reads, collects the events in a key range.
- * Stored events hold only keys and revisions, so the values are looked up in the current records or earlier versions.
+ * The base class for building one page of a history response: the events (puts and deletes) in a key range, grouped by
+ * revision. history-reader.ts (forward) and history-backward.ts feed it the stored events. Stored events hold only keys
+ * and revisions, so the values are looked up in the current records or earlier versions.
+ *
+ * A part is a run of consecutive events of one revision. A revision's note holds its author, reason and time.
  */
 import {
   type Entry,
@@ -72,7 +75,7 @@ export class HistoryPageBuilder {
     };
   }
 
-  /** True if the revision limit rules out any event of this revision. */
+  /** True if the page already has `limit` revisions, and this revision is not the last of them. */
   protected isOverLimit(revision: Revision): boolean {
     const { limit } = this.query;
     return limit > 0 && this.revisions.length >= limit && this.revisions.at(-1)?.revision !== revision;
@@ -89,6 +92,7 @@ export class HistoryPageBuilder {
     const current = last?.revision === part.revision ? last : null;
     const size = eventBytes(event) + (current === null ? noteBytes(part.note) : 0);
     const isFirst = this.events === 0;
+    // The first event is always accepted, so that every page makes progress.
     if (!isFirst && (this.bytes + size > PAGE_BYTES_MAX || this.isAtLimit())) return false;
     this.bytes += size;
     this.events += 1;
@@ -101,6 +105,7 @@ export class HistoryPageBuilder {
     return this.events >= PAGE_ENTRIES_MAX || this.lookups >= LOOKUPS_MAX;
   }
 
+  /** Adds the values to a stored event. `before` is the key's previous modRevision, or 0 if it did not exist. */
   private resolve(revision: Revision, { kind, key, before }: StoredEvent): KvEvent {
     const previous = this.query.previous && before > 0 ? this.entry(key, before, revision) : null;
     if (kind === 'put') return { type: 'put', entry: this.entry(key, revision, null), previous };
@@ -124,6 +129,7 @@ export class HistoryPageBuilder {
       this.lookups += 1;
       return model.readFromDisk(logical);
     };
+    // Versions are partitioned on disk by the revision that superseded them. If that is unknown, try all later ones.
     const [first, last] = superseded === null ? [revision + 1, model.revision] : [superseded, superseded];
     return model.spans.find(read, key, revision, first, last).record;
   }

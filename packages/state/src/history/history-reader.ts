@@ -3,7 +3,8 @@
  * disk, both as they were when the read began. History may be compacted during a read, so each read checks for that
  * when it finishes.
  *
- * Events are read in parts, each a run of consecutive events of one revision. Earlier versions are stored in partitions
+ * Events are read in parts, each a run of consecutive events of one revision. `part.index` is the position of its first
+ * event within the revision, and `part.more` says that another part follows. Earlier versions are stored in partitions
  * called spans (version-spans.ts).
  */
 import type { Entry, HistoryPage, HistoryPosition, Revision } from '@kvd/protocol';
@@ -42,6 +43,7 @@ function* recordAt(model: StateModel, key: string, revision: Revision): Coroutin
       ? current
       : keySpace.history.versionAt(key, revision)?.record;
   if (known !== undefined) return keySpace.withValue(keyBytes(key), known);
+  // The version is on disk, if the key existed. Only the first record of each reader can be that version.
   const readers = spans
     .rangesAt(generation, key, revision, model.revision)
     .map((ranges) => store.range(...ranges));
@@ -73,13 +75,15 @@ export function* pageForward(
     const start = query.start.revision === 0 ? { revision: oldest(), index: 0 } : query.start;
     const page = yield* new ForwardHistoryPage(model, query, start).read(initialScanEvents);
     if (page !== null) return page;
+    // The start is compacted. If the caller asked for the oldest revision, retry from the new oldest one.
     if (query.start.revision > 0) throw compactedError(start.revision, oldest());
   }
 }
 
 /**
- * Scans the next revisions sequentially. If too few of them changed the range, the revisions that did are looked up
- * from its keys, and only those are read (changes-of-range.ts).
+ * Builds one page. It first scans the next revisions sequentially. If too few of them changed the range to fill the
+ * page, it finds the relevant revisions from the versions of the range's keys (changes-of-range.ts), and reads only
+ * those revisions.
  */
 class ForwardHistoryPage extends HistoryPageBuilder {
   constructor(
@@ -108,6 +112,7 @@ class ForwardHistoryPage extends HistoryPageBuilder {
     yield* this.readSequentially(initialScanEvents);
     if (this.isFull || this.isAtEnd) return;
     const changes = yield* findRangeChanges(this.model, this.query, this.revision + 1);
+    // The lookup gave up, or its list does not reach back to the position.
     if (changes === null || changes.since > this.position.revision)
       yield* this.readSequentially(FALLBACK_SCAN_EVENTS);
     else yield* this.readChanges(changes.revisions.toReversed());
@@ -124,11 +129,12 @@ class ForwardHistoryPage extends HistoryPageBuilder {
       remaining -= part.events.length;
       return this.addPart(part) && remaining > 0;
     });
-    // Changes to system keys in the last revisions may have been compacted.
+    // The stored history ended early. That is legitimate if the last revisions changed only system keys (below `kvd/`),
+    // which are compacted earlier than other keys. skipTo() checks that.
     if (remaining > 0 && !this.isFull && !this.isAtEnd) this.skipTo(this.revision + 1);
   }
 
-  /** Reads only these revisions, which must be in ascending order. */
+  /** Reads only these revisions, which must be ascending. The extra last element moves the position to the end. */
   private *readChanges(revisions: readonly Revision[]): Coroutine {
     for (const revision of [
       ...revisions.filter((each) => each >= this.position.revision),
@@ -137,6 +143,7 @@ class ForwardHistoryPage extends HistoryPageBuilder {
       if (revision > this.position.revision) this.position = { revision, index: 0 };
       if (this.isAtEnd) return;
       yield* this.parts().read(
+        // Skip earlier revisions, then continue until the revision's last part has been added.
         (part) => part.revision < revision || (part.revision === revision && this.addPart(part) && part.more),
       );
       if (this.isFull) return;
@@ -171,7 +178,11 @@ class ForwardHistoryPage extends HistoryPageBuilder {
     return !this.isFull;
   }
 
-  /** @throws StoreError damaged: history that must exist is missing before this revision */
+  /**
+   * Moves on to this revision. A gap is allowed only where system keys were compacted.
+   *
+   * @throws StoreError damaged: history that must exist is missing before this revision
+   */
   private skipTo(revision: Revision): void {
     if (revision === this.position.revision) return;
     if (!this.model.mayLackSystemEvents(revision - 1)) throw missingHistoryError(this.position.revision);

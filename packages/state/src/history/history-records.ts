@@ -1,7 +1,8 @@
 /**
  * The on-disk format of the history: earlier versions of keys, and the events of each revision. The records are sealed,
  * that is, wrapped in a checksummed envelope (record-envelope.ts). The keys below are logical keys, which lack the
- * generation prefix (state-records.ts). Sizes in bytes are in parentheses. Nothing here does I/O.
+ * generation prefix (state-records.ts). Sizes in bytes are in parentheses. The first letter is the record's kind.
+ * No I/O.
  *
  *     g + span (5) + key' + revision (8)
  *                                  body: revision that superseded it (8) | the record as it was (kv-record.ts)
@@ -16,7 +17,7 @@
  * Revisions: small ones share a record, and a large one is split into parts across several records. `index` is the
  * position of the part's first event within the revision. `more` means that another part follows in the next record.
  * The record's key identifies its first part. `before` is the revision of the version that an event superseded, or 0 if
- * the key did not exist.
+ * the key did not exist. `note` holds the revision's author, reason and time.
  */
 import {
   KEY_BYTES_MAX,
@@ -45,7 +46,7 @@ export interface Version {
   readonly revision: number;
   /** The revision that replaced or deleted it. */
   readonly superseded: number;
-  /** Lacks the value (is a stub) if that is stored separately on disk (kv-record.ts). */
+  /** The key's record. If its value is large and stored separately, the record may lack it (a stub, kv-record.ts). */
   readonly record: KvRecord;
 }
 
@@ -147,7 +148,7 @@ function escape(key: string): string {
   return key.includes('\0') ? key.replaceAll('\0', '\0\xff') : key;
 }
 
-/** The record of a version, for its versionKey. */
+/** Encodes a version for disk. `logical` is its `versionKey()`, and `flush` the sequence number of the write. */
 export function sealVersion(logical: Buffer, flush: number, { superseded, record }: Version): Buffer {
   return sealNumbered(logical, flush, superseded, storedPartOf(record));
 }
@@ -221,8 +222,8 @@ export function decodeRevisions(logical: Buffer, body: Buffer): RevisionPart[] {
 }
 
 /**
- * Below STRICT_QUEUES_VERSION, a queue can derive a key from one that a client wrote directly, and exceed the limit by
- * a few bytes.
+ * The longest key that can be stored. In clusters older than STRICT_QUEUES_VERSION, a queue can build an internal key
+ * from a key that a client wrote directly, and the result can exceed KEY_BYTES_MAX by a few bytes.
  */
 export const STORED_KEY_BYTES_MAX = 2 * KEY_BYTES_MAX;
 

@@ -3,8 +3,8 @@
  * history starts after it.
  *
  * The result comes from the revision's record while that is still stored, and afterwards from a copy that the compactor
- * leaves in memory. Neither is part of the replicated state, so a replica may not know: after a restart or a snapshot,
- * or if the revision is very large. It then returns null, never an incomplete result.
+ * leaves in memory. Neither is part of the replicated state, so a replica may lack the events: after a restart or a
+ * snapshot install, or if the revision is very large. `keyChangesAt()` then returns null, never an incomplete result.
  */
 import { overlapsSystemKeys, type Revision, type ScanRequest } from '@kvd/protocol';
 import { keyBytes, type Coroutine } from '@kvd/storage';
@@ -34,7 +34,8 @@ export function* keyChangesAt(
   const range = keyStringRangeOf(query);
   const events: StoredEvent[] = [];
   let isComplete = false;
-  // Returns true to continue reading. Parts may be repeated; one that does not follow the events so far is skipped.
+  // Collects a part, a run of consecutive events of one revision, and returns true to continue reading. A part may be
+  // delivered twice, so only the part that starts at the next missing event is used.
   const take = (part: RevisionPart): boolean => {
     if (part.revision === revision && part.index === events.length) {
       events.push(...part.events);
@@ -42,9 +43,10 @@ export function* keyChangesAt(
     }
     return part.revision <= revision && !isComplete && events.length <= EVENTS_MAX;
   };
+  // Try the copy in memory first. If more parts are needed, continue with the stored history.
   if (model.compactedRevision.partsOf(revision).every(take))
     yield* new RevisionPartReader(model, revision, events.length).read(take);
-  // The events of system keys may have been removed from the record earlier, which leaves no trace in it.
+  // System keys (below `kvd/`) are compacted earlier than other keys, which leaves no trace in the record.
   const mayLackSome = overlapsSystemKeys(range) && model.mayLackSystemEvents(revision);
   if (!isComplete || events.length > EVENTS_MAX || mayLackSome) return null;
   return events

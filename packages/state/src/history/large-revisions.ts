@@ -1,6 +1,9 @@
 /**
  * The records of a revision with very many events (history-records.ts). Such a revision comes from a bulk deletion, and
  * is split across many records. Each is encoded lazily, when the flush writes it or a watcher reads it.
+ *
+ * A bulk deletion is held as one `DeleteSet`, the sorted keys with their last records, instead of one event object for
+ * each key. A revision's `note` holds its author, reason and time.
  */
 import type { Revision, RevisionNote } from '@kvd/protocol';
 import { DeleteSet } from '../kv/delete-set.js';
@@ -45,6 +48,7 @@ export class EventList {
     return ends;
   }
 
+  /** Returns the events with indexes from `from` up to but excluding `to`. A `DeleteSet` counts once for each key. */
   slice(from: number, to: number): StoredEvent[] {
     const events: StoredEvent[] = [];
     let first = 0;
@@ -62,6 +66,7 @@ function deletionOf(deleteSet: DeleteSet, i: number): StoredEvent {
   return { kind: 'delete', key: deleteSet.keys[i] as string, before: deleteSet.revisionAt(i) };
 }
 
+/** Splits the revision into records, without encoding them yet. */
 export function largeRecords(
   revision: Revision,
   note: RevisionNote,
@@ -71,6 +76,7 @@ export function largeRecords(
   return ends.map((to, i) => new LargeRevisionRecord(revision, note, events, ends[i - 1] ?? 0, to));
 }
 
+/** A record with the events `from` to `to` - 1 of a single revision, `through`. */
 class LargeRevisionRecord implements BufferedRevisionRecord {
   readonly key: Buffer;
 

@@ -1,6 +1,8 @@
 /**
- * Finds the last revision at or before a given time. The retained history is divided into ranges of equal length, which
- * time-search.ts searches by their timestamps. In the result, `madeMs` is when the revision was created.
+ * Finds the last revision at or before a given time. Each revision has a note with two timestamps: the leader's wall
+ * clock, and cluster time, a clock in the log that never jumps. This file divides the retained history into parts of
+ * `stride` revisions. time-search.ts reads the first timestamp of every part (`first`), and then all timestamps of the
+ * parts near the requested time (`all`). In the result, `madeMs` is when the revision was created.
  */
 import { KvdError, type Revision, type RevisionAt, type RevisionAtRequest } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
@@ -34,6 +36,7 @@ export async function revisionAt(
   { clusterMs, wallMs }: ClockReading,
 ): Promise<RevisionAt> {
   const { store, compactRevision, revision: newest } = model;
+  // `nowMs` is the client's wall clock, or 0 if the client did not send it.
   const now = { clusterMs, wallMs: nowMs || wallMs };
   if (atMs > now.wallMs + CLOCK_SKEW_MAX_MS)
     throw badRequest(`${timeText(atMs)} is in the future: now it is ${timeText(now.wallMs)}`);
@@ -46,6 +49,7 @@ export async function revisionAt(
     return asPromise((done) => run(store, steps, done));
   };
   const stride = Math.max(SAMPLE_STRIDE_MIN, Math.ceil((newest - compactRevision) / SAMPLES_MAX));
+  // The first revision of a part.
   const begin = (part: number): Revision => compactRevision + 1 + part * stride;
   const { found, stamps, timesMs } = await searchByTime<RevisionStamp>(
     {
@@ -62,7 +66,7 @@ export async function revisionAt(
         const stamps: RevisionStamp[] = [];
         await read(begin(part), (stamp) => {
           if (stamp.revision >= begin(part + 1) || stamp.revision > newest) return false;
-          // Many revisions share the timestamp of one tick.
+          // Of the revisions that share a timestamp, keep only the last.
           if (stamps.at(-1)?.wallMs === stamp.wallMs) stamps.pop();
           stamps.push(stamp);
           return true;
@@ -73,6 +77,7 @@ export async function revisionAt(
     now,
     atMs,
   );
+  // `found` holds indexes into `stamps`: several if the time is ambiguous, and -1 if it precedes all of them.
   const candidates = found.flatMap((index) => {
     const { revision } = stamps[index] ?? {};
     return revision === undefined ? [] : [{ revision, madeMs: timesMs[index] ?? 0 }];

@@ -3,7 +3,9 @@
  * (history-records.ts). They are encoded immediately, because many objects that live until the next flush would burden
  * the garbage collector.
  *
- * Small revisions share a record. A revision that does not fit is split into parts, each a run of consecutive events.
+ * Small revisions share a record. A revision that does not fit is split into parts, each a run of consecutive events. A
+ * part's `index` is the position of its first event in the revision, and `more` says that another part follows. A
+ * revision's `note` holds its author, reason and time.
  */
 import type { Revision, RevisionNote } from '@kvd/protocol';
 import {
@@ -35,12 +37,14 @@ export class RevisionLog {
   add({ revision, note, events }: CommittedRevision): void {
     this.count += 1;
     if (events.length === 0) {
-      // The job dispatcher has undone all changes of the command. Readers would mistake a gap for corruption.
+      // A revision is empty if the queue's job dispatcher undid all changes of the command. It is still recorded,
+      // because readers would mistake a gap in the revisions for corruption.
       const record = this.recordFor(revision, 0);
       record.count(EVENT_BYTES);
       record.append({ revision, note, index: 0, more: false, events });
       return;
     }
+    // Grow the part from `index` to `end` one event at a time, and append it when the record fills or the events end.
     let index = 0;
     for (let end = 1; end <= events.length; end += 1) {
       const record = this.recordFor(revision, index);
@@ -113,7 +117,7 @@ class RevisionRecord implements BufferedRevisionRecord {
     return this.events >= RECORD_EVENTS_MAX || this.bytes >= RECORD_BYTES_MAX;
   }
 
-  /** Counts an event of the next part. */
+  /** Counts an event toward the record's limits, before the part that contains it is appended. */
   count(bytes: number): void {
     this.events += 1;
     this.bytes += bytes;

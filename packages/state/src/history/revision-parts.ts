@@ -10,6 +10,7 @@ import { isInRange, type KeyStringRange } from '../kv/key-range.js';
 import { KIND_REVISION, kindRange, stateKey } from '../persistence/state-records.js';
 import { decodeRevisions, unsealPair, revisionKey, type RevisionPart } from './history-records.js';
 
+/** The number of records per forward read from disk. */
 const DISK_PAGE = 128;
 /**
  * The maximum number of records per backward read. Each has up to 128 parts, and all are decoded in one event loop
@@ -26,7 +27,9 @@ const partsIn = (pair: Pair): RevisionPart[] => decodeRevisions(...unsealPair(pa
 export class RevisionPartReader {
   /** Reads the last record that begins at or before the position. */
   private readonly first: RangeReader;
+  /** Reads all later records on disk. */
   private readonly rest: RangeReader;
+  /** The records that have not been flushed to disk yet, each as a function that decodes it. */
   private readonly memory: readonly (() => readonly RevisionPart[])[];
 
   constructor({ store, generation, keySpace }: StateModel, revision: Revision, index = 0) {
@@ -40,7 +43,7 @@ export class RevisionPartReader {
     this.memory = keySpace.history.revisionsFrom(revision);
   }
 
-  /** May be called only once. */
+  /** Passes each part to `visit`, oldest first, until it returns false. May be called only once. */
   *read(visit: PartVisitor): Coroutine {
     try {
       let pairs = yield* nextPairs(this.first, 1);
@@ -117,6 +120,7 @@ export function* changedSince(
         keys.set(key, {
           before,
           supersededBy: revision,
+          // An entry from an earlier change overrides the two fields above; only `exists` follows the latest change.
           ...keys.get(key),
           exists: kind === 'put',
         });

@@ -1,18 +1,22 @@
 /**
- * The time index: finds the last change before a point in time, using wall clocks that may have been wrong.
+ * The time index: finds the last change before a point in time, using wall clocks that may have been wrong. It
+ * serves requests such as "restore the keys as of 14:00" (time-search.ts). No I/O.
  *
- * Each batch has two timestamps. **Cluster time** never jumps, but it stops while there is no leader, and runs slow by
- * up to a few percent. The leader's **wall clock** is what users refer to, but it can be stepped, and the next leader
- * has a different one.
+ * Each batch of commands in the log has two timestamps. **Cluster time**, a clock that only the leader advances, never
+ * jumps, but it stops while there is no leader, and runs slow by up to a few percent. The leader's **wall clock** is
+ * what users refer to, but it can be stepped, and the next leader has a different one.
  *
- * **Spans.** As long as both advance at the same rate, a single wall clock was in use and was not stepped. Where they
- * diverge, a new span begins.
+ * **Spans.** A span is a run of changes during which both clocks advanced at the same rate, so a single wall clock was
+ * in use and was not stepped. Where the two diverge, a new span begins.
  *
  * **Which clocks were correct.** Real time passes at least as fast as cluster time. So if two spans are too close
  * together by their wall clocks, one of the clocks was wrong. If they are too far apart, either the cluster was down in
- * between, or one clock was wrong. The explanation with the fewest faults wins, where each wrongly set clock and each
- * outage counts as one fault. A clock that was ahead for a few seconds is thus detected from what came before and after
- * it. The times of a wrong span are derived from its neighbors.
+ * between, or one clock was wrong. An **explanation** is a choice of which spans had a correct clock. The explanation
+ * with the fewest faults wins, where each wrongly set clock and each outage counts as one fault. A clock that was ahead
+ * for a few seconds is thus detected from what came before and after it. The times of a wrong span are derived from its
+ * neighbors.
+ *
+ * Example: a span's wall clock jumps an hour ahead, and the next span's jumps back. One wrong clock explains that.
  *
  * If several explanations are equally good and lead to different changes, all of those changes are returned.
  */
@@ -49,6 +53,10 @@ interface ClockSpan {
 
 /** The indexes of the spans whose clocks were correct. */
 type CorrectSpans = readonly number[];
+/**
+ * How the wall clocks of two spans compare: they agree; the later one is further ahead, which downtime would explain;
+ * or they cannot both be correct.
+ */
 type SpanRelation = 'same clock' | 'outage' | 'contradiction';
 
 export class TimeIndex {
@@ -58,15 +66,16 @@ export class TimeIndex {
    * runs at the correct rate even if it is set wrong, and between spans by cluster time.
    */
   readonly #steadyMs: number[] = [];
-  /** For each span, the number of clock changes up to that span. */
+  /** For each span, how many times a different or stepped wall clock has appeared, up to and including that span. */
   readonly #changes: number[] = [];
+  /** Caches the results of `#compare()`. */
   readonly #relations = new Map<ClockSpan, Map<ClockSpan, SpanRelation>>();
 
   /**
    * @param stamps the timestamps of changes, in log order. Some may be omitted, but not near the time being searched
    *   for
-   * @param others ascending timestamps from another clock: an archive's, or the client's. The last one is the newest,
-   *   and takes part in deciding which clocks were correct
+   * @param referenceStamps ascending readings of an independent clock: a backup archive's, or the client's. The last
+   *   one is the newest, and takes part in deciding which clocks were correct
    */
   constructor(
     private readonly stamps: readonly ClockStamp[],
@@ -79,7 +88,9 @@ export class TimeIndex {
       const clusterElapsedMs = before === undefined ? 0 : clusterTimeBetween(before, stamp);
       const wallElapsedMs = stamp.wallMs - (before ?? stamp).wallMs;
       const last = this.#spans.at(-1);
+      // The newest reference reading is appended as a span of its own.
       const isOther = i === stamps.length;
+      // If both clocks advanced by about the same amount, the span continues. Otherwise a new span begins.
       const excessMs = wallElapsedMs - clusterElapsedMs;
       if (
         last !== undefined &&
@@ -112,6 +123,7 @@ export class TimeIndex {
    * that the time precedes the first change.
    */
   changesAt(atMs: number): readonly number[] {
+    // Collect the best explanation, and each equally good one in which a span that it rejects was correct.
     const { faults, correctSpans: correct } = this.#explain();
     const explanations = [correct];
     for (const [i, { first }] of this.#spans.entries()) {
@@ -142,7 +154,10 @@ export class TimeIndex {
       if (requiredSpan >= from && requiredSpan <= to) return Number.POSITIVE_INFINITY;
       return 1 + (this.#changes[to] ?? 0) - (this.#changes[from] ?? 0);
     };
-    /** For each span, assuming that it was correct: the number of faults up to it, and the previous correct span. */
+    /**
+     * For each span, assuming that it was correct: the fewest faults up to it, and the previous correct span (-1 if
+     * there is none). Filled in by dynamic programming.
+     */
     const explanations: { readonly faults: number; readonly before: number }[] = [];
     for (const [i, span] of spans.entries()) {
       let best = { faults: wrong(0, i - 1), before: -1 };
@@ -153,7 +168,8 @@ export class TimeIndex {
         const faults = (explanations[before]?.faults ?? 0) + wrong(before + 1, i - 1) + outages;
         if (faults < best.faults) best = { faults, before };
       }
-      // Among equally good explanations, prefer the one in which the most changes have the correct time.
+      // Among equally good explanations, prefer the one in which the most changes have the correct time. The bonus sums
+      // to less than one fault, so it only breaks ties, and Math.ceil() removes it below.
       const changes = Math.min(span.end, this.stamps.length) - span.first;
       explanations.push({ ...best, faults: best.faults - changes / (this.stamps.length + 1) });
     }
@@ -175,6 +191,8 @@ export class TimeIndex {
    */
   #timesBy(correct: CorrectSpans, isOutageBefore: boolean): number[] {
     return this.#spans.flatMap((span, i) => {
+      // The nearest correct spans on either side; both are the span itself if it is correct. Without a long outage
+      // between them, their offsets are averaged.
       const before = this.#spans[correct.findLast((each) => each <= i) ?? correct[0] ?? i] ?? span;
       const after = this.#spans[correct.find((each) => each >= i) ?? correct.at(-1) ?? i] ?? span;
       const isShort =
@@ -209,16 +227,18 @@ export class TimeIndex {
     if (excessMs < -CLOCK_TOLERANCE_MS) return 'contradiction';
     if (excessMs <= CLOCK_TOLERANCE_MS + later.driftMs - earlier.driftMs) return 'same clock';
     const { maxMs } = this.#outageBefore(this.stamps[later.first]) ?? { maxMs: excessMs };
+    // An outage is ruled out if the reference clock saw less than half of the downtime that it would take.
     return maxMs < excessMs / 2 ? 'contradiction' : 'outage';
   }
 
   /**
-   * Returns how long the cluster was down before this change, according to the other clock, or null if that clock gives
-   * no information.
+   * Returns how long the cluster was down before this change, according to the reference clock, or null if that clock
+   * gives no information.
    */
   #outageBefore(change: ClockStamp | undefined): { readonly minMs: number; readonly maxMs: number } | null {
     const next = this.referenceStamps.findIndex(({ clusterMs }) => clusterMs >= (change?.clusterMs ?? 0));
     if (next < 1) return null;
+    // Cluster time stops during an outage, so the wall clock's lead over it grows by the outage's length.
     const [before = 0, ...after] = this.referenceStamps
       .slice(next - 1)
       .map(({ clusterMs, wallMs }) => wallMs - clusterMs);

@@ -1,7 +1,8 @@
 /**
  * Finds the last change before a point in time in a long log without reading all of it. The caller divides the log into
- * parts, such as archive segments or ranges of revisions. The search reads the first timestamp of each part, and then
- * all timestamps of the parts around that time. time-index.ts corrects for wrong clocks.
+ * parts, such as the segments of a backup archive or ranges of revisions. The search reads the first timestamp of each
+ * part, and then all timestamps of the parts around that time. A timestamp (stamp) pairs the leader's wall clock with
+ * cluster time, a clock in the log that never jumps. time-index.ts compares the two to correct for wrong wall clocks.
  */
 import type { Revision } from '@kvd/protocol';
 import { TimeIndex, type ClockStamp } from './time-index.js';
@@ -16,7 +17,7 @@ interface StampedParts<S extends ClockStamp> {
 
 interface PartStamps<S extends ClockStamp> {
   readonly stamps: readonly S[];
-  /** The reading of another clock at the end of the part, if known. */
+  /** The reading of an independent clock, such as the archive's, at the end of the part, if known. */
   readonly other?: ClockStamp | undefined;
 }
 
@@ -42,6 +43,7 @@ export async function searchByTime<S extends ClockStamp>(
     const first = await parts.first(part);
     firsts.push(first === undefined ? [] : [first]);
   }
+  // Read the last part in full, then each part that the answer falls in, until the answer needs no unread part.
   let wanted = parts.count === 0 ? [] : [parts.count - 1];
   for (;;) {
     for (const part of wanted) if (!read.has(part)) read.set(part, await parts.all(part));
@@ -51,7 +53,7 @@ export async function searchByTime<S extends ClockStamp>(
     const timeIndex = new TimeIndex(stamps, now === undefined ? others : [...others, now]);
     const found = timeIndex.changesAt(atMs);
     const partOf = known.flatMap((each, part) => each.map(() => part));
-    // The following part shows how long there were no changes.
+    // Also read the following part, which shows how long the pause after the change lasted.
     wanted = found
       .flatMap((index) => [partOf[index] ?? 0, (partOf[index] ?? 0) + 1])
       .filter((part) => part < parts.count && !read.has(part));
@@ -73,6 +75,7 @@ export function ambiguousTimeMessage(
   return `the time ${timeText(atMs)} is ambiguous: a clock was wrong then, or the cluster was down. Choose ${names.join(' or ')}`;
 }
 
+/** The latest time that a JavaScript Date can hold. */
 const DATE_MS_MAX = 8.64e15;
 
 export const timeText = (ms: number): string => new Date(Math.min(ms, DATE_MS_MAX)).toISOString();

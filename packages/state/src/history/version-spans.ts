@@ -1,6 +1,10 @@
 /**
- * The on-disk layout of earlier versions. Revisions are partitioned into spans of equal length. A version is stored in
- * the span of the revision that superseded it, sorted by key within the span.
+ * The on-disk layout of earlier versions of keys. A version is valid from the revision that wrote it until the revision
+ * that superseded (replaced or deleted) it. This file computes the disk keys and ranges at which to find versions;
+ * `generation` selects the state's key prefix (state-records.ts). A null span means the older layout without spans.
+ *
+ * Revisions are partitioned into spans of equal length. A version is stored in the span of the revision that superseded
+ * it, sorted by key within the span.
  *
  * Why: this limits write amplification. All new versions go into the last span, so the LevelDB tables of earlier spans
  *   do not overlap with new data and are not rewritten. If all versions were sorted by key alone, every flush would
@@ -29,7 +33,9 @@ import {
 export const DEFAULT_SPAN_REVISIONS = 2 ** 18;
 
 interface FoundVersion {
+  /** The disk key without its generation prefix. */
   readonly logical: Buffer;
+  /** The stored bytes, in their checksummed envelope. */
   readonly sealed: Buffer;
   /** Lacks the value (is a stub) if that is stored separately. */
   readonly record: KvRecord;
@@ -74,7 +80,7 @@ export class VersionSpans {
 
   /**
    * Returns groups of ranges in which to search for the version of `key` that was valid as of `revision`. Either the
-   * first pair of a group is that version, or the group does not contain it. `currentRevision` is the state's current revision.
+   * first pair of a group is that version, or the group does not contain it. A group is read in order.
    *
    * Why: each range is read downward from `revision`. In all spans but the first, every version was superseded after
    *   `revision`, so the first one found was valid. In the first span, the newest version may have been superseded

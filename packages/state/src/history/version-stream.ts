@@ -1,9 +1,11 @@
 /**
- * The scan stream that finds the earlier versions in a range that were valid at a revision.
+ * One half of a range read at a past revision. scan.ts finds the keys that have not changed since that revision. This
+ * stream finds the others: keys that were overwritten or deleted later, whose values are in earlier versions.
  *
  * There are two strategies. The first reads the versions of the keys, which is fast if keys have few versions. The
- * second reads the changes since the revision, which is fast if there are few. The stream starts with the first. If
- * that takes long, it tries the second, and abandons it if that takes long as well.
+ * second reads the changes since the revision, which is fast if there are few. The stream starts with the first. Once
+ * it has read more versions than there are revisions since, it tries the second, once. If there are too many changes,
+ * it continues with the first.
  */
 import { PAGE_BYTES_MAX, type Revision, type ScanRequest } from '@kvd/protocol';
 import { keyBytes, MergedReader, type Pair, type Coroutine } from '@kvd/storage';
@@ -55,9 +57,11 @@ export class PastVersions implements ScanSource {
     const { store, generation, spans, keySpace, revision: currentRevision } = model;
     const range = keyStringRangeOf(request);
     const { reverse } = request;
+    // Versions that are not on disk yet. They form the overlay, which takes precedence over the disk.
     const memory = new Map<string, KvRecord>();
     for (const [key, { record }] of keySpace.history.versionsAt(revision, (key) => isInRange(key, range)))
       memory.set(key, record);
+    // On disk, versions are partitioned into spans, each sorted by key (version-spans.ts). Merge one reader per span.
     const ranges = spans.rangesOf(generation, range, revision, currentRevision);
     const readers = ranges.map(({ gte, lt }) => store.range({ gte, lt, reverse }));
     const reader = new MergedReader(readers, sortKeyOf, reverse);
@@ -106,7 +110,7 @@ export class PastVersions implements ScanSource {
     this.changes.close();
   }
 
-  /** The first of the changed keys, as many as fit into a page. */
+  /** Looks up the versions that the changed keys had at the revision, in scan order, until the page is full. */
   private firstPage(changed: ReadonlyMap<string, ChangedKey>): ScanItems {
     const { request } = this;
     const { keySpace, spans, readFromDisk } = this.model;
@@ -115,6 +119,7 @@ export class PastVersions implements ScanSource {
     for (const [key, { before, supersededBy }] of [...changed].sort(([a], [b]) =>
       compareKeys(request, a, b),
     )) {
+      // The key did not exist at the revision.
       if (before === 0) continue;
       if (items.length >= pageCountMax(request) || bytes > PAGE_BYTES_MAX) return { items, end: key };
       const version =

@@ -21,8 +21,8 @@ export function setJournalRetention(
 }
 
 /**
- * Must be called for every key that a client puts. It may be a journal entry or a job whose sequence number the client
- * chose, and that number must not be allocated again.
+ * Must be called for every key that a client puts. The client may be writing the key of a journal entry or a queue job
+ * directly, with a sequence number of its own choice. That number must not be allocated later.
  */
 export function recordSequenceNumber(model: StateModel, key: string, { quotaOwner }: CommandContext): void {
   const found =

@@ -1,6 +1,9 @@
 /**
- * Reads a page of a journal, an append-only log whose entries are numbered keys. The author and time of each entry come
- * from the note that the history stores with its revision.
+ * Reads a page of a journal, an append-only log whose entries are numbered keys. For example, entry 7 of journal
+ * `orders` is the key `kvd/journal/orders/0000000000000007`. `last` is the highest number allocated so far.
+ *
+ * The author (`principal`) and time of an entry come from the note, the metadata that the history stores with each
+ * revision. They are '' and 0 once that revision has been compacted.
  */
 import {
   type Entry,
@@ -40,6 +43,7 @@ export function* journalPage(
     Buffer.from(prefix + sortableDigits(from)),
     limit,
   );
+  // `from` is 0 to start at the oldest retained entry.
   if (from > 0 && from <= last && numbered[0]?.index !== from) {
     // The entry is missing. That is an error only if all before it are missing, too: single entries may have
     // been deleted.
@@ -65,9 +69,9 @@ export function* journalPage(
 }
 
 /**
- * The key suffix at which a journal's entries end. A key that a client wrote directly with a number of 10^15 or more
- * does not raise `last` (numberInKey). A reader that mistook it for an entry would wait for entries after it, and miss
- * all later ones.
+ * The key suffix at which a scan of the journal stops. It excludes keys that a client wrote directly with a number of
+ * 10^15 or more, because such keys do not raise `last` (see `numberInKey`). A reader that took such a key for an entry
+ * would continue from its huge number, and miss all entries appended later.
  */
 function endOf(last: number): string {
   return sortableDigits(Math.max(1e15, last + 1));
@@ -103,6 +107,8 @@ function* notesOf(
   revisions: readonly Revision[],
 ): Coroutine<ReadonlyMap<Revision, RevisionNote>> {
   const notes = new Map<Revision, RevisionNote>();
+  // `wanted` indexes the next revision to find. One reader continues while that revision is near; otherwise the loop
+  // opens a new reader there.
   let wanted = 0;
   const next = (): Revision => revisions[wanted] ?? Number.POSITIVE_INFINITY;
   for (const [at, first] of revisions.entries()) {

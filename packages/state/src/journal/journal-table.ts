@@ -2,13 +2,14 @@
  * Sequence number allocation and retention for journals (append-only logs whose entries are numbered keys). The table
  * holds the last number allocated in each journal, and in every other numbered key sequence, such as a queue's. Entries
  * are ordinary keys that any client with permission may delete; allocation continues from this table, so no number is
- * reused. The table is part of the replicated state and depends only on the log. It is held in memory, and flushes
- * write what changed.
+ * reused. The table is part of the replicated state and depends only on the log. It is held in memory, and each flush
+ * writes the changed records to disk. A journal is identified by its key prefix, such as `kvd/journal/orders/`.
  *
  * **A new cluster** restored from a backup, or recovered from the remains of a lost cluster, may be missing numbers
  * that the old cluster allocated. Its first number is therefore RESTORE_STEP above all known numbers (see
- * `beginSlot()`). If it has no journal yet, the old cluster may have created one in the meantime. The starting point is
- * then derived from the slot, because a new cluster's slots are offset by the same amount (SLOT_STEP).
+ * `beginSlot()`). The number just below that first one is called the floor. If the backup has no journal, there is no
+ * known number, but the old cluster may have created a journal after the backup. The floor is then derived from the log
+ * slot, because a new cluster's slots are offset by the same amount (SLOT_STEP).
  */
 import { crc32 } from 'node:zlib';
 import type { ClusterId, Slot } from '@kvd/paxos';
@@ -47,13 +48,17 @@ const CLUSTER_ID_BYTES = 32;
 const KEEP_ALL: JournalRetention = { keepEntries: 0, keepMs: 0 };
 
 interface StoredJournal {
+  /** The last sequence number allocated. */
   readonly last: number;
   /** The token that created the journal (`Principal.owner`). Empty if there was no token. */
   readonly owner: string;
   readonly retention: JournalRetention;
-  /** Entries above this number are contiguous. The number of entries below it is unknown. */
+  /**
+   * The end of the last jump in the numbering, caused by a client that wrote an entry directly with a higher number, or
+   * 0 if there was none. Entries above it are contiguous. The number of entries below it is unknown.
+   */
   readonly gap: number;
-  /** When the journal's numbers were allocated. Empty unless keepMs is greater than 0. */
+  /** Samples of when numbers were allocated (time-marks.ts). Empty unless `retention.keepMs` is greater than 0. */
   readonly marks: readonly JournalTimeMark[];
 }
 
@@ -65,6 +70,10 @@ interface Journal extends Omit<StoredJournal, 'last'> {
   readonly nameHash: number;
 }
 
+/**
+ * A journal's record: the original fields, those added later, their defaults, and the test for omitting the added
+ * fields. The strings are labels for decoding errors.
+ */
 const JOURNAL = extendedRecord<
   Pick<StoredJournal, 'last' | 'owner'>,
   Pick<StoredJournal, 'retention' | 'gap' | 'marks'>
@@ -113,6 +122,7 @@ export class JournalTable {
   /** The prefixes of journals that have a retention limit. */
   private readonly prefixesWithRetention = new Set<string>();
   private base: SequenceBase = { cluster: '', floor: 0 };
+  /** True once `base` is stored and hashed. Until then, `beginSlot()` recomputes it. */
   private hasBase = false;
   /** The prefixes of journals to write in the next flush. */
   private readonly dirty = new Set<string>();
@@ -130,6 +140,8 @@ export class JournalTable {
     // This runs for every slot, not only the first: a restarted replica must start numbering where the others do.
     if (!this.hasBase && this.size === 0) this.base = { cluster, floor: floorAt(slot) };
     else if (cluster !== this.base.cluster) {
+      // The state was restored into a new cluster. Journals with a gap are left out of highest(), so each of them is
+      // advanced separately.
       this.setBase({ cluster, floor: this.highest() + RESTORE_STEP });
       for (const journal of this.journals.values()) {
         const last = journal.last + RESTORE_STEP;
@@ -218,14 +230,15 @@ export class JournalTable {
       // Count only the numbers above the last gap, because the number of entries below it is unknown.
       const byCount = last - Math.max(this.base.floor, gap) > keepEntries ? last - keepEntries : 0;
       const byAge = lastAllocatedBy(marks, now - keepMs);
+      // A limit of 0 is unset. If both are set, an entry expires only when it is outside both.
       const through = keepEntries === 0 ? byAge : keepMs === 0 ? byCount : Math.min(byCount, byAge);
       if (through > 0) yield { prefix, before: through + 1 };
     }
   }
 
   /**
-   * For a state that has lost records, possibly including the last allocated numbers. Any cluster that continues from
-   * this state starts numbering far above `highest` and all known numbers.
+   * Used when salvaging a damaged state, whose last allocated numbers may be lost. The empty cluster id makes the next
+   * `beginSlot()` treat the cluster as new, so numbering resumes far above `highest` and all known numbers.
    */
   skipPastLostNumbers(highest: number): void {
     this.setBase({ cluster: '', floor: Math.max(this.base.floor, highest) });
@@ -324,6 +337,7 @@ function asJournal(prefix: string, stored: StoredJournal): Journal {
 const scratch = new Hash64();
 
 function hashOf({ nameHash, last, retention, gap, marks }: Journal): Hash64 {
+  // `a` and `b` are the halves of the hash. Their seed differs from that in hashOfBase().
   scratch.a = 3;
   scratch.b = 3;
   scratch.mix(nameHash);

@@ -1,6 +1,7 @@
 /**
- * Allocates the sequence numbers of the journal entries and jobs that one command adds. They take effect when
- * `commit()` is called, together with the command's changes.
+ * Allocates the sequence numbers of the journal entries and jobs that one command adds. Each entry or job is a key that
+ * ends in its number, and each journal or queue has its own key prefix. The numbers are recorded in the journal table
+ * only when `commit()` is called, together with the command's changes.
  */
 import type { ClusterMs } from '@kvd/protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
@@ -8,8 +9,8 @@ import type { QuotaOwner } from '../auth/quota-owner.js';
 import { type JournalTable, TOO_MANY_JOURNALS } from './journal-table.js';
 
 /**
- * Keys that a client wrote directly occupy every number that was tried. The text is replicated, so it must never
- * change.
+ * The error when every number that was tried is occupied by a key that a client wrote directly. The text means "delete
+ * the keys that are not real entries". It is replicated, so it must never change.
  */
 const NO_FREE_NUMBER = errorResult(
   'KVD_BAD_REQUEST',

@@ -1,6 +1,7 @@
 /**
- * Time marks: a compact record of when a journal's numbers were allocated, used to find the entries older than a given
- * time.
+ * Time marks: samples of the form "entries up to number N existed at time T". A journal (an append-only log of numbered
+ * entries) that keeps entries for `keepMs` uses them to find the expired entries, without storing a time for each.
+ * Times are in cluster time, a clock in the log that only the leader advances.
  */
 import type { ClusterMs } from '@kvd/protocol';
 
@@ -28,7 +29,7 @@ export function withTimeMark(
   const bucketMs = Math.ceil(keepMs / TIME_BUCKETS);
   const bucketOf = ({ clusterMs }: JournalTimeMark): number => Math.floor(clusterMs / bucketMs);
   const earlier = marks.filter((mark) => bucketOf(mark) < bucketOf(next));
-  // The newest of the expired marks subsumes the others.
+  // Of the marks older than `keepMs`, only the newest is needed: it covers all the entries that the others cover.
   const old = earlier.findLastIndex(({ clusterMs }) => clusterMs + keepMs <= next.clusterMs);
   return [...earlier.slice(Math.max(0, old)), next];
 }

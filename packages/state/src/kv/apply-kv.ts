@@ -1,4 +1,12 @@
-/** Applies the commands that write keys: put, delete, delete-range and txn. */
+/**
+ * Applies the commands that write keys: put, delete, delete-range and txn. Each computes its changes, checks the
+ * limits, and commits the changes as one revision.
+ *
+ * A change holds a key's record `before` and `after` (null if absent). A `DeleteSet` holds many deleted keys at once. A
+ * `note` is the metadata stored with a revision: its author, reason and time. `chargedPrincipal` is the token whose
+ * storage quota the write counts against. `ranges` holds the key ranges that were read from disk before apply, which
+ * cannot wait for I/O (delete-ranges.ts).
+ */
 import {
   type CommandResult,
   isExemptFromQuota,
@@ -53,6 +61,7 @@ export class KvCommands {
     const changes = [{ key: text, before, after }];
     const refusal = this.checkQuota(changes, commandContext);
     if (refusal !== null) return refusal;
+    // If the key looks like a numbered journal entry or job, its number must not be allocated later.
     recordSequenceNumber(model, text, commandContext);
     return { type: 'put', revision: this.committer.commit(changes, note) };
   }
@@ -76,6 +85,7 @@ export class KvCommands {
     const live = this.liveKeysResolver(commandContext.ranges, commandContext.slotTally)(command);
     if (isFailure(live)) return live;
     const changes = this.model.keySpace.deletionsOf(live);
+    // Deleting a queue job also deletes the stored results of its steps. Their number is limited.
     const refusal = this.committer.checkDeletedSteps(changes);
     if (refusal !== null) return refusal;
     return this.committer.deleteAll(changes, clientNote(this.model, command.origin, commandContext, session));
@@ -83,6 +93,7 @@ export class KvCommands {
 
   txn(command: TxnCommand, commandContext: CommandContext, session: Session | null): CommandResult {
     const { model } = this;
+    // A result is stored so that a retry gets the same answer. Stored results have tighter size limits.
     const isResultStored = mayModifyState(command) || commandContext.idempotencyKey.length > 0;
     const context = this.txnContext(
       commandContext,
@@ -91,6 +102,7 @@ export class KvCommands {
     const evaluation = runTxn(model.keySpace, command, context);
     if (isFailure(evaluation)) return evaluation;
 
+    // `replaced` lists new jobs whose ids were in use before. The commit deletes the old jobs' keys.
     const { succeeded, changes, results, replaced } = evaluation;
     const result = { type: 'txn', revision: model.revision, succeeded, results } as const;
     if (
@@ -100,6 +112,7 @@ export class KvCommands {
     )
       return errorResult('KVD_OVERLOADED', 'too many large results of transactions are kept');
     if (changes.length === 0) return result;
+    // A transaction that only moves jobs between states, with small values, is never refused by a quota.
     const isExempt =
       model.slotClusterVersion >= STRICT_QUEUES_VERSION &&
       isExemptFromQuota(succeeded ? command.success : command.failure);
@@ -107,6 +120,7 @@ export class KvCommands {
     const refusal = quotaRefusal ?? this.committer.checkDeletedSteps(changes, replaced);
     if (refusal !== null) return refusal;
 
+    // Nothing can reject the transaction now, so record the sequence numbers that it allocated.
     context.numbers.commit(model.clusterMs);
     for (const change of changes) {
       if (!(change instanceof DeleteSet) && change.after !== null)
@@ -150,12 +164,16 @@ export class KvCommands {
     };
   }
 
-  /** Returns a function that resolves the ranges of one command, in order, to their live keys. */
+  /**
+   * Returns a function that resolves the ranges of one command, in order, to the keys that exist in them now: the keys
+   * read from disk, overlaid with the layers of in-memory changes. It returns an error if a limit is exceeded.
+   */
   liveKeysResolver(ranges: PreparedRanges, slotTally: SlotTally): LiveKeysResolver {
     const { model } = this;
     const tally = new CommandTally(slotTally);
     return (range) => {
       const loaded = ranges.disk.get(range);
+      // S6 is the safety rule in PROTOCOL.md that slots are applied in order, without gaps, and once.
       if (loaded === undefined) throw new Error('S6: a range is read that was not prepared');
       const layers = new Set([...model.keySpace.writeBack.layers(), ...loaded.layers]);
       const live = liveKeysIn(range, [...layers], loaded.deleteSet);

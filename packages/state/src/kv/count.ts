@@ -1,6 +1,9 @@
 /**
  * Counts the keys in a range, either current or as of a revision. It iterates over the keys on disk without reading
- * their records, and then adjusts the count for the in-memory changes and for the changes since the revision.
+ * their records, and then adjusts the count for the in-memory changes and for the changes since the revision. A large
+ * range is counted in pages, one per request.
+ *
+ * The in-memory changes are those not yet flushed to disk. They are held in layers, like memtables (write-back.ts).
  */
 import type { Revision, ScanRequest } from '@kvd/protocol';
 import {
@@ -19,7 +22,7 @@ import { generationPrefix, kvKey, userKey } from '../persistence/state-records.j
 import type { Layer } from '../persistence/write-back.js';
 import { changedSince, RevisionPartReader } from '../history/revision-parts.js';
 
-/** A page must not take longer than the time that a leader has to respond to a follower. */
+/** The keys counted for one page. A follower may forward the request, and waits only so long for the leader. */
 const PAGE_KEYS = 250_000;
 /** The number of keys counted in one event loop turn. */
 const KEYS_PER_STEP = 8192;
@@ -34,7 +37,10 @@ interface CountedPage {
   readonly next: string | null;
 }
 
-/** False if the request needs more than a count, or if a bulk deletion in its range is not yet on disk. */
+/**
+ * True if `countPage()` can serve the request: it asks only for a count, and no bulk deletion (`layer.deleted`) in its
+ * range is still waiting to be flushed.
+ */
 export function isPlainCount(request: ScanRequest, layers: readonly Layer[]): boolean {
   const { countOnly, limit, reverse, prefilter } = request;
   if (!countOnly || limit > 0 || reverse || prefilter !== undefined) return false;
@@ -54,7 +60,8 @@ export function* countPage(
 ): Coroutine<CountedPage | null> {
   const { store, generation, keySpace } = model;
   const { keyCount } = keySpace;
-  // The overlay holds the unflushed changes in the range. The total number of keys is known without reading any.
+  // The overlay holds the unflushed changes in the range (arguments: forward, no limit, no filter). The whole keyspace
+  // needs neither overlay nor reader, because its count is `keyCount`.
   const overlay = isWholeKeyspace(range)
     ? null
     : overlayPage(range, keySpace.writeBack.layers(), false, Number.POSITIVE_INFINITY, () => true);
@@ -70,6 +77,7 @@ export function* countPage(
     const current = overlay && reader && (yield* countCurrent(reader, generation, overlay, pageKeysMax));
     const next = current?.next ?? null;
     let count = current?.count ?? keyCount;
+    // Undo the changes since the revision: `before > 0` means that the key existed then, `exists` that it does now.
     for (const [key, { before, exists }] of changed)
       if (next === null || key < next) count += Number(before > 0) - Number(exists);
     return { count, next };
@@ -94,6 +102,7 @@ function* countCurrent(
   } while (last !== null && count < pageKeysMax);
   const next = last === null ? end : `${keyText(userKey(last))}\0`;
   const prefix = generationPrefix(generation);
+  // For each changed key, add 1 if it exists in memory, and subtract 1 if it was counted on disk.
   const inPage = changed.filter(([key]) => next === null || key < next);
   for (let at = 0; at < inPage.length; at += LOOKUPS_PER_STEP) {
     const page = inPage.slice(at, at + LOOKUPS_PER_STEP);

@@ -1,10 +1,14 @@
 /**
  * Prefetching and limits for range deletions and range compares. Both have to read a key range from disk, but apply
- * must not block on disk I/O. `prepare` therefore first loads the on-disk contents of each range in a batch. Apply then
- * overlays the in-memory changes, including those of earlier commands in the same batch.
+ * must not block on disk I/O. A preparation step (apply/preparation.ts) therefore first loads the on-disk contents of
+ * each range in a batch, the commands of one log slot. Apply then overlays the in-memory changes, including those of
+ * earlier commands in the same batch.
  *
- * Those changes are held in layers (write-back.ts). The keys of a range are returned as a DeleteSet, even for a
- * compare.
+ * The in-memory changes are held in layers, like memtables (write-back.ts). The keys of a range are returned as a
+ * `DeleteSet`, a sorted list of keys with their records, even for a compare. A group is the ranges that apply processes
+ * together: a transaction's compares, or the deletions of one of its branches.
+ *
+ * Replicas flush at different times, so their disks differ. Whether a range exceeds a limit must not depend on that.
  */
 import {
   FEW_TXN_RANGES_MAX,
@@ -46,8 +50,9 @@ import { DeleteSet } from './delete-set.js';
 export const DELETE_RANGE_KEYS_MAX = 100_000;
 const DELETE_RANGE_BYTES_MAX = 64 * 1024 * 1024;
 /**
- * The combined limits for all range deletions in one transaction, and in one slot. Members below MANY_RANGES_VERSION do
- * not implement these limits, but cannot exceed them: they accept 4 ranges per transaction and 16 per slot.
+ * The combined limits for all range deletions in one transaction, and in one slot. Releases older than
+ * MANY_RANGES_VERSION do not implement these limits, but cannot exceed them: they accept 4 ranges per transaction and
+ * 16 per slot.
  */
 const TXN_DELETED_KEYS_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_KEYS_MAX;
 const TXN_DELETED_BYTES_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_BYTES_MAX;
@@ -106,7 +111,7 @@ export class GroupTally {
   /** `changes` is the number of keys that may have been deleted by the time the command is applied. */
   constructor(private readonly changes: number) {}
 
-  /** `hidden` is the number of keys read that are already deleted. */
+  /** Adds a range that was read. `hidden` is an upper bound on its on-disk keys that in-memory changes override. */
   add(range: RangeRead, { length }: DeleteSet, hidden: number): void {
     const keys = Math.max(0, length - hidden);
     const remaining = Math.max(0, keys - this.changes);
@@ -122,8 +127,8 @@ export class GroupTally {
 
 /**
  * Reads the on-disk contents of each range. For a range that is too large, it reads only enough to prove that. The
- * layers and the batch's other commands may remove some keys (`changes`), so it reads that many more. Every replica
- * then rejects the same ranges.
+ * layers may hide some keys, and the batch's other commands may remove up to `changes` more, so it reads that many
+ * extra keys. Every replica then rejects the same ranges.
  */
 export function* loadRanges(
   model: StateLocation,
@@ -230,8 +235,8 @@ export function* loadRange(
 
 /**
  * Returns an upper bound on the number of keys that a batch can add to or remove from these ranges. This includes the
- * side effects of queue commands: a short command can make a queue move a thousand jobs, or delete jobs with all their
- * steps.
+ * side effects of queue commands: a short command can make a queue move a thousand jobs, or delete jobs with the stored
+ * results of all their steps.
  */
 export function changesMax(
   { commands }: DecodedBatch,

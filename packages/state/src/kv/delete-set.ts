@@ -1,14 +1,15 @@
 /**
- * The delete set: the keys of a bulk deletion, in order, with their records. There may be a hundred thousand of them,
- * so they are stored in a few long arrays and an arena instead of one object each. The hash, the size and the number of
- * leased keys are accumulated as keys are added, so that the deletion itself is fast (key-space.ts).
+ * The delete set: the keys of a bulk deletion, in order, with their records. A range deletion or the end of a large
+ * lease produces one. The records are kept because they become history. There may be a hundred thousand keys, so they
+ * are stored in a few long arrays and an arena instead of one object each. The hash, the size and the number of leased
+ * keys are accumulated as keys are added, so that the deletion itself is fast (key-space.ts).
  */
 import { ByteArena, Hash64, lowerBoundIn } from '@kvd/storage';
 import { hashA, hashB, type KvRecord, leaseOf, modRevisionOf, sizeOf } from './kv-record.js';
 
 export class DeleteSet {
   readonly keys: string[] = [];
-  /** Sum of the records' hashes, for the content hash. */
+  /** The sum of the records' hashes, which the deletion subtracts from the hash of the whole state. */
   readonly hash = new Hash64();
   /** Size of all records and values, wherever the values are stored. */
   bytes = 0;
@@ -16,7 +17,9 @@ export class DeleteSet {
   leasedCount = 0;
   /** False if some records were dropped to save memory. These have to be looked up again. */
   hasAllRecords = true;
+  /** For each key, where its record is in the arena, or NOT_RETAINED. */
   private readonly offsets: number[] = [];
+  /** For each key, the length of its record in the arena. If the record was not retained, its share of `bytes`. */
   private readonly lengths: number[] = [];
 
   constructor(private readonly arena: ByteArena = new ByteArena()) {}
@@ -36,8 +39,8 @@ export class DeleteSet {
   }
 
   /**
-   * Returns the record without copying it. It may lack its value (be a stub, kv-record.ts). Returns null if it was not
-   * retained, or if `i` is -1.
+   * Returns the record without copying it. It may lack its value, if that is large and stored separately
+   * (kv-record.ts). Returns null if it was not retained, or if `i` is -1.
    */
   recordAt(i: number): KvRecord | null {
     const index = this.offsets[i] ?? NOT_RETAINED;
@@ -105,7 +108,10 @@ export class DeleteSet {
     return result;
   }
 
-  /** Returns a copy that has no keys but still has the totals of all of them. */
+  /**
+   * Returns a copy with no keys, but with this set's totals (`hash`, `bytes`, `leasedCount`). The caller then copies
+   * the keys that stay, and subtracts the others from the totals.
+   */
   private emptyCopy(): DeleteSet {
     const result = new DeleteSet(this.arena);
     result.hasAllRecords = this.hasAllRecords;
@@ -126,7 +132,7 @@ export class DeleteSet {
 
   private subtractFromTotals(other: DeleteSet, i: number): void {
     const record = other.recordAt(i);
-    // The totals are not used if a record was not retained.
+    // Without the record, `hash` and `leasedCount` cannot be corrected. They are unused unless `hasAllRecords`.
     this.bytes -= record === null ? (other.lengths[i] as number) : sizeOf(record);
     if (record !== null) this.count(record, -1);
   }

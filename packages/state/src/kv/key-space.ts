@@ -4,7 +4,11 @@
  * "History")
  *
  * Keys are held as key strings, with one character per byte. A stub is a record whose large value is stored separately
- * and has not been read (kv-record.ts).
+ * and has not been read (kv-record.ts). A revision's note is its metadata: author, reason and time. A bulk deletion is
+ * one change that deletes many keys, held as a `DeleteSet`.
+ *
+ * Changes go to memory first: current records to `writeBack`, and superseded records to `history`. Both keep layers,
+ * like memtables, until a flush writes them to disk.
  */
 import { isSystemKey, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
 import type { AppliedRevision } from '@kvd/replica';
@@ -38,7 +42,7 @@ import { RecentHashes } from './recent-hashes.js';
 
 const NO_LEASE = { id: 0 };
 const BULK_DELETE_KEYS_MIN = 256;
-/** If a transaction deletes more ranges than this, the threshold for a bulk deletion is divided by it. */
+/** If a transaction deletes more than this many ranges, `bulkDeleteKeysMin` is divided by this number. */
 const FEW_RANGES = 8;
 /** The size of the numeric fields in a revision note, and the overhead of a version beyond its key and record. */
 const NOTE_BYTES = 32;
@@ -51,11 +55,11 @@ export class KeySpace {
   readonly history = new HistoryBuffer();
   revision: Revision;
   keyCount: number;
-  /** The part of the content hash that covers the records of keys. */
+  /** The sum of the hashes of all current records. It is part of the hash of the whole state. */
   readonly hash: Hash64;
   /** The values of `hash` after earlier revisions. */
   readonly recentHashes: RecentHashes;
-  /** Measure the size of the history, separately for the system keyspace and for all other keys. */
+  /** Measure the size of the history, separately for the system keyspace (below `kvd/`) and for all other keys. */
   readonly meters: { readonly user: HistoryMeter; readonly system: HistoryMeter };
   private watched = false;
   private pendingRevisions: AppliedRevision[] = [];
@@ -124,8 +128,8 @@ export class KeySpace {
 
   /** Returns the record as stored on disk. Stubs are not cached. */
   private loadStored(key: string): KvRecord | null {
-    // A queue can derive a key of any length from a value that a client wrote directly. No such key exists, and the
-    // cache cannot hold it.
+    // A queue builds keys from stored values, which a client may have overwritten with anything. A key this long cannot
+    // exist, and the cache cannot hold it.
     if (key.length > STORED_KEY_BYTES_MAX) return null;
     const diskKey = kvKey(this.prefix, key);
     const bytes = this.store.get(diskKey);
@@ -142,7 +146,10 @@ export class KeySpace {
     return withLoadedValue(key, record, (logical) => this.store.get(stateKey(this.generation, logical)));
   }
 
-  /** Builds the record that a put creates in the next revision. `before` is the current record. */
+  /**
+   * Builds the record that a put creates in the next revision. `before` is the current record. `account` is the quota
+   * account to charge (quota-accounts.ts). For `account` and `lease`, 0 means none.
+   */
   recordOfPut(
     key: Uint8Array,
     value: Uint8Array,
@@ -183,6 +190,7 @@ export class KeySpace {
       return change;
     });
     this.history.active.revisions.addLarge(revision, note, new EventList(events));
+    // The events are too many to queue. Watchers get only the affected key range, and read them from the history.
     if (this.watched)
       this.pendingRevisions.push({ revision, note, events: [], overflowRange: boundingRangeOf(changes) });
     return revision;
@@ -263,6 +271,7 @@ export class KeySpace {
     throw damaged('a key of a lease is missing');
   }
 
+  /** Starts or stops collecting the events of new revisions for `takeRevisions()`. */
   watchRevisions(wanted: boolean): void {
     this.watched = wanted;
     if (!wanted) this.takeRevisions();
@@ -300,6 +309,7 @@ export class KeySpace {
     };
   }
 
+  /** Moves the key from one lease to another. 0 means no lease. */
   private moveLease(key: string, from: LeaseId, to: LeaseId): void {
     if (from === to) return;
     if (from !== 0) this.leases.detach(from, key);
@@ -335,8 +345,8 @@ export class KeySpace {
 }
 
 /**
- * Estimate the space that a revision, and a change to a key, take in the history. `before` is the size of the replaced
- * record.
+ * Estimate the space that a revision, and a change to a key, take in the history. `key` is the key's length. `before`
+ * is the size of the replaced record, or null if there was none.
  */
 const bytesOfNote = ({ principal, reason, idempotencyKey }: RevisionNote): number =>
   NOTE_BYTES + principal.length + reason.length + idempotencyKey.length;

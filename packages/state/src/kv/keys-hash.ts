@@ -1,7 +1,8 @@
 /**
- * Computes a hash of all keys and their values, which is identical on every replica at the same revision. It is the sum
- * of the records' hashes. The state holds the current hash and those of recent revisions. For an earlier revision, the
- * records as of that revision are read page by page, without their values.
+ * Computes a hash of all keys and their values, which is identical on every replica at the same revision. Like etcd's
+ * HashKV, it lets replicas be compared. It is the sum of the records' hashes. The state holds the current hash and
+ * those of recent revisions. For an earlier revision, the records as of that revision are read page by page, without
+ * their values.
  */
 import { KvdError, type Revision, type ScanRequest } from '@kvd/protocol';
 import { Hash64, keyBytes, type Coroutine } from '@kvd/storage';
@@ -38,6 +39,7 @@ export function* hashKeys(
   const hash = known ?? new Hash64();
   for (let from: string | null = ''; known === undefined && revision > 0 && from !== null; ) {
     if (!isWanted()) throw new KvdError('KVD_TIMEOUT', 'timed out while hashing the keys');
+    // `countOnly` allows the largest pages. The records, which contain their hashes, are still returned.
     const request: ScanRequest = { ...PLAIN_SCAN, from: keyBytes(from), keysOnly: true, countOnly: true };
     const { items, end }: ScanItems = yield* model.asOf(
       revision,

@@ -1,5 +1,6 @@
 /**
- * The binary format of a key's record. A small value is stored inline:
+ * The binary format of a key's record, on disk and in memory. Sizes in bytes are in parentheses; the leading 1 or 2 is
+ * a format byte. A small value is stored inline:
  *
  *     1 | hash (8) | createRevision (8) | modRevision (8) | version (8) | lease (8) | value
  *
@@ -12,10 +13,11 @@
  *                                                              `-------- the value's record ----'
  *
  * The three numbers after the hash take 53 bits each. The 11 bits above each of them hold the key's quota **account**,
- * lowest bits first (quota-accounts.ts). It is 0 in all records written below QUOTAS_VERSION.
+ * lowest bits first (quota-accounts.ts). It is 0 in all records written before the cluster reached
+ * QUOTAS_VERSION. The account says which token's storage quota the key counts against.
  *
  * The check is the CRC-32 of the value, mixed with its length. The hash covers the key, the numbers and the value,
- * wherever the value is stored. It is the record's contribution to the content hash, and its on-disk checksum. It
+ * wherever the value is stored. It is the record's share of the hash of the whole state, and its on-disk checksum. It
  * detects any burst of up to 32 flipped bits in the key or the value.
  *
  * Known weakness: it does not detect the same bits being flipped in both, at the same distance from their ends. A
@@ -37,9 +39,11 @@ const MOD = 17;
 const VERSION = 25;
 const LEASE = 33;
 const VALUE = 41;
+/** In a stub, the value's length takes the place of the inline value. */
 const LENGTH = 41;
 /** The offset of the value's own record, if the value is stored separately. */
 const VALUE_RECORD = 45;
+/** Not an offset: the format byte with which the value's own record begins. */
 const VALUE_FORMAT = 1;
 const CHECK = 46;
 const STUB_BYTES = 50;
@@ -86,6 +90,7 @@ export function putRecord(
   const start = isOutOfLine ? STUB_BYTES : VALUE;
   const record = Buffer.allocUnsafe(start + value.length);
   record.writeUInt8(isOutOfLine ? OUT_OF_LINE : INLINE, 0);
+  // The account is split over the spare bits of the next three numbers, 11 bits at a time.
   writeNumber(record, CREATE, before === null ? revision : numberAt(before, CREATE), account);
   writeNumber(record, MOD, revision, account >>> SPARE_BITS);
   writeNumber(
@@ -223,6 +228,7 @@ export function checkRecord(key: Uint8Array, record: Buffer): KvRecord {
   return record;
 }
 
+/** A reused buffer in which `checkRecord()` recomputes the hash without modifying the record. */
 const SCRATCH = Buffer.alloc(VALUE);
 
 /** Hashes the numbers in `record` and the checksums of key and value, and writes the hash into the record. */

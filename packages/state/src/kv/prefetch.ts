@@ -4,8 +4,11 @@
  * other command has to wait for them.
  *
  * The prefetch does not affect the command's result. Apply combines the prefetched data with the in-memory changes
- * (layers, write-back.ts) made since. If anything is missing, because another leader proposed the command or much has
- * changed, it is read before apply.
+ * (layers, write-back.ts) made since. A range is read again before apply if it was not prefetched (another leader
+ * proposed the command) or too much has changed since.
+ *
+ * A group is the ranges that apply processes together: a transaction's compares, or the deletions of one branch. The
+ * keys read are held in a `DeleteSet`, even for a compare.
  */
 import type { Done } from '@kvd/replica';
 import { runInSerialQueue, SerialQueue, type Coroutine } from '@kvd/storage';
@@ -37,6 +40,7 @@ export class RangePrefetcher {
   private cached: PrefetchedRange[] = [];
   /** The layers that are newer than the read in progress, or null if no read is in progress. */
   private layers: Layer[] | null = null;
+  /** Incremented by `clear()`, so that a read in progress notices that the state was replaced. */
   private epoch = 0;
 
   /**
@@ -55,8 +59,9 @@ export class RangePrefetcher {
     const loaded = new Map<RangeRead, LoadedRange>();
     const isSingleRange = groups.length === 1 && groups[0]?.length === 1;
     for (const group of groups) {
-      // A command that compares too many keys is rejected, so it is never proposed. The same holds for one that deletes
-      // too many keys, unless that branch is not taken.
+      // `margin` is how many keys to read beyond the limit. One is enough if an oversized range gets the command
+      // rejected before it is proposed: that holds for compares, and for a command's only range. Other deletions may be
+      // in a branch that is not taken, so their command can still be proposed, and apply needs the full margin.
       const margin = isSingleRange || group.some(isCompare) ? 1 : MARGIN;
       const tally = new GroupTally(margin - 1);
       for (const read of group) {
@@ -128,6 +133,7 @@ function cacheKeyOf({ from, to }: KeyStringRange): string {
   return `${from.length} ${from}${to}`;
 }
 
+/** True if the whole range was read, or if more than `keys` keys remain even after the in-memory changes. */
 function isSufficient({ range, deleteSet, isTruncated, layers }: PrefetchedRange, keys: number): boolean {
   return !isTruncated || deleteSet.length - sizeOfOverlay(overlayIn(range, layers), range) > keys;
 }

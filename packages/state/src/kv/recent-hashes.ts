@@ -1,6 +1,6 @@
 /**
- * A ring buffer of the hash of all keys after each recent revision, going back no further than the loading of the
- * state.
+ * A ring buffer that holds, for each recent revision, the hash of all keys at that revision. keys-hash.ts uses it to
+ * avoid scanning the keys. It is kept only in memory, and starts empty when the state is loaded.
  */
 import type { Revision } from '@kvd/protocol';
 import { Hash64 } from '@kvd/storage';
@@ -9,8 +9,9 @@ import { Hash64 } from '@kvd/storage';
 const RETAINED_HASHES = 2 ** 16;
 
 export class RecentHashes {
-  /** Two numbers per revision. New entries overwrite the oldest. */
+  /** The two 32-bit halves of each hash. New entries overwrite the oldest. */
   private readonly halves = new Uint32Array(2 * RETAINED_HASHES);
+  /** The buffer holds the revisions from `first` up to but excluding `end`. */
   private first: Revision;
   private end: Revision;
 

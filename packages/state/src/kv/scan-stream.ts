@@ -1,6 +1,10 @@
 /**
  * The streams that a range scan merges (scan.ts). A stream yields on-disk records in key order, overlaid with the
- * in-memory changes to the same keys. It is read in chunks until it has everything that fits in a page.
+ * in-memory changes to the same keys. It is read in chunks until it has everything that fits in a page, one response to
+ * the client. A scan has one stream of current records and, if it reads a past revision, one of earlier versions.
+ *
+ * The overlay is the sorted list of changes that are not on disk yet. It is merged with the disk records as they are
+ * read.
  */
 import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, type ScanRequest } from '@kvd/protocol';
 import { compareText, keyBytes, nextPairs, type Pair, type RangeReader, type Coroutine } from '@kvd/storage';
@@ -17,7 +21,7 @@ const READ_MAX = 50_000;
  */
 const DISK_PAGE = 1025;
 const DISK_PAGE_MIN = 64;
-/** The read sizes when a filter (`prefilter`) excludes records. Filtering is faster than the disk. */
+/** The read sizes when a filter (`prefilter`) excludes records. They replace READ_MAX and DISK_PAGE. */
 const FILTERED_READ_MAX = 8192;
 const FILTERED_DISK_PAGE = 1024;
 
@@ -58,13 +62,14 @@ interface ScanStreamInputs {
   readonly decode: PairDecoder;
   /** Returns false if the pair can be skipped without decoding it. If absent, no pair can. */
   readonly mayMatch?: ((pair: Pair) => boolean) | undefined;
+  /** Selects the state's key prefix on disk. Needed to read large values, which are stored separately. */
   readonly generation: number;
 }
 
 export class ScanStream implements ScanSource {
   /** How many records were read from disk. */
   recordsRead = 0;
-  /** How many records, on disk and in memory, are not in the result. */
+  /** How many records were left out: on disk because of the filter, and in the overlay because they are null. */
   excluded = 0;
   lastKey: string | null = null;
   isDone = false;
@@ -87,6 +92,7 @@ export class ScanStream implements ScanSource {
   }
 
   *readNext(): Coroutine {
+    // Read one key more than fits, to learn where the next page begins.
     const missing = this.countMax - this.items.length + 1;
     const isFiltered = this.inputs.mayMatch !== undefined;
     const wanted = isFiltered ? FILTERED_DISK_PAGE : Math.min(DISK_PAGE, Math.max(DISK_PAGE_MIN, missing));
@@ -98,11 +104,13 @@ export class ScanStream implements ScanSource {
     const items = this.items.filter(isBefore);
     const { countOnly, keysOnly } = this.request;
     if (countOnly || keysOnly || !items.some(([, record]) => isStub(record))) return items;
+    // Some records are stubs: their large values are stored separately, and are read only now.
     const records = items.map(([key, record]) => [keyBytes(key), record] as const);
     const withValues = yield* loadValues(this.inputs.reader, this.inputs.generation, records);
     return items.map(([key], i) => [key, withValues[i] as KvRecord]);
   }
 
+  /** Merges a chunk from disk into the page. An empty chunk means that the disk has no more records. */
   private takeAll(pairs: readonly Pair[]): void {
     const { mayMatch } = this.inputs;
     for (const [i, pair] of pairs.entries()) {
@@ -132,12 +140,12 @@ export class ScanStream implements ScanSource {
 
   private takeOrSkip(key: string, record: KvRecord | null): boolean {
     const overlayEntry = this.inputs.overlay[this.position];
-    // Memory overrides all records of the key.
+    // If the overlay has this key, the disk record is outdated. takeOverlayBefore() adds the overlay entry later.
     if (overlayEntry?.[0] === key || record === null) return true;
     return this.take(key, record);
   }
 
-  /** Adds the overlay entries before `key`, or all remaining ones if it is null. */
+  /** Adds the overlay entries before `key`, or all remaining ones if it is null. Returns false if the page is full. */
   private takeOverlayBefore(key: string | null): boolean {
     for (;;) {
       const overlayEntry = this.inputs.overlay[this.position];

@@ -1,7 +1,10 @@
 /**
- * Range scans: returns a page of keys, either current or as of a revision. A scan merges two streams in key order:
- * current records that are old enough, and earlier versions that were valid at that revision. No key appears in both.
- * Each stream reads memory and disk as they were when the page was requested.
+ * Range scans: returns a page of keys, either current or as of a revision. A scan merges two streams in key order: the
+ * current records of keys that have not changed since that revision, and the earlier versions of keys that have. No key
+ * appears in both. Each stream reads memory and disk as they were when the page was requested.
+ *
+ * In a request, revision 0 means the current revision. A `prefilter` is a search condition on keys or values that is
+ * tested on the raw bytes. It may let through records that do not match.
  */
 import {
   type Entry,
@@ -44,6 +47,7 @@ export function scanState(
 
 function* scanPage(model: StateModel, request: ScanRequest, countPageKeysMax?: number): Coroutine<ScanPage> {
   const revision = request.revision || model.revision;
+  // A request for only a count has a faster path (count.ts), which may decline by returning null.
   const counted = isPlainCount(request, model.keySpace.writeBack.layers())
     ? yield* countPage(model, keyStringRangeOf(request), revision, countPageKeysMax)
     : null;
@@ -106,6 +110,10 @@ function firstEnd(sources: readonly ScanSource[], request: ScanRequest): string 
   return ends.sort((a, b) => compareKeys(request, a, b))[0] ?? null;
 }
 
+/**
+ * Opens the stream of current records that were last modified at or before `revision`. It overlays the disk with the
+ * changes that are still in memory: `overlay` for single keys, and `deleted` for bulk deletions.
+ */
 function currentRecordsStream(
   { store, generation, keySpace }: StateModel,
   request: ScanRequest,
@@ -122,6 +130,7 @@ function currentRecordsStream(
     deleted,
     end: rangeEnd,
   } = overlayPage(range, keySpace.writeBack.layers(), reverse, max, inMemory);
+  // If the overlay was cut off at `rangeEnd`, the disk read must stop there too.
   const read = rangeEnd === null ? {} : reverse ? { from: `${rangeEnd}\0` } : { to: rangeEnd };
   const reader = store.range({ ...diskRange(generation, { ...range, ...read }), reverse });
   const decode: PairDecoder = (pair) => {
@@ -147,6 +156,7 @@ function mayMatchFilter(
   record: Buffer,
 ): boolean {
   if (inKeys && matches(key, start)) return true;
+  // Undefined: values are not searched. Null: the value is stored separately and cannot be tested here, so it passes.
   const valueAt = inValues ? valueStart(record) : undefined;
   return valueAt === null || (valueAt !== undefined && matches(record, valueAt));
 }
@@ -173,13 +183,14 @@ function pageOf({ items, end, excluded = 0 }: ScanItems, request: ScanRequest, r
   return {
     type: 'page',
     entries,
+    // The count includes the records that the filter left out.
     count: count + excluded,
     next: next === null ? null : pageBound(next, request),
     revision,
   };
 }
 
-/** Where the next page begins: at the key, or in reverse below its successor. */
+/** The bound for the next page's request. A reverse scan uses it as the exclusive end, so it is just above `key`. */
 function pageBound(key: string, { reverse }: ScanRequest): Buffer {
   return keyBytes(reverse ? `${key}\0` : key);
 }
