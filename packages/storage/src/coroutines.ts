@@ -1,7 +1,10 @@
 /**
  * Generator-based coroutines for code that waits for a database. They read like async/await: `yield*` waits, and a
- * failure is thrown. But a coroutine resumes inside the callback that it waited for, so the simulator controls the
- * scheduling, as it does for every other callback. With promises, the runtime would control it.
+ * failure is thrown. They exist for kvd's deterministic simulator, which controls the order of callbacks but not of
+ * promises. A coroutine resumes inside the callback that it waited for, so the simulator schedules it too.
+ *
+ * A coroutine yields a function that starts an operation. `run()` calls that function, and resumes the coroutine with
+ * the result. For example: `yield* wait((done) => store.batch(ops, done))`.
  */
 import { KvdError } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
@@ -85,7 +88,7 @@ export function getMany(
   return wait((done) => reader.getMany(keys, done));
 }
 
-/** Visits all pairs of a reader, and closes it. */
+/** Calls `visit` for every key-value pair of a reader, and closes the reader. */
 export function eachPair(reader: RangeReader, visit: (pair: Pair) => void): Coroutine {
   return wait((done) => forEachPair(reader, visit, done));
 }
@@ -99,7 +102,7 @@ export function* withReaders<T>(readers: readonly { close(): void }[], steps: Co
   }
 }
 
-/** Reads the first pairs of some ranges. */
+/** Reads one page of at most `pairsMax` key-value pairs from the start of the ranges. */
 export function firstPairs(
   store: OrderedStore,
   pairsMax: number,

@@ -1,6 +1,7 @@
 /**
- * The errors of this package: StoreError (disk failure), DirectoryError (a data directory must not be used),
- * BackupError and ArchiveError.
+ * The errors of kvd's storage layer: StoreError (disk failure), DirectoryError (a replica's data directory must not be
+ * used), BackupError, and ArchiveError. An archive is a directory of backups and log entries for point-in-time
+ * recovery; the "recovery target" is the point to restore. Each error has a `kind`.
  */
 import { KvdError } from '@kvd/protocol';
 
@@ -9,7 +10,7 @@ import { KvdError } from '@kvd/protocol';
  * - `no-space`: the write may succeed once disk space, quota or a file descriptor is available.
  * - `away`: the disk is unreachable, for example because it is disconnected.
  * - `locked`: another process has the database open.
- * - `closed`: the store was used after close, or during a reload.
+ * - `closed`: the store was used after close, or while it was being closed and reopened (a reload).
  * - `io`: any other disk failure.
  */
 export type StoreErrorKind = 'damaged' | 'no-space' | 'away' | 'io' | 'locked' | 'closed';
@@ -27,8 +28,8 @@ export class StoreError extends KvdError {
 /**
  * - `foreign`: the directory belongs to another replica or cluster.
  * - `locked`: another process has it open.
- * - `founding-differs`: the given founding members differ from those recorded in it.
- * - `founding-missing`: it is new, and no founding members were given.
+ * - `founding-differs`: the initial members given for bootstrapping differ from those recorded in the directory.
+ * - `founding-missing`: the directory is new, and no initial members were given.
  * - `newer-format`: a later version of kvd wrote it.
  * - `older-format`: a version before the first release wrote it.
  * - `removed`: its replica was removed from the cluster.
@@ -66,8 +67,8 @@ export function damaged(message: string): StoreError {
 const NO_SPACE = /ENOSPC|EDQUOT|EMFILE|ENFILE|no space left|quota exceeded|too many open files/i;
 
 /**
- * Errors that file systems report when the network or cable to the disk is disconnected. Also matches the error for a
- * pipe in place of a file, which tests use to simulate a hanging disk.
+ * Errors that file systems report when the network or cable to the disk is disconnected. ESPIPE is included for tests,
+ * which simulate a hanging disk by putting a pipe in place of a file.
  */
 const DISK_UNREACHABLE =
   /ESPIPE|ESTALE|ETIMEDOUT|ENOTCONN|ENXIO|ENODEV|EHOSTDOWN|EREMOTEIO|system error -116|stale file handle|connection timed out|not connected|no such device|host is down|remote i\/o/i;

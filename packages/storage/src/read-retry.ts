@@ -1,7 +1,8 @@
 /**
  * Reads files from a disk that may have bad sectors. A read that fails with an I/O error is retried; if it keeps
- * failing, the file counts as damaged. LevelDB cannot do this: it memory-maps its tables, so an unreadable page kills
- * the process.
+ * failing, the file counts as damaged. kvd reads LevelDB's files this way to check them, because LevelDB cannot retry:
+ * it memory-maps its tables, so an unreadable page kills the process. Each `name` parameter is what error messages call
+ * the file.
  */
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
 import { damaged } from './errors.js';
@@ -29,6 +30,7 @@ export function withReadRetries<T>(name: string, read: () => T): T {
       return read();
     } catch (error) {
       if (!isUnreadable(error)) throw error;
+      // A synchronous sleep.
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, pauseMs);
     }
   }
@@ -39,7 +41,7 @@ export function withReadRetries<T>(name: string, read: () => T): T {
   }
 }
 
-/** @throws StoreError damaged: the disk cannot read it */
+/** Reads a whole file. @throws StoreError damaged: the disk cannot read it */
 export function readBytes(name: string, path: string): Buffer {
   return withReadRetries(name, () =>
     withFile(path, 'r', (file) => {
@@ -66,7 +68,7 @@ export function withFile<T>(path: string, flags: string, task: (file: number) =>
 /** Fills `buffer` from `position` on, or to the end of the file. Returns the number of bytes read. */
 export function readFully(file: number, buffer: Buffer, position: number): number {
   let length = 0;
-  // A read that hits an unreadable page returns only the bytes before it.
+  // A read that hits an unreadable page returns only the bytes before it, so keep reading until a read returns 0.
   for (let read = 1; read > 0 && length < buffer.length; length += read)
     read = readSync(file, buffer, length, buffer.length - length, position + length);
   return length;

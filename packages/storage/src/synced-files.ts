@@ -11,9 +11,9 @@ export function writeSynced(path: string, bytes: Buffer): void {
 }
 
 /**
- * Windows cannot sync a directory, so replicas do not run there. Archives and scratch databases work without it: their
- * files are synced before they are renamed, and a segment that is missing from an archive is fetched again or reported
- * as a gap.
+ * Windows cannot sync a directory, so replicas do not run there. Backup archives and temporary databases still work
+ * there: their files are synced before they are renamed, and if a file of log entries goes missing from an archive, it
+ * is fetched again or reported as a gap.
  */
 export const CAN_SYNC_DIRECTORIES = process.platform !== 'win32';
 

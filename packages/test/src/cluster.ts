@@ -1,4 +1,10 @@
-/** Starts the replicas of a test cluster, waits until they are ready, and injects faults on demand. */
+/**
+ * A local kvd cluster for the tests of applications: one child process per replica, each with a temporary data
+ * directory. Tests can kill, pause and partition replicas. For partitions, replicas connect to each other through TCP
+ * proxies that can be cut.
+ *
+ * The calls of `checkNoOptions()` reject an options object that is passed to a method that takes none.
+ */
 import { connect, type ConnectOptions, type KvdClient } from '@kvd/client';
 import { checkNoOptions, checkOptionNames, unsupportedPlatformReason } from '@kvd/protocol';
 import { mkdtemp, rm } from 'node:fs/promises';
@@ -20,6 +26,7 @@ export interface ClusterOptions {
   readonly timeoutMs?: number;
 }
 
+/** The JSON body of a replica's HTTP response, such as that of /v1/status. */
 type Status = Readonly<Record<string, unknown>>;
 
 /** The connections that replica `from` opens to replica `to` go through `proxy`. */
@@ -88,6 +95,7 @@ export class TestCluster {
     const peers = ports.map((port, index) => `${index + 1}=${HOST}:${port}`).join(',');
     const replicas = ports.map((port, index) => {
       const id = index + 1;
+      // --dial makes this replica reach each peer through a proxy, not at the peer's address in --peers.
       const dial = links
         .filter(({ from }) => from === id)
         .map(({ to, proxy }) => `${to}=${HOST}:${proxy.port}`);
@@ -136,6 +144,7 @@ export class TestCluster {
       const running = this.#replicas.filter(({ isRunning }) => isRunning);
       const all = await Promise.all(running.map(({ port }) => getJson(port, '/v1/status')));
       // A partitioned replica may briefly still consider itself the leader. The others report a higher ballot.
+      // A ballot is formatted as ROUND.REPLICA, so parseInt() returns its round.
       const roundOf = (status: Status | null): number => Number.parseInt(String(status?.['ballot']), 10) || 0;
       const highest = Math.max(...all.map(roundOf));
       const found = all.find((status) => status?.['role'] === 'leader' && roundOf(status) === highest);
@@ -177,6 +186,7 @@ export class TestCluster {
   /** Partitions these replicas from the others. Clients can still reach all of them. */
   partition(...ids: readonly number[]): void {
     checkNoOptions('partition', ids.at(-1));
+    // Throws if an id is unknown.
     for (const id of ids) this.#replica(id);
     for (const { from, to, proxy } of this.#links) proxy.isCut = ids.includes(from) !== ids.includes(to);
   }
@@ -205,6 +215,7 @@ export class TestCluster {
     return replica;
   }
 
+  /** Polls `condition`. Throws, with the replicas' logs, on timeout or when a replica has exited with an error. */
   async #until(timeoutMs: number, what: string, condition: () => Promise<boolean>): Promise<void> {
     const deadlineMs = performance.now() + timeoutMs;
     while (!(await condition())) {
@@ -222,7 +233,10 @@ async function isReady(port: number): Promise<boolean> {
   return (await getJson(port, '/readyz')) !== null;
 }
 
-/** Resolves with null unless the response has status 200. Loading `fetch` would take longer than the request. */
+/**
+ * Resolves with null unless the response has status 200. Uses node:http, because loading Node's `fetch` would take
+ * longer than the request.
+ */
 function getJson(port: number, target: string): Promise<Status | null> {
   return new Promise((resolve) => {
     const request = get({ host: HOST, port, path: target, agent: false, timeout: 1_000 }, (response) => {

@@ -32,7 +32,7 @@ export class ReplicaProcess {
     return this.#child?.exitCode ?? null;
   }
 
-  /** The end of what it has written to stderr. */
+  /** The last LOG_BYTES characters that the process has written to stderr. */
   get log(): string {
     return this.#log;
   }
@@ -43,14 +43,14 @@ export class ReplicaProcess {
     const child = spawn(process.execPath, args, { stdio: 'pipe' });
     this.#child = child;
     this.#isListening = false;
-    // The only line that a replica prints says that it is ready.
+    // A replica prints only one line to stdout, which says that it is ready.
     child.stdout.on('data', () => {
       this.#isListening = true;
     });
     child.stderr.on('data', (text: Buffer) => {
       this.#log = (this.#log + text.toString()).slice(-LOG_BYTES);
     });
-    // A test runner must not wait for it.
+    // The child process must not keep the test runner alive.
     child.unref();
     // The pipes are sockets in Node.js. In Bun, not all of them have unref().
     for (const stream of [child.stdin, child.stdout, child.stderr]) (stream as { unref?(): void }).unref?.();

@@ -1,13 +1,15 @@
 /**
- * The replica's end of one client connection. It receives the handshake (`hello`), requests and watches, sends
- * responses and events, and enforces limits on all of them. It is the ReplySink of its requests and the WatchSink of
- * its watches.
+ * The replica's end of one client's WebSocket connection. The client first sends a `hello`, and the replica answers
+ * with a `welcome`, its view of the cluster. Then the client sends requests and opens watches, each with an id. This
+ * class passes them to the replica's handler, along with itself as the "sink" to which the handler sends responses
+ * (`reply()`) and watch events (`notify()`). Small outgoing messages are coalesced into one WebSocket frame.
  *
- * Backpressure: a client that sends requests faster than it reads responses reaches these limits in turn. Above
- * `bufferedSoftBytes` of unread responses, nothing more is read from it. Above `bufferedHardBytes`, its reads fail with
- * KVD_OVERLOADED; results of mutations are small and always sent. Above twice `bufferedHardBytes`, or when it reads
- * nothing for a while, it is disconnected. Watch events stop long before that, because their sender checks
- * bufferedBytes.
+ * Backpressure: a client that sends requests faster than it reads responses reaches these limits in turn.
+ * 1. Above `bufferedSoftBytes` of unread responses, the replica stops reading from its socket.
+ * 2. Above `bufferedHardBytes`, its read requests fail with KVD_OVERLOADED. Results of writes are small and still sent.
+ * 3. Above twice `bufferedHardBytes`, or when it reads nothing for a while, it is disconnected.
+ *
+ * Watch events stop long before that, because the code that sends them checks `bufferedBytes`.
  */
 import type { Duplex } from 'node:stream';
 import {
@@ -52,7 +54,7 @@ const MIB = 1024 * 1024;
 export const DEFAULT_CLIENT_LISTENER_LIMITS = {
   /** The maximum number of concurrent connections. Further ones are refused with HTTP status 503. */
   connectionsMax: 10_000,
-  /** The timeout from the upgrade to the hello. */
+  /** The timeout from the WebSocket upgrade to the client's hello. */
   handshakeMs: 5_000,
   /**
    * The limits on a connection's unanswered requests, and on their bytes. Further requests fail with KVD_OVERLOADED.
@@ -65,9 +67,10 @@ export const DEFAULT_CLIENT_LISTENER_LIMITS = {
   allRequestBytesMax: 256 * MIB,
   bufferedSoftBytes: 4 * MIB,
   bufferedHardBytes: 64 * MIB,
-  /** Interval at which a repeated line is logged. */
+  /** A repeated log line is written at most once in this interval. */
   logIntervalMs: 1_000,
-  // These are LivenessLimits.
+  // For LivenessCheck: how often it checks, after how much silence it pings and disconnects, and its limit on the bytes
+  // of partly received messages across all connections.
   tickMs: 1_000,
   pingAfterMs: 15_000,
   silentMaxMs: 45_000,
@@ -76,7 +79,7 @@ export const DEFAULT_CLIENT_LISTENER_LIMITS = {
 
 export type ClientListenerLimits = Readonly<Record<keyof typeof DEFAULT_CLIENT_LISTENER_LIMITS, number>>;
 
-/** A client's connection. */
+/** A client's connection as the request handler sees it. `token` identifies the client's auth token. */
 export interface ClientSink extends ReplySink, WatchSink {
   readonly token: TokenId;
   readonly remoteAddress: string;
@@ -119,10 +122,11 @@ export interface ClientConnectionHost {
 export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandler {
   /** The client's name from its hello; empty until then. */
   name = '';
-  /** 'doomed' means that the connection is terminated at the end of this event loop turn. */
+  /** 'doomed' means that nothing more is sent or handled, and that the connection is about to be terminated. */
   private phase: 'handshake' | 'open' | 'doomed' | 'closed' = 'handshake';
   private readonly coalescer = new FrameCoalescer(CLIENT_FRAME_BYTES_MAX, (frame) => this.sendFrame(frame));
   private readonly liveness: CheckedConnection;
+  /** Fires if the hello does not arrive in time. */
   private readonly deadline: NodeJS.Timeout;
   /** The bytes held for each unanswered request, by request id. */
   private readonly unanswered = new Map<number, number>();
@@ -186,6 +190,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     if (this.isEnded()) return;
     if (this.phase === 'open') throw new KvdError('KVD_BAD_FRAME', 'unexpected second hello');
     const welcome = this.listener.welcome();
+    // An empty cluster id means that this end does not know the id yet.
     if (hello.clusterId !== '' && welcome.clusterId !== '' && hello.clusterId !== welcome.clusterId) {
       throw new KvdError('KVD_WRONG_CLUSTER', `this is cluster ${welcome.clusterId}, not ${hello.clusterId}`);
     }
@@ -199,6 +204,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     if (!this.checkOpen('a request')) return;
     if (this.unanswered.has(requestId))
       throw new KvdError('KVD_BAD_FRAME', `request id ${requestId} is in use`);
+    // Only writes count toward the byte limits.
     const bytes = request.type === 'mutate' ? request.command.length : 0;
     const refusal = this.whyOverloaded(bytes);
     if (refusal !== null) {
@@ -217,6 +223,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
 
   onInvalidWatch(watchId: number, { code, message }: KvdError): void {
     if (!this.checkOpen('a watch')) return;
+    // Register the watch first, because notify() ignores unknown ids.
     this.beginWatch(watchId);
     this.notify(watchId, { type: 'ended', code, message, resumeRevision: 0 });
   }
@@ -249,6 +256,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   /** Sends the error to the client, and closes the connection. */
   refuse(error: KvdError): void {
     if (this.phase === 'closed') return;
+    // Request id 0: the error concerns the connection, not one request.
     this.coalescer.push(encodeResponse(0, errorResponse(error.code, error.message)));
     this.listener.logConnection('warn', 'client-refused', this, `${error.code}: ${error.message}`);
     this.end(closeCodeOf(error), error.message);
@@ -280,6 +288,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.liveness.onActivity();
     try {
       if (!isBinary) throw new KvdError('KVD_BAD_FRAME', 'unexpected text message');
+      // Calls this object's onHello(), onRequest(), onWatch() and so on for each message in the frame.
       decodeClientFrame(bytes, this);
     } catch (error) {
       this.refuse(asRefusal(error));
@@ -287,7 +296,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.applyBackpressure();
   }
 
-  /** Admission control: returns why a request cannot be accepted, or null if it was admitted. */
+  /** Returns why a request cannot be accepted. Otherwise reserves its bytes with the listener and returns null. */
   private whyOverloaded(bytes: number): string | null {
     const { requestsMax, requestBytesMax } = this.listener.limits;
     if (this.unanswered.size >= requestsMax)
@@ -298,12 +307,12 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     return null;
   }
 
-  /** May anything be sent? A client that reads none of its responses is disconnected. */
+  /** True if a message may be sent. Disconnects a client whose unread responses exceed twice `bufferedHardBytes`. */
   private maySend(): boolean {
     if (this.phase !== 'open') return false;
     const buffered = this.bufferedBytes;
     if (buffered <= 2 * this.listener.limits.bufferedHardBytes) return true;
-    // Deferred, because the replica is in the middle of responding, and would be notified that the client is gone.
+    // Terminate later: the caller is in the middle of responding, and must not be reentered through onClosed().
     this.phase = 'doomed';
     setImmediate(() => this.terminate(`${buffered} bytes of responses are unread`));
     return false;
@@ -314,6 +323,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     const { bufferedHardBytes } = this.listener.limits;
     const buffered = this.bufferedBytes;
     let bytes = encodeResponse(requestId, response);
+    // 'result' is the response to a write.
     const isRead = response.type !== 'result' && response.type !== 'error';
     if (isRead && buffered + bytes.length > bufferedHardBytes) {
       const message = `${buffered} bytes of responses on this connection are unread`;
@@ -353,7 +363,10 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.onClosed(reason);
   }
 
-  /** ws closes the connection itself, and sends the client the reason, when a message is too large or not masked. */
+  /**
+   * Only logs and cleans up. When a message is too large or not masked, the `ws` library itself closes the connection
+   * and sends the client the reason.
+   */
   private onSocketError(reason: string): void {
     if (this.phase === 'closed') return;
     this.listener.logConnection('warn', 'client-broken', this, reason);

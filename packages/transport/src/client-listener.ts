@@ -1,6 +1,6 @@
 /**
- * Accepts client connections (`/client`), and passes their requests and watches to the replica. It enforces the limits
- * across all connections; client-connection.ts enforces those of each one.
+ * Accepts clients' WebSocket connections (path `/client`), and passes their requests and watches to the replica. It
+ * enforces the limits across all connections; client-connection.ts enforces the limits of a single connection.
  */
 import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
@@ -22,10 +22,11 @@ const REFUSAL_LINES_MAX = 10;
 
 export interface ClientListenerOptions {
   readonly handler: ClientRequestHandler;
-  /** Returns the replica's current view of itself and the cluster. */
+  /** Returns the `welcome` message that each client receives: the replica's current view of itself and the cluster. */
   readonly welcome: () => Welcome;
-  /** Returns the token that a client has presented. */
+  /** Returns the id of the auth token that a client has presented. */
   readonly tokenOf: (request: IncomingMessage) => TokenId;
+  /** The replica's logger. */
   readonly trace: Trace;
   readonly limits?: Partial<ClientListenerLimits>;
 }
@@ -34,6 +35,7 @@ export interface ClientListenerStats {
   readonly connections: number;
   readonly unansweredRequests: number;
   readonly unansweredBytes: number;
+  /** Bytes of responses and events that clients have not read yet. */
   readonly bufferedBytes: number;
   readonly watches: number;
   /** Connections accepted since the start. */
@@ -50,6 +52,7 @@ export class ClientListener implements ClientConnectionHost {
   readonly liveness: LivenessCheck;
   private readonly logLimiter: LogLimiter;
   private readonly refusals: RefusalLog;
+  /** Bytes of unanswered requests across all connections. */
   private requestBytes = 0;
   private accepted = 0;
   private refused = 0;
@@ -125,6 +128,7 @@ export class ClientListener implements ClientConnectionHost {
 
   // Called by the connections
 
+  /** Reserves capacity for a request until release(). Returns false if all connections together hold too many bytes. */
   admit(bytes: number): boolean {
     if (this.requestBytes + bytes > this.limits.allRequestBytesMax) return false;
     this.requestBytes += bytes;
@@ -145,6 +149,7 @@ export class ClientListener implements ClientConnectionHost {
     this.log(level, event, { client: name, remoteAddress, reason });
   }
 
+  /** Logs an authentication or authorization failure, rate-limited per token, or per address if there is no token. */
   logRefusal({ name, remoteAddress, token }: ClientConnection, reason: string): void {
     const fields = { client: name, remoteAddress, reason };
     this.refusals.record(token || remoteAddress, REFUSAL_LINES_MAX, `${remoteAddress} ${reason}`, fields);
@@ -155,7 +160,7 @@ export class ClientListener implements ClientConnectionHost {
       this.options.trace.event(level, event, fields);
       return;
     }
-    // A refused connection is retried from another port, so all of them are rate-limited together.
+    // Rate-limit by event name, not by address, because a refused client retries from a new port each time.
     const suppressed = this.logLimiter.admit(event);
     if (suppressed !== null) this.options.trace.event(level, event, { ...fields, suppressed });
   }

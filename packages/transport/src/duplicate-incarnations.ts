@@ -1,14 +1,17 @@
 /**
- * Detects duplicate incarnations: two processes that run on copies of one data directory (S5). They vote under one
- * identity, and neither knows what the other has promised.
+ * Detects duplicate incarnations. An incarnation is the unique id of a replica's data directory, so a duplicate means
+ * that two processes run on copies of one directory. They vote under one identity, and neither knows what the other has
+ * promised. That breaks safety rule S5 in PROTOCOL.md: votes belong to an incarnation.
  *
  * Rule: a process has one connection to this replica. If a second one arrives and both still respond, there are two
- *   processes, and from then on the messages of both are ignored. Once only one has been connected for a while, the
- *   leader accepts its messages again, but only to notify it that its data directory counts as lost: it returns with an
- *   empty one, and learns everything from the others. A replica that does not lead eventually trusts the remaining
- *   process. It may need its vote to elect a leader, and an operator could do no better.
- * Why only the leader: for as long as the peer was ignored, a quorum continued without it. So at most a minority loses
- *   its directories, even if all replicas were copied.
+ *   processes, and from then on the messages of both are ignored ("muted"). Once only one process has been connected
+ *   for a while, what happens depends on this replica's role:
+ *   - The leader accepts its messages again, but only to tell it that its data directory counts as lost. The process
+ *     then returns with an empty directory, and learns everything from the other replicas.
+ *   - Any other replica waits longer, and then trusts the remaining process. That vote may be needed to elect a
+ *     leader, and an operator could do no better.
+ * Why only the leader: it still leads, so a quorum continued without the peer for as long as the peer was ignored. So
+ *   at most a minority of replicas lose their directories, even if all of them were copied.
  */
 import type { Identity, Incarnation, ReplicaId } from '@kvd/paxos';
 import { CLOSE } from '@kvd/socket';
@@ -31,8 +34,8 @@ interface DuplicateIncarnation {
 
 export interface DuplicateDetectorHost {
   /**
-   * How long only one of the processes must be connected: longer than a leader keeps leading without a quorum. Both
-   * redial every second.
+   * How long one process must be the only one connected before its messages are accepted again. This is longer than a
+   * leader keeps leading without a quorum. A second process would be noticed, because each redials every second.
    */
   readonly aloneMs: number;
   /** Does this replica lead, with a responsive quorum? */
@@ -47,7 +50,7 @@ export interface DuplicateDetectorHost {
 
 /** After this multiple of aloneMs, a replica that does not lead trusts the remaining process. */
 const NON_LEADER_WAIT_FACTOR = 6;
-/** More incarnations than a cluster has replicas. The oldest are forgotten. */
+/** The most duplicates that are remembered: more than a cluster has replicas. The oldest are forgotten. */
 const DUPLICATES_MAX = 64;
 
 export class DuplicateIncarnationDetector {
@@ -56,7 +59,7 @@ export class DuplicateIncarnationDetector {
 
   constructor(private readonly host: DuplicateDetectorHost) {}
 
-  /** Pairs of processes that were both connected recently, and those of which one remains and may not vote yet. */
+  /** The duplicates whose two processes were both connected recently, or whose remaining process is still muted. */
   get reports(): readonly DuplicateIncarnationReport[] {
     const sinceMs = performance.now() - this.host.aloneMs;
     return [...this.duplicates.values()]
@@ -73,7 +76,10 @@ export class DuplicateIncarnationDetector {
     return false;
   }
 
-  /** Closes the older of two connections, or both if each has its own process. */
+  /**
+   * Pings two connections from the same incarnation. If both answer, there are two processes: records the duplicate and
+   * closes both connections. Otherwise treats it as a reconnect, and closes only the older connection.
+   */
   async compare(peer: Identity, older: InboundPeerConnection, newer: InboundPeerConnection): Promise<void> {
     const alive = await Promise.all([older.respondsToPing(), newer.respondsToPing()]);
     if (alive.includes(false)) {
@@ -87,6 +93,7 @@ export class DuplicateIncarnationDetector {
       seenMs: 0,
       muted: null,
     };
+    // Reinsert the entry, so that the map stays ordered from least to most recently seen.
     this.duplicates.delete(incarnation);
     this.duplicates.set(incarnation, duplicate);
     for (const [oldest] of this.duplicates)
@@ -117,6 +124,7 @@ export class DuplicateIncarnationDetector {
       this.timers.delete(timer);
       if (!inbound.isOpen) return;
       const sinceMs = performance.now() - duplicate.seenMs;
+      // Only a leader declares the peer's directory lost (see the rule above).
       const isLost = this.host.isLeading();
       const hasWaitedEnough = sinceMs >= (isLost ? aloneMs : NON_LEADER_WAIT_FACTOR * aloneMs);
       if (hasWaitedEnough && !isLost) this.duplicates.delete(peer.incarnation);

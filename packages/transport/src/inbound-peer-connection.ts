@@ -1,7 +1,10 @@
 /**
- * An inbound connection: one that a peer has opened, and on which this replica receives. The first message is the
- * peer's handshake (`hello`), which is answered with ours. All later ones go to PeerMesh. Only urgent messages (see
- * `PeerMesh.sendPriority()`) are sent on it, since nothing else is in flight in that direction.
+ * A WebSocket connection that another replica (a peer) has opened to this one. Two replicas have one connection for
+ * each direction, and this is the one on which this replica receives. The first message is the peer's handshake
+ * (`hello`), which is answered with ours. All later messages go to PeerMesh, the owner of all peer connections.
+ *
+ * After its hello, this replica sends only urgent messages here (`PeerMesh.sendPriority()`). They can overtake a
+ * backlog on its outbound connection, because nothing else travels in this direction.
  */
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
@@ -33,6 +36,7 @@ import type { PeerHost } from './peer-host.js';
 export interface InboundPeerConnectionHost extends PeerHost {
   /** Checks a peer whose hello is valid. Returns why it is refused nevertheless, or null. */
   admit(peer: Identity): HandshakeRefusal | null;
+  /** The other end of `socket` has passed the checks of the handshake. */
   onAuthenticated(socket: Duplex): void;
   /** A replica of another cluster has dialed this replica as one of its members. */
   onForeignCluster(theirs: PeerHandshake): void;
@@ -46,9 +50,9 @@ export interface InboundPeerConnectionHost extends PeerHost {
 
 /** No more than this is buffered for a peer that does not read. */
 const PRIORITY_BYTES_MAX = 1024 * 1024;
-/** A hello contains the founding list and little else. Unauthenticated peers can send no more than that. */
+/** A hello contains the list of initial members and little else. Before the handshake, a peer may send no more. */
 const HELLO_BYTES_MAX = FOUNDING_BYTES_MAX + 1024;
-/** A peer's own connection is dead when nothing arrives for this long although data is in flight. */
+/** isAlive() returns false once nothing has arrived for this long. */
 const DEAD_MS = 1_000;
 /** The timeout for the response to a ping. */
 const PING_TIMEOUT_MS = 1_000;
@@ -56,7 +60,7 @@ const PING_TIMEOUT_MS = 1_000;
 export class InboundPeerConnection {
   /** Null until the handshake is done. */
   peer: Identity | null = null;
-  /** If true, everything that arrives is dropped. */
+  /** If true, everything that arrives is dropped: the connection was replaced, or two processes claim its identity. */
   isMuted = false;
   /** The hello of the peer. */
   handshake: PeerHandshake | null = null;
@@ -64,7 +68,7 @@ export class InboundPeerConnection {
   private readonly remoteAddress: string;
   /** The highest cluster version that the peer supports. */
   private readonly supportedVersion: number;
-  /** The id that the peer has dialed, or 0 if unknown. */
+  /** The replica id that the peer meant to reach, or 0 if it did not say. */
   private readonly dialedId: number;
   /** When isAlive() last found that more data had arrived. */
   private lastRead: { readonly bytesRead: number | undefined; readonly atMs: number } = {
@@ -109,8 +113,9 @@ export class InboundPeerConnection {
   }
 
   /**
-   * Has anything arrived recently? If not, the peer's urgent messages would hide that its own connection is dead. Must
-   * be called for each such message.
+   * True if bytes have arrived on this connection recently. The mesh calls it for every urgent message that the peer
+   * sends over the other connection, and drops the message if the answer is false. Otherwise those messages would make
+   * the peer look healthy although this connection, which carries its normal traffic, is dead.
    */
   isAlive(): boolean {
     const nowMs = performance.now();
@@ -148,7 +153,7 @@ export class InboundPeerConnection {
     return this.liveness.isTransferring();
   }
 
-  /** Checks the peer again after the cluster id or the cluster version has changed. */
+  /** Checks the peer's hello again after this replica's cluster id or cluster version has changed. */
   recheck(): void {
     const refusal = this.handshake === null ? null : checkPeerHello(this.host.hello(), this.handshake, null);
     if (refusal !== null) this.refuse(refusal.code, refusal.reason);
@@ -183,6 +188,7 @@ export class InboundPeerConnection {
         this.onHello({
           ...decodePeerHello(bytes),
           supportedVersion: this.supportedVersion,
+          // A peer does not transmit its cluster's version.
           clusterVersion: 0,
         });
       else if (!this.isMuted) this.host.onFrame(this.peer, bytes);
@@ -195,12 +201,14 @@ export class InboundPeerConnection {
   private onHello(theirs: PeerHandshake): void {
     const ours = this.host.hello();
     const peer = { replicaId: theirs.replicaId, incarnation: theirs.incarnation };
-    // Checked in this order because the later refusals reveal which cluster this is, and who its members are.
+    // The certificate is checked first, because the later refusals reveal which cluster this is, and who its members
+    // are. The null passed to checkPeerHello() means that the peer dialed us, so no particular id is expected.
     const isForOtherReplica = this.dialedId !== 0 && this.dialedId !== ours.replicaId;
     const refusal =
       checkCertificate(this.host.tls, this.socket, theirs) ??
       checkPeerHello(ours, theirs, null) ??
       (isForOtherReplica ? null : this.host.admit(peer));
+    // A peer that meant to reach another replica is not refused over its identity. It gets our hello below.
     if (refusal !== null && !(isForOtherReplica && refusal.code === CLOSE.wrongIdentity)) {
       this.refuse(refusal.code, refusal.reason);
       if (refusal.code === CLOSE.wrongCluster && this.dialedId === ours.replicaId)
@@ -209,7 +217,7 @@ export class InboundPeerConnection {
     }
     if (isForOtherReplica) {
       // The peer reached a different replica than it intended, possibly itself. It sees that in our hello, and closes.
-      // This connection must not replace one that it may already have.
+      // The connection is not registered, so that it does not replace one that the peer may already have to us.
       this.ws.send(encodePeerHello(ours));
       return;
     }

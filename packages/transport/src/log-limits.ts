@@ -2,14 +2,17 @@
 
 type Fields = Readonly<Record<string, unknown>>;
 
+/** One client's current rate-limit interval. */
 interface Interval {
+  /** The deduplication keys of the lines written in this interval. */
   readonly logged: Set<string>;
   suppressed: number;
+  /** The fields of the last suppressed line. */
   last: Fields;
   readonly timer: NodeJS.Timeout;
 }
 
-/** Clients beyond this number share one allowance of lines. */
+/** Clients beyond this number share one allowance of lines, the bucket ''. */
 const CLIENTS_MAX = 1_024;
 
 /**
@@ -26,7 +29,7 @@ export class RefusalLog {
     this.#intervalMs = intervalMs;
   }
 
-  /** @param key a deduplication key: refusals with the same one get only one line */
+  /** Logs a refusal, unless `client` has had `linesMax` lines, or a line with the same `key`, in this interval. */
   record(client: string, linesMax: number, key: string, fields: Fields): void {
     const bucket = this.#intervals.has(client) || this.#intervals.size < CLIENTS_MAX ? client : '';
     const interval = this.#intervals.get(bucket);
@@ -56,6 +59,7 @@ export class RefusalLog {
   #end(bucket: string): void {
     const interval = this.#intervals.get(bucket);
     this.#intervals.delete(bucket);
+    // Log the last suppressed line now, with the count of the other suppressed lines. That starts a new interval.
     if (interval !== undefined && interval.suppressed > 0)
       this.#begin(bucket, '', interval.last, interval.suppressed - 1);
   }

@@ -1,7 +1,10 @@
 /**
  * The handshake between replicas, for inbound and outbound connections. Each end first sends a hello with its identity
- * and cluster. This file decides which differences between two hellos forbid a connection, and what a certificate must
- * prove. Each end checks the other's hello.
+ * and cluster. Each end then checks the other's hello with this file, which decides which differences between two
+ * hellos forbid a connection, and what a TLS certificate must prove.
+ *
+ * In a hello, `incarnation` is the unique id of the sender's data directory, and `founding` lists the initial members
+ * with which it bootstraps the cluster. `clusterId` and `founding` are compared only if neither end's is empty.
  */
 import type { IncomingHttpHeaders } from 'node:http';
 import { foundingMembers } from '@kvd/protocol';
@@ -10,11 +13,11 @@ import { CLOSE, type CloseCode } from '@kvd/socket';
 import type { Duplex } from 'node:stream';
 import { type ConnectionOptions, TLSSocket } from 'node:tls';
 
-/** A peer-hello, together with what is sent alongside it in a header. */
+/** A replica's hello, together with two cluster versions that are not part of that message. */
 export interface PeerHandshake extends PeerHello {
-  /** The highest cluster version that its sender supports. */
+  /** The highest cluster version that the sender's release supports. It is sent in an HTTP header. */
   readonly supportedVersion: number;
-  /** The version of its sender's cluster, as far as known. It is not transmitted, so it is 0 for a peer. */
+  /** The version that the cluster is at, as far as known. Set only in our own handshake; 0 in a peer's. */
   readonly clusterVersion: number;
 }
 
@@ -25,8 +28,8 @@ export interface HandshakeRefusal {
 }
 
 /**
- * `dialedId` is the id under which the sender of `theirs` was dialed, or null if it dialed this replica. Decoding the
- * hello has already checked the protocol version.
+ * Returns why the connection must be refused, or null. `dialedId` is the id of the replica that we meant to reach, or
+ * null if the peer dialed us. Decoding the hello has already checked the protocol version.
  */
 export function checkPeerHello(
   ours: PeerHandshake,
@@ -67,7 +70,7 @@ export function integerHeader(headers: IncomingHttpHeaders, name: string): numbe
   return typeof value === 'string' && /^\d{1,10}$/.test(value) ? Number(value) : 0;
 }
 
-/** Compares members only, because addresses may have changed since the cluster was founded. */
+/** True if two lists of initial members differ. Addresses are ignored, because they may have changed since. */
 function hasOtherFounders(ours: string, theirs: string): boolean {
   return ours !== '' && theirs !== '' && foundingMembers(ours) !== foundingMembers(theirs);
 }
@@ -87,7 +90,10 @@ export interface PeerTls {
   whyNotReplica(socket: TLSSocket, address: string): string | null;
 }
 
-/** TLS clients without a certificate are refused before their hello; replicas and other known clients only after it. */
+/**
+ * False only for a TLS connection without a client certificate, which is refused before its hello. Whether a
+ * certificate belongs to a replica is checked after the hello, by `checkCertificate()`.
+ */
 export function hasCertificate(socket: Duplex): boolean {
   return !(socket instanceof TLSSocket) || socket.getPeerX509Certificate() !== undefined;
 }

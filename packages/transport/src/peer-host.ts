@@ -1,4 +1,7 @@
-/** What inbound and outbound connections between replicas share: their limits, and their interface to PeerMesh. */
+/**
+ * The limits for WebSocket connections between replicas (peers), and the interface through which a connection calls its
+ * "host": the PeerMesh that owns all connections. A "hello" is the handshake message that each end sends first.
+ */
 import { MEMBERS_MAX } from '@kvd/protocol';
 import type { LivenessCheck } from '@kvd/socket';
 import type { PeerHandshake, PeerTls } from './peer-handshake.js';
@@ -12,16 +15,16 @@ export const DEFAULT_PEER_LIMITS = {
   /** The backoff after the first failed attempt. It doubles up to backoffMaxMs, with jitter. */
   backoffMinMs: 20,
   backoffMaxMs: 1_000,
-  /** A link that lasted for this long counts as a success. */
+  /** Once an outbound connection has lasted this long, its backoff is reset. */
   stableMs: 1_000,
   /** The maximum bytes buffered for sending to one peer. Further messages are dropped. */
   bufferedBytesMax: 64 * MIB,
   /** The maximum number of concurrent inbound connections, including those in their handshake. */
   incomingMax: 256,
   /**
-   * How many of these may be from replicas that were not peers when they connected, or from second processes with a
-   * peer's id. Replicas that have since become members still count until they reconnect, so this must allow for all
-   * members.
+   * How many inbound connections may come from replicas that were not known peers when they connected, or from a second
+   * process with a peer's id. A replica that has since become a member still counts until it reconnects, so the limit
+   * must allow for all members.
    */
   nonMembersMax: MEMBERS_MAX,
   /**
@@ -29,9 +32,10 @@ export const DEFAULT_PEER_LIMITS = {
    * again once it has been alone for this long.
    */
   duplicateAloneMs: 5_000,
-  /** Interval at which a repeated line is logged. */
+  /** A repeated log line is written at most once in this interval. */
   logIntervalMs: 10_000,
-  // These are LivenessLimits.
+  // For LivenessCheck: how often it checks, after how much silence it pings and disconnects, and its limit on the bytes
+  // of partly received messages across all connections.
   tickMs: 1_000,
   pingAfterMs: 1_000,
   silentMaxMs: 4_000,

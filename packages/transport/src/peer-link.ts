@@ -1,15 +1,15 @@
 /**
- * An outbound connection: the one that this replica has opened to a peer, and on which it sends. It connects, exchanges
- * hellos, and reconnects with exponential backoff and jitter. It drops what it cannot send, because the protocol
- * tolerates lost messages but not growing queues.
+ * The WebSocket connection ("link") that this replica opens to another replica (a peer), and on which it sends. The
+ * link connects, exchanges handshake messages (hellos), and reconnects with exponential backoff and jitter. It drops
+ * what it cannot send, because Paxos tolerates lost messages but not growing queues. PeerMesh owns one link per peer.
  *
  * There is one connection for each direction. Each replica dials for what it sends, so there are never two connections
  * to choose from. When the network fails in one direction, only that connection is down.
  *
- * On a slow network link, megabytes are buffered in the sockets of both ends, and the next message waits behind them
- * for seconds. So the link tracks how much has arrived: the peer answers a ping only when it has read everything that
- * was sent before it. Meanwhile urgent messages use the connection that the peer has opened
- * (`PeerMesh.sendPriority()`).
+ * On a slow network, megabytes are buffered in the sockets of both ends, and the next message waits behind them for
+ * seconds. So the link tracks how much has arrived. It sends pings that carry the count of bytes sent so far, and the
+ * peer's pong proves that it has read those bytes. While the link is backlogged, urgent messages travel backward over
+ * the connection that the peer has opened (`PeerMesh.sendPriority()`).
  */
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
@@ -42,12 +42,12 @@ import type { PeerHost } from './peer-host.js';
 export interface PeerLinkHost extends PeerHost {
   readonly random: () => number;
   /**
-   * An urgent message came back on the link.
+   * The peer has sent an urgent message backward over this link.
    *
    * @throws KvdError KVD_BAD_FRAME: the bytes are not valid
    */
   onPriorityFrame(peer: PeerHandshake, bytes: Uint8Array): void;
-  /** The peer has detected a duplicate incarnation: two processes run on copies of this replica's directory. */
+  /** The peer reports that two processes run on copies of this replica's data directory. */
   onDuplicateDetected(reason: string): void;
   /** A replica of this cluster other than the dialed one has answered. */
   onUnexpectedReplica(peer: PeerHandshake, address: string): void;
@@ -60,13 +60,14 @@ type LinkState =
       readonly phase: 'up';
       readonly ws: WebSocket;
       readonly peer: PeerHandshake;
+      /** The timer that resets the backoff once the link has stayed up for `stableMs`. */
       readonly stable: NodeJS.Timeout;
     }
   | { readonly phase: 'closed' };
 
 /** The counters for one peer, across all its connections since it was first known. */
 export const ZERO_PEER_COUNTS = {
-  /** A frame is one ws message, which holds one or more messages of the protocol. */
+  /** A frame is one WebSocket message, which holds one or more messages of the protocol. */
   framesSent: 0,
   messagesSent: 0,
   bytesSent: 0,
@@ -88,12 +89,13 @@ export class PeerLink {
   /** The bytes sent on this connection: in total, before the last ping, and known to be read by the peer. */
   private flow = { sent: 0, pinged: 0, read: 0 };
   private readonly coalescer = new FrameCoalescer(PEER_FRAME_BYTES_MAX, (frame) => this.sendFrame(frame));
+  /** Failed attempts since the link was last stable; the exponent of the backoff. */
   private failures = 0;
   /** The buffer has overflowed. Messages are dropped until half of it has been sent. */
   private full = false;
   /** TLS has just failed, and the peer may not have it enabled yet: dial once without it. */
   private triesPlaintext = false;
-  /** True if the last answer came from a replica of another cluster. */
+  /** True if a replica of another cluster was found at the peer's address, and the peer has not been found since. */
   isReplaced = false;
   /** The index of the address being dialed. It advances to the next one when the peer is not found there. */
   private addressIndex = 0;
@@ -112,7 +114,10 @@ export class PeerLink {
     return this.addresses[this.addressIndex] ?? '';
   }
 
-  /** Updates the peer's possible addresses. Returns false if a new link would find it sooner. */
+  /**
+   * Updates the peer's possible addresses. Returns false, and changes nothing, if the list has changed and the link is
+   * not connected to an address in it. The caller then replaces the link, which finds the peer sooner.
+   */
   updateAddresses(addresses: readonly string[]): boolean {
     const index = addresses.indexOf(this.address);
     if (this.addresses.join() !== addresses.join() && (!this.connected || index < 0)) return false;
@@ -141,14 +146,16 @@ export class PeerLink {
     const { state } = this;
     const index = this.addresses.indexOf(address);
     if (state.phase === 'up') {
-      // The peer has moved, or another process has replaced it at its address. A process with the same id at another
-      // address is a second one, and the link is kept.
+      // Reconnect if the peer has moved (same incarnation, that is, data directory, at a new address) or was replaced
+      // (new incarnation at the same address). Keep the link if nothing changed, or if both changed: that is a second
+      // process with the same id.
       const isSame = state.peer.incarnation === peer.incarnation;
       if (isSame === (address === state.peer.address)) return;
       state.ws.terminate();
       if (index >= 0) this.addressIndex = index;
       return;
     }
+    // Keep an attempt in progress if it already dials that address, or if the address is not in our list (-1).
     if (state.phase === 'closed' || (state.phase === 'dialling' && [this.addressIndex, -1].includes(index)))
       return;
     this.clearTimer(state);
@@ -233,7 +240,7 @@ export class PeerLink {
       this.onMessage(ws, socket, asBytes(data), supportedVersion);
     });
     ws.on('pong', (data) => {
-      // Only pings of our flow control have data.
+      // The pong echoes the byte count from sendFrame(). Liveness pings have no data, which parses as 0.
       const read = Number(data.toString());
       if (this.isCurrent(ws) && read > this.flow.read) this.flow.read = read;
     });
@@ -280,6 +287,7 @@ export class PeerLink {
         this.host.onPriorityFrame(state.peer, bytes);
         return;
       }
+      // A peer does not transmit its cluster's version, hence the 0.
       peer = { ...decodePeerHello(bytes), supportedVersion, clusterVersion: 0 };
     } catch (error) {
       const invalid = asRefusal(error);
@@ -293,7 +301,7 @@ export class PeerLink {
       if (refusal.code === CLOSE.unauthenticated) this.fallBackToPlaintext(ws, tls);
       const isOtherReplica = refusal.code === CLOSE.wrongIdentity;
       if (isOtherReplica) this.host.onUnexpectedReplica(peer, this.address);
-      // The peer is expected at the first address. The others are tried without logging.
+      // The peer is expected at the first address. Finding another replica at a fallback address is not logged.
       this.refuse(ws, refusal.code, refusal.reason, isOtherReplica && this.addressIndex > 0);
       return;
     }
@@ -319,6 +327,7 @@ export class PeerLink {
     if (!this.isCurrent(ws)) return;
     if (code === CLOSE.duplicateIncarnation) this.host.onDuplicateDetected(reason);
     this.isReplaced ||= code === CLOSE.wrongCluster;
+    // Close codes from `protocolVersion` up are kvd's refusals, except `replaced`: a newer connection took over.
     if (code >= CLOSE.protocolVersion && code !== CLOSE.replaced)
       this.log('error', 'peer-refused-us', reason);
     else if (state.phase === 'up')
@@ -348,6 +357,7 @@ export class PeerLink {
     else if (state.phase === 'up') clearTimeout(state.stable);
   }
 
+  /** True if a message of this size must be dropped. Also updates `full`. */
   private isFull(bytes: number): boolean {
     const { bufferedBytesMax } = this.host.limits;
     if (bytes > PEER_FRAME_BYTES_MAX) {
@@ -393,7 +403,7 @@ export class PeerLink {
   }
 }
 
-/** ws reports only the HTTP status of a refusal. */
+/** Adds a likely cause to the error for HTTP status 400, because the `ws` library reports only the status. */
 function withHint(message: string): string {
   return message.endsWith('response: 400') ? `${message} (the port may accept only TLS)` : message;
 }

@@ -1,10 +1,14 @@
 /**
- * The network among replicas: an outbound connection (PeerLink) to every peer for sending, and an inbound connection
- * from each for receiving. It notifies the replica of new connections and of arriving messages.
+ * The network among replicas: an outbound WebSocket connection (a "link", PeerLink) to every peer for sending, and an
+ * inbound connection from each for receiving. Peers are the replicas passed to `setPeers()`. The mesh notifies this
+ * replica (`handler`) of new connections and of arriving messages.
  *
- * Replicas that are not peers may connect too, up to `nonMembersMax`: the replica itself decides who is a member, and
- * which of two replicas with the same id is the right one. Of several connections from one incarnation, only the newest
- * is used.
+ * A replica is identified by its id and its incarnation, the unique id of its data directory. Of several connections
+ * from one incarnation, only the newest is used. If two are alive, two processes run on copies of one directory, and
+ * both are "muted": their messages are ignored (duplicate-incarnations.ts).
+ *
+ * Replicas that are not peers may connect too, up to `nonMembersMax`. It is for the handler, not the mesh, to decide
+ * who is a member, and which of two incarnations with the same id is the right one.
  *
  * Messages may be lost when a link is down or its buffer is full. Messages on one connection are never reordered. The
  * mesh does not inspect messages.
@@ -40,9 +44,9 @@ export interface PeerMeshOptions {
   readonly identity: Identity;
   /** HOST:PORT where peers reach this replica. */
   readonly address: string;
-  /** Empty before the founding configuration is known. */
+  /** Empty until this replica knows the cluster's first configuration. */
   readonly clusterId: ClusterId;
-  /** The founding list, `ID=HOST:PORT,…` sorted by id, or '' if unknown. */
+  /** The initial members for bootstrapping the cluster, `ID=HOST:PORT,…` sorted by id, or '' if unknown. */
   readonly founding: string;
   /** The highest cluster version that this replica supports. Default: CLUSTER_VERSION. */
   readonly supportedVersion?: number;
@@ -82,16 +86,18 @@ export class PeerMesh implements Transport {
   private readonly links = new Map<ReplicaId, PeerLink>();
   private readonly counts = new Map<ReplicaId, PeerCounts>();
   /**
-   * Peers that were passed to setPeers() before they connected, as members are. A replica also passes non-members, to
-   * respond to them, but only once they are connected. That does not free capacity for more non-members.
+   * The peers that do not count toward `nonMembersMax`: those passed to setPeers() before they connected, as members
+   * are. The handler also passes non-members to setPeers(), in order to respond to them, but only after they have
+   * connected. So those still count.
    */
   private expected = new Set<ReplicaId>();
-  /** All inbound connections. `established` holds the current one for each incarnation. */
+  /** All inbound connections, including those still in their handshake. */
   private readonly inbounds = new Set<InboundPeerConnection>();
+  /** The current inbound connection for each replica id and incarnation. */
   private readonly established = new Map<ReplicaId, Map<Incarnation, InboundPeerConnection>>();
   private readonly host: PeerLinkHost & InboundPeerConnectionHost;
   private readonly duplicates: DuplicateIncarnationDetector;
-  /** Why peers ignore this replica, and when a peer reported that. */
+  /** Why a peer last said that it ignores this replica as a duplicate, and when. */
   private muted = { reason: '', atMs: 0 };
   private clusterId: ClusterId;
   private clusterVersion = 0;
@@ -111,6 +117,7 @@ export class PeerMesh implements Transport {
       aloneMs: this.limits.duplicateAloneMs,
       isLeading: () => options.handler.isLeading(),
       readmit: (inbound, peer, isLost) => {
+        // Called when only one of two duplicate processes is left. `isLost`: its data directory counts as lost.
         inbound.isMuted = false;
         if (inbound.handshake !== null) this.acceptMessages(peer, inbound.handshake);
         if (isLost) options.handler.onDuplicateGone(peer);
@@ -126,6 +133,7 @@ export class PeerMesh implements Transport {
     return this.links.get(to)?.send(bytes) ?? false;
   }
 
+  /** True if new messages to the peer must queue, and both releases support sendPriority() to bypass that queue. */
   isBacklogged(to: ReplicaId): boolean {
     const link = this.links.get(to);
     return (
@@ -135,6 +143,10 @@ export class PeerMesh implements Transport {
     );
   }
 
+  /**
+   * Sends an urgent message past a backlogged link, backward over the connection that the peer has opened. Returns
+   * false if the message was not sent, for instance because the link is not backlogged.
+   */
   sendPriority(to: ReplicaId, bytes: Uint8Array): boolean {
     const peer = this.isBacklogged(to) ? this.links.get(to)?.peer : null;
     if (!peer || !this.inboundsOf(to).get(peer.incarnation)?.sendPriority(bytes)) return false;
@@ -145,6 +157,7 @@ export class PeerMesh implements Transport {
     return true;
   }
 
+  /** The peers from which part of a large frame has arrived since the last call. */
   peersWithPartialFrames(): ReplicaId[] {
     const ids: ReplicaId[] = [];
     for (const [id, inbounds] of this.established) {
@@ -240,10 +253,12 @@ export class PeerMesh implements Transport {
     return this.duplicates.reports;
   }
 
+  /** True if a replica of another cluster was found at the peer's address, and the peer has not been found since. */
   isReplaced(id: ReplicaId): boolean {
     return this.links.get(id)?.isReplaced ?? false;
   }
 
+  /** Why peers ignore this replica, or '' if no peer has said so recently. */
   whyMuted(): string {
     const { reason, atMs } = this.muted;
     return performance.now() - atMs < 2 * this.limits.duplicateAloneMs ? reason : '';
@@ -287,7 +302,7 @@ export class PeerMesh implements Transport {
         clusterId: this.clusterId,
         ...identity,
         address,
-        // Only replicas that have no cluster yet must agree on the founding members.
+        // Only replicas that have no cluster yet must agree on the initial members.
         founding: this.clusterId === '' ? founding : '',
         supportedVersion,
         clusterVersion: this.clusterVersion,
@@ -300,6 +315,7 @@ export class PeerMesh implements Transport {
       onPriorityFrame: ({ replicaId, incarnation, supportedVersion }, bytes) => {
         if (supportedVersion < PRIORITY_HEARTBEAT_VERSION)
           throw new KvdError('KVD_BAD_FRAME', 'the peer sent a message on a connection that only we send on');
+        // Drop the message if the peer's normal connection to us is dead, or the peer would still look healthy.
         const inbound = this.inboundsOf(replicaId).get(incarnation);
         if (inbound?.isAlive() && !inbound.isMuted) this.onFrame({ replicaId, incarnation }, bytes);
       },
@@ -307,7 +323,8 @@ export class PeerMesh implements Transport {
       onDuplicateDetected: (reason) => {
         this.muted = { reason, atMs: performance.now() };
       },
-      // It may be a member that this replica does not know yet, and that knows the others.
+      // Another replica answered at a peer's address. Dial it too: it may be a member that this replica does not know
+      // yet, and that knows the other members.
       onUnexpectedReplica: ({ replicaId }, address) => {
         if (replicaId !== identity.replicaId && !this.blocked.has(replicaId)) this.dial(replicaId, [address]);
       },
@@ -338,8 +355,9 @@ export class PeerMesh implements Transport {
   }
 
   /**
-   * Reserves capacity for members when a replica wipes its directory repeatedly, or when replicas connect that are not
-   * peers.
+   * Returns why an inbound connection is refused, or null. An expected peer's first connection and any reconnect are
+   * accepted. Others are limited, so that non-members, or a replica that keeps returning with a new incarnation, cannot
+   * use up the capacity that members need.
    */
   private admit(peer: Identity): HandshakeRefusal | null {
     if (this.blocked.has(peer.replicaId)) return { code: CLOSE.stopping, reason: PARTITIONED_REASON };
@@ -372,6 +390,8 @@ export class PeerMesh implements Transport {
       const fields = { peer: replicaId, address, incarnation, others };
       this.host.log('warn', 'peer-other-incarnation', `${replicaId}`, fields);
     }
+    // The same incarnation is already connected. Mute the old connection, and find out whether this is a reconnect or a
+    // second process.
     if (before !== undefined) {
       if (!before.isMuted) this.options.handler.onPeerDisconnected(peer);
       before.isMuted = true;
@@ -381,7 +401,7 @@ export class PeerMesh implements Transport {
     else inbound.isMuted = true;
   }
 
-  /** Starts accepting the peer's messages on this connection. */
+  /** Tells the handler and the outbound link that the peer is connected and that its messages are now accepted. */
   private acceptMessages(peer: Identity, { address, clusterId, supportedVersion }: PeerHandshake): void {
     this.options.handler.onPeerConnected(peer, address, clusterId, supportedVersion);
     this.links.get(peer.replicaId)?.onPeerConnected(peer, address);

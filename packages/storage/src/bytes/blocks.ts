@@ -11,7 +11,7 @@ import { U53_BYTES, writeU53 } from './bytes.js';
 export const BLOCK_HEADER_BYTES = 9;
 export const SHA256_BYTES = 32;
 const CRC_OFFSET = 5;
-/** Larger than any slot, and than any page of records. */
+/** Larger than any valid body: the contents of one log slot, or one batch of a backup's records. */
 const BODY_BYTES_MAX = 16 * 1024 * 1024;
 
 export function encodeBlockFrame(kind: number, body: Uint8Array): Buffer {
@@ -48,6 +48,7 @@ export function decodeBlock(bytes: Buffer, { damagedError }: BlockFile): Block {
 
 /** A streaming parser that splits a file into blocks. It keeps at most one block in memory. */
 export class BlockReader {
+  /** True once the magic bytes at the start of the file have been read and verified. */
   hasMagic = false;
   /** Number of buffered bytes that do not yet form a complete block. */
   pendingBytes = 0;
@@ -59,6 +60,7 @@ export class BlockReader {
     this.#wanted = file.magic.length;
   }
 
+  /** Takes the next bytes of the file, and yields each block that they complete. */
   *push(bytes: Buffer): Generator<Block> {
     const { file } = this;
     this.#pending.push(bytes);
@@ -66,6 +68,7 @@ export class BlockReader {
     while (this.pendingBytes >= this.#wanted) {
       const buffered =
         this.#pending.length === 1 ? (this.#pending[0] as Buffer) : Buffer.concat(this.#pending);
+      // The first pass consumes the magic bytes. Each later pass consumes a block, whose header gives its length.
       const length = this.hasMagic ? buffered.readUInt32BE(1) : 0;
       if (length > BODY_BYTES_MAX) throw file.damagedError(`a block has the invalid length ${length}`);
       if (this.hasMagic) this.#wanted = BLOCK_HEADER_BYTES + length;

@@ -6,8 +6,9 @@ const RETAINED_CHUNKS_MAX = 16;
 
 export class ByteArena {
   private chunks: Buffer[] = [];
-  /** Index of the buffer being filled, and the number of bytes used in it. */
+  /** Index of the buffer being filled; -1 before the first add(). */
   private current = -1;
+  /** Bytes used in that buffer. Starts as "full", so that the first add() moves on to buffer 0. */
   private used = CHUNK_BYTES;
 
   /** Copies the bytes and returns their offset in the arena, which is valid until clear(). */

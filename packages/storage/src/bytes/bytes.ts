@@ -3,7 +3,7 @@
 const TWO_TO_32 = 2 ** 32;
 const ZERO = Buffer.of(0);
 
-/** Width of a number in keys and records. */
+/** Width of a number in keys and records. A "U53" is an unsigned integer up to 2^53 - 1, JavaScript's safe limit. */
 export const U53_BYTES = 8;
 
 /** Writes an integer up to 2^53 - 1, big-endian, so that byte order matches numeric order. */

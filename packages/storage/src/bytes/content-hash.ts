@@ -1,9 +1,10 @@
 /**
- * Hashes of the state (ARCHITECTURE, "The state"; S12). They detect divergence and corruption, and are not
- * cryptographic.
+ * Hashes of a replica's state machine (ARCHITECTURE, "The state"). Replicas compare them to detect divergence and
+ * corruption (safety rule S12 in PROTOCOL.md: equal logs must give equal states). They are not cryptographic.
  *
- * The content hash is the sum of the hashes of all records, so it is independent of their order and cheap to update
- * when one record changes. The running hash is a hash chain over the slots. Both consist of two 32-bit halves.
+ * Hash64 is used in two ways. The content hash is the sum of the hashes of all records (`add()`, `subtract()`), so it
+ * is independent of their order and cheap to update when one record changes. The running hash is a hash chain over the
+ * log slots that were applied (`mix()`).
  */
 import { crc32 } from 'node:zlib';
 import { sealedCrc } from './record-envelope.js';
@@ -71,7 +72,7 @@ export function mixB(state: number, value: number): number {
   return h ^ (h >>> 13);
 }
 
-/** The hash of the key and body of a sealed (checksummed; see record-envelope.ts) record. */
+/** The hash of a record's key and body, for adding to or subtracting from a content hash. */
 export function recordHash(key: Buffer, body: Uint8Array): Hash64 {
   const hash = new Hash64(crc32(key), crc32(body));
   hash.mix(key.length);
@@ -79,7 +80,10 @@ export function recordHash(key: Buffer, body: Uint8Array): Hash64 {
   return hash;
 }
 
-/** Adds a sealed record, as stored on this replica's disk, to a hash over records. */
+/**
+ * Adds a stored record to a sum of record hashes. The record is "sealed": wrapped in an envelope with a CRC
+ * (record-envelope.ts). That CRC is reused, so the record need not be hashed again.
+ */
 export function addSealed(hash: Hash64, record: Buffer): void {
   const crc = sealedCrc(record);
   hash.addHalves(crc, mixB(crc, record.length) >>> 0);

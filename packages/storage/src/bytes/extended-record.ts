@@ -1,5 +1,9 @@
 /**
  * Schema evolution for stored records: a codec that reads a record with or without the fields that were added later.
+ *
+ * A record is encoded as an array of its field values. Its schema has up to three stages: the original fields and two
+ * sets of appended fields. The length of the array (its "width") tells which stages are present. For example, with 5
+ * original fields and 1 added field, an array of 5 is an old record, whose sixth field gets a default.
  */
 import { type Codec, codec, type Fields, fields } from '@kvd/protocol';
 
@@ -29,6 +33,7 @@ export function extendedRecord<First extends object, Added extends object, More 
   // Each stage of the schema encodes and decodes only its own fields.
   const tables: readonly object[] = [first, added, ...(extension === undefined ? [] : [extension.added])];
   const stages = tables.map((table) => fields(table as Fields<Full>));
+  // widths[i] is the number of fields in a record that has stages 0 to i.
   const widths = stages.map((_, i) => stages.slice(0, i + 1).reduce((sum, { width }) => sum + width, 0));
   /** Number of stages that a record is encoded with. */
   const stagesOf = (record: Full): number => {

@@ -1,12 +1,14 @@
 /**
- * The checksummed envelope ("seal") of all log records and of all state records except key-value records, which have
- * their own checksum (kv-record.ts):
+ * The checksummed envelope of the records that a replica stores, both in its Paxos log and in its state machine. Only
+ * the records of users' keys lack it, because they have their own checksum (kv-record.ts):
  *
  *     version (1 byte) | CRC-32 (4) | number of the marker it was written with (8) | body
  *
- * The CRC covers the key, the marker number and the body, so it also detects a record stored under the wrong key. The
- * marker number identifies the write that stored the record (log/marker-series.ts). To seal a record is to wrap it in
- * this envelope; to unseal it is to verify and unwrap it.
+ * To "seal" a record is to wrap it in this envelope; to "unseal" it is to verify and unwrap it.
+ *
+ * The log numbers its writes 1, 2, 3, …, and stores a commit record, called a marker, with each (log/marker-series.ts).
+ * So the marker number tells which write stored the record. The CRC covers the key, the marker number and the body, so
+ * it also detects a record stored under the wrong key.
  */
 import { type Codec, decodeAs } from '@kvd/protocol';
 import { crc32 } from 'node:zlib';
@@ -65,7 +67,7 @@ export function sealedCrc(record: Buffer): number {
   return record.readUInt32BE(CRC_OFFSET);
 }
 
-/** Decodes a body. @throws StoreError damaged: `decode` refused it */
+/** Decodes the body of the record at `key`. @throws StoreError damaged: `decode` threw an error */
 export function decodeBody<T>(key: Buffer, body: Uint8Array, decode: (bytes: Uint8Array) => T): T {
   try {
     return decode(body);
@@ -76,7 +78,7 @@ export function decodeBody<T>(key: Buffer, body: Uint8Array, decode: (bytes: Uin
   }
 }
 
-/** As decodeBody, for a body that is one record. @throws StoreError damaged */
+/** Like `decodeBody()`, but takes a codec instead of a function. @throws StoreError damaged */
 export function decodeRecord<T>(key: Buffer, body: Uint8Array, codec: Codec<T>): T {
   return decodeBody(key, body, (bytes) => decodeAs(codec, bytes, 'record'));
 }

@@ -1,6 +1,7 @@
 /**
- * An in-memory ordered store with fault injection, for tests and the simulator. MemoryContent models the disk: it
- * survives crashes, and tests can corrupt it. MemoryStore is one process's open handle on it.
+ * An in-memory stand-in for LevelDB (an OrderedStore) with fault injection, for tests and the deterministic simulator.
+ * MemoryContent models the disk: it survives crashes, and tests can corrupt it. MemoryStore is one process's open
+ * handle on that disk.
  *
  * It uses no clock and no randomness. A write that has not completed when the process crashes is lost.
  */
@@ -29,6 +30,7 @@ export const scheduleMicrotask: Schedule = (task) => queueMicrotask(task);
 /** Maximum number of batches that loseTail can undo. */
 const UNDO_MAX = 64;
 
+/** Reverts one operation: `before` is the key's previous record, or undefined if it had none. */
 interface Undo {
   readonly key: string;
   readonly before: Pair | undefined;
@@ -47,9 +49,11 @@ interface WriteFault {
 
 /** The content of a simulated disk, and its injected faults. */
 export class MemoryContent {
+  /** The records, by key string (one character per byte of the key). */
   private readonly pairs = new Map<string, Pair>();
   /** The keys in order. */
   private readonly order: string[] = [];
+  /** For each recent batch, oldest first, what loseTail() needs to revert it. */
   private readonly undo: Undo[][] = [];
   /** Snapshots of open readers, which still see earlier content. */
   private readonly views = new Set<SnapshotView>();
@@ -110,6 +114,7 @@ export class MemoryContent {
     this.readFault = error;
   }
 
+  /** Ends the faults injected with failWrites() and failReads(). Corrupt or lost records are not restored. */
   heal(): void {
     this.isRejectingWrites = false;
     this.writeFault = null;
@@ -130,6 +135,7 @@ export class MemoryContent {
     this.undo.length = 0;
   }
 
+  /** Returns the fault that the next write suffers, or null. A one-time fault is cleared. */
   takeWriteFault(): WriteFault | null {
     const fault = this.writeFault;
     this.isRejectingWrites = fault?.extent === 'always';
@@ -172,6 +178,7 @@ export class MemoryContent {
     return reverse ? pairs.reverse() : pairs;
   }
 
+  /** Sets a key, or deletes it if `pair` is undefined. */
   private put(key: string, pair: Pair | undefined): void {
     for (const view of this.views) view.beforeChange(key);
     const exists = this.pairs.has(key);
@@ -205,7 +212,7 @@ export class MemoryStore implements CompactableStore {
   private readonly schedule: Schedule;
   private state: 'open' | 'closed' | 'crashed' = 'open';
   private readonly views = new Set<SnapshotView>();
-  /** The first failed write since the store was opened. Later ones fail too (level-store.ts). */
+  /** The first failed write since the store was opened. All later writes fail too, as they do in level-store.ts. */
   private failure: Error | null = null;
   /** Number of times the store was closed. A reader fails once the store was closed after its creation. */
   closeCount = 0;
@@ -254,6 +261,7 @@ export class MemoryStore implements CompactableStore {
   }
 
   batchFromPages(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void {
+    // false: build the whole batch at once, without yielding to the event loop between pages.
     writePages(this, pages, false, done);
   }
 
@@ -263,15 +271,17 @@ export class MemoryStore implements CompactableStore {
       const failure = closedFailure ?? this.failure;
       if (failure !== null) return done(failure, undefined);
       const fault = this.content.takeWriteFault();
+      // The batch reaches the disk if there is no fault, or if the fault is `once-written`.
       if (fault?.extent !== 'once' && fault?.extent !== 'always') this.content.apply(batchOps);
       this.failure = fault?.error ?? null;
       done(this.failure, undefined);
     });
   }
 
+  /** Nothing to clean up: this store removes a record as soon as it is deleted. */
   sweep(): void {}
 
-  /** Deleted records take no space in memory. */
+  /** Always reports 0 bytes, since this store has no disk space that compact() could reclaim. */
   bytes(_range: KeyRange | null, done: Done<number>): void {
     this.scheduleTask('read', () => done(null, 0));
   }
@@ -331,6 +341,7 @@ function closedError(): StoreError {
   return new StoreError('closed', 'the store is closed');
 }
 
+/** Pages through `pairs`, which were collected when the reader was created. `view` serves lookups by key. */
 class MemoryRangeReader implements RangeReader {
   private position = 0;
   private readonly closeCountAtOpen: number;

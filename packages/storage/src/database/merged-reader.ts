@@ -1,4 +1,7 @@
-/** A k-way merge of several range readers into one. Each input must already be ordered by the sort key. */
+/**
+ * Merges several range scans of a database into one sorted scan of key-value pairs (a k-way merge). The caller derives
+ * a sort key from each pair, and each input must already be ordered by that sort key.
+ */
 import type { Done } from '@kvd/replica';
 import { type KeyCount, countPairs, type Pair, type RangeReader } from './ordered-store.js';
 
@@ -6,9 +9,11 @@ interface MergeInput {
   readonly reader: RangeReader;
   /** Sort key of the input's next pair. */
   sortKey: Buffer;
+  /** The page of pairs that was last read from `reader`. */
   pairs: readonly Pair[];
   /** Index of the next pair. */
   position: number;
+  /** True once `reader` has returned an empty page. */
   ended: boolean;
 }
 
@@ -66,7 +71,7 @@ export class MergedReader implements RangeReader {
     for (const reader of this.readers) reader.close();
   }
 
-  /** Takes the next pairs, stopping when one of the inputs needs a refill. */
+  /** Takes the next pairs in order. Stops when an input's page runs out, since its next page may hold the next pair. */
   private take(pairsMax: number): readonly Pair[] {
     const taken: Pair[] = [];
     while (taken.length < pairsMax) {

@@ -1,6 +1,6 @@
 /**
- * The storage engine interface beneath the log and the state: an ordered map of byte keys with atomic, synced batches.
- * level-store.ts implements it on LevelDB, memory-store.ts in memory.
+ * The storage engine interface on which a replica keeps its Paxos log and its state machine: an ordered map of byte
+ * keys with atomic, synced batches. level-store.ts implements it on LevelDB, memory-store.ts in memory.
  *
  * Callbacks are never called before the call has returned. All writes are synced.
  */
@@ -11,7 +11,10 @@ import { asStoreError } from '../errors.js';
 export interface StoreOp {
   readonly key: Buffer;
   readonly value: Buffer | null;
-  /** When deleting a value that is stored separately: its size, if known. */
+  /**
+   * Only for deletions from the state machine, which stores some values apart from their keys (state-store.ts in
+   * @kvd/state): the size of the deleted value, if known.
+   */
   readonly freedBytes?: number;
 }
 
@@ -28,7 +31,7 @@ export interface KeyRange {
 /** Every key that kvd stores is in this range, even with a flipped bit. */
 export const ALL_KEYS: KeyRange = { gte: Buffer.of(0), lt: Buffer.of(0xff) };
 
-/** The number of keys counted, and the last of them. `last` is null at the end of all ranges. */
+/** The number of keys counted, and the last of them. `last` is null if no keys were left in any range. */
 export interface KeyCount {
   readonly count: number;
   readonly last: Buffer | null;
@@ -52,7 +55,7 @@ export function countPairs(reader: Pick<RangeReader, 'next'>, keysMax: number, d
   );
 }
 
-/** A reader whose reads all fail. `defer` is that of its store. */
+/** A reader whose reads all fail with `error`. Pass the store's `defer()`, so that callbacks are asynchronous. */
 export function failedReader(error: Error, defer: (task: () => void) => void): RangeReader {
   return {
     next: (_pairsMax, done) => defer(() => done(error, [])),
@@ -62,7 +65,7 @@ export function failedReader(error: Error, defer: (task: () => void) => void): R
   };
 }
 
-/** A page of a range ends with the pair that exceeds this size. */
+/** A page is what one `RangeReader.next()` returns. It ends with the pair that takes its total size above this. */
 export const RANGE_PAGE_BYTES = 256 * 1024;
 
 /** A batch that is built incrementally. It must be either written or discarded, exactly once. */
@@ -82,14 +85,17 @@ export interface OrderedStore {
    * until the store is closed and reopened.
    */
   batch(ops: readonly StoreOp[], done: Done<void>): void;
-  /** @throws StoreError closed */
+  /** Starts a batch that is built incrementally. @throws StoreError of kind `closed` */
   begin(): StoreBatch;
   /**
    * Like batch(), for a batch that is slow to build. Yields to the event loop between pages. If building a page throws
    * an error, nothing is written.
    */
   batchFromPages(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void;
-  /** Deletes the records that were marked for deletion, in the background. Failures are not reported. */
+  /**
+   * For a store that deletes lazily, as the state machine's does (state-store.ts in @kvd/state): removes the records
+   * that are marked for deletion, in the background. Failures are not reported. Other stores do nothing.
+   */
   sweep(): void;
   /** Calls `task` soon, but never before this call has returned. */
   defer(task: () => void): void;

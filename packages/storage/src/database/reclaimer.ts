@@ -1,15 +1,16 @@
 /**
- * Reclaims the disk space of deleted records by manual compaction. LevelDB reclaims space when it compacts overlapping
- * tables. Where keys only increase, as in the log, tables never overlap, so compaction must be requested.
+ * Reclaims the disk space of deleted records by manual LevelDB compaction. LevelDB reclaims space by itself only when
+ * it compacts tables whose key ranges overlap. Where keys only increase, as the slot numbers of the Paxos log do,
+ * tables never overlap, so compaction must be requested.
  *
- * Each run compacts everything up to the last deleted key, so it also reclaims what an earlier compaction had to leave
- * because of an open reader or a full disk. It works in chunks, because the database cannot close and the process
- * cannot exit during a compaction.
+ * Callers pass the whole range up to the last deleted key. So each run also reclaims what an earlier run had to leave
+ * because of an open reader or a full disk. The range is compacted in chunks, because the database cannot close and the
+ * process cannot exit during a compaction.
  */
 import type { CompactableStore, KeyRange } from './ordered-store.js';
 
 const CHUNK_BYTES = 64 * 1024 * 1024;
-/** Length of the key prefix used to split a range into chunks. */
+/** To halve a range, this many leading bytes of its first and last key are treated as numbers and averaged. */
 const SPLIT_BYTES = 16;
 
 export class Reclaimer {
@@ -19,8 +20,9 @@ export class Reclaimer {
   constructor(private readonly store: CompactableStore) {}
 
   /**
-   * Reclaims space in the background, one range at a time. `shouldCompact` receives the current size of the store,
-   * including deleted records. `done` receives the size afterwards, or null if nothing was done.
+   * Compacts `range` in the background, if `shouldCompact` returns true for the current size of the whole store,
+   * including deleted records. `done` receives the size afterwards. It receives null if the run was not needed, failed
+   * or was stopped, or if another run is in progress.
    */
   reclaim(
     range: KeyRange,
@@ -62,7 +64,9 @@ export class Reclaimer {
     });
   }
 
-  /** Halves the range until the first part is small enough, and returns that part with its size. */
+  /**
+   * Halves the range until its first part is at most CHUNK_BYTES. `done` gets that part (null on error) and its size.
+   */
   private firstChunkOf(range: KeyRange, done: (chunk: KeyRange | null, bytes: number) => void): void {
     this.store.bytes(range, (error, bytes) => {
       if (error !== null) return done(null, 0);
@@ -73,7 +77,7 @@ export class Reclaimer {
   }
 }
 
-/** A key between the two; null if their prefixes are too close. */
+/** The key halfway between two keys; null if their first SPLIT_BYTES bytes are too close to have one. */
 function midpoint(low: Buffer, high: Buffer): Buffer | null {
   const between = (numberOf(low) + numberOf(high)) / 2n;
   if (between === numberOf(low)) return null;

@@ -1,8 +1,10 @@
 /**
- * A checkpoint (hard-link copy) of an open LevelDB, for long-running readers that would otherwise block writes
- * (reader-barrier.ts). It is quick to create, because tables are
- * immutable and can be linked. It is removed when its last reader closes, or at the next startup after a crash. "WAL
- * file" means one of LevelDB's own log files.
+ * A temporary copy of an open LevelDB database, in a subdirectory `copy-N`. To avoid a LevelDB bug, kvd delays some
+ * writes while a reader holds an older snapshot (reader-barrier.ts). A long-running reader is moved to such a copy, so
+ * that the writes can continue.
+ *
+ * A copy is quick to create, because tables are immutable and can be hard-linked. It is removed when its last reader
+ * closes, or at the next startup after a crash. "WAL file" means one of LevelDB's own log files, `NUMBER.log`.
  */
 import { constants, existsSync, readdirSync, rmSync } from 'node:fs';
 import { copyFile, link, mkdir, readFile, rm, writeFile } from 'node:fs/promises';
@@ -14,8 +16,8 @@ import { batchFromEnd, levelLogFiles } from './level-log-file.js';
 /** LevelDB ignores directories with such names. */
 const COPY_DIRECTORY = /^copy-\d+$/;
 /**
- * Maximum number of attempts to link all tables. A concurrent compaction may remove some, but takes longer than linking
- * does.
+ * Maximum number of attempts to link all tables. An attempt fails if a concurrent compaction removes a table. A retry
+ * is likely to succeed, because a compaction takes longer than linking does.
  */
 const ATTEMPTS_MAX = 20;
 const LINK_CONCURRENCY = 64;
@@ -40,8 +42,9 @@ export class LevelCopy {
   ) {}
 
   /**
-   * Copies the database as it was before its last `batches` batches, which must all be in the newest WAL file. Until
-   * the copy is complete, nothing may be written and the memtable must not be replaced.
+   * Copies the database at `location` as it was before its last `batches` write batches, which must all be in the
+   * newest WAL file. Until the copy is complete, nothing may be written and LevelDB must not switch to a new memtable.
+   * `openAt` opens the copy as a database. `onClosed` is called once the copy has been removed.
    */
   static async create(
     location: string,
@@ -69,6 +72,7 @@ export class LevelCopy {
     return this.database;
   }
 
+  /** Counts one more user of the copy. The last release() closes and removes the copy. */
   retain(): void {
     this.readers += 1;
   }
@@ -108,11 +112,13 @@ async function copyLogFiles(location: string, copyPath: string, batches: number)
       await ignoreMissing(copyFile(from, to, constants.COPYFILE_FICLONE));
       continue;
     }
+    // Cut the last `batches` batches off the newest file.
     const bytes = await readFile(from);
     await writeFile(to, bytes.subarray(0, batchFromEnd(bytes, batches).start));
   }
 }
 
+/** Copies the MANIFEST (LevelDB's list of tables) and links the tables it lists. Retries if one has disappeared. */
 async function linkTables(location: string, copyPath: string): Promise<void> {
   for (let attempts = 1; ; attempts += 1) {
     const manifest = manifestPathOf(location);

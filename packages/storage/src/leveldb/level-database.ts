@@ -1,4 +1,7 @@
-/** Types and open options for the `level` package, whose own types omit features that browsers lack. */
+/**
+ * Creates a LevelDB database with kvd's options, using the `level` package. Also declares the LevelDB methods that the
+ * package's own types omit because its browser version lacks them.
+ */
 import { Level } from 'level';
 import type { Durability } from '../durability.js';
 

@@ -1,6 +1,9 @@
 /**
  * Reads LevelDB's own write-ahead log files, `NUMBER.log` (LevelDB's doc/log_format.md and db/write_batch.cc). In this
- * folder, "WAL file" means one of these. kvd's WAL is something else (log/wal-file.ts).
+ * folder, "WAL file" means one of these. kvd's own WAL is something else (log/wal-file.ts).
+ *
+ * Each write batch is one record in the file. The file consists of 32 KiB blocks, and a record is split into fragments
+ * so that none crosses a block boundary.
  */
 import { readdirSync } from 'node:fs';
 import type { StoreOp } from '../database/ordered-store.js';
@@ -9,12 +12,14 @@ import { LevelByteReader } from './level-format.js';
 
 const NAME = /^(\d+)\.log$/;
 const BLOCK_BYTES = 32 * 1024;
-/** Checksum, length and type of a fragment. */
+/** The header of a fragment: checksum (4 bytes), length (2) and type (1). */
 const HEADER_BYTES = 7;
+/** The fragment types that start a record: a whole record, and the first of several fragments. */
 const FULL = 1;
 const FIRST = 2;
-/** Sequence number of the first operation, and the number of operations. */
+/** The header of a batch: the sequence number of its first operation, and the number of operations. */
 const BATCH_HEADER_BYTES = 12;
+/** The tag of an operation that deletes a key. */
 const DELETION = 0;
 
 /** Names of the WAL files numbered `from` or higher, in order. The last is the one in use. */
@@ -47,6 +52,7 @@ export function* batchesIn(file: Buffer): Generator<WrittenBatch> {
   let fragments: Buffer[] = [];
   for (let at = 0; at + HEADER_BYTES <= file.length; ) {
     const left = BLOCK_BYTES - (at % BLOCK_BYTES);
+    // The end of a block is padding if it is too short for a header.
     if (left < HEADER_BYTES) {
       at += left;
       continue;
@@ -64,7 +70,7 @@ export function* batchesIn(file: Buffer): Generator<WrittenBatch> {
   if (fragments.length > 0) yield { start, fragments };
 }
 
-/** @throws StoreError damaged */
+/** Decodes the puts and deletes of a batch. @throws StoreError damaged */
 export function operationsOf({ fragments }: WrittenBatch): readonly StoreOp[] {
   if (fragments.length === 0) return [];
   const reader = new LevelByteReader(Buffer.concat(fragments));

@@ -1,6 +1,7 @@
 /**
- * Parses a LevelDB's MANIFEST to find its live tables. The MANIFEST is a log of changes (version edits) to the list of
- * tables (LevelDB's doc/log_format.md and db/version_edit.cc). This does not open the database and needs no lock.
+ * Parses the MANIFEST file of a LevelDB database to find its live tables (SSTables), so that kvd can verify or copy
+ * them without opening the database or taking its lock. The MANIFEST is a log of changes ("version edits") to the list
+ * of tables (LevelDB's doc/log_format.md and db/version_edit.cc). "WAL file" means LevelDB's `NUMBER.log`.
  *
  * Tables that the MANIFEST does not list are ignored. An interrupted compaction leaves them half-written, and LevelDB
  * removes them on open.
@@ -12,12 +13,14 @@ import { readFully, readText, withReadRetries } from '../read-retry.js';
 import { hasChecksum, LevelByteReader } from './level-format.js';
 import { levelLogFiles } from './level-log-file.js';
 
+/** The valid content of the file CURRENT, which names the MANIFEST in use. */
 const CURRENT = /^MANIFEST-\d{1,20}\n$/;
 const BLOCK_BYTES = 32 * 1024;
-/** Checksum, length and type of a fragment. */
+/** The header of a fragment: checksum (4 bytes), length (2) and type (1). */
 const HEADER_BYTES = 7;
 /**
- * A record is either one full fragment or a sequence from a first to a last one. No fragment crosses a block boundary.
+ * Fragment types. The file consists of blocks, and each record (version edit) is split into fragments so that none
+ * crosses a block boundary. A record is one `full` fragment, or a sequence from a `first` to a `last` fragment.
  */
 const FRAGMENT = { none: 0, full: 1, first: 2, last: 4 } as const;
 /** Tags of the fields of a version edit. */
@@ -33,7 +36,8 @@ const EDIT_TAG = {
 } as const;
 
 /**
- * Path of the MANIFEST. Checked here, because LevelDB accepts any name in CURRENT. @throws StoreError damaged
+ * Path of the MANIFEST. Its name is validated here, because LevelDB accepts any name in CURRENT.
+ * @throws StoreError damaged
  */
 export function manifestPathOf(directory: string): string {
   const current = readText('CURRENT', join(directory, 'CURRENT'), 'latin1');
@@ -86,6 +90,7 @@ export function readManifest(directory: string): ManifestContents {
   }
 }
 
+/** Applies one version edit to `found`. Fields that kvd does not need are read and discarded. */
 function applyVersionEdit(
   found: { readonly tables: Map<number, LiveTable>; firstLogNumber: number },
   record: LevelByteReader,
@@ -106,17 +111,20 @@ function applyVersionEdit(
         record.readVarint();
         break;
       case EDIT_TAG.compactPointer:
+        // Skip the level and the key.
         record.readVarint();
         skipLengthPrefixed(record);
         break;
       // A table that moves to another level is first deleted and then added.
       case EDIT_TAG.deletedTable:
+        // Skip the level. The table's number follows.
         record.readVarint();
         tables.delete(record.readVarint());
         break;
       case EDIT_TAG.newTable: {
         const level = record.readVarint();
         const number = record.readVarint();
+        // The file size, the smallest key and the largest key follow. Only the smallest key is needed.
         record.readVarint();
         const smallest = record.readBytes(record.readVarint());
         skipLengthPrefixed(record);

@@ -1,11 +1,11 @@
 /**
- * Snapshot range scans of a LevelDB. A reader uses a LevelDB snapshot, or a copy of the database if holding the
- * snapshot would block writes (reader-barrier.ts).
+ * Scans key ranges of a LevelDB database page by page, as of the moment when the reader was created. A reader starts on
+ * a LevelDB snapshot. Because of a LevelDB bug, an old snapshot delays some writes, so reader-barrier.ts may move a
+ * slow reader to a copy of the database with the same content.
  *
  * Rule: a page is either complete or an error.
  * Why it is not automatic: LevelDB skips a block that it cannot read, and reports the error only at the end of an
- * iteration.
- *   So each page is a separate iteration that runs to its end.
+ *   iteration. So each page is a separate iteration that runs to its end.
  */
 import { KvdError } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
@@ -23,6 +23,7 @@ import type { Database, Snapshot } from './level-database.js';
 
 const NO_PAIRS: readonly Pair[] = [];
 const NOTHING_COUNTED: KeyCount = { count: 0, last: null };
+/** A value for `highWaterMarkBytes`, the byte limit of one read from an iterator, that means "no limit". */
 const UNBOUNDED = 0xffffffff;
 
 interface ReadSource {
@@ -35,14 +36,21 @@ export class LevelRangeReader implements RangeReader {
   private readonly snapshot: Snapshot;
   private readonly remainingRanges: KeyRange[];
   private copy: LevelCopy | null = null;
+  /** Set by fail(). Every later read throws it. */
   private failure: Error | null = null;
-  /** Resolves when the page in flight is complete. A page may take two iterations over the same source. */
+  /**
+   * Resolves when the page in flight is complete. The snapshot or copy must stay open until then, because a page may
+   * take two iterations (see `pageOf()`).
+   */
   private pendingPage: Promise<unknown> = Promise.resolve();
   /** Average size of a pair in the last page. */
   private pairBytes = 0;
   isClosed = false;
 
-  /** `onReleased` is called when LevelDB no longer keeps a snapshot for this reader. */
+  /**
+   * With `skipsCorruptData`, unreadable data is left out instead of causing an error. `onReleased` is called when
+   * LevelDB no longer keeps a snapshot for this reader.
+   */
   constructor(
     private readonly database: Database,
     ranges: readonly KeyRange[],
@@ -105,7 +113,7 @@ export class LevelRangeReader implements RangeReader {
   }
 
   private async readPage(pairsMax: number): Promise<readonly Pair[]> {
-    // A page that hits the size limit has to be read twice, so aim below the limit.
+    // A page that exceeds the size limit has to be read twice (see `pageOf()`), so aim at 3/4 of the limit.
     const pairsThatFit = Math.floor((RANGE_PAGE_BYTES * 3) / 4 / Math.max(1, this.pairBytes));
     const wanted = Math.min(pairsMax, Math.max(1, pairsThatFit));
     const page = await this.readFromNextRange((source, range) =>
@@ -127,8 +135,8 @@ export class LevelRangeReader implements RangeReader {
     read: (source: ReadSource, range: KeyRange) => Promise<P>,
   ): Promise<P | null> {
     for (;;) {
-      // There must be no `await` between this line and the creation of the iterator: the snapshot could be closed in
-      // between.
+      // With a snapshot, there must be no `await` between this line and the creation of the iterator: the snapshot
+      // could be closed in between.
       const source = this.copy === null ? this.snapshotSource() : await this.copySource(this.copy);
       const [range] = this.remainingRanges;
       if (this.isClosed || range === undefined) return null;
@@ -192,8 +200,8 @@ async function pageOf(
   if (last === undefined || (pairs.length < pairsMax && !hitSizeLimit))
     return { pairs, bytes, count: pairs.length, next: null };
   const { gte, lt, reverse } = range;
-  // The iteration stopped early at the size limit, so LevelDB did not report errors. Repeat it to its end, without
-  // values.
+  // The iteration stopped early at the size limit, so LevelDB did not report errors. Scan the same keys again, without
+  // values, in an iteration that runs to its end.
   if (hitSizeLimit && !skipsCorruptData) {
     const read = reverse ? { gte: last, lt } : { gte, lt: keyAfter(last) };
     const keys = await iterate(source, read, {
@@ -213,8 +221,9 @@ function restOf(range: KeyRange, last: Buffer): KeyRange {
 }
 
 /**
- * Counts keys as strings, because allocating a buffer for each costs more than LevelDB's lookup. Only an ASCII string
- * is guaranteed to convert back to its key, so the scan resumes from such a key.
+ * Counts up to `keysMax` keys of a range. It reads them as UTF-8 strings, because allocating a buffer for each costs
+ * more than LevelDB's lookup. The next page must resume after an exact key, and only an ASCII string is sure to convert
+ * back to its bytes. So the page ends with its last ASCII key.
  */
 async function countOf(source: ReadSource, range: KeyRange, keysMax: number): Promise<Page & KeyCount> {
   const keys = await keyStrings(source, range, keysMax);
@@ -225,6 +234,7 @@ async function countOf(source: ReadSource, range: KeyRange, keysMax: number): Pr
     const isEnd = count === keys.length && count < keysMax;
     return { count, last, next: isEnd ? null : restOf(range, last) };
   }
+  // No key was ASCII, or the range is empty. Read the keys, if any, as buffers.
   const options = { limit: keysMax, values: false, highWaterMarkBytes: UNBOUNDED };
   const pairs = keys.length === 0 ? [] : await iterate(source, range, options);
   const last = pairs.at(-1)?.[0] ?? null;
@@ -284,8 +294,9 @@ async function iterate(
 }
 
 /**
- * Forces classic-level to report errors. It checks LevelDB's status only when the range is exhausted, and notices that
- * only if one pair beyond the limit is requested, which abstract-level never does.
+ * Makes an iterator report read errors, by patching it to request one pair more than its limit. classic-level (the
+ * native LevelDB binding) checks for errors only when it finds the range exhausted, which takes that extra request.
+ * abstract-level (the JavaScript layer above it) never makes the request by itself.
  */
 function readBeyondLimit(iterator: object): void {
   const implementation = iterator as { _nextv(size: number, options: object): Promise<[Buffer, Buffer][]> };

@@ -1,4 +1,13 @@
-/** An OrderedStore backed by LevelDB. Every batch is synced. It never repairs or deletes a database. */
+/**
+ * The OrderedStore (kvd's storage engine interface) on LevelDB. Writes run one at a time, and every batch is synced. It
+ * never repairs a corrupt database and never deletes one.
+ *
+ * It works around a LevelDB bug that can bring back an old version of a key. A write that may make LevelDB switch to a
+ * new memtable first waits for readers with older snapshots (reader-barrier.ts). A database that was written without
+ * this precaution may hold "misordered" versions, which open() fixes (misordered-versions.ts).
+ *
+ * "WAL file" means one of LevelDB's own log files. LevelDB starts a new one with each new memtable.
+ */
 import type { Done } from '@kvd/replica';
 import { setTimeout } from 'node:timers/promises';
 import {
@@ -24,6 +33,7 @@ import { isInOrder, markInOrder, misorderedVersions } from './misordered-version
 
 export type { LevelStoreOptions } from './level-database.js';
 
+/** The longest pause between two checks for a new WAL file. */
 const POLL_MS_MAX = 16;
 
 export class LevelStore implements CompactableStore {
@@ -51,13 +61,15 @@ export class LevelStore implements CompactableStore {
   static async open(location: string, options: LevelStoreOptions): Promise<LevelStore> {
     let store: LevelStore | null = null;
     try {
+      // True if the database is known to have no misordered versions.
       const inOrder = isInOrder(location);
-      // Read before the database object is created, because that opens the database automatically. With
-      // `skipsCorruptData` the database is corrupt, and is opened only to salvage what is left.
+      // Scan the tables before the database object is created, because creating it opens the database. The scan returns
+      // null if a table is corrupt. With `skipsCorruptData` there is no scan: the database is known to be corrupt, and
+      // is opened only to salvage what is left.
       const misordered =
         inOrder || options.skipsCorruptData === true ? [] : await misorderedVersions(location);
       store = new LevelStore(location, options);
-      // A process that was killed may have left a batch that is readable, but was never flushed.
+      // Flush the drive after opening: a killed process may have left a batch that is readable but not yet durable.
       await store.driveFlusher.after(store.db.open());
       removeCopies(location);
       if (misordered !== null) await store.repairVersionOrder(misordered);
@@ -119,6 +131,7 @@ export class LevelStore implements CompactableStore {
   }
 
   batchFromPages(pages: Iterable<readonly StoreOp[]>, done: Done<void>): void {
+    // true: yield to the event loop between pages.
     writePages(this, pages, true, done);
   }
 
@@ -133,7 +146,10 @@ export class LevelStore implements CompactableStore {
     );
   }
 
-  /** Replaces the memtable, as a write may do. No write starts until it has been replaced (reader-barrier.ts). */
+  /**
+   * A manual compaction switches to a new memtable, so it first waits for older readers, as a write may have to. Later
+   * writes wait only for that switch, not for the whole compaction.
+   */
   compact({ gte, lt }: KeyRange, done: Done<void>): void {
     this.writes.run((release) => {
       const { failure } = this;
@@ -150,7 +166,7 @@ export class LevelStore implements CompactableStore {
     });
   }
 
-  /** Waits for a new WAL file, which signals a new memtable. */
+  /** Polls until the newest WAL file is no longer `before`, which signals a new memtable, or the compaction ends. */
   private async waitForMemtableSwitch(before: string | null, compacted: Promise<void>): Promise<void> {
     let hasEnded = false;
     const end = (): void => {
@@ -183,6 +199,7 @@ export class LevelStore implements CompactableStore {
     const inOrder = isInOrder(this.location);
     await this.driveFlusher.after(this.db.open({ createIfMissing: false }));
     this.readerBarrier.onMemtableReplaced();
+    // Opening starts a new MANIFEST, which invalidates the mark that the database is in order. Renew the mark.
     if (inOrder) markInOrder(this.location);
   }
 
@@ -209,6 +226,9 @@ export class LevelStore implements CompactableStore {
    * Why: the write may leave a torn record in the WAL, and LevelDB keeps appending after it. The next startup treats
    *   that record as the end of the file and drops what follows, although it was synced. Writes are serialized, so that
    *   a failure is known before the next write starts.
+   *
+   * S1 and S9 are safety rules in PROTOCOL.md: persist before sending, and truncate the log only behind the durable
+   * state. `bytes` is the space that the batch takes in the memtable.
    */
   private write(batch: ChainedBatch, bytes: number, done: Done<void>): void {
     this.writes.run((release) => {
@@ -236,7 +256,10 @@ export class LevelStore implements CompactableStore {
   }
 }
 
-/** A chained batch, because an array of operations costs ten times as much on this thread. */
+/**
+ * Level's builder-style batch. It is used because passing an array of operations costs ten times as much CPU time on
+ * this thread.
+ */
 type ChainedBatch = ReturnType<Database['batch']>;
 
 /** Adds operations to the batch. Returns the space that they take in LevelDB's memtable. */
@@ -250,6 +273,7 @@ function addToBatch(batch: ChainedBatch, ops: readonly StoreOp[]): number {
   return bytes;
 }
 
+/** Passes the outcome of a promise to a callback. */
 function settle(promise: Promise<void>, done: Done<void>): void {
   promise.then(
     () => done(null, undefined),

@@ -1,14 +1,16 @@
 /**
- * Finds keys for which LevelDB may return a stale version. Release 0.1.0 wrote databases without following the rule in
- * reader-barrier.ts, so the versions of a key may be split across tables of one level, or be in the wrong order of
- * levels.
+ * Finds keys for which LevelDB may return a stale version. Besides the newest version of a key, LevelDB's tables may
+ * hold older ones, and a read returns the first that it finds, searching from level 0 down. A LevelDB compaction bug
+ * can put an older version first. kvd now avoids the bug (reader-barrier.ts), but release 0.1.0 did not. A key is
+ * "misordered" if an older version comes first, or if its versions are split across tables of one level above 0. A
+ * database without such keys is "in order".
  *
- * It reads the tables directly, because LevelDB might compact the database on open and drop the newer version. The
- * caller then rewrites the newest versions, which puts them above all others.
+ * The scan reads the table files directly, because LevelDB might compact the database on open and drop the newer
+ * version. The caller (level-store.ts) then writes the newest versions again, so that LevelDB finds them first.
  *
- * A database is scanned only once. Afterwards a marker file in it records the name of its MANIFEST. Every program that
- * opens the database starts a new MANIFEST. So if a release without the rule was used in between, the marker file is
- * outdated, and the tables are scanned again.
+ * A database is scanned only once. Afterwards the marker file `IN-ORDER` records the name of its MANIFEST (LevelDB's
+ * list of tables). Every program that opens the database starts a new MANIFEST. So if a release without the workaround
+ * was used in between, the marker file is outdated, and the tables are scanned again.
  */
 import { closeSync, existsSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -31,9 +33,10 @@ const DELETION = 0n;
 const KEYS_PER_YIELD = 10_000;
 
 /**
- * True if the state must be checked record by record. A newer version may already be lost, which only the records
- * themselves can show. The log is read in full at every startup anyway. Stays true until `markStateChecked` is called,
- * even across a crash.
+ * True if the database of the replica's state machine must be verified record by record, because it was not in order.
+ * The bug may already have dropped a newer version, and a scan of the tables cannot show that. (The Paxos log needs no
+ * such check: it is read in full at every startup.) Creates the file `UNCHECKED`, so that the answer stays true until
+ * `markStateChecked` is called, even across a crash.
  */
 export function mustCheckState(directory: string): boolean {
   const unchecked = join(directory, UNCHECKED);
@@ -45,7 +48,7 @@ export function markStateChecked(directory: string): void {
   rmSync(join(directory, UNCHECKED), { force: true });
 }
 
-/** True if only programs that follow the rule have used the database since it was created or scanned. */
+/** True if only releases with the workaround have used the database since it was created or scanned. */
 export function isInOrder(directory: string): boolean {
   if (!existsSync(join(directory, 'CURRENT'))) return true;
   const markerPath = join(directory, IN_ORDER_FILE);
@@ -62,7 +65,7 @@ function readInOrderFile(path: string): string {
   }
 }
 
-/** The database must be open. */
+/** Writes the marker file. The database must be open, so that its new MANIFEST exists. */
 export function markInOrder(directory: string): void {
   try {
     writeFileSync(join(directory, IN_ORDER_FILE), manifestNameOf(directory));
@@ -76,14 +79,15 @@ const manifestNameOf = (directory: string): string =>
 
 interface Version {
   readonly key: Buffer;
-  /** A higher one is newer. */
+  /** The sequence number and operation type (see TRAILER_BYTES). The version with the higher trailer is newer. */
   readonly trailer: bigint;
   readonly value: Buffer;
   readonly table: LiveTable;
 }
 
 /**
- * Returns the newest version of each affected key. Null if a table is corrupt, which verification reports.
+ * Returns operations that rewrite the newest version of each misordered key. Returns null if a table is corrupt;
+ * reporting that is left to the verification of the database.
  * @throws StoreError, or a file system error
  */
 export async function misorderedVersions(directory: string): Promise<readonly StoreOp[] | null> {
@@ -111,7 +115,8 @@ async function readMisordered(directory: string): Promise<readonly StoreOp[]> {
       value: isDeleted ? null : Buffer.from(value),
     });
   }
-  // Versions in a WAL file are newer, and become the topmost table.
+  // A key that is in one of LevelDB's log files must not be rewritten. Its version there is newer than any in a table,
+  // and goes into the first table that LevelDB searches.
   if (found.size > 0)
     for (const name of levelLogFiles(directory, firstLogNumber))
       for (const batch of batchesIn(readFileSync(join(directory, name))))
@@ -119,7 +124,7 @@ async function readMisordered(directory: string): Promise<readonly StoreOp[]> {
   return [...found.values()];
 }
 
-/** `versions` are in the order in which LevelDB searches. */
+/** `versions` are the versions of one key, in the order in which LevelDB searches. */
 function areMisordered(versions: readonly Version[]): boolean {
   return versions.some((version, i) => {
     const before = versions[i - 1];
@@ -130,7 +135,7 @@ function areMisordered(versions: readonly Version[]): boolean {
   });
 }
 
-/** All versions of each key, key by key. */
+/** Merges all tables, and yields the versions of one key at a time, in the order in which LevelDB searches. */
 function* versionsByKey(directory: string, tables: readonly LiveTable[]): Generator<readonly Version[]> {
   const sources = sourcesOf(tables).map((source) => versionsIn(directory, source));
   const heads = sources.map((source) => nextOf(source));
@@ -156,8 +161,8 @@ function nextOf(versions: Generator<Version>): Version | null {
 }
 
 /**
- * Tables in the order in which LevelDB searches: those of level 0 one by one, the latest first; then each
- * level as a whole.
+ * Groups the tables into sorted runs, in the order in which LevelDB searches. Each table of level 0 is a run of its
+ * own, the latest first. Each further level is one run.
  */
 function sourcesOf(tables: readonly LiveTable[]): readonly (readonly LiveTable[])[] {
   const inLevel = (wanted: number): LiveTable[] => tables.filter(({ level }) => level === wanted);

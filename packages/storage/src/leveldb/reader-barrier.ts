@@ -1,5 +1,8 @@
 /**
- * Works around a LevelDB compaction bug by delaying certain writes while older readers (snapshots) are open.
+ * Works around a LevelDB compaction bug by delaying certain writes while older readers (snapshots) are open. LevelStore
+ * reports every reader and every write to its ReaderBarrier. A reader is "stale" if a write has completed since the
+ * reader was created. The memtable is LevelDB's in-memory write buffer, and "WAL file" means one of LevelDB's own log
+ * files. DoCompactionWork and MakeRoomForWrite are functions in LevelDB's source.
  *
  * The bug: LevelDB 1.20, which classic-level bundles, can resurrect deleted or overwritten values (google/leveldb#320).
  * While a reader is open, a compaction keeps two versions of a key. It may end one table after the newer version and
@@ -33,9 +36,12 @@ import { type LevelRangeReader, readInterruptedError } from './level-range-reade
 import { MemtableEstimate } from './memtable-estimate.js';
 import { batchFromEnd, operationsOf, levelLogFiles } from './level-log-file.js';
 
-/** A page of a scan takes a few milliseconds. */
+/**
+ * How long a write waits for stale readers to close before they are moved to a copy. A page of a scan takes a few
+ * milliseconds.
+ */
 const READER_WAIT_MS = 200;
-/** Used if no copy can be made, for instance on a full disk. */
+/** The further wait if no copy can be made, for instance on a full disk. Readers still open after it fail. */
 const READER_WAIT_WITHOUT_COPY_MS = 5_000;
 
 /** The position of a reader's snapshot in the sequence of writes. */
@@ -49,6 +55,7 @@ interface ReaderPosition {
 export class ReaderBarrier {
   private readonly positions = new Map<LevelRangeReader, ReaderPosition>();
   private readonly copies = new Set<LevelCopy>();
+  /** Number of writes that have completed. */
   private writes = 0;
   private isWriting = false;
   private readonly memtable: MemtableEstimate;
@@ -93,8 +100,8 @@ export class ReaderBarrier {
   }
 
   /**
-   * Called after each write, including a failed one, which may be partly on disk. `bytes` is the sum of
-   * `memtableBytesOf()`.
+   * Called after each write, including a failed one, which may be partly on disk. `bytes` is the space that the write
+   * takes in the memtable (`memtableBytesOf()`).
    */
   onWriteEnd(bytes: number): void {
     this.isWriting = false;
@@ -124,6 +131,7 @@ export class ReaderBarrier {
     return [...this.positions].filter(([, { writes }]) => writes < this.writes).map(([reader]) => reader);
   }
 
+  /** Resolves once no stale reader holds a snapshot: each has closed, moved to a copy, or been made to fail. */
   private async drainStaleReaders(): Promise<void> {
     await this.waitForStaleReaders(READER_WAIT_MS);
     const stale = this.staleReaders();
@@ -152,6 +160,7 @@ export class ReaderBarrier {
     });
   }
 
+  /** Groups the readers by how many writes they see, and moves each group to a copy with exactly those writes. */
   private async moveToCopies(stale: readonly LevelRangeReader[]): Promise<void> {
     const name = lastLevelLogFile(this.location);
     const written = name === null ? Buffer.alloc(0) : await readFile(join(this.location, name));
@@ -159,6 +168,8 @@ export class ReaderBarrier {
     for (const reader of stale) {
       const position = this.positions.get(reader);
       if (position === undefined) continue;
+      // `next` is the first write that completed after the reader's creation. If it was in flight at that time, the
+      // snapshot may include it. Reading its keys through the reader tells.
       const next = batchFromEnd(written, this.writes - position.writes);
       const writes =
         position.writes +
@@ -200,7 +211,7 @@ async function seesWrite(reader: LevelRangeReader, written: readonly StoreOp[]):
   return ops.every(({ value }, i) => (value === null ? found[i] === undefined : found[i]?.equals(value)));
 }
 
-/** Null if the directory cannot be read, or the database is closed. */
+/** The name of the newest WAL file. Null if there is none, or if the directory cannot be read. */
 export function lastLevelLogFile(location: string): string | null {
   try {
     return levelLogFiles(location).at(-1) ?? null;

@@ -41,12 +41,14 @@ export async function checkTables(
 
 /** @throws StoreError damaged, or a file system error */
 export function checkTable(path: string): void {
+  // 'it' is the subject of the error message ("it cannot be read"). `withTableName()` prepends the table's name.
   const file = withReadRetries('it', () => openSync(path, 'r'));
   try {
     const table = new TableFile(file);
     const { metaIndex, index } = table.footer();
+    // Reading a block verifies its checksum. The index block lists the data blocks.
     for (const handle of blockHandlesIn(table.block(index))) table.block(handle);
-    // The only other block in our tables is the filter.
+    // The metaindex block lists all other blocks. In kvd's tables, that is only the Bloom filter.
     for (const handle of blockHandlesIn(table.block(metaIndex))) table.block(handle);
   } finally {
     closeSync(file);

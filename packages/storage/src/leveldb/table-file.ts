@@ -1,6 +1,9 @@
 /**
- * Reads the blocks and entries of a LevelDB table (SSTable; LevelDB's doc/table_format.md), verifying the checksum of
- * each block.
+ * Reads the blocks and entries of a LevelDB table file (SSTable; LevelDB's doc/table_format.md), verifying the checksum
+ * of each block. kvd uses it to inspect tables without opening the database.
+ *
+ * A table ends with a footer that locates two blocks: the index, which lists the data blocks, and the metaindex, which
+ * lists the other blocks. Error messages call the table "it", because this file does not know its name.
  */
 import { fstatSync } from 'node:fs';
 import { uncompress } from 'snappyjs';
@@ -13,6 +16,7 @@ const FOOTER_BYTES = 48;
 const MAGIC = Buffer.from('57fb808b247547db', 'hex');
 /** Follows each block: its compression type, and the checksum of both. */
 const TRAILER_BYTES = 5;
+/** The compression type of a block that is compressed with Snappy. */
 const SNAPPY = 1;
 /** Bytes read at a time. Blocks are small, usually 4 KiB, so one read covers many. */
 const READ_AHEAD_BYTES = 1024 * 1024;
@@ -82,6 +86,7 @@ export interface TableEntry {
 
 export function* entriesIn({ content, compression }: TableBlock): Generator<TableEntry> {
   const block = compression === SNAPPY ? uncompress(content) : content;
+  // A block ends with the offsets of its restart points and their count, 4 bytes each. A full scan skips them.
   const restarts = block.readUInt32LE(block.length - 4);
   const entries = new LevelByteReader(block.subarray(0, block.length - 4 * (restarts + 1)));
   let key = Buffer.alloc(0);

@@ -1,10 +1,11 @@
 /**
- * The ack file (`acknowledged`) holds a high-water mark: the number of the last log write that was acknowledged (its
- * marker; see marker-series.ts). If the log later loses its tail, this number reveals the loss (ARCHITECTURE, "The
- * log").
+ * The ack file (`acknowledged`) detects a disk that has lost synced writes of the Paxos log. The log numbers its writes
+ * 1, 2, 3, … (`marker`; see marker-series.ts), and this file holds the number of the last write that was acknowledged
+ * as durable. If the log later ends before that number, it has lost its tail (ARCHITECTURE, "The log").
  *
- * The file has two sectors, each with a CRC. They are written alternately, after the log's sync and before the
- * acknowledgment. The file is synced only when it is created: it may lag behind the log, but is never ahead of it.
+ * The file has two sectors, each with: magic | version | number | CRC. They are written alternately, after the log's
+ * sync and before the acknowledgment. The file is synced only when it is created, so it may lag behind the log, but is
+ * never ahead of it.
  */
 import { closeSync, openSync, writeSync } from 'node:fs';
 import { crc32 } from 'node:zlib';

@@ -1,7 +1,15 @@
 /**
- * Loads a log from disk: at startup, on a reload and for verification. Any inconsistency is treated as corruption. It
- * never repairs. Each write left a numbered marker, a commit record that lists what it wrote (marker-series.ts).
- * Loading checks that no marker is missing, and that the records it reads are the ones that the markers list.
+ * Loads a replica's Paxos log from its database: at startup, on a reload and for verification. Any inconsistency is
+ * reported as corruption, and nothing is repaired.
+ *
+ * Besides one entry per slot, the database holds (log-records.ts):
+ * - the head: one record with the promised ballot and how far the log is chosen and truncated;
+ * - the replica's identity, and the cluster's configurations (sets of members);
+ * - markers: each write stores a numbered commit record that lists the records it wrote.
+ *
+ * Every record carries the number of the marker that it was written with. The MarkerSeries is an index of the markers,
+ * which tells each record's "owner": the last marker that lists it. Loading checks that no marker is missing, and that
+ * each record it reads carries the number of its owner.
  */
 import {
   type Identity,
@@ -36,6 +44,7 @@ import {
 import { MarkerSeries } from './marker-series.js';
 
 export interface LoadedLog {
+  /** What the Paxos core needs to resume. Its `cutThrough` is the head's `truncatedThrough`. */
   readonly recovered: RecoveredLog;
   readonly head: StoredLogHead;
   readonly series: MarkerSeries;
@@ -43,7 +52,7 @@ export interface LoadedLog {
 
 const FIRST_MARKER = 1;
 
-/** The first batch of a new log. */
+/** The database operations that initialize ("format") a new, empty log. */
 export function formatLogOps(identity: Identity): StoreOp[] {
   const marker: LogMarker = {
     promised: ZERO_BALLOT,
@@ -123,7 +132,10 @@ export function readHead(store: OrderedStore): ReturnType<typeof unsealHead> {
   return unsealHead(requireRecord(store, HEAD_KEY, 'head'));
 }
 
-/** Returns a `damaged` error if the log ends before `acknowledged`, the number in the ack file; otherwise null. */
+/**
+ * Returns a `damaged` error if the disk has lost the end of the log; otherwise null. `acknowledged` is the number of
+ * the last acknowledged write, which is kept in a separate file (ack-file.ts).
+ */
 export function lostTailError(
   { recovered: { marker } }: LoadedLog,
   acknowledged: MarkerNumber,
@@ -133,7 +145,7 @@ export function lostTailError(
     : null;
 }
 
-/** Decodes the entry in `pair`. @throws StoreError damaged: the entry's marker did not write it */
+/** Decodes a stored log entry. @throws StoreError damaged: it is not the version that the markers say is the latest */
 export function checkedEntry(series: MarkerSeries, [key, record]: Pair): LogEntry {
   const { marker, entry } = unsealEntry(key, record);
   const owner = series.ownerOf(entry.slot);
@@ -154,6 +166,7 @@ function emptyHead(): StoredLogHead {
   };
 }
 
+/** Reads all markers, and checks that their numbers have no gap and that the last marker agrees with the head. */
 function readSeries(
   store: OrderedStore,
   head: StoredLogHead,
@@ -171,8 +184,8 @@ function readSeries(
     series.add({ slots, identity: last.identity, configurations: last.configurations });
     onMarker(number, last);
   };
-  // Older markers were deleted, but under an earlier release LevelDB may have resurrected some
-  // (misordered-versions.ts).
+  // Markers below `oldestMarker` were deleted. Skip them, because a LevelDB bug may have brought some back under an
+  // earlier release (misordered-versions.ts).
   const range = { gte: markerKey(head.oldestMarker), lt: MARKERS_END };
   forEachPair(store.range(range), visit, (error) => {
     if (error !== null) return done(error, null);
@@ -200,6 +213,7 @@ function readMeta(
   const identity = unsealIdentity(requireRecord(store, IDENTITY_KEY, 'identity'));
   if (identity.marker !== series.identityOwner)
     throw damaged('the identity is not the one that was written last');
+  // 0 means that no write has stored configurations yet.
   if (series.configurationsOwner === 0) return { identity: identity.identity, configurations: [] };
   const configurations = unsealConfigurations(requireRecord(store, CONFIGURATIONS_KEY, 'configurations'));
   if (configurations.marker !== series.configurationsOwner) {
@@ -208,6 +222,7 @@ function readMeta(
   return { identity: identity.identity, configurations: configurations.configurations };
 }
 
+/** Reads the entries above `chosenThrough`: accepted, but not known to be chosen. */
 function readAccepted(
   store: OrderedStore,
   head: StoredLogHead,

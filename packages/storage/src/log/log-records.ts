@@ -1,14 +1,15 @@
 /**
- * Keys and records of the log's database:
+ * The keys and record formats of the database that holds a replica's Paxos log:
  *
- *     a          exists once there is a WAL file (wal-file.ts)
- *     c          configurations
+ *     a          exists once the write-ahead log file has been created (wal-file.ts)
+ *     c          configurations: the cluster's sets of members
  *     e + slot   what was accepted in the slot
  *     h          the head: promised ballot, chosenThrough, truncatedThrough; written with every batch
- *     i          identity
+ *     i          identity: the replica's id and its incarnation (the id of its data directory)
  *     m + number marker of the write with this number: a commit record that lists what it wrote
  *
- * Each record is sealed (record-envelope.ts) with the number of the marker that lists it. Nothing here does I/O.
+ * Each `seal…` function encodes a record and wraps it in an envelope with a checksum and the number of the write
+ * (`marker`) that stores it (record-envelope.ts). Each `unseal…` function verifies and decodes one. No I/O.
  */
 import type { Ballot, ConfigurationAt, Identity, LogEntry, MarkerNumber, Slot } from '@kvd/paxos';
 import { bool, encodeAs, list, record, str, uint } from '@kvd/protocol';
@@ -44,22 +45,28 @@ const INCARNATION_BYTES = 32;
 
 export interface StoredLogHead {
   readonly promised: Ballot;
+  /** All slots up to and including this one are known to be chosen. */
   readonly chosenThrough: Slot;
+  /** The entries up to and including this slot have been deleted. */
   readonly truncatedThrough: Slot;
   /** Slots up to here were replaced by the most recently installed snapshot; 0 if none was installed. */
   readonly installedThrough: Slot;
   /** No entry has a higher slot. */
   readonly lastSlot: Slot;
-  /** The first marker of the series. */
+  /** The number of the oldest marker that is still stored. */
   readonly oldestMarker: MarkerNumber;
 }
 
 /** The commit record of one write: lists what it wrote, apart from the head and the marker itself. */
 export interface LogMarker {
+  /** This field and the next repeat the head as of this write, so that loading can cross-check the two records. */
   readonly promised: Ballot;
   readonly oldestMarker: MarkerNumber;
+  /** The slots whose entries were written. */
   readonly slots: readonly Slot[];
+  /** True if the identity record was written. */
   readonly identity: boolean;
+  /** True if the configurations record was written. */
   readonly configurations: boolean;
   /** Sum of the CRCs of the listed entries, modulo 2^32. */
   readonly checksum: number;
@@ -74,7 +81,7 @@ const HEAD = extendedRecord(
     lastSlot: uint('last slot'),
     oldestMarker: uint('oldest marker'),
   },
-  // Older directories lack this field (identity-file.ts).
+  // A field that was added later. In older data directories (identity-file.ts), it defaults to `truncatedThrough`.
   { installedThrough: uint('installed through') },
   ({ truncatedThrough }) => ({ installedThrough: truncatedThrough }),
 );

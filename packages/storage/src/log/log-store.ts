@@ -1,10 +1,19 @@
 /**
- * The acceptor's durable log: every promise and vote is written here before it is sent (ARCHITECTURE, "The log"). Each
- * write is atomic and synced (write-ahead-log.ts) and has a marker, a numbered commit record (marker-series.ts). Only
- * one write is in flight at a time. kvd runs it on LevelDB, the simulator in memory.
+ * The acceptor's durable log: every promise and vote is written here before it is sent (safety rule S1 in PROTOCOL.md;
+ * ARCHITECTURE, "The log"). kvd runs it on LevelDB, the simulator in memory. Each write is atomic and synced, and only
+ * one is in flight at a time. A small write goes to a write-ahead log (WAL) file first, and reaches the database later
+ * (write-ahead-log.ts).
  *
- * It must never acknowledge a write before the sync, never write after an error until it has been reloaded, and never
- * repair what it reads.
+ * Besides one entry per slot, the log stores (log-records.ts):
+ * - the head: one record with the promised ballot and how far the log is chosen and truncated;
+ * - the replica's identity, and the cluster's configurations (sets of members);
+ * - markers: each write stores a numbered commit record that lists what it wrote, so that lost records are detected.
+ *
+ * A record's "owner" is the marker of the write that last stored it. `series` indexes the markers. Only the oldest
+ * marker can be deleted, and only when it owns nothing, so old records are sometimes rewritten just to free it.
+ *
+ * The log must never acknowledge a write before the sync, never write after an error until it has been reloaded from
+ * disk, and never repair what it reads.
  */
 import {
   type ConfigurationAt,
@@ -45,14 +54,16 @@ import { WriteAheadLog } from './write-ahead-log.js';
 
 export interface LogStoreDependencies {
   readonly store: CompactableStore;
+  /** Holds the number of the last acknowledged write, outside the database. */
   readonly ackFile: AckFile;
   /** The write-ahead log (WAL) file. Without it, every write goes to the database. */
   readonly walFile?: WalFile;
   /** Verifies the closed database as at startup. Called by a reload after a failed write. */
   readonly verify: (done: Done<void>) => void;
   /**
-   * Called before each write, with the cluster version of its configurations. Records that version in the identity
-   * file, which an older release checks before it opens the log. Returns the cluster version in the file.
+   * Called before each write, with the highest cluster version among the write's configurations (0 if it has none).
+   * Records that version in the data directory's identity file, which an older release checks before it opens the log.
+   * Returns the cluster version that is in the file afterwards.
    */
   readonly recordClusterVersion?: (clusterVersion: number) => number;
   /**
@@ -65,7 +76,7 @@ export interface LogStoreDependencies {
 /** The chosen slots and configurations that are durably recorded. */
 export type DurableProgress = Pick<RecoveredLog, 'chosenThrough' | 'configurations'>;
 
-/** Identity and configurations are rewritten at this age, so that old markers can be deleted. */
+/** The identity and configurations are rewritten if they keep the oldest marker alive for more writes than this. */
 const META_AGE_MAX = 64;
 /** Number of markers allowed beyond two per entry. Above that, old entries are rewritten to free their markers. */
 const MARKERS_SLACK = 4096;
@@ -74,6 +85,7 @@ const DEAD_BYTES_MAX = 64 * 1024 * 1024;
 const GROWTH_FACTOR = 1.5;
 
 export class OrderedLogStore implements LogStore {
+  /** What was loaded from disk at startup or by the last reload. Writes do not update it. */
   recovered: RecoveredLog;
   /** State after the last successful write. */
   durable: DurableProgress;
@@ -86,11 +98,14 @@ export class OrderedLogStore implements LogStore {
   private writing = false;
   /** Slots up to here may be gone, because a write in flight may truncate them. */
   private truncationFloor: Slot;
+  /** Tasks (reload, close) that wait for the write in flight. */
   private afterWrite: (() => void)[] = [];
-  /** Number of reads in flight, the callback for when they finish, and the reads that wait for a reload to finish. */
+  /** Number of reads in flight. */
   private reads = 0;
+  /** The reload that waits for those reads to finish. */
   private afterReads: (() => void) | null = null;
   private reloading = false;
+  /** Reads that wait for the reload to finish. */
   private afterReload: (() => void)[] = [];
   private readonly reclaimer: Reclaimer;
   /** Size of the log after its last compaction; 0 before the first one of this process. */
@@ -109,7 +124,7 @@ export class OrderedLogStore implements LogStore {
   }
 
   /**
-   * Writes a batch and then calls `done`.
+   * Writes a batch and then calls `done` with the number of its marker, or with an error and 0.
    *
    * Rule: `done` is called only after the sync. (S1)
    * Why safe: the ack file is written between the sync and `done`. So if the log later loses its tail, that is
@@ -158,7 +173,10 @@ export class OrderedLogStore implements LogStore {
     }
   }
 
-  /** Reads entries. A read that arrives during a reload waits for the reload to finish. */
+  /**
+   * Reads consecutive entries from `fromSlot` on: at most `bytesMax` bytes, unless the first entry alone is larger.
+   * Returns none if `fromSlot` is truncated. A read that arrives during a reload waits for the reload to finish.
+   */
   read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void {
     if (this.reloading) {
       this.afterReload.push(() => this.read(fromSlot, throughSlot, bytesMax, done));
@@ -184,7 +202,9 @@ export class OrderedLogStore implements LogStore {
     const entries: LogEntry[] = [];
     let bytes = 0;
     let full = false;
-    /** Returns false when the page is complete. */
+    /**
+     * Appends the entry to the result. Returns false instead if the result is full or the entry is not the next slot.
+     */
     const take = ([key, record]: Pair): boolean => {
       full = entries.length > 0 && bytes + record.length > bytesMax;
       const { entry } = unsealEntry(key, record);
@@ -193,7 +213,10 @@ export class OrderedLogStore implements LogStore {
       bytes += record.length;
       return true;
     };
-    /** Takes the next entries for as long as the WAL has them. They are newer than those in the database. */
+    /**
+     * Takes the next entries for as long as the WAL has them. They are newer than those in the database. Returns false
+     * if `take` refused one.
+     */
     const takeFromWal = (): boolean => {
       for (let slot = fromSlot + entries.length; slot <= throughSlot; slot += 1) {
         const op = walOps.get(keyText(entryKey(slot)));
@@ -202,6 +225,7 @@ export class OrderedLogStore implements LogStore {
       }
       return true;
     };
+    /** Takes an entry from the database, unless its slot was already taken from the WAL. Returns false to stop. */
     const takeStored = (pair: Pair): boolean =>
       keyNumber(pair[0]) < fromSlot + entries.length || (take(pair) && takeFromWal());
     const end = (error: Error | null): void => {
@@ -226,8 +250,10 @@ export class OrderedLogStore implements LogStore {
     step();
   }
 
+  /** Reads the log from disk again, as a new process would. This is the only way to resume after a failed write. */
   reload(done: Done<RecoveredLog>): void {
     this.whenNotWriting(() => {
+      // Counts as a write, so that close() or another reload waits for it.
       this.writing = true;
       this.reloading = true;
       this.whenNotReading(() => {
@@ -270,7 +296,7 @@ export class OrderedLogStore implements LogStore {
     this.failure = null;
   }
 
-  /** Closes the database, verifies it if a write had failed, opens it again and loads it. */
+  /** Closes the database, verifies it if a write had failed, opens it again, replays the WAL and loads the log. */
   private reopen(done: Done<LoadedLog | null>): void {
     this.reclaimer.stop();
     const { store, ackFile, walFile, verify } = this.dependencies;
@@ -295,7 +321,7 @@ export class OrderedLogStore implements LogStore {
     store.close(unlessFailed(() => (needsVerification ? verify(unlessFailed(open)) : open())));
   }
 
-  /** The operations of a batch. Also adds its marker to the series. */
+  /** Builds the database operations and the new head for a batch. Also adds the batch's marker to `series`. */
   private planWrite(batch: Persist): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead } {
     const number = this.series.last + 1;
     const truncatedThrough = Math.max(batch.cutThrough ?? 0, this.head.truncatedThrough);
@@ -358,6 +384,7 @@ export class OrderedLogStore implements LogStore {
     };
     for (const entry of batch.entries) add(entry);
     const { oldest, slotCount } = this.series;
+    // If there are too many markers, rewrite the entries that the oldest marker owns, so that it can be deleted.
     if (number - oldest <= MARKERS_SLACK + 2 * slotCount) return records;
     const record = this.wal.get(markerKey(oldest));
     if (record === undefined) throw damaged(`marker ${oldest} is missing`);
@@ -392,7 +419,10 @@ export class OrderedLogStore implements LogStore {
     this.truncationFloor = truncatedThrough;
   }
 
-  /** True if the record prevents the oldest markers from being deleted. */
+  /**
+   * True if write `number` should rewrite the identity or configurations record, because the record's `owner` is the
+   * oldest marker and cannot be deleted otherwise. An `owner` of 0 means that the record does not exist.
+   */
   private isStale(owner: MarkerNumber, number: MarkerNumber): boolean {
     return owner !== 0 && owner === this.series.oldest && number - owner > META_AGE_MAX;
   }

@@ -1,6 +1,8 @@
 /**
- * The in-memory index of a log's markers. Each write of the log has a numbered marker, a commit record that lists the
- * records written. A marker owns a record until a later write replaces or deletes that record.
+ * The in-memory index of the markers of a replica's Paxos log. Each write of the log stores a numbered marker, a commit
+ * record that lists the records written: slot entries, the replica's identity, the cluster's configurations. A marker
+ * "owns" a record until a later write replaces or deletes that record. The index tells which version of a record must
+ * be on disk, and which markers can be deleted.
  *
  * The series has no gaps from `oldest` to `last`. A marker is removed only if it is the oldest and owns nothing.
  */
@@ -11,6 +13,7 @@ export class MarkerSeries {
   oldest: MarkerNumber;
   /** Number of the latest marker. */
   last: MarkerNumber;
+  /** The markers that own the identity record and the configurations record; 0 if the record was never written. */
   identityOwner: MarkerNumber = 0;
   configurationsOwner: MarkerNumber = 0;
   private readonly ownerOfSlot = new Map<Slot, MarkerNumber>();
@@ -68,7 +71,7 @@ export class MarkerSeries {
     return this.ownerOfSlot.entries();
   }
 
-  /** Removes the oldest markers as long as they own nothing, up to `before`, and returns their numbers. */
+  /** Removes the oldest markers as long as they own nothing and are below `before`. Returns their numbers. */
   dropUnusedOldest(before: MarkerNumber): MarkerNumber[] {
     const dropped: MarkerNumber[] = [];
     while (this.oldest < before && this.ownedCount(this.oldest) === 0) {
@@ -78,6 +81,7 @@ export class MarkerSeries {
     return dropped;
   }
 
+  /** Counts one more record as owned by the latest marker. */
   private acquire(): void {
     this.ownedCounts.set(this.last, this.ownedCount(this.last) + 1);
   }

@@ -1,12 +1,14 @@
 /**
- * The write-ahead log (WAL) file `log/AHEAD` and its format (write-ahead-log.ts describes its use). The file is
- * preallocated by writing it in full when it is created. So a sync has no size change to record, which is most of its
- * cost on a journaling file system.
+ * The write-ahead log (WAL) file `log/AHEAD` and its format. A small write of the Paxos log is made durable here, and
+ * reaches the log's database later, in a "checkpoint" (write-ahead-log.ts). The file is preallocated by writing it in
+ * full when it is created. So a sync has no size change to record, which is most of its cost on a journaling file
+ * system.
  *
- * Each write of the log takes whole sectors. Each sector is sealed (record-envelope.ts) with the number of the write
- * and the length of its operations. The file is overwritten from its start after each checkpoint. A sector left from
- * before that is never mistaken for part of a later write, and neither are the bytes of a value, which never start a
- * sector.
+ * Writes are numbered, and each takes whole sectors. Each sector is "sealed": wrapped in a checksummed envelope
+ * (record-envelope.ts) with the number of its write (`marker`) and the total length of the write's operations.
+ *
+ * The file is overwritten from its start after each checkpoint. A leftover sector has an older number, so it is never
+ * mistaken for part of a later write. A user's value cannot imitate a sector, because it never starts one.
  */
 import { bin, type Codec, encodeAs, list, optional, record } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
@@ -21,9 +23,9 @@ import { readBytes } from '../read-retry.js';
 import { syncDirectory, writeSynced } from '../synced-files.js';
 
 export const SECTOR_BYTES = 512;
-/** The payload of a sector: what remains after its envelope and the length. */
+/** The payload of a sector: 512 bytes less its envelope (13) and the length (8). */
 const SECTOR_PAYLOAD_BYTES = 491;
-/** The database is written once per 512 small writes. A much smaller file would show in the p99 latency of puts. */
+/** Room for 512 small writes between checkpoints. With a much smaller file, checkpoints would show in p99 latency. */
 const FILE_BYTES = 512 * SECTOR_BYTES;
 /** The key of the database record which marks the WAL file as in use. Sectors are also sealed with this key. */
 export const WAL_KEY = Buffer.from('a');
@@ -107,7 +109,8 @@ export function encodeWalWrite(number: number, ops: readonly StoreOp[]): Buffer 
 }
 
 /**
- * The writes in the file whose numbers are above `after`, in order. A write that lacks a sector has null operations.
+ * The writes in the file whose numbers are above `after`, in order, as [number, operations]. The operations are null if
+ * a sector of the write is missing.
  */
 export function decodeWalWrites(
   file: Buffer,

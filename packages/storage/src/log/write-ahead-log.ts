@@ -1,8 +1,10 @@
 /**
- * The write-ahead log (WAL), which makes the writes of the Paxos log durable (ARCHITECTURE, "The write-ahead log"). A
- * small write goes to the WAL file (wal-file.ts) and is buffered in memory. The next write that does not fit triggers a
- * checkpoint: the database receives it and all buffered writes in one synced batch. That ends a round, and the next one
- * begins at the start of the file.
+ * The write-ahead log (WAL), which makes the writes of the Paxos log durable (ARCHITECTURE, "The write-ahead log").
+ * Writes are numbered consecutively. A small write goes to the WAL file (wal-file.ts) and is buffered in memory. The
+ * next write that does not fit triggers a checkpoint: the log's database (LevelDB) receives that write and all buffered
+ * writes in one synced batch. The file is then reused from its start.
+ *
+ * S1 is the safety rule in PROTOCOL.md that a promise or vote must be on disk before it is sent.
  *
  * Rule: the log is the database, followed by the writes in the WAL file that have the next numbers. (S1)
  * Why safe: a write is synced to one of the two before it counts. Every database batch is synced and includes all
@@ -18,8 +20,8 @@ import { WAL_KEY, type WalFile, encodeWalWrite, decodeWalWrites } from './wal-fi
 import { readHead } from './log-loader.js';
 
 /**
- * Older releases do not read the WAL file. They reject a directory at this cluster version, and below it there is no
- * WAL file.
+ * The cluster version from which the WAL file is used. Older releases do not read the file, but they refuse a data
+ * directory that is at this cluster version, so they cannot miss writes.
  */
 export const WAL_VERSION = 6;
 /**
@@ -29,14 +31,14 @@ const WRITE_FRACTION_MAX = 1 / 8;
 
 export class WriteAheadLog {
   /**
-   * Operations that are only in the WAL file, by key string. Each round has a new map, so that a reader can keep the
-   * one it started with.
+   * Operations that are only in the WAL file, by key. A checkpoint replaces the map instead of clearing it, so that a
+   * reader can keep the map that it started with.
    */
   pendingOps = new Map<string, StoreOp>();
   /**
-   * File offset of the next write; null if it goes to the database, as it does after every startup and every failure.
-   * That way no write number appears in the file twice, and a replica whose disk was full records no vote until the
-   * database has space again.
+   * File offset of the next write; null if the next write must be a checkpoint, as after every startup and every
+   * failure. That way no write number appears in the file twice, and a replica whose disk was full records no vote
+   * until the database has space again.
    */
   position: number | null = null;
 
@@ -45,12 +47,16 @@ export class WriteAheadLog {
     readonly file: WalFile | undefined,
   ) {}
 
+  /** Reads a record, including changes that are only in the WAL file. */
   get(key: Buffer): Buffer | undefined {
     const op = this.pendingOps.get(keyText(key));
     return op === undefined ? this.store.get(key) : (op.value ?? undefined);
   }
 
-  /** Writes to the WAL file if the write fits. Only one write at a time, and none after a failed one. */
+  /**
+   * Writes to the WAL file if the write fits, and otherwise makes a checkpoint. Only one write may be in flight, and
+   * none may follow a failed write.
+   */
   write(number: MarkerNumber, ops: readonly StoreOp[], clusterVersion: number, done: Done<void>): void {
     const { file, position } = this;
     if (file === undefined || position === null || bytesOf(ops) > file.bytes * WRITE_FRACTION_MAX)
@@ -67,9 +73,9 @@ export class WriteAheadLog {
   }
 
   /**
-   * Checkpoint: writes `ops` to the database together with all buffered writes. `clusterVersion` is the one in the
-   * identity file. The database records that there is a WAL file after the file is created, and before anything is
-   * written to it.
+   * Writes `ops` to the database together with all buffered writes. `clusterVersion` is the version recorded in the
+   * data directory. Once it allows a WAL file, the file is created here, and the same batch stores the record WAL_KEY.
+   * So that record exists only if the file does, and before anything is written to the file.
    */
   checkpoint(number: MarkerNumber, ops: readonly StoreOp[], clusterVersion: number, done: Done<void>): void {
     const file = clusterVersion >= WAL_VERSION ? this.file : undefined;
@@ -91,7 +97,8 @@ export class WriteAheadLog {
    * WAL replay: writes to the database whatever is only in the WAL file. Must be called after opening a log and before
    * reading it.
    *
-   * Only the last write may lack a sector. The ack file shows whether that write was acknowledged (verify-log.ts).
+   * Only the last write may be incomplete, and it is then skipped. The ack file (ack-file.ts) shows whether that write
+   * had been acknowledged, which would mean that data was lost (verify-log.ts).
    * Errors: StoreError damaged, in which case nothing was written; or a disk error.
    */
   replay(done: Done<void>): void {
@@ -110,6 +117,7 @@ export class WriteAheadLog {
     if (this.store.get(WAL_KEY) !== undefined && bytes?.length !== this.file?.bytes)
       throw damaged(`the WAL file ${bytes === null ? 'is missing' : `has ${bytes.length} bytes`}`);
     if (bytes === null) return [];
+    // The number of the last write that the database has.
     let last = readHead(this.store).marker;
     return decodeWalWrites(bytes, last).flatMap(([number, ops]) => {
       if (number !== last + 1)
