@@ -1,6 +1,10 @@
 /**
  * The read side of the state machine. Each query is passed to the feature that serves it. KvState (kv-state.ts) extends
  * this class with everything that writes.
+ *
+ * The queries read `model`, the in-memory state, and through it the disk (`store`). Those that scan the disk are
+ * asynchronous and take a `done` callback. Besides etcd's keys, history and leases, the state has job queues and
+ * journals (append-only logs). System keys are the keys below `kvd/`, in which those are stored.
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import {
@@ -77,6 +81,7 @@ export abstract class StateQueries {
     return this.model.compactRevision;
   }
 
+  /** The compact revision for a range. It depends on the range, because system keys are compacted separately. */
   compactRevisionOf(range: Pick<ScanRequest, 'from' | 'to'>): Revision {
     return this.model.compactRevisionOf(keyStringRangeOf(range));
   }
@@ -99,14 +104,17 @@ export abstract class StateQueries {
     return this.model.revision;
   }
 
+  /** Cluster time: a clock in the log that only the leader advances. Leases and sessions expire by it. */
   get clusterMs(): ClusterMs {
     return this.model.clusterMs;
   }
 
+  /** The highest ballot of any applied batch of commands. */
   get leader(): LeaderBallot {
     return this.model.leader;
   }
 
+  /** A running hash that is extended as the log is applied. Replicas compare it to detect divergence. */
   get stateHash(): string {
     return this.model.runningHash.toString();
   }
@@ -143,7 +151,10 @@ export abstract class StateQueries {
     run(this.store, hashKeys(this.model, query), this.failIfReplaced(done, true));
   }
 
-  /** Also works for the compact revision itself, if possible. The result is null if the changes are unavailable. */
+  /**
+   * Returns the key changes that one revision made, or null if they are no longer available. Where possible, this also
+   * works for the compact revision itself.
+   */
   keyChangesAt(query: KeyChangesQuery, done: Done<readonly KeyChange[] | null>): void {
     this.read(keyChangesAt(this.model, query), done);
   }
@@ -156,6 +167,7 @@ export abstract class StateQueries {
     this.read(new BackwardHistoryPage(this.model, query).read(this.options.initialScanEvents), done);
   }
 
+  /** Finds the revision that was current at a given time. */
   revisionAt(request: RevisionAtRequest, now: ClockReading, done: Done<RevisionAt>): void {
     const end = this.failIfReplaced(done, true);
     revisionAt(this.model, request, now).then(
@@ -176,16 +188,24 @@ export abstract class StateQueries {
     return journalsPage(this.model.journals, request, this.revision);
   }
 
+  /** Returns null if the request is a long poll that has nothing to return yet. */
   jobs(request: JobsRequest): JobsPage | null {
     return jobsPage(this.model, request);
   }
 
-  /** Returns and resets the long polls to wake, as keys built by `longPollKeyOf()`. */
+  /**
+   * Returns the long polls for jobs that need waking since the previous call, or null if none were being collected.
+   * `isWanted` says whether to collect them until the next call.
+   */
   takeJobChanges(isWanted: boolean): Iterable<string> | null {
     return this.model.queues.takeWakeups(isWanted);
   }
 
-  /** Whether a queue's worker is registered, and whether its connection is open. */
+  /**
+   * Whether a queue's worker is registered, and whether its connection is open. `absent` is also returned where
+   * connections are not tracked: in clusters older than STRICT_QUEUES_VERSION, and for workers of release 0.3.0, which
+   * register no concurrency.
+   */
   presenceOf(queue: string, worker: string): WorkerPresenceState {
     const { queues } = this.model;
     const found = queues.get(toKeyString(queue))?.workers.get(toKeyString(worker));
@@ -195,6 +215,7 @@ export abstract class StateQueries {
     return found.isOffline ? 'offline' : 'online';
   }
 
+  /** Returns the queues and schedules whose timers are due, for the leader to propose. `isWanted` filters schedules. */
   dueQueueWork(now: ClockReading, isWanted: ScheduleFilter = () => true): DueQueueWork {
     return this.model.queues.timers.nextRound(now, this.model.keySpace, isWanted);
   }
@@ -238,8 +259,9 @@ export abstract class StateQueries {
   }
 
   /**
-   * If the state was replaced during a read, missing records were removed and do not indicate corruption. A read that
-   * opens readers as it goes (`opensReaders`) may have seen part of each state, so it always fails.
+   * Wraps `done` to report KVD_UNAVAILABLE if the whole state was replaced during the read, as by a snapshot. A storage
+   * error then means only that the old records were removed, not that the disk is corrupt. A read that opens several
+   * disk iterators over time (`opensReaders`) may have seen part of each state, so it fails even without an error.
    */
   private failIfReplaced<T>(done: Done<T>, opensReaders = false): Done<T> {
     const { epoch } = this;

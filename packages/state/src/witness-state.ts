@@ -1,9 +1,10 @@
 /**
- * The state machine of a witness, which votes but stores no state (MEMBERSHIP, "Witnesses"). Applying a slot only
- * advances `appliedThrough` and tracks the membership.
+ * The state machine of a witness: a member that votes in Paxos and keeps a log, but stores no keys (MEMBERSHIP,
+ * "Witnesses"). Applying a slot only advances `appliedThrough` and tracks the membership (the configurations). The rest
+ * of the `StateMachine` interface is stubbed: reads fail with KVD_UNAVAILABLE, and there is never any work to do.
  *
- * It must never report more progress than its log has. A replica whose state is ahead of its log removes the entries in
- * between, and a witness could remove entries that no other replica has.
+ * The witness must never report more progress than its log has. A replica whose state is ahead of its log
+ * deletes the log entries in between, and a witness could delete entries that no other replica has.
  */
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
 import {
@@ -31,6 +32,7 @@ import { addConfiguration, trimConfigurations } from './apply/configurations.js'
 
 /** What a witness needs from its log. */
 interface WitnessLog {
+  /** What the log has on disk: the slot through which all values are chosen, and the configurations. */
   readonly durable: DurableProgress;
   /** Calls `task` later, but never after the process died. */
   defer(task: () => void): void;
@@ -86,6 +88,7 @@ export class WitnessState implements StateMachine {
     return trimConfigurations(list, appliedThrough);
   }
 
+  /** True means that nothing has to be read from disk before `apply()`. */
   prepare(): boolean {
     return true;
   }
@@ -99,6 +102,7 @@ export class WitnessState implements StateMachine {
   }
 
   apply(slot: Slot, value: Value): readonly CommandResult[] {
+    // Safety rule S6 of PROTOCOL.md: slots are applied in order, without gaps, once.
     if (slot !== this.appliedThrough + 1)
       throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
     this.appliedThrough = slot;
@@ -166,6 +170,7 @@ export class WitnessState implements StateMachine {
     return [];
   }
 
+  /** The first half of a flush, of which `writeFrozen()` is the second. Returns the last slot that the flush covers. */
   freeze(): Slot {
     return this.appliedThrough;
   }
@@ -205,7 +210,11 @@ export class WitnessState implements StateMachine {
   }
 }
 
-/** Accepts a snapshot that consists only of its head, and skips all slots up to and including the snapshot's. (W2) */
+/**
+ * Lets a witness catch up when the slots that it needs were truncated. It accepts a snapshot without records, and skips
+ * all slots up to and including the snapshot's. Rule W2 of MEMBERSHIP.md: a witness skips only slots that the voters
+ * with data hold.
+ */
 class SkipInstaller implements SnapshotInstaller {
   private failure: Error | null = null;
 

@@ -1,4 +1,9 @@
-/** Applies the commands that grant, renew, revoke and expire leases. */
+/**
+ * Applies the commands that grant, renew, revoke and expire leases.
+ *
+ * Leases work as in etcd. Their TTLs run on cluster time (`clusterMs`), a clock in the log that only the leader
+ * advances, so all replicas agree on when a lease is due.
+ */
 import type { CommandResult, LeaseId, RevisionNote } from '@kvd/protocol';
 import { errorResult } from '../apply/batches.js';
 import { type CommandContext, type CommandOf, systemNote } from '../apply/command-context.js';
@@ -13,7 +18,10 @@ export class LeaseCommands {
     private readonly committer: RevisionCommitter,
   ) {}
 
-  /** The client may choose the id, as in etcd. Otherwise it is derived from the command's position in the log. */
+  /**
+   * The client may choose the id, as in etcd. Otherwise it is derived from the command's position in the log. `leftMs`
+   * is the time until the first expiry, if that differs from the TTL.
+   */
   grant({ id, ttlMs, leftMs = ttlMs }: CommandOf<'lease-grant'>, context: CommandContext): CommandResult {
     const { leases } = this.model;
     if (!leases.mayGrant(context.quotaOwner))
@@ -33,13 +41,17 @@ export class LeaseCommands {
 
   /** Expires the lease, unless it was renewed after the leader proposed its expiry. */
   expire(id: LeaseId, context: CommandContext): void {
+    // A point-in-time restore must stop at `lastRevision`. On a running replica it is infinite.
     if (this.model.revision >= context.lastRevision) return;
     const lease = this.model.leases.get(id);
     if (lease === undefined || lease.expiresMs > this.model.clusterMs) return;
     this.revoke(id, context, systemNote(this.model, context, `lease ${id} expired`));
   }
 
-  /** Removes the lease and deletes its keys in one revision. */
+  /**
+   * Removes the lease and deletes its keys in one revision. `note` is what the history records about that revision.
+   * `ranges` holds the data that was read from disk in advance for this command.
+   */
   revoke(id: LeaseId, { ranges }: CommandContext, note: RevisionNote): CommandResult {
     const lease = this.model.leases.get(id);
     if (lease === undefined) return leaseNotFound(id);

@@ -1,7 +1,9 @@
 /**
- * The encoding of a lease in keys and records: eight bytes that hold its full id of up to 63 bits, which an etcd client
- * may choose. All other code identifies the lease by a number of up to 53 bits, which is derived from the id
- * (`leaseNumber()`).
+ * Encodes a lease id as eight bytes in disk keys and records.
+ *
+ * An etcd client may choose an id of up to 63 bits, but a JavaScript number holds only 53. So the full id is stored,
+ * and all other code identifies the lease by a number: the id itself if it fits, otherwise a number that
+ * `leaseNumber()` derives from it.
  */
 import { type LeaseId, leaseNumber } from '@kvd/protocol';
 import { readU53, writeU53 } from '@kvd/storage';
@@ -30,7 +32,7 @@ export function readLease(from: Buffer, offset: number): LeaseId {
   return long === undefined ? readU53(from, offset) : leaseNumber(long);
 }
 
-/** The id if it is above 2^53 - 1. */
+/** Reads the full id if it is above 2^53 - 1. Returns undefined for a smaller id. */
 export function longLeaseId(from: Buffer, offset: number): bigint | undefined {
   return from.readUInt32BE(offset) < LONG_ID_HIGH_WORD_MIN ? undefined : from.readBigUInt64BE(offset);
 }

@@ -1,12 +1,14 @@
 /**
- * The lease table: leases, whose TTLs run on cluster time, and the keys attached to them. The table is part of the
- * replicated state and depends only on the log. It is held in memory, and flushes write what changed.
+ * The lease table: all leases and the keys attached to them. It is part of the replicated state and depends only on the
+ * log. It is held in memory, and each flush (a periodic write of the state to disk) writes what changed.
  *
- * A lease does not expire by itself. The leader proposes its expiry and apply checks that it is due, so no replica's
- * local clock decides.
+ * TTLs run on cluster time, a clock in the log that only the leader advances. A lease does not expire by itself. The
+ * leader proposes its expiry, and applying that command checks that it is due, so no replica's local clock decides.
  *
- * Each lease has one record, and each attached key an empty attachment record. `logical` is a record's disk key without
- * the generation prefix (state-records.ts), and `sealed` is the record in its checksummed envelope.
+ * On disk, each lease has one record, and each attached key an empty attachment record. In the code, `logical` is a
+ * record's disk key without the prefix that all records share (state-records.ts), and `sealed` is the record with its
+ * checksum. The base class `Table` provides `dirty`, the records that the next flush writes (null: deletes), and
+ * `hash`, the sum of the hashes of all records, which is the table's part of the state's content hash.
  */
 import {
   type ClusterMs,
@@ -43,11 +45,11 @@ import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
 export interface LeaseState extends LeaseIdentity {
   readonly ttlMs: number;
   readonly expiresMs: ClusterMs;
-  /** The token that the lease was granted to (`Principal.owner`). Empty if there was no token. */
+  /** Identifies the auth token that the lease was granted to. Empty if there was no token. */
   readonly owner: string;
-  /** The attached keys, as key strings. */
+  /** The attached keys, as strings with one character per byte. */
   readonly keys: Set<string>;
-  /** The part of the content hash that covers the records of its keys. */
+  /** The sum of the hashes of its attachment records, so that `remove()` can subtract them all at once. */
   readonly keysHash: Hash64;
 }
 
@@ -123,8 +125,8 @@ export class LeaseTable extends Table {
   }
 
   /**
-   * Queues the deletion of a removed lease's key attachment records immediately. The next lease with the same id may
-   * have the same keys, and its records must not be deleted afterward.
+   * If a removed lease had this id, marks its attachment records as deleted now rather than at the flush. The flush
+   * would delete them after all other writes, and so also delete the new lease's records for the same keys.
    */
   private queueEndedKeyDeletions(id: LeaseId): void {
     const ended = this.ended.get(id);
@@ -153,7 +155,7 @@ export class LeaseTable extends Table {
     if (lease !== undefined && !lease.keys.has(key)) this.dirty.set(keyText(this.addKey(lease, key)), EMPTY);
   }
 
-  /** Returns the logical key of the record. */
+  /** Adds the key to the lease and to the hashes. Returns the logical key of its attachment record. */
   private addKey(lease: LeaseState, key: string): Buffer {
     lease.keys.add(key);
     const logical = attachmentKey(lease, key);
@@ -187,6 +189,7 @@ export class LeaseTable extends Table {
       this.nextDueMs = Math.min(this.nextDueMs, lease.expiresMs);
     }
     due.sort((a, b) => a.expiresMs - b.expiresMs || a.id - b.id);
+    // `rounds[n]` holds the nth due lease of every owner.
     const rounds: LeaseState[][] = [];
     const countByOwner = new UsageByOwner();
     for (const lease of due) {
@@ -196,6 +199,7 @@ export class LeaseTable extends Table {
       countByOwner.add(lease.owner, 1);
     }
     const next = rounds.flat().slice(0, max);
+    // Cut the list before the lease that exceeds DUE_KEYS_MAX, but always return at least one lease.
     let keys = 0;
     const last = next.findIndex((lease) => (keys += lease.keys.size) > DUE_KEYS_MAX);
     return next.slice(0, last < 0 ? max : Math.max(1, last)).map(({ id }) => id);
@@ -237,6 +241,7 @@ export class LeaseTable extends Table {
     return { type: 'leases', leases, more, revision };
   }
 
+  /** Returns and resets the writes for the flush with this number. */
   override takeChanges(flush: number): Iterable<StoreOp> {
     const { ended } = this;
     this.ended = new Map();
@@ -261,7 +266,11 @@ export class LeaseTable extends Table {
     this.hash.add(recordHash(logical, encodeAs(LEASE, lease)));
   }
 
-  /** Loads a key of a lease. @throws StoreError damaged */
+  /**
+   * Loads an attachment record. These sort before the leases on disk, so a placeholder lease with `ttlMs: 0` collects
+   * the keys until `loadLease()` replaces it.
+   * @throws StoreError damaged
+   */
   loadKey(logical: Buffer, sealed: Buffer): void {
     unseal(logical, sealed);
     const name = leaseIdentityIn(logical);

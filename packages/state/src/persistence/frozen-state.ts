@@ -1,6 +1,10 @@
 /**
  * Generates the writes of a flush. A flush first freezes the changes up to the end of a slot, as an LSM tree freezes
  * its memtable, and then turns them into store operations in pages, while later slots are being applied.
+ *
+ * The caller writes the pages to LevelDB as one batch. The state has four parts: the user's keys (`layer`), their
+ * earlier versions (`history`), the tables of sessions, leases and the like (`tables`), and a metadata record (`head`).
+ * Disk keys begin with a generation number, which changes when a snapshot replaces the state.
  */
 import type { Revision } from '@kvd/protocol';
 import type { StoreOp } from '@kvd/storage';
@@ -15,17 +19,21 @@ const PAGE_OPS = 256;
 
 export interface FrozenState {
   /**
-   * The state's metadata record. Does not account for the retained history, which is known only when the flush is
-   * written.
+   * The state's metadata record. Its `retainedHistory` field is not up to date: how much history the disk holds is
+   * known only when the flush is written.
    */
   readonly head: StateHead;
+  /** The keys that were changed since the previous flush. */
   readonly layer: Layer;
   readonly history: HistoryLayer;
   /** The changes of each table, on logical keys: disk keys without the generation prefix (state-records.ts). */
   readonly tables: readonly Iterable<StoreOp>[];
 }
 
-/** Generates the operations of a flush, except for the head. `flushed` is the latest revision on disk. */
+/**
+ * Generates the operations of a flush, except for the head, and updates the record cache to match. `flushed` is the
+ * latest revision on disk.
+ */
 export function* operationsOf(
   { head, layer, tables }: FrozenState,
   history: HistoryRecords,
@@ -36,11 +44,12 @@ export function* operationsOf(
   const prefix = generationPrefix(generation);
   for (const [key, record] of layer.changed()) {
     writeBack.cache.set(key, record);
+    // A large value is left out of its record and written under a separate key (out-of-line-values.ts).
     yield { key: kvKey(prefix, key), value: record === null ? null : storedPartOf(record) };
     if (record !== null && hasNewValue(record, flushed)) yield onDisk(generation, valueOp(key, record));
   }
   for (const key of layer.bulkDeletedKeys()) {
-    // Their absence is not cached, because there are so many of them.
+    // A bulk deletion removes very many keys, so they are evicted rather than cached as absent.
     writeBack.cache.evict(key);
     yield { key: kvKey(prefix, key), value: null };
   }

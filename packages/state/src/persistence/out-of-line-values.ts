@@ -1,10 +1,12 @@
 /**
- * Out-of-line values, which are stored separately from their records (kv-record.ts): how they are written, read and
- * verified. A record without its value is called a stub.
+ * Writes, reads and verifies out-of-line values. A key's record (kv-record.ts) normally contains its value. A large
+ * value is instead stored out of line, under its own disk key, and the record without the value is called a stub.
  *
- * The flush that first writes a record, whether as the current one or as an earlier version, also writes its value.
- * Compaction removes both. On disk, stubs and values therefore correspond one to one. All values up to the revision of
- * the last flush are on disk.
+ * The flush that first writes a record, whether as the key's current version or as history, also writes its value.
+ * Compacting the history removes both. On disk, stubs and values therefore correspond one to one. All values up to the
+ * revision of the last flush are on disk.
+ *
+ * A disk key is a prefix with the state's `generation` number, followed by the logical key (state-records.ts).
  */
 import { crc32 } from 'node:zlib';
 import type { Revision } from '@kvd/protocol';
@@ -42,7 +44,7 @@ import { stateKey, valueKey } from './state-records.js';
 export const hasNewValue = (record: KvRecord, flushed: Revision): boolean =>
   isOutOfLine(record) && modRevisionOf(record) > flushed;
 
-/** The operation that writes a record's value under its logical key. `key` is a key string. */
+/** Returns the operation that writes a record's value under its logical key. `key` has one character per byte. */
 export function valueOp(key: string, record: KvRecord): StoreOp {
   return { key: valueKey(keyBytes(key), modRevisionOf(record)), value: valueRecordOf(record) };
 }
@@ -75,6 +77,7 @@ export function* loadValues(
   const results = records.map(([, record]) => record);
   const stubs = records.flatMap(([key, stub], at) => (isStub(stub) ? [{ key, stub, at }] : []));
   while (stubs.length > 0) {
+    // A page ends with the stub whose value brings it to RANGE_PAGE_BYTES.
     let bytes = 0;
     const last = stubs.findIndex(({ stub }) => (bytes += sizeOf(stub)) >= RANGE_PAGE_BYTES);
     const page = stubs.splice(0, last < 0 ? stubs.length : last + 1);
@@ -86,7 +89,11 @@ export function* loadValues(
   return results;
 }
 
-/** Checks that each stub has its value. A stub adds to the sum what its value subtracts, in any order. */
+/**
+ * Checks that stubs and values correspond one to one, in constant memory. A stub and its value both yield the same
+ * hash, of the value's key and checksum (`checkOf…`). Stubs add that hash and values subtract it, so the sum must end
+ * at zero.
+ */
 export class ValueBalance {
   private readonly sum = new Hash64();
   private stubs = 0;

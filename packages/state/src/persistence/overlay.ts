@@ -1,6 +1,10 @@
 /**
- * Computes the overlay of a key range: the unflushed changes in the in-memory layers (write-back.ts) that override what
- * is on disk.
+ * Computes the overlay of a key range: the changes that are applied but not yet on disk. A range read merges the
+ * overlay with the keys that it finds on disk, and the overlay takes precedence.
+ *
+ * The changes are held in layers (write-back.ts), which are like the memtables of an LSM tree. A layer has changes to
+ * single keys, and bulk deletions: sorted lists of deleted keys (`DeleteSet`). A range includes `from` and excludes
+ * `to`. An empty `to` means no upper bound.
  */
 import { isDeletedIn, type DeleteSet } from '../kv/delete-set.js';
 import type { KeyStringRange } from '../kv/key-range.js';
@@ -44,8 +48,11 @@ export interface OverlayPage {
 const OVERLAY_MAX = 8192;
 
 /**
- * Returns the first part of an overlay, with up to `max` wanted keys. After a large load, the whole overlay can have a
- * million. `layers` is ordered newest first.
+ * Returns the first page of an overlay, by merging the sorted keys of the layers. It is paged because after a large
+ * import an overlay can have a million keys. `layers` is ordered newest first.
+ *
+ * The page ends after `max` keys that pass the filter `wanted`. Other keys are listed with a null record, so that they
+ * still hide their older versions on disk.
  */
 export function overlayPage(
   range: KeyStringRange,
@@ -68,6 +75,7 @@ export function overlayPage(
     if (next === null || found >= max || changed.length >= OVERLAY_MAX)
       return { changed, deleted, end: next };
     for (const cursor of cursors) if (cursor.key === next) cursor.key = nextOf(cursor.keys);
+    // The newest layer that knows the key decides. Undefined means that a layer has no change for it.
     let record: KvRecord | null | undefined;
     for (const layer of layers) if (record === undefined) record = layer.get(next);
     const visible = record && wanted(next, record) ? record : null;

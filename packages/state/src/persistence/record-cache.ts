@@ -1,13 +1,16 @@
 /**
- * A bounded cache of records. They are stored in a few large buffers, because the garbage collector would otherwise
- * traverse a million objects repeatedly.
+ * A bounded cache of the records (value and metadata) of keys, which saves reads from LevelDB (write-back.ts). The
+ * records are packed into a few large buffers, because the garbage collector would be slow with a million objects.
  *
  * New entries are appended to a ring of segments, and overwrite whole segments when the ring is full. An index maps
  * each key to the position of its newest entry. Positions only increase, so an overwritten entry can be recognized by
  * its position. The index is set-associative: when a key's set is full, the oldest entry is evicted. An entry that is
  * read while in the oldest quarter of the ring is appended again, so entries in use stay cached.
  *
- *     entry:  length of the key (2) | length of the record (4), ABSENT: the key is absent | key | record
+ *     entry:  length of the key (2 bytes) | length of the record (4 bytes) | key | record
+ *
+ * A position counts bytes since the cache was created; modulo the ring's size, it gives the place in the ring. As in a
+ * CPU cache, a key's hash selects a set of WAYS index entries (ways). Keys are strings with one character per byte.
  */
 import type { KvRecord } from '../kv/kv-record.js';
 
@@ -18,8 +21,12 @@ const WAYS = 8;
 /** The index has one way for this many bytes of the ring. */
 const BYTES_PER_WAY = 128;
 const HEADER_BYTES = 6;
-/** The length of a key is stored in 16 bits. Queues look up keys that are derived from values, which can be longer. */
+/**
+ * The length of a key is stored in 16 bits. A longer key is not cached. Such lookups do occur: job queues build keys
+ * from stored values, which a client can make that long.
+ */
 const KEY_LENGTH_MAX = 0xffff;
+/** Stored as the record's length to cache the fact that the key does not exist. */
 const ABSENT = 0xffff_ffff;
 const NOT_FOUND = -1;
 
@@ -27,7 +34,7 @@ export class RecordCache {
   private readonly segmentBytes: number;
   private readonly ringBytes: number;
   private readonly segments: Buffer[] = [];
-  /** Position of the next entry. Position 0 means none. */
+  /** The position of the next entry. It starts at 1, because position 0 marks an unused way in the index. */
   private head = 1;
   /** Entries below this position are overwritten, or will be next. */
   private tail = 1;
@@ -62,6 +69,7 @@ export class RecordCache {
     if (way === NOT_FOUND) return undefined;
     const position = this.positions[way] as number;
     const record = this.read(position, key.length);
+    // An entry that is about to be overwritten is appended again, so that it stays cached.
     if (!this.isOld(position)) return record;
     // Copied first, because append may overwrite it.
     this.append(way, hash, key, record === null ? null : Buffer.from(record));
@@ -84,6 +92,7 @@ export class RecordCache {
     if (way !== NOT_FOUND) this.positions[way] = 0;
   }
 
+  /** Returns the way that points to the key's entry, or NOT_FOUND. */
   private find(key: string, hash: number): number {
     const first = (hash & this.setMask) * WAYS;
     for (let way = first; way < first + WAYS; way += 1) {
@@ -94,7 +103,7 @@ export class RecordCache {
     return NOT_FOUND;
   }
 
-  /** Returns the way of an invalid entry, or else that of the oldest one. */
+  /** Returns the way with the lowest position in the hash's set: an unused or overwritten one, or else the oldest. */
   private wayToEvict(hash: number): number {
     const first = (hash & this.setMask) * WAYS;
     let oldest = first;
@@ -122,7 +131,7 @@ export class RecordCache {
     return segment.subarray(start, start + length);
   }
 
-  /** Returns false if the new record has a different length. */
+  /** Replaces the entry's record in place. Does nothing and returns false if the new record has a different length. */
   private overwrite(position: number, keyLength: number, record: KvRecord | null): boolean {
     const segment = this.segmentOf(position);
     const offset = position % this.segmentBytes;
@@ -134,7 +143,7 @@ export class RecordCache {
   private append(way: number, hash: number, key: string, record: KvRecord | null): void {
     const size = HEADER_BYTES + key.length + (record?.length ?? 0);
     if (size > this.segmentBytes || key.length > KEY_LENGTH_MAX) {
-      // Too large for the cache. The previous entry is stale.
+      // Too large for the cache. Clear the way, because it may point to an outdated record of this key.
       this.positions[way] = 0;
       return;
     }

@@ -1,12 +1,15 @@
 /**
- * A sorted index of a layer's keys, for scans. It holds sorted lists, each at least twice as long as the next, so a key
- * is merged only a few times, no matter how many are added between two scans. It may still contain keys that the layer
- * no longer has.
+ * Keeps the keys of a memtable (`Layer` in write-back.ts) in order, for range scans.
+ *
+ * New keys are sorted only when the next scan begins, and then form a new sorted list. Lists are merged so that each is
+ * at least twice as long as the next. A key is therefore merged only a few times, however often scans and additions
+ * alternate. Keys are never removed, so a scan may yield keys that the memtable no longer has.
  */
 import { compareText, lowerBoundIn } from '@kvd/storage';
 
 export class SortedKeys {
   private readonly lists: string[][] = [];
+  /** The keys added since the last scan, unsorted. */
   private added: string[];
 
   constructor(keys: Iterable<string>) {
@@ -32,6 +35,7 @@ export class SortedKeys {
       return reverse ? { list, at: end - 1, end: first - 1 } : { list, at: first, end };
     });
     for (;;) {
+      // Merge the lists: find the first key in scan order, then advance every cursor that is at that key.
       let next: string | undefined;
       for (const { list, at, end } of cursors) {
         const key = at === end ? undefined : list[at];

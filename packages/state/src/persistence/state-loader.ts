@@ -1,9 +1,14 @@
 /**
- * Reads a state from disk: at startup, on a reload, for scrubbing and for verification. Sessions, leases and
- * idempotency records are loaded into memory; the records of keys stay on disk.
+ * Reads the state machine's state from LevelDB: at startup, on a reload, and to check it for corruption. Sessions,
+ * leases and the other small tables are loaded into memory. The user's keys stay on disk.
  *
- * The head is the state's metadata record. It names the current generation, the key prefix under which all other
- * records are stored. A logical key is a disk key without that prefix (state-records.ts).
+ * The terms of the disk layout (state-records.ts):
+ * - A flush writes the changes since the previous flush as one batch. Flushes are numbered, and each leaves a marker
+ *   record, so that a lost batch shows as a gap.
+ * - The head is the state's metadata record. It holds the content hash (the sum of the hashes of all current records)
+ *   and names the current generation.
+ * - A generation is the numbered key prefix of all other records. Installing a snapshot starts a new generation.
+ * - A logical key is a disk key without that prefix. Its first byte is the kind of the record.
  */
 import type { Done } from '@kvd/replica';
 import {
@@ -79,7 +84,7 @@ export interface LoadedState {
 const FIRST_FLUSH = 1;
 const FIRST_GENERATION = 1;
 
-/** The first batch of a new state. */
+/** Returns the writes that initialize an empty database. */
 export function formatStateOps(): StoreOp[] {
   return [
     { key: STATE_HEAD_KEY, value: sealStateHead(FIRST_FLUSH, emptyHead(FIRST_GENERATION)) },
@@ -115,7 +120,10 @@ export class Tables {
   }
 }
 
-/** Loads the tables of a generation, and hashes all its records. */
+/**
+ * Consumes a generation's records one by one: verifies each, loads it if it belongs to a table, and sums up the hashes.
+ * `check()` then compares the totals with the head.
+ */
 export class StateRecords extends Tables {
   keys = 0;
   private readonly kvHash = new Hash64();
@@ -210,7 +218,10 @@ export class StateRecords extends Tables {
   }
 }
 
-/** Returns the head, and a reader of its generation that reflects the same write. */
+/**
+ * Returns the head and a reader that both reflect the same flush. `wanted` selects the ranges to read: by default, all
+ * records and values of the head's generation.
+ */
 export function consistentRange(
   store: OrderedStore,
   wanted: (head: StateHead) => readonly KeyRange[] = rangesOf,
@@ -237,6 +248,7 @@ export function* loadStateSteps(store: OrderedStore): Coroutine<LoadedState> {
   const { generation } = head;
   yield* checkFlushes(store, flush);
   const tables = new StateRecords();
+  // Two ranges, to skip KIND_KEY, which sorts between them.
   const ranges = [
     kindRange(generation, KIND_IDEMPOTENCY, KIND_LEASE_ATTACHMENT),
     kindRange(generation, KIND_LEASE, KIND_RESULT),
@@ -262,7 +274,8 @@ function* checkFlushes(store: OrderedStore, last: number): Coroutine {
 /** Returns the highest generation that has records or values on disk, or `first` if no higher one does. */
 function* lastGenerationFrom(store: OrderedStore, first: number): Coroutine<number> {
   let last = first;
-  // The reader returns records before values, so a higher generation may still follow.
+  // Large values have their own key prefix and are returned after all records. The first pair found therefore need not
+  // be of the highest generation, so search again above it until nothing is left.
   for (let from = first; from <= GENERATION_MAX; from = last + 1) {
     const [pair] = yield* firstPairs(store, 1, ...generationRanges(from, GENERATION_MAX));
     if (pair === undefined) break;
@@ -278,7 +291,8 @@ function readStateHead(store: OrderedStore): { readonly flush: number; readonly 
 }
 
 /**
- * Returns the user key and the record, which may be a stub, of an on-disk pair of kind KIND_KEY.
+ * Verifies an on-disk pair of kind KIND_KEY, and returns the user's key and its record. The record lacks its value if
+ * that is stored separately.
  * @throws StoreError damaged
  */
 export function checkedPair([key, record]: Pair): { readonly key: Buffer; readonly record: Buffer } {

@@ -1,6 +1,10 @@
 /**
- * Reads a consistent view of a state's two databases (state-store.ts): first the records, then the large values that
- * are stored separately. It hides outdated values, which no record refers to but which have not been deleted yet.
+ * The range reader of `StateStore` (state-store.ts), which keeps a state in two LevelDB databases: one for records, and
+ * one for large values. The reader returns first the records and then the values, as one consistent view.
+ *
+ * A value that no record refers to any more is not deleted at once. Instead, a marker in the records database declares
+ * it outdated. The reader collects these markers, which come after the other records, and hides both the markers and
+ * the outdated values.
  */
 import type { Done } from '@kvd/replica';
 import { asStoreError, countPairs, type KeyCount, keyText, type Pair, type RangeReader } from '@kvd/storage';
@@ -14,8 +18,9 @@ export class StateReader implements RangeReader {
   private recordsRead = false;
 
   /**
-   * `values` is null if there are none. `hasOldValues` means that there may be values among the records.
-   * `hasOnlyKeyRecords` means that all ranges contain only visible records.
+   * @param values null if the values database is empty
+   * @param hasOldValues the records database may contain values too, as in data directories of older releases
+   * @param hasOnlyKeyRecords the ranges contain only records of the user's keys, so nothing has to be hidden
    */
   constructor(
     private readonly records: RangeReader,
@@ -26,8 +31,9 @@ export class StateReader implements RangeReader {
 
   next(pairsMax: number, done: Done<readonly Pair[]>): void {
     const source = this.recordsRead ? this.values : this.records;
+    // The records are exhausted and there are no values, so this reports the end.
     if (source === null) return this.records.next(pairsMax, done);
-    // Only the list of outdated values is left to read, so larger pages are cheaper.
+    // After the first marker only markers are left among the records. The caller sees none, so its limit is ignored.
     const pageMax = source === this.records && this.outdated.size > 0 ? OUTDATED_PAGE : pairsMax;
     source.next(pageMax, (error, pairs) => {
       if (error !== null) return done(error, []);
@@ -41,6 +47,7 @@ export class StateReader implements RangeReader {
       } catch (thrown) {
         return done(asStoreError(thrown), []);
       }
+      // An empty page would signal the end, so read on if everything was hidden.
       if (visible.length === 0 && pairs.length > 0) this.next(pairsMax, done);
       else done(null, visible);
     });
@@ -51,6 +58,7 @@ export class StateReader implements RangeReader {
     else countPairs(this, keysMax, done);
   }
 
+  /** Looks up value keys in the values database first, and everything not found there in the records database. */
   getMany(keys: readonly Buffer[], done: Done<readonly (Buffer | undefined)[]>): void {
     const { values } = this;
     if (values === null) return this.records.getMany(keys, done);
@@ -59,7 +67,7 @@ export class StateReader implements RangeReader {
       if (error !== null) return done(error, []);
       const inValues = new Map(valueKeys.map((key, i) => [key, found[i]]));
       const rest = keys.filter((key) => inValues.get(key) === undefined && this.mayBeRecord(key));
-      // In this case all the keys are value keys.
+      // No key is left, so all were value keys and `found` is already in the order of `keys`.
       if (rest.length === 0) return done(null, found);
       this.records.getMany(rest, (failure, others) => {
         const inRecords = new Map(rest.map((key, i) => [key, others[i]]));
@@ -77,6 +85,7 @@ export class StateReader implements RangeReader {
     return this.hasOldValues || !isValueKey(key);
   }
 
+  /** Returns false for markers and outdated values. Also remembers each marker that it sees. */
   private isVisible([key, record]: Pair): boolean {
     if (isOutdatedKey(key)) {
       this.outdated.add(keyText(valueOfOutdated(key, record)));

@@ -1,6 +1,10 @@
 /**
- * The on-disk key layout and records of the state's databases. Everything that a snapshot replaces has a generation in
- * its key, so that an install can be written alongside the current state (S10):
+ * The keys and record formats with which the state machine's state is stored in LevelDB. No I/O.
+ *
+ * Most keys begin with a generation number. A snapshot is written under a new generation, alongside the current state,
+ * so that it can replace the state atomically (safety rule S10 of PROTOCOL.md). In the table, single letters are
+ * literal bytes and sizes in bytes are in parentheses. `key'` is the user's key as history-records.ts encodes it, and
+ * `span` numbers a range of revisions.
  *
  *     G + generation (4) + g + span + key' + revision
  *                                                 an earlier version of a key (history-records.ts)
@@ -25,9 +29,9 @@
  *
  *     V + generation (4) + v + revision + key     out-of-line value (kv-record.ts) of the record with this modRevision
  *
- * The part after the generation is the logical key. Values sort in the order in which they are written, so LevelDB
- * moves their tables down its levels without rewriting them. Sizes in bytes are in parentheses. To seal a record is to
- * wrap it in a checksummed envelope (record-envelope.ts). Nothing here does I/O.
+ * The part after the generation is the logical key, and its first letter is the record's kind (`KIND_…`). Values sort
+ * in the order in which they are written, so LevelDB moves their tables down its levels without rewriting them. A flush
+ * is one atomic write of recent changes. To seal a record is to wrap it in a checksummed envelope (record-envelope.ts).
  */
 import type { ConfigurationAt, MarkerNumber, Slot } from '@kvd/paxos';
 import {
@@ -78,10 +82,15 @@ const OUTDATED_BYTE = 0x4f;
 /** The values of all generations. */
 export const ALL_VALUES: KeyRange = { gte: Buffer.of(VALUES_BYTE), lt: Buffer.of(VALUES_BYTE + 1) };
 export const OUTDATED_VALUES: KeyRange = { gte: OUTDATED, lt: Buffer.of(OUTDATED_BYTE + 1) };
+/** The exclusive upper bound of the flush markers, whose keys begin with `M`. */
 export const FLUSHES_END = Buffer.from('N');
-/** The number of flushes whose markers are retained. A LevelDB WAL file rarely holds more. */
+/**
+ * The number of flushes whose markers are retained. A gap among them shows at startup that LevelDB lost a write. A
+ * LevelDB WAL file rarely holds more flushes than this.
+ */
 export const MARKERS_RETAINED = 1024;
 
+// The ASCII codes of the lowercase letters in the table above, from `g` (0x67) to `w` (0x77).
 export const KIND_VERSION = 0x67;
 export const KIND_OLD_VERSION = 0x68;
 export const KIND_IDEMPOTENCY = 0x69;
@@ -111,7 +120,9 @@ export interface StateHead {
   readonly appliedThrough: Slot;
   readonly revision: Revision;
   readonly clusterMs: ClusterMs;
+  /** A hash that is extended as the log is applied. Replicas compare it to detect divergence. */
   readonly runningHash: Hash64;
+  /** The sum of the hashes of all current records. The records on disk are verified against it. */
   readonly contentHash: Hash64;
   /** Number of keys in the state. */
   readonly keys: number;
@@ -122,7 +133,10 @@ export interface StateHead {
   readonly retainedHistory: RetainedHistory;
   /** The highest ballot of any applied batch. */
   readonly leader: LeaderBallot;
-  /** Reads of system keys below this revision are also rejected. 0 if it was never set. */
+  /**
+   * The compact revision of the system keys (those below `kvd/`), whose history is compacted separately. Reads of them
+   * below this revision are also rejected. 0 if it was never set.
+   */
   readonly systemCompactRevision: Revision;
   /**
    * The position from which the disk still has the events of system keys. Like `retainedHistory`, it differs between
@@ -150,7 +164,7 @@ interface RetainedHistory {
   readonly hash: Hash64;
 }
 
-/** The head fields of a state below SYSTEM_HISTORY_VERSION, which has no samples of its history's size. */
+/** The values of these head fields in clusters older than SYSTEM_HISTORY_VERSION, which do not record them. */
 export const NO_HISTORY_METRICS: Pick<StateHead, 'systemCompactRevision' | 'systemHistoryFrom' | 'marks'> = {
   systemCompactRevision: 0,
   systemHistoryFrom: { revision: 0, index: 0 },
@@ -227,7 +241,7 @@ export function isValueKey(key: Buffer): boolean {
   return key[0] === VALUES_BYTE;
 }
 
-/** True for the disk key of a user's key, and for a bound of such keys. */
+/** True for a disk key of kind KIND_KEY, or a range bound of that kind. */
 export function isKeyRecord(key: Buffer): boolean {
   return !isValueKey(key) && key[PREFIX_BYTES] === KIND_KEY;
 }
@@ -241,14 +255,14 @@ export function isOutdatedKey(key: Buffer): boolean {
   return key[0] === OUTDATED_BYTE;
 }
 
-/** The disk key of the value that such a record marks. @throws StoreError damaged */
+/** Verifies a record that marks a value as outdated, and returns the value's disk key. @throws StoreError damaged */
 export function valueOfOutdated(key: Buffer, record: Buffer): Buffer {
   unseal(key, record);
   return key.subarray(OUTDATED.length);
 }
 
 /**
- * Returns the size of the value, or 0 if it is unknown.
+ * Returns the size of the value that the record marks as outdated, or 0 if the size is unknown.
  * @throws StoreError damaged
  */
 export function bytesOfOutdated(key: Buffer, record: Buffer): number {
@@ -268,7 +282,7 @@ export function stateKey(generation: number, logical: Buffer): Buffer {
   return key;
 }
 
-/** The disk key of a user key, which is passed as a key string (keyText in bytes.ts). */
+/** The disk key of a user's key. `prefix` is from `generationPrefix()`, and `key` has one character per byte. */
 export function kvKey(prefix: Buffer, key: string): Buffer {
   const bytes = Buffer.allocUnsafe(PREFIX_BYTES + 1 + key.length);
   prefix.copy(bytes);
@@ -315,6 +329,7 @@ export function sessionKey(session: number): Buffer {
   return numberKey('s', session);
 }
 
+/** The logical key of a block of a session's stored results. */
 export function resultsKey(session: number, block: number): Buffer {
   const key = Buffer.allocUnsafe(1 + 2 * U53_BYTES);
   key.writeUInt8(KIND_RESULTS, 0);
@@ -323,6 +338,7 @@ export function resultsKey(session: number, block: number): Buffer {
   return key;
 }
 
+/** The logical key of a single result that is too large for a block. */
 export function resultKey(session: number, sequence: number): Buffer {
   const key = resultsKey(session, sequence);
   key.writeUInt8(KIND_RESULT, 0);
@@ -333,6 +349,7 @@ export function sessionOf(logical: Buffer): number {
   return readU53(logical, 1);
 }
 
+/** The second number in the logical key of stored results: the block, or the sequence number of a single result. */
 export function blockOf(logical: Buffer): number {
   return readU53(logical, 1 + U53_BYTES);
 }
@@ -369,6 +386,8 @@ const marks = list(
   }),
 );
 
+// `extendedRecord()` takes a name, the original fields, the fields that were added later, their defaults, and a test
+// for when to omit them. The last argument does the same for a second group of added fields.
 export const stateHeadCodec: Codec<StateHead> = extendedRecord(
   'state head',
   {
@@ -398,7 +417,7 @@ export const stateHeadCodec: Codec<StateHead> = extendedRecord(
       systemHistoryFrom: positionCodec,
       marks: record<HistoryMarks>('marks', { user: marks, system: marks }),
     },
-    // Missing below SYSTEM_HISTORY_VERSION.
+    // Absent in clusters older than SYSTEM_HISTORY_VERSION.
     defaults: () => NO_HISTORY_METRICS,
     omitsFields: (head) =>
       head.systemCompactRevision + head.marks.user.length + head.marks.system.length === 0,

@@ -1,6 +1,8 @@
 /**
- * Presents a state's two databases as one store with atomic batches (key-value separation). One database holds the
- * records, and the other the separately stored values (kv-record.ts).
+ * Presents the state machine's two LevelDB databases as one store with atomic batches (key-value separation). One holds
+ * the records, and the other the large values, which are stored apart from their records (kv-record.ts).
+ * A flush writes the state's recent changes as one batch, including the head: the metadata record with the state's
+ * revision. `O` and `L` below are key prefixes in the records database (state-records.ts).
  *
  * Why two: LevelDB writes its memtable out as one table. If that held both records and values, it would overlap with
  *   every other table, and the next compaction would rewrite all of them. Values alone arrive in key order, so their
@@ -18,7 +20,8 @@
  * If the disk loses synced values: the records hold the key of the last value written (`L`), so a missing tail is
  * detected at startup. Other losses are detected when the value is read, and by the scrub.
  *
- * The space of deleted values has to be reclaimed (reclaimer.ts).
+ * A removed value thus goes through three stages. It is *outdated* once it is marked. It is *dead* once a *sweep* has
+ * deleted it from the values database. Its disk space is *reclaimed* when LevelDB is made to compact (reclaimer.ts).
  */
 import type { Done } from '@kvd/replica';
 import {
@@ -105,14 +108,15 @@ export class StateStore implements OrderedStore {
   /** The outdated values, by disk key as a key string, and their total size. */
   private outdated = new Map<string, OutdatedValue>();
   private outdatedBytes = 0;
-  /** True if an interrupted flush left values. The records do not mark those as outdated. */
+  /** True if `outdated` includes values that an interrupted flush left. Those have no `O` marker on disk. */
   private hasOrphanedValues = false;
   /** The key of the last value written. Empty if it was removed, and null if there never was one. */
   private lastValueKey: Buffer | null = null;
   /** True if `lastValueKey` could not be read. The next batch then rewrites it. */
   private isLastUnknown = false;
-  /** The space used by deleted values, and the highest key deleted by this process. */
+  /** The disk space of values that were swept but not yet reclaimed. */
   private deadBytes = 0;
+  /** The highest key that this process has swept. Space is reclaimed up to this key. */
   private deadThrough: Buffer | null = null;
   private readonly reclaimer: Reclaimer;
   /** False if no record has its value in the values database. */
@@ -155,8 +159,8 @@ export class StateStore implements OrderedStore {
   range(...ranges: readonly KeyRange[]): RangeReader {
     const valueRanges = ranges.filter(({ gte }) => isValueKey(gte));
     if (valueRanges.length === 0) {
-      // Both readers are created in the same event loop turn, so the second has the value of every stub that the first
-      // returns.
+      // The values reader has no range: it serves only `getMany()`, to fetch the values of stubs. Both readers are
+      // created in the same event loop turn, so every stub that the records reader returns has its value.
       const values = this.hasValues ? this.values.range() : null;
       const hasOnlyKeyRecords = ranges.every(({ gte }) => isKeyRecord(gte));
       return new StateReader(this.records.range(...ranges), values, this.hasOldValues, hasOnlyKeyRecords);
@@ -203,8 +207,8 @@ export class StateStore implements OrderedStore {
   }
 
   /**
-   * May also fail with StoreError damaged. If the databases are merely inconsistent with each other, both are open
-   * afterward, and an install may replace their contents.
+   * Reopens both databases. Fails with StoreError damaged if they are inconsistent with each other. Both are then open
+   * nevertheless, so that installing a snapshot can replace their contents.
    */
   open(done: Done<void>): void {
     runInSerialQueue(this.batches, this, this.reopen(), done);
@@ -214,7 +218,7 @@ export class StateStore implements OrderedStore {
     const error =
       (yield* failureOf((done) => this.records.open(done))) ??
       (yield* failureOf((done) => this.values.open(done)));
-    // The database cannot be opened. An install would not help, because it could not write either.
+    // A failure to open is reported as `io`, not `damaged`. A snapshot would not help, because it could not be written.
     this.failure = error && new StoreError('io', error.message);
     if (this.failure !== null) throw this.failure;
     yield* this.load();
@@ -226,7 +230,7 @@ export class StateStore implements OrderedStore {
   }
 
   /**
-   * Checks the two databases for consistency with each other.
+   * Initializes this object's fields from disk, and checks the two databases for consistency with each other.
    * @throws StoreError damaged, or a disk error
    */
   private *load(): Coroutine {
@@ -249,7 +253,8 @@ export class StateStore implements OrderedStore {
     yield* eachPair(unfinished, ([key, { length }]) => this.addOutdated({ key, bytes: length }));
     this.hasOrphanedValues = this.outdated.size > noted;
     const last = lastValueOf(records);
-    // A value from another generation was left by an install, and is irrelevant to this state.
+    // Each snapshot install writes under a new key prefix (a generation). A value of another generation than the head's
+    // is left over from an install, and may be missing.
     const isCurrentGeneration = last !== null && last.length > 0 && generationOf(last) === head?.generation;
     if (isCurrentGeneration && !this.outdated.has(keyText(last)) && values.get(last) === undefined)
       throw damaged(`the value written last, ${formatKey(last)}, is missing`);
@@ -265,6 +270,7 @@ export class StateStore implements OrderedStore {
     this.outdatedBytes += value.bytes;
   }
 
+  /** Writes the values, then the records, one batch at a time. `mustSweep` is set for the empty batch of `sweep()`. */
   private write(batch: PendingBatch, done: Done<void>, mustSweep = false): void {
     this.batches.run((release) => {
       const end = (error: Error | null): void => {
@@ -278,8 +284,8 @@ export class StateStore implements OrderedStore {
         records.discard();
         return this.defer(() => end(failure));
       }
-      // Values that are marked as outdated must also be deleted before any of them is written again, because the mark
-      // would then be wrong.
+      // The last condition: if the batch writes a key that is marked as outdated, sweep first. Otherwise the marker
+      // would hide the new value, and a later sweep would delete it.
       const shouldSweep =
         this.outdated.size > 0 &&
         (mustSweep ||
@@ -359,6 +365,8 @@ export class StateStore implements OrderedStore {
     const { deadBytes, deadThrough } = this;
     const { deadBytesMax } = this.options;
     if (deadThrough === null) return;
+    // The arguments are the range to compact, a test of whether that is worthwhile given the size on disk (`bytes`),
+    // and a callback, which gets null if nothing was reclaimed.
     this.reclaimer.reclaim(
       { ...ALL_VALUES, lt: keyAfter(deadThrough) },
       (bytes) => deadBytes >= deadBytesMax + Math.max(0, bytes - deadBytes) / 2,
@@ -372,7 +380,10 @@ export class StateStore implements OrderedStore {
   }
 }
 
-/** A batch under construction. Its records are passed to the database's batch immediately. */
+/**
+ * A batch under construction. Operations on records go straight into the records database's batch. Operations on values
+ * are collected in `added` and `removed` until the batch is written.
+ */
 class PendingBatch {
   readonly added: StoreOp[] = [];
   readonly removed: OutdatedValue[] = [];
@@ -419,7 +430,7 @@ function* inSlices(ops: readonly StoreOp[]): Generator<readonly StoreOp[]> {
     yield ops.slice(start, start + VALUES_PER_TURN);
 }
 
-/** Used only to decide when to reclaim space. Starts at 0 if it cannot be read. */
+/** Reads the stored `deadBytes`. It only decides when to reclaim space, so an unreadable record counts as 0. */
 function deadBytesOf(records: OrderedStore): number {
   try {
     const record = records.get(DEAD_BYTES_KEY);

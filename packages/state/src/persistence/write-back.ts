@@ -1,6 +1,10 @@
 /**
- * The write-back cache: changes that are applied but not yet on disk, and a bounded cache of records that are
- * (ARCHITECTURE, "The state"). A read checks the active layer, the frozen layer, the cache, and then the disk.
+ * The write-back cache for the user's keys (ARCHITECTURE, "The state"). It holds the changes that are applied but not
+ * yet on disk, and a bounded cache of records that are on disk. A record is a key's value with its metadata.
+ *
+ * Changes go into the active layer, which is like the memtable of an LSM tree. A flush freezes that layer, starts a new
+ * one, and writes the frozen layer to disk. A read checks the active layer, the frozen layer, the cache, and then the
+ * disk.
  */
 import { isDeletedIn, type DeleteSet } from '../kv/delete-set.js';
 import { isInRange, type KeyStringRange } from '../kv/key-range.js';
@@ -8,7 +12,10 @@ import { type KvRecord, storedPartOf } from '../kv/kv-record.js';
 import { RecordCache } from './record-cache.js';
 import { SortedKeys } from './sorted-keys.js';
 
-/** Sorting a layer's keys costs as much as this many full passes over them. */
+/**
+ * Sorting a layer's keys costs as much as this many full passes over them. So `changedIn()` answers this many calls
+ * with a full pass before it builds the sorted index.
+ */
 const PASSES_MAX = 16;
 
 /**
@@ -16,10 +23,10 @@ const PASSES_MAX = 16;
  */
 export class Layer {
   private readonly records = new Map<string, KvRecord | null>();
-  /** Built lazily, after a scan or after many range lookups. */
+  /** The sorted index of the keys. Null until a scan, or many calls of `changedIn()`, need it. */
   private order: SortedKeys | null = null;
   private passes = 0;
-  /** Keys that were deleted in bulk. If a key is also in `records`, that entry is newer. */
+  /** Bulk deletions, each a sorted list of keys. If a key is also in `records`, that entry is newer. */
   readonly deleted: DeleteSet[] = [];
 
   get size(): number {
@@ -45,6 +52,7 @@ export class Layer {
 
   delete(deleteSet: DeleteSet): void {
     const { records } = this;
+    // Drop the earlier changes to these keys, iterating over whichever collection is smaller.
     if (deleteSet.length < records.size) for (const key of deleteSet.keys) records.delete(key);
     else for (const key of records.keys()) if (deleteSet.indexOf(key) >= 0) records.delete(key);
     this.deleted.push(deleteSet);

@@ -2,6 +2,10 @@
  * Applies the command that the leader proposes when queue work is due (`tend-queues` on the wire). It runs the
  * schedules listed in `times`, and fires the timers of the listed `queues`: delayed jobs become waiting, and finished
  * jobs expire.
+ *
+ * A schedule adds a job at recurring times. A run of a schedule is a transaction that adds one job and stores the next
+ * run time (advances the schedule). Every stored key counts against the storage quota of an account, which is the
+ * number of an auth token, or 0 for none.
  */
 import {
   type CommandResult,
@@ -35,19 +39,23 @@ export class QueueTimerCommands {
 
   run(command: CommandOf<'tend-queues'>, commandContext: CommandContext): CommandResult {
     const { keySpace, queues } = this.model;
+    // `isStrict` is false in clusters older than STRICT_QUEUES_VERSION.
     if (!queues.isStrict) return this.runInOneRevision(command, commandContext);
     // Each run is its own revision, so that a failing run does not block the others.
     for (const time of command.times) {
       const run = scheduledRunOf(time, queues, keySpace, commandContext.wallMs);
       if (run !== null) this.runSchedule(run, commandContext);
+      // A point-in-time restore must stop at `lastRevision`. On a running replica it is infinite.
       if (this.model.revision >= commandContext.lastRevision) return DONE;
     }
+    // The timers change no key themselves: the job dispatcher adds the changes for the `due` queues.
     this.commit([], { due: this.queuesNamedBy(command) }, commandContext);
     return DONE;
   }
 
   /**
-   * Below STRICT_QUEUES_VERSION, as in release 0.4.0: all schedules and timers share one revision, or fail together.
+   * The behavior of release 0.4.0, for clusters older than STRICT_QUEUES_VERSION: all schedules and timers share one
+   * revision, or fail together.
    */
   private runInOneRevision(command: CommandOf<'tend-queues'>, commandContext: CommandContext): CommandResult {
     const { keySpace, queues, clusterMs } = this.model;
@@ -94,6 +102,7 @@ export class QueueTimerCommands {
       accountFor: (key: Uint8Array) => (isSchedule(key) ? run.accounts.schedule : account),
     };
     const evaluation = this.evaluate([advance, job], context);
+    // The expected failure is that the job gets no sequence number, because too many queues have a counter.
     if (isFailure(evaluation)) return 'too-many-queues';
     const payer = auth.enabled ? auth.principalOfAccount(account) : null;
     if (
@@ -121,7 +130,10 @@ export class QueueTimerCommands {
     );
   }
 
-  /** Commits the changes, and those that follow from them, as one revision, unless nothing changes. */
+  /**
+   * Commits the changes as one revision, together with those that the job dispatcher derives from them and from
+   * `triggers`. Creates no revision if nothing changes.
+   */
   private commit(
     changes: TxnEvaluation['changes'],
     triggers: DispatchTriggers,
@@ -135,8 +147,9 @@ export class QueueTimerCommands {
 }
 
 /**
- * Jobs count against the quota of the token that wrote the schedule. If another token has written its data since, a
- * token with a quota is preferred, so that neither can evade its quota through the other's schedule.
+ * Returns the account that a scheduled job counts against. A schedule's timetable and its job data are two keys, which
+ * different tokens may have written. The timetable's writer pays, unless only the data's writer has a quota, so that
+ * neither token can evade its quota through the other.
  */
 function payingAccount({ accounts: { schedule, data } }: ScheduledRun, auth: AuthTable): number {
   const hasQuota = (account: number): boolean => {

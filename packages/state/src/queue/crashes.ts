@@ -1,6 +1,6 @@
 /**
  * Decides how the loss of a worker affects a job whose handler had started, and isolates poison jobs (JOBS.md, "Worker
- * crashes"). Pure.
+ * crashes"). A worker is lost when its lease ends. No I/O.
  *
  * Rule: the loss of a worker fails a job only if it was the only job running there.
  * Why: any of the worker's jobs may have crashed the process. A loss that several jobs share is therefore excused (not
@@ -21,6 +21,11 @@ export interface LostAttempt {
   readonly isShared: boolean;
 }
 
+/**
+ * Returns the job's crash record after one more loss; `before` is null for the first. In the record, `count` is the
+ * number of losses, and `excused` how many of them do not count against `attempts`. `isolatedAttempt` is the number of
+ * the attempt that has to run alone on its worker, or 0 for none.
+ */
 export function afterCrash(
   before: CrashRecord | null,
   { attempt, attempts, isShared }: LostAttempt,
@@ -30,10 +35,11 @@ export function afterCrash(
   const isRepeated = count >= LOSSES_BEFORE_ISOLATION;
   if (isShared) {
     const excused = (before?.excused ?? 0) + 1;
+    // The job's last allowed attempt is isolated too, so that a loss during it can be attributed to the job.
     return { count, excused, isolatedAttempt: isRepeated || next >= attempts ? next : 0 };
   }
-  // The job was alone, so it is the likely cause of the earlier losses, too. But its process may also serve other
-  // queues.
+  // The job ran alone, so it probably caused the earlier losses too, and none stays excused. That is not certain,
+  // because the worker's process may also serve other queues, so the job keeps its remaining attempts.
   const isIsolated = next === attempts || (isRepeated && next < attempts);
   return { count, excused: 0, isolatedAttempt: isIsolated ? next : 0 };
 }

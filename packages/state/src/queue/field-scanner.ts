@@ -1,6 +1,9 @@
 /**
  * Reads integer fields that the state machine has written in a known order and spelling, at the beginning or the end of
  * a JSON value. The rest of such a value is a user's data or result: it may be large or invalid, and is never parsed.
+ *
+ * For example, on `{"untilMs":17,"keepMs":0,…`, `digitsAfter('{"untilMs":')` returns '17', and
+ * `digitsAfter(',"keepMs":')` then returns '0'. records.ts reads the stored records of jobs this way.
  */
 export class FieldScanner {
   /** @param rest the text that has not been consumed yet */

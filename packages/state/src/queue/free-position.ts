@@ -1,4 +1,7 @@
-/** Finds the position at which a job is requeued. */
+/**
+ * Finds the position at which a job goes back into its queue's waiting list, as for a retry. A position is a priority
+ * (`rank`) and a sequence number. It is part of the key `ready/POSITION`, so two waiting jobs cannot share one.
+ */
 import type { ErrorResult } from '../apply/batches.js';
 import type { SequenceAllocator } from '../journal/sequence-allocator.js';
 import type { QueueIndex } from './queue-index.js';

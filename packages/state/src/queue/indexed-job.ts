@@ -1,10 +1,12 @@
 /**
- * A job as the queue's index holds it: one record type for each state. A job's state is defined by which of these keys
- * exists under the queue's prefix (JOBS.md, "Keys"). Its data stays in `job/ID`, which is not indexed.
+ * A job as its queue's in-memory index holds it: one type for each state. The state is defined by which of these keys
+ * exists under `kvd/queue/NAME/` (JOBS.md, "Keys"). Its data stays in `job/ID`, which is not indexed.
  *
  *     delayed                waiting             running          done/ID
  *     later/TIME-POSITION -> ready/POSITION  ->  running/ID  ->   failed/ID
  *                                                                 or back to waiting or delayed, for a retry
+ *
+ * POSITION is the job's place in the queue order: its priority and its sequence number.
  */
 import { formatKeyNumber, formatPosition, type QueuePosition } from './queue-position.js';
 
@@ -86,9 +88,9 @@ export function dueMsOf(job: DelayedJob | DoneJob): number {
 }
 
 /**
- * The sort key of a done job, which is its `untilMs` with one exception. The value 9999999999999999, which a client may
- * write directly, rounds to 10^16. Earlier releases compare times as text, where that sorts directly after 10^15, and
- * all replicas must agree.
+ * The sort key of a done job, which is its `untilMs` with one exception, kept so that replicas of all releases expire
+ * jobs in the same order. A client may write the time 9999999999999999 directly, which JavaScript rounds to 10^16.
+ * Earlier releases compare times as text, where "10000000000000000" sorts directly after "1000000000000000" (10^15).
  */
 export function expiryOrderOf({ untilMs }: DoneJob): number {
   return untilMs === 1e16 ? 1e15 + 0.5 : untilMs;

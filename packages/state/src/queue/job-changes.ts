@@ -1,4 +1,10 @@
-/** Job state transitions: computes how transaction operations change the keys of a job (JOBS.md, "Keys"). Pure. */
+/**
+ * Computes the key changes with which a transaction (txn.ts) moves a job to another state. No I/O.
+ *
+ * A job's options and data are in `job/ID`, below `kvd/queue/NAME/`. Its state is given by one more key:
+ * `ready/POSITION` (waiting), `later/TIME-POSITION` (delayed), `running/ID`, `failed/ID` or `done/ID` (JOBS.md,
+ * "Keys"). A move deletes the old state key and writes the new one. POSITION is the job's place in the queue order.
+ */
 import { type Enqueue, jobPositionKey, type MoveJob, STRICT_QUEUES_VERSION } from '@kvd/protocol';
 import { type DelayedJob, type FailedJob, type RunningJob, stateKeyOf } from './indexed-job.js';
 import { formatPosition, positionFields, type QueuePosition } from './queue-position.js';
@@ -7,8 +13,8 @@ import { formatPosition, positionFields, type QueuePosition } from './queue-posi
 const RESULT_RETENTION_MIN_MS = 60_000;
 
 /**
- * Returns the fields that follow the data in a job's record. A null `addedMs` is omitted, because members on a lower
- * cluster version do not write it.
+ * Returns the JSON fields that follow the data in the value of `job/ID`. `addedMs` is null, and omitted, in clusters so
+ * old that some replicas would not write it.
  */
 export function jobFields({ attempts, backoffMs, terms }: Enqueue, addedMs: number | null): string {
   // `terms` holds the job's further options.
@@ -23,7 +29,7 @@ export function jobFields({ attempts, backoffMs, terms }: Enqueue, addedMs: numb
   return jsonWithoutBraces(fields);
 }
 
-/** A key relative to the queue's prefix, and its new value. */
+/** A key relative to the queue's prefix, and its new value. Null deletes the key. */
 type KeyChange = readonly [key: string, value: Uint8Array | null];
 
 /** A job that is about to move to another state, and what the move depends on. */
@@ -38,7 +44,11 @@ export interface MovedJob {
   readonly isStrict: boolean;
 }
 
-/** `value` is the job's error or result, as JSON. It is copied into the new record without being parsed. */
+/**
+ * Returns the changes that move the job to the state `to`. `value` is the job's error or result as JSON, or empty for
+ * none; it is copied without being parsed. `keepMs` is how long a done job reserves its id. `clientId` is the job's id
+ * as ordinary text, whereas `job.id` has one character per UTF-8 byte.
+ */
 export function changesOfMove(
   { to, delayMs, keepMs, value, id: clientId }: MoveJob,
   { job, position, tries, wallMs, isStrict }: MovedJob,
@@ -50,16 +60,19 @@ export function changesOfMove(
     jobPositionKey(formatPosition(position), dueMs),
     Buffer.from(clientId),
   ];
+  // A due time of 0 puts the job under `ready/`, and any other time under `later/`.
   const dueMs = delayMs === 0 ? 0 : wallMs + delayMs;
   const startMs = job.state === 'running' ? job.startMs : undefined;
   switch (to) {
     case 'waiting': {
+      // A failed job that is retried starts with fresh counters.
       const counters = isStrict ? ['tries', 'crashes'] : ['tries'];
       const reset = job.state === 'failed' ? counters.map((kind): KeyChange => [`${kind}/${id}`, null]) : [];
       const requeue = requeueAt(isStrict ? dueMs : 0);
-      // A delayed job may be delayed again to the same time.
+      // If a delayed job is delayed again to the same time, its key stays the same and must not be deleted.
       return requeue[0] === oldKey ? [requeue] : [leaveOldState, ...reset, requeue];
     }
+    // An attempt has failed, and the job is retried after a backoff.
     case 'delayed':
       return [
         leaveOldState,
@@ -73,6 +86,7 @@ export function changesOfMove(
       return [leaveOldState, [`failed/${id}`, surround('{"error":', error, `,${fields}}`)]];
     }
     case 'done': {
+      // With no result to retain and no id to reserve, the job is deleted at once.
       if (value.length === 0 && keepMs === 0) return [leaveOldState, [`job/${id}`, null]];
       const untilMs = wallMs + Math.max(keepMs, RESULT_RETENTION_MIN_MS);
       const fields = jsonWithoutBraces({ untilMs, keepMs, endMs: wallMs, startMs });
@@ -96,7 +110,7 @@ const WORKER_WRITTEN_KEYS =
   /^kvd\/queue\/[^/]+\/(ready|later|running|failed|done|tries|error|notes|worker)\//;
 const WORKER_WRITTEN_KEYS_WHEN_STRICT = /^kvd\/queue\/[^/]+\/(step|started)\//;
 
-/** True for the keys that workers write while they process jobs. */
+/** True for the keys that workers write while they process jobs. Storage quotas treat these specially. */
 export function isWorkerWrittenKey(key: string, clusterVersion: number): boolean {
   return (
     WORKER_WRITTEN_KEYS.test(key) ||

@@ -10,8 +10,12 @@
  *
  * Rule: jobs are dispatched in queue order to workers that are registered and have spare concurrency, and a job is in
  *   only one state at a time.
- * Rule: only the keys and the batch are read, and the number of job moves per revision is bounded. The leader detects
+ * Rule: only the keys and the log entry are read, and the job moves per revision are bounded. The leader detects
  *   any remaining work and proposes a command to continue it (queue-timers.ts).
+ *
+ * A queue's keys are below `kvd/queue/NAME/`. `job/ID` holds a job's data, and a state key such as `ready/POSITION` or
+ * `running/ID` gives its state. `worker/NAME` is attached to a worker's lease; the worker is lost when that lease ends.
+ * `queues.isStrict` is false in clusters older than STRICT_QUEUES_VERSION, which must behave as release 0.4.0 does.
  */
 import { DEFAULT_JOB_ATTEMPTS, CLUSTER_VERSION } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
@@ -35,7 +39,10 @@ import type { Worker } from './worker-pool.js';
 
 /** The maximum number of jobs that a revision moves between states, in addition to those that its command names. */
 export const MOVES_MAX = 1_024;
-/** A larger job is not read when its worker is lost, because that worker may have had a thousand of them. */
+/**
+ * When a worker is lost, each of its jobs is read to learn its `attempts` option. There may be a thousand jobs, so a
+ * job above this size is not read, and the default is assumed.
+ */
 const READ_JOB_BYTES_MAX = 64 * 1024;
 /** The quota owner used to allocate a new sequence number for a job whose position is occupied. */
 const STATE_MACHINE_OWNER: QuotaOwner = { owner: '', isReplica: true, clusterVersion: CLUSTER_VERSION };
@@ -93,7 +100,10 @@ export class JobDispatcher {
     return draft.allChanges;
   }
 
-  /** Returns how many stored steps `completeRevision()` would delete together with their jobs. Changes nothing. */
+  /**
+   * Returns how many steps `completeRevision()` would delete together with their jobs. A step is an intermediate result
+   * that a handler has stored under its own key. Changes nothing.
+   */
   countDeletedSteps(changes: readonly KeyRecordChange[], replaced: ReplacedJobs | undefined): number {
     let steps = 0;
     for (const { key, after } of changes) {
@@ -122,6 +132,7 @@ export class JobDispatcher {
     }
     if (running === undefined) return;
     if (this.queues.isStrict && queue.workers.get(running.worker)?.isRegistered !== true) return;
+    // Rewriting the worker's key wakes its long poll, which then lists the jobs that it still has.
     draft.touch(keyIn(queue, `worker/${running.worker}`));
   }
 
@@ -169,9 +180,9 @@ export class JobDispatcher {
   }
 
   /**
-   * Requeues these jobs of a lost worker, and deletes the worker's remaining keys once it has no more. A job loses an
-   * attempt only if its handler had started. The jobs move together, even beyond the budget: whether a job ran alone
-   * can be determined only while the others are still assigned.
+   * Requeues these jobs of a lost worker, and deletes the worker's remaining keys once it has no jobs left. A job loses
+   * an attempt only if its handler had started. All the jobs move in this revision, even beyond MOVES_MAX, because
+   * whether a job ran alone (crashes.ts) can be determined only while the others are still assigned.
    */
   private removeLostWorker(
     draft: RevisionDraft,
@@ -180,6 +191,8 @@ export class JobDispatcher {
     jobs: readonly RunningJob[],
   ): void {
     const { name, startedThrough, isOffline } = worker;
+    // A job's claim is the revision that dispatched it. `startedThrough` is the highest claim whose handler the worker
+    // has started, or null if the worker does not report that.
     const hasStarted = ({ claim }: RunningJob): boolean => startedThrough === null || claim <= startedThrough;
     const isShared = jobs.filter(hasStarted).length > 1;
     for (const job of jobs) {
@@ -230,7 +243,8 @@ export class JobDispatcher {
       if (assignment === undefined || !this.tryConsumeMove()) break;
       const { job, worker } = assignment;
       draft.delete(keyIn(queue, stateKeyOf(job)));
-      // Drop an entry, written directly by a client, whose job is also in another state, or does not exist.
+      // A client may have written the `ready/` key by hand. If its job is also in another state, or does not exist, the
+      // key is only deleted.
       if (queue.findJob(job.id) !== undefined || !draft.has(keyIn(queue, `job/${job.id}`))) continue;
       const running = { worker, ...positionFields(job.position), startMs: wallMs };
       draft.put(keyIn(queue, `running/${job.id}`), JSON.stringify(running));
@@ -251,10 +265,12 @@ export class JobDispatcher {
   ): void {
     const numbers = new SequenceAllocator(this.journals, STATE_MACHINE_OWNER);
     const position = freePosition(queue, old, numbers);
+    // Without a `rank`, it is an error: no sequence number could be allocated.
     if ('rank' in position) {
       draft.put(keyIn(queue, stateKeyOf({ state: 'waiting', id, position })), Buffer.from(id, 'latin1'));
     }
-    // The time matters only for the retention of journals, which queues do not have.
+    // Stores the sequence number, if one was allocated. Queues share the allocator with journals (append-only logs).
+    // The argument is a time that only journals use, for their retention.
     numbers.commit(0);
   }
 

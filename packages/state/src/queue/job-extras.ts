@@ -1,12 +1,17 @@
 /**
  * Indexes the keys that accompany a job and are deleted with it: its attempt count (`tries/`), crashes (`crashes/`),
  * last error (`error/`), progress (`notes/`), the stored results of its steps (`step/`), and its result (`done/`).
+ *
+ * Each queue's in-memory index (queue-index.ts) has one such index. It lets the state machine find a job's keys without
+ * scanning the disk. The keys are below `kvd/queue/NAME/` and contain the job's id, as in `tries/ID`. A step is an
+ * intermediate result that a handler stores, so that a retry need not repeat the work.
  */
 import { type CrashRecord, stepKey } from '@kvd/protocol';
 
 export interface JobExtras {
   /** The number of attempts that ended without finishing the job. Null if there is no `tries` key. */
   tries: number | null;
+  /** Counts the attempts during which the job's worker was lost. Null if there is no `crashes` key. */
   crashes: CrashRecord | null;
   /** Whether the keys `error/ID`, `notes/ID` and `done/ID` exist. */
   hasError: boolean;

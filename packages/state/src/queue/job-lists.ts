@@ -1,4 +1,10 @@
-/** The collections in which a queue's index holds its jobs. Each finds a job by id, and iterates in a fixed order. */
+/**
+ * The collections in which a queue's index holds its jobs. Each finds a job by id, and iterates in a fixed order.
+ *
+ * The collections mirror the keys below `kvd/queue/NAME/`. A waiting job has the key `ready/POSITION` and a delayed job
+ * `later/TIME-POSITION`, with the job's id as the value. POSITION is its place in the queue order. Jobs in the other
+ * states have the keys `running/ID`, `failed/ID` and `done/ID`.
+ */
 import { compareText } from '@kvd/storage';
 import {
   type DelayedJob,
@@ -55,7 +61,10 @@ export class PendingJobs {
   readonly waiting = new SortedSet<WaitingJob, WaitingKey>(byPosition);
   /** In the order in which they become due. */
   readonly delayed = new SortedSet<DelayedJob, DelayedKey>(byDueTime);
-  /** An id has one entry, unless a client wrote further keys for it directly. Only then is a set allocated. */
+  /**
+   * An id normally maps to one job. But these are ordinary keys, so a client can write several that hold the same id.
+   * Only then is a set allocated.
+   */
   private readonly byId = new Map<string, PendingJob | SortedSet<PendingJob>>();
 
   get size(): number {

@@ -1,14 +1,23 @@
 /**
- * Builds the `notes` field that a worker receives with a job: a JSON object with the job's progress (the key
- * `notes/ID`), the results of its completed steps, and its crash record. The steps appear where release 0.4.0 stored
- * them, so that a worker of that release does not repeat them.
+ * Builds the `notes` field that a worker receives with a job. It is a JSON object that tells the worker what earlier
+ * attempts did. A step is a named part of a handler whose result is stored, so that a retry can skip it.
+ *
+ *     progress        the last reported progress, from the key `notes/ID`
+ *     steps           the results of completed steps by name, from the keys `step/ID/NUMBER`
+ *     storedSteps     the highest step number
+ *     stepsOmitted    true if the steps were too large to include
+ *     crashes         how often the job's worker was lost, from the key `crashes/ID`
+ *
+ * Release 0.4.0 stored `steps` inside `notes/ID`. They are delivered in the same place, so that a worker of that
+ * release does not repeat them. `jsonMembers()` splits a JSON object into a map from field name to unparsed JSON text.
  */
 import { joinJsonMembers, jsonMembers, parseRecordJson, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
 import type { QueueIndex } from './queue-index.js';
 
 /**
- * A 0.4.0 worker writes everything that it received back into `notes`, so stale copies of these fields may be there.
+ * The fields that are computed here. A 0.4.0 worker writes everything that it received back into `notes/ID`, so stale
+ * copies of them have to be removed from the stored value.
  */
 const ADDED_MEMBERS = ['crashes', 'storedSteps', 'stepsOmitted'] as const;
 
@@ -34,12 +43,13 @@ export function notesForWorker(
     }
     members.set('stepsOmitted', 'true');
   }
-  // A worker needs everything except the progress.
+  // If the result is too large, drop the progress, which a worker can do without. Failing that, send the stored value.
   return (
     encodeIfFits(members) ?? encodeIfFits([...members].filter(([name]) => name !== 'progress')) ?? stored
   );
 }
 
+/** Adds the values of the step keys, each `{"name":…,"result":…}`, to the `steps` object found in `notes/ID`. */
 function mergedSteps(inNotes: string | undefined, values: readonly Uint8Array[]): string {
   const results = jsonMembers(inNotes ?? '');
   for (const value of values) {

@@ -1,8 +1,16 @@
 /**
- * Serves job queries from the keys and the queue indexes. The request's `of` selects the query: `worker` is a worker's
- * long poll for its jobs, `one` reads or awaits a single job, and a job state lists the jobs in that state.
+ * Answers clients' queries about the jobs of a queue. The request's `of` selects the query, and the meaning of `name`:
  *
- * Rule: whatever the keys contain, a page can be encoded and fits in one message.
+ *     of             name                query
+ *     'worker'       a worker's name     the worker's long poll for the jobs dispatched to it
+ *     'one'          a job id            reads one job, or waits for its end
+ *     a job state    a cursor, or ''     lists the jobs in that state
+ *
+ * A job is stored in several keys below `kvd/queue/NAME/`: `job/ID` has its data and options, `notes/ID` its progress,
+ * and a key such as `running/ID` or `done/ID` its state. Its steps are intermediate results that its handler has
+ * stored. A running job's claim is the revision at which it was dispatched to its worker.
+ *
+ * Rule: a page can be encoded and fits in one message, even if a client wrote malformed values to the queue's keys.
  */
 import {
   JOB_PAGE_MAX,
@@ -30,7 +38,10 @@ import type { Worker } from './worker-pool.js';
 
 const EMPTY = Buffer.alloc(0);
 const RESULT = ',"result":';
-/** A single job may have two values of the maximum size. That leaves enough space in a message for the rest. */
+/**
+ * A job has up to four values: record, notes, error and result. This limit allows any two of them to have the maximum
+ * size, and leaves enough space in a message for everything else.
+ */
 const JOB_BYTES_MAX = 2 * VALUE_BYTES_MAX + 64 * 1024;
 
 /** Returns null if the request is a long poll that has nothing to return yet. */
@@ -58,16 +69,19 @@ function pollWorker(
 ): PageContents | null {
   const worker = queue?.workers.get(name);
   if (queue === undefined || worker?.isRegistered !== true) {
-    // A lagging replica may not have the worker's key yet.
+    // This replica may lag and not have the worker's key yet. The worker is known to be gone only if this replica is
+    // past the revision that the worker has seen.
     return after > 0 && model.revision > after ? { jobs: [], next: WORKER_GONE } : null;
   }
+  // The dispatcher rewrites the worker's key when it takes a job away. The worker then needs the full list of its jobs,
+  // to see which one is missing.
   const mayHaveLostJob = worker.modRevision > after;
   const jobs = jobsOfWorker(worker, after, mayHaveLostJob, new JobReader(model, queue));
   if (mayHaveLostJob) return { jobs, next: null };
   return jobs.length === 0 ? null : { jobs, next: '' };
 }
 
-/** Reads one job. Unless `after` is 0, this is a long poll for the end of the job. */
+/** Reads one job. If `after` is not 0, this is a long poll: it returns null until the job is done or has failed. */
 function pollJob(
   model: StateModel,
   queue: QueueIndex | undefined,
@@ -104,8 +118,9 @@ function listJobs(
 }
 
 /**
- * Returns the jobs that a worker has not received yet, in dispatch order. With `listsAll`, its other jobs are included
- * too, without their contents. The worker separately requests each job whose contents did not fit.
+ * Returns the jobs dispatched to the worker after the revision `after`, in dispatch order. With `listsAll`, its earlier
+ * jobs are included too, but without their contents (data, notes and error). New jobs also lose their contents once the
+ * page is full, and the worker then requests each of them separately.
  */
 function jobsOfWorker(worker: Worker, after: number, listsAll: boolean, reader: JobReader): StoredJob[] {
   const assigned = [...worker.jobs.values()].filter(({ claim }) => listsAll || claim > after);
@@ -128,6 +143,7 @@ function bytesOf({ record, notes, error, result }: StoredJob): number {
 type Contents = 'with steps' | 'without steps' | 'no contents';
 type Outcome = Pick<StoredJob, 'startMs' | 'endMs' | 'result' | 'error'>;
 
+/** Assembles a job, as clients see it, from the queue's in-memory index and the job's keys. */
 class JobReader {
   constructor(
     private readonly model: StateModel,
@@ -148,6 +164,7 @@ class JobReader {
       id: fromKeyString(id),
       state,
       record: valueIn(`job/${id}`),
+      // `tries` counts the earlier attempts, without the one that is running or that ended the job.
       attempt: Math.min((tries ?? 0) + (hasStarted ? 1 : 0), Number.MAX_SAFE_INTEGER),
       claim: indexed.state === 'running' ? indexed.claim : 0,
       notes:
@@ -160,6 +177,7 @@ class JobReader {
     return state === 'failed' ? { ...job, notes: EMPTY } : { ...job, error: EMPTY };
   }
 
+  /** Returns the job's times, result and error. For a delayed job, `startMs` is when it becomes due. */
   private outcome(job: IndexedJob, valueIn: (key: string) => Uint8Array): Outcome {
     const { state, id } = job;
     const hasError = state !== 'failed' && this.queue.extras.get(id).hasError;
@@ -173,6 +191,7 @@ class JobReader {
       return {
         ...unfinished,
         startMs: asNonNegativeInteger(start) ?? 0,
+        // An `endMs` of 0 means unfinished, so a finished job without a valid end time reports 1.
         endMs: asNonNegativeInteger(end) || 1,
       };
     };
@@ -192,6 +211,7 @@ class JobReader {
       }
       case 'done': {
         const bytes = asBuffer(valueIn(stateKeyOf(job)));
+        // The value is `{"untilMs":…,"endMs":…,"result":RESULT}`. The result comes last, and is cut out unparsed.
         const at = bytes.indexOf(RESULT);
         const head = parseJsonFields(
           at < 0 ? bytes : Buffer.concat([bytes.subarray(0, at), Buffer.from('}')]),
@@ -203,8 +223,8 @@ class JobReader {
   }
 
   /**
-   * `key` is relative to the queue's prefix. Below STRICT_QUEUES_VERSION, a schedule can add a job that is too large to
-   * send.
+   * Returns the value of a key relative to the queue's prefix. It is empty if the key is missing or the value is too
+   * large to send. In clusters older than STRICT_QUEUES_VERSION, a schedule can add such a large job.
    */
   private valueOf(key: string): Uint8Array {
     const record = this.model.keySpace.lookup(prefixOf(this.queue.name) + key);

@@ -10,7 +10,10 @@ import { QUEUES_PREFIX, parseQueueKey } from './queue-keys.js';
 import { QueueTable } from './queue-table.js';
 import { prefixEnd } from '@kvd/protocol';
 
-/** Reports StoreError damaged, or a disk error, to `done`. */
+/**
+ * `generation` is the number in the disk key prefix of the current state (state-records.ts). Reports StoreError
+ * damaged, or a disk error, to `done`.
+ */
 export function loadQueues(store: OrderedStore, generation: number, done: Done<QueueTable>): void {
   const table = new QueueTable();
   const prefix = generationPrefix(generation);
@@ -22,6 +25,7 @@ export function loadQueues(store: OrderedStore, generation: number, done: Done<Q
       const text = keyText(key);
       // The table does not index the contents of jobs.
       if (parseQueueKey(text)?.kind === 'job') return;
+      // A large value is stored apart from its record, and `withLoadedValue()` fetches it with this function.
       const read = (logical: Buffer): Buffer | undefined => store.get(stateKey(generation, logical));
       table.update(text, withLoadedValue(keyBytes(text), checkRecord(key, record), read));
     },

@@ -3,6 +3,10 @@
  *
  * Queue keys are ordinary keys, so a client with write permission can store anything under them. The kind of a key is
  * the path segment after the queue's name: `kvd/queue/NAME/KIND/REST`.
+ *
+ * In most kinds, REST is the id of a job, worker or schedule, as in `running/ID`. In `ready` and `later` (waiting and
+ * delayed jobs), REST is a position in the queue and the value is the job's id. The kinds `failed`, `done`, `error`,
+ * `notes` and `step` hold a user's data, and so may be large.
  */
 import {
   JOB_ATTEMPTS_MAX,
@@ -15,12 +19,15 @@ import { keyText } from '@kvd/storage';
 import { isId, isQueueName, isScheduleId, type QueueKey, parseStepKey } from './queue-keys.js';
 import { parseSchedule, type ScheduledJobOptions } from './records.js';
 
-/** The kinds of key that have a meaning only from STRICT_QUEUES_VERSION on. */
+/** The kinds of key that clusters older than STRICT_QUEUES_VERSION ignore. */
 export const STRICT_KINDS: ReadonlySet<string> = new Set(['crashes', 'offline', 'started', 'step']);
-/** The kinds that have a single key per queue, without a trailing slash. */
+/** The kinds with one key per queue and no REST. `limit` is the rate limit, and `begun` counts recent job starts. */
 const SINGLE_KINDS: ReadonlySet<string> = new Set(['paused', 'limit', 'begun']);
 
-/** True if the key differs from a valid one only by the slash after its kind, as `paused/` and `running` do. */
+/**
+ * True if REST is empty and the slash after the kind is wrong: superfluous as in `paused/`, or missing as in `running`.
+ * Such a key parses to the same kind and REST as its other spelling. `hasRest` says whether the slash is there.
+ */
 export function isAlias({ kind, rest, hasRest }: QueueKey): boolean {
   return rest === '' && hasRest === SINGLE_KINDS.has(kind);
 }

@@ -1,13 +1,16 @@
 /**
  * The in-memory index of one job queue.
  *
- * A queue is stored as ordinary keys under `kvd/queue/NAME/` (JOBS.md, "Keys"). Apply cannot scan keys on disk, so
+ * A queue is stored as ordinary keys `kvd/queue/NAME/KIND/REST` (JOBS.md, "Keys"). Commands cannot scan the disk, so
  * every change to one of them is passed to `update()`, which parses it into the records below. The index then answers
  * the dispatcher's questions: which job is next, which worker is free, and what state a job is in. It never writes a
  * key.
  *
  * Rule: the index depends only on the current keys, not on the order in which they were written.
  * Why: a restarted replica rebuilds it from the keys, and must dispatch jobs exactly as the others do.
+ *
+ * A job's data is in `job/ID`, which is not indexed. Its state is given by one more key: `ready/POSITION` (waiting),
+ * `later/TIME-POSITION` (delayed), `running/ID`, `failed/ID` or `done/ID`. POSITION is its place in the queue order.
  */
 import type { QueueLimit } from '@kvd/protocol';
 import { compareText, keyText } from '@kvd/storage';
@@ -92,7 +95,7 @@ export class QueueIndex {
     const job = this.pending.waiting.first;
     const worker = this.workers.leastLoaded;
     if (job === undefined || worker === undefined || this.isPaused) return undefined;
-    // An isolated job blocks the head of the queue until a worker is idle.
+    // A job that has to run alone (`isIsolated()`) blocks the head of the queue until a worker is idle.
     if (worker.jobCount > 0 && this.isIsolated(job.id)) return undefined;
     return { job, worker: worker.name };
   }
@@ -100,12 +103,13 @@ export class QueueIndex {
   /** True if the job is suspected of crashing workers, so its current or next attempt has to run alone (crashes.ts). */
   isIsolated(id: string): boolean {
     const { crashes, tries } = this.extras.get(id);
+    // `tries` counts the attempts that have ended, so `tries + 1` is the current or next attempt.
     return crashes !== null && crashes.isolatedAttempt === (tries ?? 0) + 1;
   }
 
   /**
-   * Returns the job in its current state. If keys that a client wrote directly put it in several, the first one found
-   * here applies.
+   * Returns the job in its current state. A client that writes keys directly can put a job in several states at once.
+   * The order of the lookups below then decides.
    */
   findJob(id: string): IndexedJob | undefined {
     return this.running.get(id) ?? this.pending.get(id) ?? this.failed.get(id) ?? this.done.get(id);
@@ -155,6 +159,7 @@ export class QueueIndex {
         return this.extras.update(rest, { hasDone: record !== null });
       case 'error':
         return this.extras.update(rest, { hasError: record !== null });
+      // The job's progress, as reported by its worker.
       case 'notes':
         return this.extras.update(rest, { hasNotes: record !== null });
       case 'tries':
@@ -178,6 +183,7 @@ export class QueueIndex {
           concurrency: parseValue(record, parseConcurrency) ?? 0,
           modRevision: record === null ? 0 : modRevisionOf(record),
         });
+      // The worker has started the handlers of all jobs dispatched to it up to this revision.
       case 'started':
         return this.workers.update(rest, { startedThrough: parseValue(record, parseCount) });
       case 'offline':
@@ -194,6 +200,7 @@ export class QueueIndex {
       case 'limit':
         if (rest === '') this.rateLimit = parseValue(record, parseLimit);
         return;
+      // The recent job starts, for the rate limit.
       case 'begun':
         if (rest === '') this.recentStarts = parseValue(record, parseJobStartMarks) ?? [];
         return;

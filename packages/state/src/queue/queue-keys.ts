@@ -57,35 +57,41 @@ export function toKeyString(name: string): string {
   return keyText(Buffer.from(name));
 }
 
-/** True if a command could name this queue. Keys that a client wrote directly may contain any bytes. */
+/**
+ * True if the text is a valid queue name, which has the same length limit as the name of a journal. The check is needed
+ * because a client can write keys with any bytes directly.
+ */
 export function isQueueName(text: string): boolean {
   return text.length <= JOURNAL_NAME_BYTES_MAX && isPrintable(text);
 }
 
-/** True if a command could name this job, worker or schedule. */
+/** True if the text is a valid id for a job, worker or schedule. */
 export function isId(text: string): boolean {
   return text.length <= JOB_ID_BYTES_MAX && isPrintable(text);
 }
 
-/** The time that scheduledJobId() appends has this many characters. */
+/** A schedule's jobs have ids of the form `SCHEDULE@TIME`. This is the length of the part after the schedule's id. */
 const SCHEDULED_SUFFIX_LENGTH = '@2000-01-01T00:00:00.000Z'.length;
 
-/** True if a command could name the jobs of this schedule. */
+/** True if the text is a valid schedule id, short enough that the ids of its jobs are valid too. */
 export function isScheduleId(text: string): boolean {
   return text.length + SCHEDULED_SUFFIX_LENGTH <= JOB_ID_BYTES_MAX && isPrintable(text);
 }
 
 /** True if the text is valid UTF-8, not empty, and free of control characters. */
 function isPrintable(text: string): boolean {
+  // Fast path for printable ASCII.
   if (/^[ -~]+$/.test(text)) return true;
   const name = fromKeyString(text);
   return name !== '' && !/\p{Cc}/u.test(name) && toKeyString(name) === text;
 }
 
+/** `ID/NNNNN`: a job id in which `%` and `/` are percent-encoded, and a step number. */
 const STEP_KEY = /^((?:[^/%]|%25|%2F)+)\/(\d{5})$/;
 
 /**
- * The inverse of stepKey(). `rest` is the part of the key after `step/`. Returns null if it is not a valid step key.
+ * Parses the key of a step, an intermediate result that a job's handler has stored. `rest` is the part of the key after
+ * `step/`. Returns null if it is invalid. The inverse of `stepKey()`.
  */
 export function parseStepKey(rest: string): { readonly id: string; readonly number: number } | null {
   const [, escaped, digits] = STEP_KEY.exec(rest) ?? [];

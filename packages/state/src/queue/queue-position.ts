@@ -1,19 +1,23 @@
 /**
- * A job's position in its queue, and its text form in keys (PLACE in JOBS.md, "Keys"). Jobs start in order of priority,
+ * A job's position in its queue, and its text form in keys (JOBS.md, "Keys"). Jobs start in order of priority,
  * and within one priority in the order in which they were added. The text sorts the same way:
  *
  *     +999994-0000000000000042    priority 5
  *     0000000000000042            the default priority
  *     :000005-0000000000000042    priority -5
+ *
+ * In ASCII, `+` sorts before the digits and `:` after them. A positive priority is written as 999999 minus the
+ * priority, so that higher priorities sort first.
  */
 
 export interface QueuePosition {
   /**
-   * The priority as a sort key: lower ranks start first, and 0 is the default priority. It is not the priority itself,
-   * because a key that a client wrote directly can spell priority 0 in three ways, which sort differently.
+   * The priority as a sort key: lower ranks start first, and 0 is the default priority. Priorities 5 and -5 have the
+   * ranks -6 and 6. Ranks -1 and 1 are the prefixes `+999999-` and `:000000-`. Those also spell priority 0, but sort
+   * differently, and a client may write them directly.
    */
   readonly rank: number;
-  /** The job's sequence number in the queue. A bigint, because the 16 digits of such a key may exceed 2^53. */
+  /** The job's sequence number in the queue. A bigint, because a client may write a key whose 16 digits exceed 2^53. */
   readonly sequence: bigint;
 }
 

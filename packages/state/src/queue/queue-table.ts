@@ -1,4 +1,12 @@
-/** The indexes of all queues. The table is not persisted: load-queues.ts rebuilds it from the keys. */
+/**
+ * Holds the in-memory index of every job queue. Queues are stored as ordinary keys, `kvd/queue/NAME/KIND/REST`, and the
+ * state machine passes every change to `update()`. The table forwards the change to the queue's index, tells the queue
+ * timers, and notes which waiting clients (long polls) to wake. It is not persisted: load-queues.ts rebuilds it from
+ * the keys.
+ *
+ * A client can write anything to these keys (malformed-records.ts). A key is *malformed* if no kvd client would have
+ * written it. An *alias* is a key with a missing or superfluous slash, such as `paused/` for `paused`.
+ */
 import { STRICT_QUEUES_VERSION } from '@kvd/protocol';
 import { longPollKeyOf } from '@kvd/replica';
 import type { DeleteSet } from '../kv/delete-set.js';
@@ -19,13 +27,14 @@ export class QueueTable {
    */
   private wakeups: Set<string> | null = null;
   /**
-   * True from STRICT_QUEUES_VERSION on: malformed records are ignored, and STRICT_KINDS have their meaning. Below that,
-   * every key is indexed exactly as 0.4.0 does it, because replicas of both releases apply the same log.
+   * True if the cluster version is at least STRICT_QUEUES_VERSION. Malformed keys then count as absent, and the newer
+   * kinds of key (STRICT_KINDS) are indexed. In older clusters every key is indexed exactly as release 0.4.0 does it,
+   * because replicas of both releases apply the same log. Assumed true until `setClusterVersion()` is first called.
    */
   isStrict = true;
   /**
-   * The keys whose meaning depends on `isStrict`. Null once that is permanently true, since the cluster version never
-   * decreases.
+   * The existing keys that are malformed or of STRICT_KINDS, and so must be reindexed when `isStrict` changes. Null
+   * once the cluster has reached STRICT_QUEUES_VERSION, since the cluster version never decreases.
    */
   private versionDependentKeys: Set<string> | null = new Set();
   private readonly queues = new Map<string, QueueIndex>();
@@ -40,6 +49,7 @@ export class QueueTable {
     const isStrict = clusterVersion >= STRICT_QUEUES_VERSION;
     if (isStrict !== this.isStrict) {
       const affected = [...new Set([...this.versionDependentKeys].flatMap(withAliased))].sort();
+      // Remove the keys from the index under the old rules, then add them again under the new rules.
       for (const key of affected) this.update(key, null);
       this.isStrict = isStrict;
       for (const key of affected) {
@@ -62,6 +72,7 @@ export class QueueTable {
     const isStrictKind = STRICT_KINDS.has(kind);
     if (malformed || (isStrictKind && newRecord !== null)) this.versionDependentKeys?.add(key);
     else this.versionDependentKeys?.delete(key);
+    // An alias is skipped rather than indexed as deleted, which would erase the entry of the valid key.
     const isIgnored = this.isStrict ? isAlias(queueKey) : isStrictKind;
     const record = this.isStrict && malformed ? null : newRecord;
     const queue = this.queues.get(name) ?? new QueueIndex(name);
@@ -74,8 +85,8 @@ export class QueueTable {
   }
 
   /**
-   * Returns and resets the long polls to wake, as keys built by `longPollKeyOf()`. They are collected until the next
-   * call only if `isWanted` is true. Returns null if they were not being collected.
+   * Returns the long polls to wake since the previous call, as keys built by `longPollKeyOf()`, or null if none were
+   * being collected. `isWanted` says whether to collect them from now until the next call.
    */
   takeWakeups(isWanted: boolean): Iterable<string> | null {
     const collected = this.wakeups;
@@ -89,6 +100,7 @@ export class QueueTable {
     if (containsQueueKeys(deleteSet)) for (const key of deleteSet.keys) this.update(key, null);
   }
 
+  /** Notes the long poll that a changed key concerns: a worker's poll for jobs, or a wait for one job (`of: 'one'`). */
   private recordWakeup(queue: QueueIndex, { kind, rest }: QueueKey): void {
     const isWorkerKey = kind === 'worker' || kind === 'offline';
     const worker = isWorkerKey ? rest : kind === 'running' ? queue.running.get(rest)?.worker : undefined;

@@ -1,7 +1,8 @@
 /**
  * Queue timers. Finds the queues with work that no command will trigger: delayed jobs and schedules that are due,
- * finished jobs that expire, and moves that an earlier revision had no budget for. Only the leader polls them, so
- * nothing here affects apply.
+ * finished jobs that expire, and job moves (state changes) left over because a revision may make only so many.
+ * A schedule adds a job at recurring times. The leader calls `nextRound()` periodically (each call is a round) and
+ * proposes the work as a command. Nothing here changes the replicated state, so the timers may differ between replicas.
  *
  * Rule: the cost of one round is bounded, and queues with little work never wait for those with a lot.
  * Why: a queue with 100,000 due jobs or a huge schedule must not delay any other queue.
@@ -24,9 +25,10 @@ const ROUND_COST_MAX = 2_048;
 /** The budget for one queue's schedules in a round. The first schedule always runs. */
 const SCHEDULES_COST_MAX = 1_024;
 const SCHEDULE_COST = 8;
+/** Running a schedule costs SCHEDULE_COST, plus one unit for this many bytes of its stored definition and job data. */
 const BYTES_PER_UNIT = 1_024;
 
-/** The part of the key space that is used here. */
+/** Reads the state's keys. `lookup()` returns the whole record. `peek()` is cheaper, but may omit a large value. */
 interface KeyReader {
   peek(key: string): KvRecord | null;
   lookup(key: string): KvRecord | null;
@@ -38,6 +40,7 @@ export class QueueTimers {
   /** The queues whose entry in `dueMs` has to be computed again. */
   private readonly changed = new Set<QueueIndex>();
 
+  /** Called when a key of the queue has changed. Stops tracking the queue if it cannot have any timed work. */
   onChanged(queue: QueueIndex): void {
     const { pending, done, nextRuns, workers } = queue;
     const hasTimers = pending.delayed.size + done.size + nextRuns.size + workers.lost.size > 0;
@@ -49,8 +52,8 @@ export class QueueTimers {
   }
 
   /**
-   * Returns the work that the leader should propose now. Calling it moves the returned queues to the end of the
-   * round-robin order.
+   * Returns the work that the leader should propose now. Only schedules that pass `isWanted` are included. The returned
+   * queues move to the end of the round-robin order.
    */
   nextRound(now: ClockReading, keys: KeyReader, isWanted: ScheduleFilter): DueQueueWork {
     for (const queue of this.changed) this.dueMs.set(queue, earliestWorkMs(queue));
@@ -74,6 +77,7 @@ export class QueueTimers {
       schedules.push(...runs.schedules);
       if (spent >= ROUND_COST_MAX || served.length === QUEUE_TIMERS_PER_COMMAND_MAX) break;
     }
+    // A Map iterates in insertion order, so deleting a queue and adding it again next round puts it last.
     for (const queue of served) {
       this.dueMs.delete(queue);
       this.changed.add(queue);
@@ -82,7 +86,7 @@ export class QueueTimers {
   }
 }
 
-/** Returns 0 if the queue has work now, and infinity if it has none. */
+/** Returns the wall-clock time of the queue's next work: 0 if it has work now, and infinity if it has none. */
 function earliestWorkMs(queue: QueueIndex): number {
   const { pending, done, nextRuns, workers } = queue;
   if (workers.lost.size > 0 || queue.nextAssignment !== undefined) return 0;
@@ -108,7 +112,7 @@ function dueMoves(queue: QueueIndex, { clusterMs, wallMs }: ClockReading): numbe
   return moves;
 }
 
-/** The schedules that are due or new, oldest first. */
+/** Returns the due schedules, oldest first, and their cost. A new schedule has the run time 0, and so is due. */
 function dueRuns(
   queue: QueueIndex,
   wallMs: number,
@@ -132,6 +136,7 @@ function dueRuns(
       const stored = keys.peek(keyIn(queue, `${kind}/${id}`));
       return stored === null ? 0 : valueLengthOf(stored);
     };
+    // `schedule/ID` holds the timetable and options, and `scheduled/ID` the data of the jobs.
     const runCost = SCHEDULE_COST + (sizeOf('schedule') + sizeOf('scheduled')) / BYTES_PER_UNIT;
     if (schedules.length > 0 && cost + runCost > SCHEDULES_COST_MAX) break;
     schedules.push(schedule);

@@ -1,6 +1,9 @@
 /**
- * A queue's sliding window rate limit: how many jobs may start. The state records job start times in the key `begun`,
- * as a small number of marks: counters for time buckets.
+ * A job queue's sliding window rate limit: at most `limit.jobs` jobs may start in any `limit.perMs`. No I/O.
+ *
+ * The window is divided into time buckets, and the job starts in one bucket are counted in one mark. For example, the
+ * mark `[5020, 3]` says that three jobs started in a bucket, the last at 5020. Times are cluster time, the replicated
+ * clock. The job dispatcher stores the marks in the queue's key `begun`.
  *
  * Rule: a mark counts until its newest job is older than the limit's window.
  * Why: this way no interval of that length, wherever it begins, contains more job starts than allowed.
@@ -13,7 +16,7 @@ export type JobStartMarks = readonly (readonly [clusterMs: ClusterMs, jobs: numb
 /** The window is divided into this many buckets. Jobs that start within one bucket share a mark. */
 const WINDOW_BUCKETS = 16;
 
-/** Marks that are too old, or were written by another cluster whose time is ahead, do not count. */
+/** Returns the marks that count. A mark from the future does not: it was copied from a cluster whose time is ahead. */
 function marksInWindow(starts: JobStartMarks, { perMs }: QueueLimit, now: ClusterMs): JobStartMarks {
   return starts.filter(([ms]) => ms <= now && ms > now - perMs);
 }
@@ -23,6 +26,7 @@ export function remainingJobStarts(limit: QueueLimit | null, starts: JobStartMar
   return marksInWindow(starts, limit, now).reduce((left, [, jobs]) => left - jobs, limit.jobs);
 }
 
+/** Returns the marks after `jobs` more jobs have started at `now`. */
 export function withJobStarts(
   limit: QueueLimit,
   starts: JobStartMarks,

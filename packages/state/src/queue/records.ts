@@ -1,6 +1,16 @@
 /**
  * Parses the values of a queue's keys into typed records. Any client with write permission can store any bytes under
  * these keys, so every function here is total: it never throws, takes linear time and does not recurse.
+ *
+ * The keys are below `kvd/queue/NAME/` (JOBS.md, "Keys"), and the queue's in-memory index holds the parsed records.
+ * POSITION is a job's place in the queue order: its priority and its sequence number.
+ *
+ *     job/ID         {"data":…,"attempts":3,"backoffMs":1000,"addedMs":…}
+ *     running/ID     {"worker":…,"place":SEQUENCE,"order":POSITION,"startMs":…}, `order` only with a priority
+ *     failed/ID      {"error":…,"failedMs":…,"place":SEQUENCE,"order":POSITION,"startMs":…}
+ *     done/ID        {"untilMs":…,"keepMs":…,"endMs":…,"startMs":…,"result":…}
+ *     crashes/ID     {"count":2,"excused":2,"isolatedAttempt":3}, see crashes.ts
+ *     schedule/ID    {"cron":…,"timeZone":…} or {"everyMs":…}, with `nextMs` and the options of its jobs
  */
 import {
   type CrashRecord,
@@ -72,6 +82,7 @@ export function asNonNegativeInteger(field: unknown): number | undefined {
   return Number.isSafeInteger(field) && (field as number) >= 0 ? (field as number) : undefined;
 }
 
+/** `claim` identifies this dispatch of the job: it is the `modRevision` of `running/ID`. */
 export function parseRunning(id: string, value: Uint8Array, claim: number): RunningJob | null {
   const fields = parseJsonFields(value);
   const { worker, startMs } = fields;
@@ -102,6 +113,7 @@ export function parseDone(id: string, value: Uint8Array): DoneJob | null {
   const keepMs = head.digitsAfter(',"keepMs":', TIME_DIGITS_MAX);
   const endMs = head.digitsAfter(',"endMs":', TIME_DIGITS_MAX);
   if (untilMs === null || keepMs === null || endMs === null) return null;
+  // The job is retained until `untilMs`, but reserves its id only for `keepMs` after it ended.
   const reusableFromMs = keepMs === '0' ? 0 : Number(endMs) + Number(keepMs);
   return { state: 'done', id, untilMs: Number(untilMs), reusableFromMs };
 }
@@ -115,7 +127,7 @@ export function isJobOfOldRelease(job: Uint8Array): boolean {
   return field.digitsAfter('"backoffMs":') !== null && field.rest === '}';
 }
 
-/** Parses a decimal number, as stored in `tries` and `started`. Anything else counts as 0. */
+/** Parses a decimal number, as stored in `tries/ID` and `started/WORKER`. Anything else counts as 0. */
 export function parseCount(value: Uint8Array): number {
   return asNonNegativeInteger(Number(asBuffer(value).toString())) ?? 0;
 }
@@ -143,6 +155,7 @@ export function parseConcurrency(value: Uint8Array): number {
   return Math.min(asNonNegativeInteger(parseJsonFields(value)['room']) ?? 0, WORKER_CONCURRENCY_MAX);
 }
 
+/** Parses the queue's rate limit. Returns null, for no limit, unless both fields are positive. */
 export function parseLimit(value: Uint8Array): QueueLimit | null {
   const fields = parseJsonFields(value);
   const jobs = asNonNegativeInteger(fields['jobs']);
@@ -150,6 +163,7 @@ export function parseLimit(value: Uint8Array): QueueLimit | null {
   return jobs && perMs ? { jobs, perMs } : null;
 }
 
+/** Parses the key `begun`, which counts recent job starts for the rate limit: `[[time, jobs], …]`. */
 export function parseJobStartMarks(value: Uint8Array): JobStartMarks {
   const json = parseJsonFields(value);
   const marks = Array.isArray(json) ? (json as readonly unknown[]) : [];

@@ -1,6 +1,9 @@
 /**
- * The uncommitted changes of a revision, to which the job dispatcher adds its own. Reads see these changes, and every
- * write updates the queue indexes at once.
+ * The uncommitted changes of one revision. A draft starts with a command's changes, such as adding a job. The job
+ * dispatcher (job-dispatcher.ts) then adds the changes that follow, such as assigning that job to a worker.
+ *
+ * Reads see the draft's changes on top of the committed keys (`keySpace`), and every write updates the in-memory queue
+ * indexes at once. A change holds a key's record `before` and `after` the revision; null means that the key is absent.
  */
 import { keyBytes, keyText } from '@kvd/storage';
 import type { KeySpace } from '../kv/key-space.js';
@@ -35,6 +38,7 @@ export class RevisionDraft {
   /** Returns the key's value after these changes, or null if it does not exist or is larger than `bytesMax`. */
   valueOf(key: string, bytesMax: number): Uint8Array | null {
     const change = this.changes.get(key);
+    // `peek()` gives the size without reading a large value from disk. `lookup()` then reads the value.
     const stored = change === undefined ? this.keySpace.peek(key) : change.after;
     if (stored === null || valueLengthOf(stored) > bytesMax) return null;
     return valueOf(change?.after ?? (this.keySpace.lookup(key) as KvRecord));
@@ -48,7 +52,7 @@ export class RevisionDraft {
   put(key: string, value: string | Uint8Array, lease = 0): void {
     const bytes = typeof value === 'string' ? Buffer.from(value) : value;
     const before = this.recordBefore(key);
-    // The key still counts against its writer's quota. A key created by the state machine counts against none.
+    // An existing key stays in the quota account of the token that wrote it. A new key gets account 0: no quota.
     const current = this.changes.get(key)?.after ?? before;
     const account = current === null ? 0 : accountOf(current);
     this.set({
@@ -64,8 +68,8 @@ export class RevisionDraft {
 
   /** Rewrites a key with the same value, changing only its revision and version, so that watchers read it again. */
   touch(key: string): void {
-    // A name that comes from JSON may contain characters that do not fit in a byte. On disk it would denote a different
-    // key.
+    // Keys are strings with one character per byte. But this key may include a worker's name parsed from JSON, with
+    // characters that do not fit in a byte. On disk it would denote a different key, so it is skipped.
     if (keyText(keyBytes(key)) !== key) return;
     const change = this.changes.get(key);
     const record = change === undefined ? this.keySpace.lookup(key) : change.after;

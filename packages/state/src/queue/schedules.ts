@@ -6,6 +6,9 @@
  * Why: two leaders may propose the same run.
  *
  * The key `schedule/ID` holds a schedule's timetable and job options, and `scheduled/ID` the data of its jobs.
+ *
+ * Both keys are below `kvd/queue/NAME/`. This file only builds the operations of a run; apply-queue-timers.ts commits
+ * them.
  */
 import {
   canonicalJson,
@@ -32,13 +35,17 @@ export interface ScheduledRun {
    * queue.
    */
   readonly job: Enqueue | null;
-  /** The quota accounts of the keys `schedule/ID` and `scheduled/ID`. */
+  /** The accounts whose storage quotas the keys `schedule/ID` and `scheduled/ID` count against. 0 means none. */
   readonly accounts: { readonly schedule: number; readonly data: number };
   /** Returns the put that stores the next run time. `skipped` is the reason why the job was not added. */
   advance(skipped?: SkipReason): TxnOperation;
 }
 
-/** Returns null if the schedule is not due at this time. */
+/**
+ * Builds the run that the leader proposed for the time `atMs`, or returns null if the schedule is not due at that time.
+ * `atMs` is 0 for a new schedule, which only gets its first run time. `nextMs` is the following run time, or 0 if there
+ * is none.
+ */
 export function scheduledRunOf(
   { queue: name, id, atMs, nextMs }: ScheduleTime,
   table: QueueTable,
@@ -63,13 +70,15 @@ export function scheduledRunOf(
     terms: { priority, startMs: 0, attemptTimeoutMs, keepMs },
   };
   const advance = (skipped?: SkipReason): TxnOperation => {
+    // Edit the stored JSON field by field, so that all other fields keep their text.
     const members = jsonMembers(record === null ? '' : valueOf(record).toString());
     if (isRun && skipped === undefined) members.set('lastMs', String(atMs));
     members.set('nextMs', nextMs === 0 ? 'null' : String(nextMs));
     if (skipped !== undefined) members.set('skipped', JSON.stringify(skipped));
     else if (isRun && table.isStrict) members.delete('skipped');
     const text = joinJsonMembers(members);
-    // 0.4.0 parses the record and serializes it again, and replicas must store the same bytes.
+    // Clusters older than STRICT_QUEUES_VERSION (`isStrict` is false) may have replicas of release 0.4.0, which parse
+    // the record and serialize it again. All replicas must store the same bytes.
     const value = table.isStrict ? text : (canonicalJson(text) as string);
     return op.put(`kvd/queue/${name}/schedule/${id}`, value, { keepLease: true });
   };
@@ -88,7 +97,10 @@ export function isTooLarge({ data }: Enqueue): boolean {
   return data.length > JOB_DATA_BYTES_MAX;
 }
 
-/** After a pause the schedule should run once, not once for every missed time. */
+/**
+ * True if the queue is paused and the job of the previous run (at `lastMs`) is still waiting. No further job is added
+ * then, so that after a pause the schedule runs once, not once for every missed time.
+ */
 function isCoalescedWhilePaused(queue: QueueIndex, id: string, lastMs: number | undefined): boolean {
   return queue.isPaused && queue.findJob(toKeyString(scheduledJobId(id, lastMs ?? 0)))?.state === 'waiting';
 }

@@ -1,5 +1,9 @@
 /**
  * The workers of one queue: the jobs assigned to each, which workers can take another job, and which have been lost.
+ *
+ * The pool is part of the queue's in-memory index, and mirrors keys below `kvd/queue/QUEUE/`. A worker registers by
+ * writing `worker/NAME` with a lease, and is lost when that lease ends. The job dispatcher gives each job to
+ * `leastLoaded`, and requeues the jobs of the workers in `lost`.
  */
 import { compareText } from '@kvd/storage';
 import type { RunningJob } from './indexed-job.js';
@@ -11,15 +15,13 @@ interface WorkerStatus {
   isRegistered: boolean;
   /** The number of jobs that it runs at a time. */
   concurrency: number;
-  /**
-   * The `modRevision` of `worker/NAME`. The dispatcher rewrites that key to notify the worker that it has lost a job.
-   */
+  /** The `modRevision` of `worker/NAME`. The dispatcher rewrites that key when it takes a job away from the worker. */
   modRevision: number;
   /** True if its connection has closed and it has not reconnected. */
   isOffline: boolean;
   /**
-   * The worker has started the handlers of its jobs up to this claim. Null if it does not report this, in which case
-   * all count as started.
+   * The worker has started the handlers of all its jobs up to this claim (the revision at which a job was dispatched).
+   * Null if the worker does not report this, in which case all its jobs count as started.
    */
   startedThrough: number | null;
 }
@@ -46,7 +48,7 @@ export class WorkerPool {
   );
   private readonly byName = new Map<string, Worker>();
 
-  /** @param isIsolated returns true if the job has to run alone on its worker */
+  /** @param isIsolated returns true if the job has to run alone, because it is suspected of crashing workers */
   constructor(private readonly isIsolated: (id: string) => boolean) {}
 
   get size(): number {

@@ -2,6 +2,16 @@
  * Exactly-once execution. Deduplicates commands by session sequence number or by Idempotency-Key, so that a command
  * takes effect once no matter how often it appears in the log. Also answers queries for a command's outcome (PROTOCOL,
  * "Exactly once"). The commands themselves are run by command-dispatcher.ts.
+ *
+ * A client can make its retries safe in two ways:
+ * - It opens a session and numbers its commands. Each command's `origin` has the session (0 for none), its sequence
+ *   number, and the lowest number that the client still awaits a result for. Results are stored until the client
+ *   acknowledges them by raising that number (`session.lowest`).
+ * - It sends an Idempotency-Key, under which the result is stored for a limited time. Such a command is of type
+ *   `keyed`, and wraps the `inner` command.
+ *
+ * An `owner` identifies the client's auth token, and is empty without one. The space for stored results is limited per
+ * owner (`quotaOwner`).
  */
 import {
   type ClusterMs,
@@ -58,10 +68,7 @@ export class ExactlyOnce {
     this.auth = tables.auth;
   }
 
-  /**
-   * True if the command was already applied or never will be, so that its result does not depend on any keys. `owner`
-   * is the owner of its token.
-   */
+  /** True if the command was already applied or never will be, so that its result does not depend on any keys. */
   hasFixedResult(decoded: DecodedCommand, owner: string): boolean {
     if (decoded.type === 'error') return true;
     if (decoded.type === 'keyed') {
@@ -78,11 +85,12 @@ export class ExactlyOnce {
     );
   }
 
+  /** Runs a command that has an Idempotency-Key, or returns the result stored under that key. */
   runKeyed(
     { idempotencyKey, bytes, inner }: Extract<DecodedCommand, { type: 'keyed' }>,
     context: CommandContext,
   ): CommandResult {
-    // The response would be stored under the key and could itself be queried, and so on indefinitely.
+    // Otherwise an outcome would be stored as a result, whose outcome could be queried in turn, nesting without limit.
     if (inner.type === 'plain' && OUTCOME_QUERIES.has(inner.command.type))
       return errorResult('KVD_BAD_REQUEST', 'a request about an outcome cannot have an Idempotency-Key');
     const key = this.scopedKey(idempotencyKey, context.quotaOwner.owner);
@@ -104,9 +112,10 @@ export class ExactlyOnce {
   }
 
   /**
-   * Returns an idempotency key in the form that the table stores. While authentication is enabled, keys are scoped to
-   * each token, so that no client can obtain another's result. A request from before authentication was enabled may be
-   * retried, and must not be applied twice.
+   * Returns the key under which the table stores an Idempotency-Key. While authentication is enabled, that is
+   * `OWNER\0KEY`, so that no client can obtain another's result. But a request may be retried after authentication was
+   * turned on or off, and must not be applied twice. So a form that already has a result is preferred, unless the bare
+   * key spells some token's scoped key.
    */
   private scopedKey(key: Uint8Array, owner: string): Uint8Array {
     if (owner === '') return key;
@@ -124,6 +133,10 @@ export class ExactlyOnce {
     return this.auth.has(name) || this.auth.wasRevoked(name);
   }
 
+  /**
+   * The session's id is the command's position in the log. `principal` is the name that the client gives itself, which
+   * is used only if it has no token.
+   */
   openSession({ position, quotaOwner }: CommandContext, principal: string): CommandResult {
     if (!this.sessions.mayOpen(quotaOwner))
       return errorResult('KVD_OVERLOADED', 'too many sessions are open');
@@ -145,8 +158,8 @@ export class ExactlyOnce {
   }
 
   /**
-   * Runs a session's command exactly once. A retry gets the stored result. Errors are not stored: they changed nothing,
-   * so a later attempt may succeed. (S8)
+   * Runs a session's command exactly once. A retry gets the stored result, as safety rule S8 of PROTOCOL.md demands.
+   * Errors are not stored: they changed nothing, so a later attempt may succeed.
    */
   mutateOnce(command: Mutation, context: CommandContext): CommandResult {
     const { session: id, sequence, lowestUnanswered } = command.origin;
@@ -179,8 +192,11 @@ export class ExactlyOnce {
   }
 
   /**
-   * Returns the outcome of an operation. If it was not applied, it is fenced: a stored error ensures that it never will
-   * be.
+   * Tells a client what became of the command with this sequence number in the session `id`:
+   * - `applied`, with its result.
+   * - `never`: it was not applied. It is fenced now: a stored error ensures that it never will be.
+   * - `answered`: the client has acknowledged the result, which is no longer stored.
+   * - `forgotten`: the session is gone, so the outcome is unknown.
    */
   outcome(id: number, sequence: number, { quotaOwner, position }: CommandContext): CommandResult {
     const session = this.sessions.get(id);
@@ -193,12 +209,14 @@ export class ExactlyOnce {
     return outcomeOf({ status: 'never' });
   }
 
+  /** Like `outcome()`, for a command that was sent with an Idempotency-Key. */
   keyedOutcome(
     idempotencyKey: Uint8Array,
     { tokenName, isAdmin, quotaOwner, position }: CommandContext,
   ): CommandResult {
     const key = this.scopedKey(idempotencyKey, quotaOwner.owner);
-    // A key that predates authentication may hold another client's result.
+    // If the client has a token but `scopedKey()` returned the bare key, the result was stored before authentication
+    // was enabled, and may be another client's.
     const predatesAuth = tokenName !== '' && key === idempotencyKey;
     if (this.auth.enabled && predatesAuth && !isAdmin) return KEY_PREDATES_AUTH;
     const stored = this.idempotency.resultOf(key);
@@ -224,6 +242,7 @@ const OUTCOME_QUERIES: ReadonlySet<Command['type']> = new Set(['outcome', 'keyed
 
 /** True if the command can modify the state in some circumstances. Its result is then stored for retries. */
 export function mayModifyState(command: Command): boolean {
+  // A guarded command wraps another command.
   if (command.type === 'guarded') return mayModifyState(command.command);
   if (command.type !== 'txn') return true;
   return [...command.success, ...command.failure].some((operation) => operation.type !== 'get');

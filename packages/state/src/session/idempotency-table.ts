@@ -1,7 +1,13 @@
 /**
- * The idempotency table: results stored under Idempotency-Keys (PROTOCOL, "Exactly once"), retained for
- * IDEMPOTENCY_TTL_MS of cluster time after the request. The table is part of the replicated state and is held in
- * memory. Errors are not stored: they changed nothing, so the key stays available for another attempt.
+ * Stores the results of requests that had an Idempotency-Key, so that a retry gets the same result instead of being
+ * applied again (PROTOCOL, "Exactly once"). A result is retained for IDEMPOTENCY_TTL_MS of cluster time, the replicated
+ * clock. Errors are not stored: they changed nothing, so the key stays available for another attempt.
+ *
+ * The table is part of the replicated state and is held in memory. The base class's `rewrite(key, before, after)`
+ * queues a changed record for the next write to disk, and updates the hash of the table's contents.
+ *
+ * The limits on keys and bytes are shared among owners (auth tokens). Beyond each limit there is a small reserve for
+ * owners that use little, so that one client cannot lock out the others.
  */
 import { createHash } from 'node:crypto';
 import {
@@ -29,8 +35,8 @@ import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
 
 const DIGEST_BYTES = 16;
 /**
- * The size of the largest stored result, which is a transaction result plus overhead. Apply measures job ids in UTF-16
- * code units, each of which takes up to three bytes here.
+ * The limit on an encoded result. The limit on a transaction's result counts job ids in UTF-16 code units, each of
+ * which takes up to three bytes when encoded. The factor of four covers that and the overhead.
  */
 const STORED_RESULT_BYTES_MAX = 4 * TXN_STORED_RESULT_BYTES_MAX;
 /** The limit on the total size of large results. Beyond it, a further large result is rejected as overloaded. */
@@ -116,7 +122,10 @@ export class IdempotencyTable extends Table {
     return this.entries.get(keyText(key))?.result;
   }
 
-  /** Stores `result` as the response to any command that uses this key. */
+  /**
+   * Blocks the key: any command that uses it gets `result`, an error, instead of being applied. Called after a client
+   * was told that its request was never applied, so that a delayed copy cannot take effect.
+   */
   fence(key: Uint8Array, result: CommandResult, now: ClusterMs): void {
     this.add(key, { createdMs: now, digest: ANY_COMMAND, result, largeBytes: 0 });
   }
@@ -147,6 +156,7 @@ export class IdempotencyTable extends Table {
     this.rewrite(logicalKey(KIND_IDEMPOTENCY, keyBytes(key)), encodeEntry(entry), null);
   }
 
+  /** Updates the usage counters for an entry that is added (`keys` is 1) or removed (-1). */
   private count(key: string, { largeBytes }: IdempotencyEntry, keys: 1 | -1): void {
     const owner = ownerIn(key);
     this.keysByOwner.add(owner, keys);
@@ -175,8 +185,8 @@ export class IdempotencyTable extends Table {
 }
 
 /**
- * Returns the owner prefix of a token-scoped key, or an empty string if there is none. See `scopedKey()` in
- * ExactlyOnce.
+ * With authentication, keys are stored as `OWNER\0KEY` (`scopedKey()` in exactly-once.ts). Returns the OWNER part, or
+ * an empty string if there is none.
  */
 function ownerIn(text: string): string {
   const end = text.indexOf('\0');

@@ -1,13 +1,17 @@
 /**
- * Client sessions, with the stored results that make retries safe (S8). The table is part of the replicated state and
- * depends only on the log. It is held in memory, and flushes write what changed.
+ * Client sessions, with the stored results that make retries safe. A client numbers the commands of its session, and a
+ * repeated sequence number gets the stored result instead of being applied again (safety rule S8 of PROTOCOL.md). Each
+ * command also carries the lowest number that the client still awaits, and the results below it are discarded.
+ *
+ * The table is part of the replicated state and depends only on the log. It is held in memory, and each flush (a
+ * periodic write of the state to disk) writes what changed. Its limits are shared among owners, that is, auth tokens.
  *
  * On disk, results are stored in blocks of RESULTS_PER_BLOCK sequence numbers. Most results are discarded before a
- * flush. A block is rewritten only when it gains a result, so it may still contain discarded ones; results below the
- * session's lowest unanswered sequence number are ignored.
+ * flush. A block is rewritten only when it gains a result, so it may still contain discarded results, which loading
+ * skips.
  *
- * In the methods that load records, `logical` is a disk key without its generation prefix (state-records.ts), and
- * `sealed` is the record in its checksummed envelope.
+ * In the methods that load records, `logical` is a disk key without the prefix that all records share
+ * (state-records.ts), and `sealed` is the record with its checksum.
  */
 import { crc32 } from 'node:zlib';
 import {
@@ -47,10 +51,11 @@ export const ACTIVITY_GRANULARITY_MS = 10_000;
 export interface Session {
   readonly id: SessionId;
   /**
-   * The owner of the session (`Principal.owner`). Without a token, this is the author that the client claims, which may
-   * be empty.
+   * Identifies the auth token that opened the session. Without a token, this is the name that the client gave itself,
+   * which is unchecked and may be empty.
    */
   readonly principal: string;
+  /** The last recorded activity, in cluster time (the replicated clock). */
   activeMs: ClusterMs;
   /** Results with lower sequence numbers have been discarded. */
   lowest: number;
@@ -68,7 +73,10 @@ export interface Session {
 
 /** The size limit for an encoded result in a block. Only transaction results can be larger. */
 const RESULT_BYTES_MAX = 2048;
-/** This many results fit within RESULT_BYTES_MAX if each is a number of at most 64 bits. */
+/**
+ * A transaction with at most this many operations, all of NUMERIC_RESULT_TYPES, has a result that fits within
+ * RESULT_BYTES_MAX. Each of those types holds at most one 64-bit number.
+ */
 const FEW_RESULTS = 32;
 const NUMERIC_RESULT_TYPES: ReadonlySet<TxnOperationResult['type']> = new Set([
   'put',
@@ -88,7 +96,7 @@ const SESSION = record<Pick<Session, 'activeMs' | 'lowest' | 'principal'>>('sess
 const writer = new MsgpackWriter();
 
 export class SessionTable {
-  /** The table's contribution to the content hash. */
+  /** The sum of the hashes of all sessions and results. It is part of the hash that verifies the state's contents. */
   readonly hash = new Hash64();
   /** Ordered by recorded activity, so the first session expires first. */
   readonly sessions = new Map<SessionId, Session>();
@@ -140,7 +148,7 @@ export class SessionTable {
     this.dirty.add(session);
   }
 
-  /** Records that the session was active. */
+  /** Records that the session was active, and moves it to the end of the expiry order. */
   touch(session: Session, now: ClusterMs): void {
     if (now - session.activeMs < ACTIVITY_GRANULARITY_MS) return;
     this.changeMeta(session, now, session.lowest);
@@ -153,6 +161,7 @@ export class SessionTable {
     const before = session.lowest;
     if (lowest <= before) return;
     this.changeMeta(session, session.activeMs, lowest);
+    // Iterate over whichever is smaller: the range of sequence numbers, or the stored results.
     if (lowest - before <= session.results.size) {
       for (let sequence = before; sequence < lowest; sequence += 1) this.discardResult(session, sequence);
     } else {
@@ -251,7 +260,7 @@ export class SessionTable {
     });
   }
 
-  /** Loads a result with a record of its own. @throws StoreError damaged */
+  /** Loads a large result. Its key has the sequence number in place of a block number. @throws StoreError damaged */
   loadResult(logical: Buffer, sealed: Buffer): void {
     const { body } = unseal(logical, sealed);
     const session = this.sessionOfResult(logical);
@@ -298,6 +307,7 @@ export class SessionTable {
     this.dirty.add(session);
   }
 
+  /** Accounts for a large result. `onDisk` is true if it was loaded from disk, and false if a flush has to write it. */
   private addLarge(session: Session, sequence: number, bytes: number, onDisk: boolean): void {
     session.largeResults.set(sequence, { bytes, onDisk });
     session.largeBytes += bytes;
@@ -354,6 +364,7 @@ function isKnownSmall({ results }: Extract<CommandResult, { type: 'txn' }>): boo
   return results.length <= FEW_RESULTS && results.every(({ type }) => NUMERIC_RESULT_TYPES.has(type));
 }
 
+/** Appends to `ops` the writes that bring the session's records on disk up to date, and marks them as written. */
 function sealSession(session: Session, flush: number, ops: StoreOp[]): void {
   const key = sessionKey(session.id);
   ops.push({ key, value: seal(key, flush, encodeAs(SESSION, session)) });
@@ -380,6 +391,7 @@ function sealSession(session: Session, flush: number, ops: StoreOp[]): void {
   }
 }
 
+/** Encodes a block as a flat array: offset within the block, result, offset, result, and so on. */
 function encodeBlock(session: Session, block: number): Uint8Array {
   const first = block * RESULTS_PER_BLOCK;
   const found: [number, CommandResult][] = [];
@@ -396,7 +408,8 @@ function encodeBlock(session: Session, block: number): Uint8Array {
   return writer.finish();
 }
 
-// Reused, because these functions run several times for every command.
+// The two functions below return this one object, because they run several times for every command. Each result is
+// valid only until the next call. Their different seeds (`a`, `b`) keep session hashes and result hashes apart.
 const scratch = new Hash64();
 
 function metaHash(session: Session): Hash64 {
@@ -414,6 +427,8 @@ function resultHash(session: SessionId, sequence: number, result: CommandResult)
   scratch.b = 2;
   scratch.mix(session);
   scratch.mix(sequence);
+  // The most frequent results are hashed without encoding them. For the others, adding 2^52 keeps the checksum apart
+  // from any revision number.
   if (result.type === 'put') scratch.mix(result.revision);
   else if (result.type === 'txn' && result.results.length === 1 && result.results[0]?.type === 'appended') {
     // Fast path for a journal append, which may be as frequent as a put.

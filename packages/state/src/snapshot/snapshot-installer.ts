@@ -1,7 +1,11 @@
 /**
- * The snapshot installer. It writes a snapshot to disk alongside the current state, under a new key prefix (a
- * generation, state-records.ts), and verifies each record and the whole state. KvState then switches to it in one final
- * step (S10).
+ * Installs a snapshot that this replica receives from another one. `write()` is called for each chunk, then `finish()`
+ * or `abort()`.
+ *
+ * A snapshot must replace the state atomically (safety rule S10 of PROTOCOL.md). So it is written to disk alongside the
+ * current state, under a new numbered key prefix (a generation, state-records.ts). Each record is verified on arrival.
+ * At the end, the totals are checked against the snapshot's head, its metadata record. The state machine (`KvState`)
+ * then switches to the new generation in one step.
  */
 import type { Slot } from '@kvd/paxos';
 import type { Done, SnapshotInstaller } from '@kvd/replica';
@@ -28,11 +32,13 @@ export interface InstallTarget {
 }
 
 export class StateInstaller implements SnapshotInstaller {
+  /** Verifies and hashes the records, and builds the in-memory tables (sessions, leases and so on) from them. */
   private readonly records = new StateRecords();
   private head: StateHead | null = null;
   private count = 0;
   private hasEndMarker = false;
   private failure: Error | null = null;
+  /** True once the install was aborted or has begun to commit. */
   private ended = false;
   private writing = false;
 
@@ -58,6 +64,7 @@ export class StateInstaller implements SnapshotInstaller {
     store.batch(ops, (error) => {
       this.writing = false;
       this.failure ??= error;
+      // `abort()` was called during this write, and left the cleanup to this callback.
       if (this.ended) this.discard();
       done(error, undefined);
     });
@@ -103,6 +110,7 @@ export class StateInstaller implements SnapshotInstaller {
 
   private addItem(item: SnapshotItem, ops: StoreOp[]): void {
     if (this.hasEndMarker) throw damaged('the snapshot has data after its end marker');
+    // The first item must be the head, and no later item may be.
     if ((this.head === null) !== (item.type === 'head'))
       throw damaged('the head of the snapshot is missing or repeated');
     switch (item.type) {
@@ -142,6 +150,7 @@ export function discardGenerations(store: OrderedStore, from: number, through: n
     }
   }
   run(store, withReaders([reader], deleteAll()), (error) => {
+    // Deleting a large value only marks it as outdated. `sweep()` removes the marked values.
     if (error === null) store.sweep();
   });
 }

@@ -1,6 +1,7 @@
 /**
- * Snapshots: the state after a slot, as a stream of chunks (S10). StateInstaller writes it to another disk. The stream
- * format is:
+ * Reads the state after a log slot from disk as a stream of chunks (a snapshot), and decodes such chunks. The receiving
+ * replica installs it atomically, as safety rule S10 of PROTOCOL.md demands (snapshot-installer.ts). The stream
+ * consists of these items, each beginning with a type byte. Sizes in bytes are in parentheses.
  *
  *     1 | length (4) | head                                          first
  *     2 | key length (2) | record length (4) | key | record          records by logical key, out-of-line values last
@@ -12,6 +13,8 @@
  *
  * A snapshot of only the current state (the extent `present`) is used for backups. It has no history, and all values
  * are inline in their records.
+ *
+ * Otherwise a large value is out of line: it is stored under its own key, and the record without it is called a stub.
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import { decodeAs, encodeAs, PAGE_BYTES_MAX } from '@kvd/protocol';
@@ -53,7 +56,7 @@ export type SnapshotItem =
   | { readonly type: 'record'; readonly key: Buffer; readonly record: Buffer }
   | { readonly type: 'end'; readonly records: number };
 
-/** What a snapshot contains. */
+/** `all` includes the history of the keys. `present` has only the current state. */
 export type SnapshotExtent = 'all' | 'present';
 
 /**
@@ -67,6 +70,7 @@ export class StateSnapshot implements SnapshotReader {
 
   private readonly reader: RangeReader;
   readonly head: StateHead;
+  /** The pairs that were read ahead from disk. Those before the index `position` have been sent. */
   private pending: readonly Pair[] = [];
   private position = 0;
   private readonly records = new StateRecords();
@@ -130,14 +134,16 @@ export class StateSnapshot implements SnapshotReader {
     return Buffer.concat([...parts, encodeEnd(this.count)]);
   }
 
-  /** A snapshot of the present state has all values inline in their records. */
+  /** True for a stub whose value must be fetched and inlined, as a snapshot of the extent `present` requires. */
   private lacksValue(logical: Buffer, record: Buffer): boolean {
     return this.extent === 'present' && logical[0] === KIND_KEY && isStub(record);
   }
 
+  /** Returns the pairs in the same order, with the missing values inlined in their records. */
   private *withValues(taken: readonly Pair[]): Coroutine<readonly Pair[]> {
     const lacking = taken.filter((pair) => this.lacksValue(...pair));
     if (lacking.length === 0) return taken;
+    // The first byte of a logical key is the record's kind, and the rest is the user's key.
     const stubs = lacking.map(([logical, record]) => [logical.subarray(1), record] as const);
     const withValues = (yield* loadValues(this.reader, this.head.generation, stubs)).values();
     return taken.map((pair) =>
