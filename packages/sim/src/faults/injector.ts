@@ -1,7 +1,7 @@
 /**
  * Injects faults into a simulated cluster, and repairs them later. The plan (plan/plan.ts) lists the faults of a run
- * with their times, and describes each kind. At `plan.calmMs` the fault-free calm phase begins, and every fault that is
- * still active is repaired.
+ * with their times, and describes each kind. At `plan.faultsEndMs`, every fault that is still active is repaired,
+ * and no further fault starts.
  *
  * The cluster must be able to recover, so a fault is skipped if it would destroy more disks at once than the membership
  * tolerates (`DiskBudget`).
@@ -25,7 +25,7 @@ interface InjectorWorld extends SimCluster {
 }
 
 export class FaultInjector {
-  /** Pending repairs. They run at the start of the calm phase at the latest. */
+  /** Pending repairs. They run at `plan.faultsEndMs` at the latest. */
   private readonly repairs = new Set<() => void>();
   /** The machines that currently hold another replica's data directory. */
   private readonly swapped = new Set<NetworkNode>();
@@ -60,7 +60,7 @@ export class FaultInjector {
           host.crash(fault.writes, fault.sideLags);
           this.keepDown(host, fault.downMs);
         };
-        // A `fuse` delays the crash until the process has sent or written a given number of times.
+        // A trigger delays the crash until the process has sent or written a given number of times.
         return fault.fuse === null ? crash() : host.armCrashTrigger(fault.fuse, crash);
       }
       case 'crash-all':
@@ -121,13 +121,13 @@ export class FaultInjector {
         replica?.campaign();
         return;
       case 'storm':
-        // `weather` is a temporary, worse set of loss rates and delays.
+        // For a while, loss rates and delays are worse.
         world.network.conditions = fault.weather;
         return this.repairAfter(fault.forMs, () => {
           world.network.conditions = world.plan.networkConditions;
         });
       case 'members':
-        // The simulated administrator requests the membership change `ask`.
+        // The simulated administrator requests the membership change.
         return world.operator.request(fault.ask);
       case 'join':
         // Starts a spare machine, which can then be added to the cluster.
@@ -164,7 +164,6 @@ export class FaultInjector {
     if (!world.budget.tryCharge(host)) return;
     // Bookkeeping for the budget. The argument says that no startup check can detect the loss.
     host.loseDisk(fault.kind === 'wipe');
-    // A `live` bit flip happens while the process keeps running.
     const live = fault.kind === 'flip-bit' && fault.live && (fault.part === 'log' || fault.part === 'state');
     if (!live) host.crash('some', false);
     switch (fault.kind) {
@@ -239,8 +238,8 @@ export class FaultInjector {
   }
 
   /**
-   * Blocks traffic from `side` to all other machines, and back unless `oneWay`. If `noticed`, the connections break
-   * after a timeout; otherwise they just go silent.
+   * Blocks traffic from `isolated` to all other machines, and back unless `oneWay`. If `isDetected`, the connections
+   * break after a timeout; otherwise they just go silent.
    */
   private partition(side: readonly Host[], oneWay: boolean, noticed: boolean, forMs: number): void {
     const { network, machines } = this.world;

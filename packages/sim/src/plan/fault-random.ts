@@ -76,8 +76,8 @@ export class FaultRandom extends Random {
 }
 
 /**
- * A process crash: immediate if `fuse` is null, otherwise when that trigger fires. `sideLags: false` means that the ack
- * file (the record of the last acknowledged log write) survives unchanged.
+ * A process crash: immediate if `trigger` is null, otherwise when it fires. The ack file (the record of the last
+ * acknowledged log write) survives unchanged.
  */
 export function crash(
   replica: FaultTarget,
@@ -94,8 +94,8 @@ export function wipe(replica: FaultTarget, downMs: number, atMs: number): Fault 
 }
 
 /**
- * Partitions a replica from all others, in both directions. If `noticed` is false, its connections go silent instead of
- * breaking.
+ * Partitions a replica from all others, in both directions. If `isDetected` is false, its connections go silent instead
+ * of breaking.
  */
 export function isolate(replica: FaultTarget, forMs: number, atMs: number, noticed = true): Fault {
   return { kind: 'partition', side: [replica], oneWay: false, noticed, forMs, atMs };

@@ -1,7 +1,7 @@
 /**
  * Generates the faults and the network conditions of a random simulator run. Faults come in bursts (episodes), because
  * two simultaneous faults find more bugs than two that are an hour apart. An episode is either a few independent faults
- * or a recipe: a hand-written combination, at the end of this file. No fault starts after `plan.calmMs`.
+ * or a recipe: a hand-written combination, at the end of this file. No fault starts after `plan.faultsEndMs`.
  *
  * plan.ts describes each kind of fault and its fields. S3, S7 and so on are the safety rules of PROTOCOL.md.
  */
@@ -75,7 +75,7 @@ function drawFault(random: FaultRandom, kind: (typeof FAULT_KINDS)[number]): Fau
   // Networks
   if (kind === 'partition' || kind === 'flap' || kind === 'storm') {
     const forMs = drawMs();
-    // A storm temporarily replaces the network conditions with the worse ones in `weather`.
+    // A storm temporarily replaces the network conditions with worse ones.
     if (kind === 'storm')
       return { kind, weather: { ...drawNetworkConditions(random), loss: random.pick([0.1, 0.4]) }, forMs };
     if (kind === 'flap')
@@ -108,7 +108,7 @@ function drawFault(random: FaultRandom, kind: (typeof FAULT_KINDS)[number]): Fau
         // Usually delay the crash until one of the next 12 sends or disk writes, so that it interrupts an event.
         fuse: random.chance(0.7) ? random.crashTrigger(12) : null,
         writes: random.writes(),
-        // The ack file (`side`), which records the last acknowledged log write, reverts to an older version.
+        // The ack file, which records the last acknowledged log write, reverts to an older version.
         sideLags: random.chance(0.3),
       };
     case 'crash-all':

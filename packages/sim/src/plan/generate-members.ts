@@ -69,7 +69,7 @@ function withMachines(random: Random, drawn: Plan): Plan {
 
 /**
  * Generates one to three membership events in quick succession. Half of these episodes start near an existing fault.
- * All happen well before `calmMs`, when faults stop.
+ * All happen well before `faultsEndMs`.
  */
 function drawEpisode(random: Random, plan: Plan): Fault[] {
   const { electionTimeoutMs, calmMs, faults } = plan;

@@ -1,6 +1,6 @@
 /**
  * Generates the client operations of a random simulator run. Most of them are timed to overlap with faults, which stop
- * at `calmMs`.
+ * at `faultsEndMs`.
  *
  * There are two groups: basic reads and writes, and "data" operations, which exercise the rest of the data model
  * (transactions, locks, leases, history and watches). `OperationKind` in plan.ts describes each kind.

@@ -43,7 +43,7 @@ export type FaultAction =
   | { readonly kind: 'crash-all'; readonly downMs: number; readonly writes: 'lost' | 'some' }
   /** SIGTERM, then a restart. */
   | { readonly kind: 'stop'; readonly replica: FaultTarget; readonly downMs: number }
-  /** A network partition between `side` and the rest. With `oneWay`, only what `side` sends is lost. */
+  /** A network partition between `isolated` and the rest. With `oneWay`, only what `isolated` sends is lost. */
   | {
       readonly kind: 'partition';
       readonly side: readonly FaultTarget[];
@@ -81,8 +81,8 @@ export type FaultAction =
       readonly forMs: number;
     }
   /**
-   * Kills the process and flips a bit on its disk, which the next start encounters. With `live`, the process keeps
-   * running.
+   * Kills the process and flips a bit on its disk, which the next start encounters. With `keepsRunning`, the process is
+   * not killed.
    */
   | {
       readonly kind: 'flip-bit';
@@ -129,9 +129,9 @@ export type FaultAction =
     }
   /** The replica campaigns immediately, without a probe (Raft: pre-vote). */
   | { readonly kind: 'campaign'; readonly replica: FaultTarget }
-  /** For a while, the network has the worse conditions in `weather`. */
+  /** For a while, the network has these worse `conditions`. */
   | { readonly kind: 'storm'; readonly weather: NetworkConditions; readonly forMs: number }
-  /** The operator requests the membership change `ask`. */
+  /** The operator requests a membership change. */
   | { readonly kind: 'members'; readonly ask: PlannedMemberChange }
   /** A spare machine is started, so that it can join on request. */
   | { readonly kind: 'join'; readonly replica: number }
@@ -161,7 +161,7 @@ export type FaultAction =
  */
 export type PlannedMemberChange =
   | { readonly type: 'add'; readonly replica: number; readonly promote: boolean }
-  /** `replica` joins, and `leaves` is removed when `replica` has caught up. */
+  /** `replica` joins, and the member that it `replaces` is removed when `replica` has caught up. */
   | { readonly type: 'replace'; readonly replica: number; readonly leaves: FaultTarget }
   | {
       readonly type: 'remove' | 'demote' | 'promote' | 'readmit' | 'move-leader';
@@ -297,9 +297,9 @@ export interface Plan {
   readonly readMs: number;
   /** The number of keys that the basic operations use. */
   readonly keys: number;
-  /** The start of the calm phase, in which no faults occur. */
+  /** The time at which all active faults are repaired. No fault starts after it. */
   readonly calmMs: number;
-  /** How long after `calmMs` the cluster has to recover. Then a write and a read are sent to every replica. */
+  /** How long after `faultsEndMs` the cluster has to recover. Then a write and a read are sent to every replica. */
   readonly graceMs: number;
   /**
    * The deadline by which every client must have its responses and every replica must have caught up. The run ends

@@ -2,12 +2,12 @@
  * A simulated world: clock, network, machines, clients and invariant checkers, built from a plan and run to completion.
  * The same plan produces the same run, event by event. The first violation ends the run; nothing is retried.
  *
- * A plan (plan/plan.ts) lists the faults and client operations of one run. Faults stop at `calmMs`, after which the
- * cluster must recover.
+ * A plan (plan/plan.ts) lists the faults and client operations of one run. After `faultsEndMs`, the cluster must
+ * recover.
  *
  * The cluster is bootstrapped by its initial ("founding") members; spare machines may join later. At
- * `calmMs + graceMs`, the liveness probe sends a write and a read to every member. By `endMs`, every request must have
- * been answered and every member must have caught up.
+ * `faultsEndMs + graceMs`, the liveness probe sends a write and a read to every member. By `endMs`, every request must
+ * have been answered and every member must have caught up.
  */
 import {
   NO_TOKEN,
@@ -135,7 +135,7 @@ export class World {
     const time = { nowMs: () => clock.nowMs, fastestClockRate, tickMs: plan.tickMs };
     const allConditions = [
       plan.networkConditions,
-      // A `storm` fault temporarily replaces the network conditions with its `weather`.
+      // A `storm` fault temporarily replaces the network conditions with its own.
       ...plan.faults.flatMap((fault) => (fault.kind === 'storm' ? fault.weather : [])),
     ];
     this.monotonicReads = new MonotonicReadChecker(this.states, {

@@ -3,8 +3,8 @@
  *
  * A scenario customizes the plan (the seed-generated description) of a run. `title` states what happens and what must
  * hold. `shape` overrides settings of the plan, `faults` generates its faults, and `retime` moves its client operations
- * in time. Faults end at `calmMs`. `crashes('some', 'send')` crashes processes in the middle of sending, and lets only
- * some of their unfinished writes reach the disk. scenario.ts and plan/plan.ts describe all fields and faults.
+ * in time. Faults end at `faultsEndMs`. `crashes('some', 'send')` crashes processes in the middle of sending, and lets
+ * only some of their unfinished writes reach the disk. scenario.ts and plan/plan.ts describe all fields and faults.
  */
 import { inSlowMotion, SLOW_MOTION_FACTORS } from '../plan/generate.js';
 import { laggingFollowerReturns } from '../plan/generate-faults.js';

@@ -3,7 +3,7 @@
  *
  * A scenario customizes the plan (the seed-generated description) of a run. `title` states what happens and what must
  * hold. `shape` overrides settings of the plan, `faults` generates its faults, and `expect` is an extra check at the
- * end. Faults end at `calmMs`. scenario.ts and plan/plan.ts describe all fields and faults.
+ * end. Faults end at `faultsEndMs`. scenario.ts and plan/plan.ts describe all fields and faults.
  *
  * A data directory holds the Paxos `log` and the `state` (the applied keys). Its identity is called an incarnation. A
  * replica that loses its directory gets a new incarnation, and votes again only after the cluster has readmitted it. A
@@ -38,7 +38,7 @@ export const DISKS: readonly Scenario[] = [
     faults: atRandomTimes(2, 6, (random) => ({
       kind: 'flip-bit',
       replica: random.anyReplica(),
-      // `side` is the ack file. `where` selects the bit. With `live`, the process keeps running instead of restarting.
+      // `side` is the ack file. `position` selects the bit. Unless `keepsRunning`, the process restarts.
       part: random.pick(['log', 'state', 'side', 'identity']),
       where: random.next(),
       live: random.chance(0.3),

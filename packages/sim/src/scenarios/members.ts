@@ -3,7 +3,7 @@
  *
  * A scenario customizes the plan (the seed-generated description) of a run. `title` states what happens and what must
  * hold. `shape` overrides settings of the plan, `faults` generates its faults and membership changes, and `expect` is
- * an extra check at the end. Faults end at `calmMs`. scenario.ts and plan/plan.ts describe all fields and faults.
+ * an extra check at the end. Faults end at `faultsEndMs`. scenario.ts and plan/plan.ts describe all fields and faults.
  *
  * Founding members are the initial members, with the ids `random.ids`. Spares are machines that may join later;
  * `random.spare` is the id of the first. A replica that loses its disk votes again only after the cluster has
@@ -167,8 +167,8 @@ export const MEMBERS: readonly Scenario[] = [
             replica: random.spare,
             downMs: random.electionTimeouts(0, 2),
             writes: random.writes(),
-            // `sideLags` reverts the ack file to an older version. `fuse` delays the crash until the Nth write or send.
             sideLags: random.chance(0.3),
+            // A `trigger` delays the crash until the Nth write or send.
             fuse: random.chance(0.7) ? random.crashTrigger(8, ['write', 'send']) : null,
             atMs: beginMs + random.electionTimeouts(0, 8),
           }),
@@ -237,7 +237,7 @@ export const MEMBERS: readonly Scenario[] = [
           forMs: random.electionTimeouts(0.5, 4),
           atMs: atMs + random.electionTimeouts(-0.5, 6),
           oneWay: random.chance(0.3),
-          // If `noticed` is false, connections go silent instead of breaking.
+          // If `isDetected` is false, connections go silent instead of breaking.
           noticed: random.chance(0.5),
         }),
       ),

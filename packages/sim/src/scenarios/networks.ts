@@ -5,8 +5,8 @@
  * hold. `shape` overrides settings of the plan, `faults` generates its faults, and `expect` is an extra check at the
  * end. scenario.ts and plan/plan.ts describe all fields and faults.
  *
- * `isolate(replica, forMs, atMs, noticed)` cuts a replica off. If `noticed` is false, its connections go silent instead
- * of breaking.
+ * `isolate(replica, forMs, atMs, isDetected)` cuts a replica off. If `isDetected` is false, its connections go silent
+ * instead of breaking.
  */
 import { liveness } from '../checkers/violation.js';
 import { crash, isolate } from '../plan/fault-random.js';
@@ -99,7 +99,7 @@ export const NETWORKS: readonly Scenario[] = [
       networkConditions: { loss: 0.1, duplication: 0.2, reordering: 0.4, delayMs: 1, jitterMs: 20 },
     }),
     faults: atRandomTimes(0, 3, ({ plan }) => ({
-      // For a while, the network has the even worse conditions in `weather`.
+      // For a while, the network conditions are even worse.
       kind: 'storm',
       weather: { loss: 0.4, duplication: 0.3, reordering: 0.6, delayMs: 1, jitterMs: 60 },
       forMs: plan.electionTimeoutMs * 4,

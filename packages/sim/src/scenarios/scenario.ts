@@ -5,7 +5,7 @@
  * targets.
  *
  * Each run follows a plan (plan/plan.ts): the cluster's settings, its faults and its client operations, all generated
- * from the seed. Faults end at the plan's `calmMs`.
+ * from the seed. Faults end at the plan's `faultsEndMs`.
  */
 import { liveness } from '../checkers/violation.js';
 import { memberChange, type FaultRandom } from '../plan/fault-random.js';
@@ -119,7 +119,7 @@ export function add(atMs: number, replica: number, promote = true): Fault {
   return memberChange(atMs, { type: 'add', replica, promote });
 }
 
-/** Requests that `replica` join, and that the member `leaves` be removed once `replica` has caught up. */
+/** Requests that `replica` join, and that `oldMember` be removed once `replica` has caught up. */
 export function replace(atMs: number, leaves: number, replica: number): Fault {
   return memberChange(atMs, { type: 'replace', replica, leaves });
 }

@@ -8,7 +8,7 @@
  *
  * A spare is a machine that has not joined yet. An incarnation is the identity of a data directory: a replica with a
  * new disk has a new incarnation, and must be readmitted before it votes. `protocol.chain` lists the configurations
- * chosen so far, and `chain.members` are those of the latest. Faults end at `plan.calmMs`.
+ * chosen so far, and `chain.members` are those of the latest. Faults end at `plan.faultsEndMs`.
  */
 import type { Configuration, Member, ReplicaId } from '@kvd/paxos';
 import {
@@ -73,7 +73,7 @@ export class Operator {
 
   request(planned: PlannedMemberChange): void {
     const change = this.changeFor(planned);
-    // No new change is requested once the calm phase has begun.
+    // No new change is requested after the faults have ended.
     if (change !== null) this.begin(change, this.world.plan.calmMs);
   }
 
