@@ -7,10 +7,10 @@
  * up to that key. A backward scan misses little in that case, but loses the part of a block before the damage. LevelDB
  * may also crash the process. So a state is scanned from both ends, each time in a separate process (inspect-child.ts).
  *
- * A record's disk key is a generation prefix followed by a logical key, whose first byte is the record's kind
+ * A record's disk key is a generation prefix followed by a byte for the record's kind and the rest of the key
  * (state-records.ts). The generation tells apart copies of the state while a snapshot is installed. Two things have no
- * such prefix: the head (the state's metadata), and a marker for each flush (write of the state to disk). `unseal()`
- * verifies a record's checksum, and throws if it is wrong.
+ * such prefix: the head (the state's metadata), and a marker for each flush (write of the state to disk).
+ * `verifyChecksum()` throws if a record's checksum is wrong.
  */
 import {
   ALL_KEYS,

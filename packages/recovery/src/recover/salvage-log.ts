@@ -4,8 +4,8 @@
  * record proves nothing (log-analysis.ts).
  *
  * The log is a LevelDB database, plus a write-ahead file (WAL) with the latest writes. Besides one record per slot, it
- * has a head record with the promised ballot and `chosenThrough`. The `unseal…` functions verify a record's checksum
- * and decode it, and throw if it is damaged.
+ * has a head record with the promised ballot and `chosenThrough`. The `decode…Record` functions verify a record's
+ * checksum and decode it, and throw if it is damaged.
  */
 import type { Ballot, ConfigurationAt, Identity, LogEntry, Slot } from '@kvd/paxos';
 import type { Done } from '@kvd/replica';

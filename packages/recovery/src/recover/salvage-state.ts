@@ -1,8 +1,7 @@
 /**
  * For disaster recovery: builds a new state (a replica's database of keys, leases and so on) from the intact records of
  * a damaged one. They have already been copied into the database `extracted` (extract-records.ts). A record's disk key
- * is a generation prefix, which identifies one copy of the state, followed by a logical key that starts with a KIND_
- * byte.
+ * is a generation prefix, which identifies one copy of the state, followed by a KIND_ byte and the rest of the key.
  *
  * If the content hash in its head (the state's metadata record) shows that all current records are there, only the
  * history (earlier versions of keys) was damaged, and the new state is as good as an intact one. Otherwise records are
@@ -239,7 +238,7 @@ class StateSalvager {
   }
 }
 
-/** Strips the generation prefix from a pair's key, which leaves the logical key that StateRecords takes. */
+/** Strips the generation prefix from a pair's key, because StateRecords takes unprefixed keys. */
 const logical = ([key, record]: Pair): [logical: Buffer, record: Buffer] => [
   key.subarray(PREFIX_BYTES),
   record,
@@ -267,8 +266,8 @@ async function lastChanges(revisions: AsyncIterable<Pair>): Promise<Map<string, 
 }
 
 /**
- * Adds the record's lease to `leases` with its full TTL. A temporary table decodes the record. In the logical key, the
- * lease id follows the kind byte, at offset 1.
+ * Adds the record's lease to `leases` with its full TTL. A temporary table decodes the record. In the unprefixed key,
+ * the lease id follows the kind byte, at offset 1.
  */
 function regrantLease(leases: LeaseTable, pair: Pair, now: ClusterMs): void {
   const [logicalKey, record] = logical(pair);

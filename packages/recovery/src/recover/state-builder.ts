@@ -1,8 +1,7 @@
 /**
  * Writes a new state (a replica's database of keys) from the records that a disaster recovery has salvaged from a
- * damaged one (salvage-state.ts), and computes its hashes. The head is the state's metadata record, and a logical key
- * is a disk key without its generation prefix, which identifies one copy of the state (state-records.ts). To seal a
- * record is to wrap it in a checksummed envelope.
+ * damaged one (salvage-state.ts), and computes its hashes. The head is the state's metadata record. A disk key starts
+ * with a generation prefix, which identifies one copy of the state (state-records.ts).
  */
 import { closeStore, type Hash64, type OrderedStore, type StoreOp, writeAll } from '@kvd/storage';
 import { makeDirectory, openStateStore } from '@kvd/directory';
@@ -56,7 +55,7 @@ export class StateBuilder {
   }
 
   /**
-   * Adds a record by its logical key. Its value must be inside the record, not stored separately.
+   * Adds a record by its unprefixed key. Its value must be inside the record, not stored separately.
    * @throws StoreError
    */
   async add(logical: Buffer, record: Buffer): Promise<void> {

@@ -110,7 +110,7 @@ export class StateModel {
     return this.tables.hashWith(this.keySpace.hash);
   }
 
-  /** Reads an on-disk record by its logical key, which is its disk key without the generation prefix. */
+  /** Reads an on-disk record by its key without the generation prefix. */
   readonly readFromDisk = (logical: Buffer): Buffer | undefined =>
     this.store.get(stateKey(this.generation, logical));
 

@@ -3,15 +3,15 @@
  * so on. Tables are held in memory, and each flush (the periodic write of the state to disk) stores the changed
  * records.
  *
- * A record's logical key is its disk key without the generation prefix (state-records.ts). A key string holds one byte
- * in each character. To seal a record is to wrap it in a checksummed envelope (record-envelope.ts).
+ * Keys here lack the generation prefix that they have on disk (state-records.ts). A key string holds one byte in each
+ * character.
  */
 
 import { Hash64, keyBytes, keyText, recordHash, seal, type StoreOp } from '@kvd/storage';
 export class Table {
   /** The sum of the records' hashes. It is part of the content hash, which covers the whole state. */
   readonly hash = new Hash64();
-  /** The record bodies to write, by logical key as a key string. Null marks a deletion. */
+  /** The record bodies to write, by unprefixed key as a key string. Null marks a deletion. */
   protected dirty = new Map<string, Uint8Array | null>();
 
   get dirtySize(): number {
@@ -19,8 +19,8 @@ export class Table {
   }
 
   /**
-   * Returns the changes since the last call, as operations on logical keys. Each record is sealed lazily, with the
-   * flush number `flush`.
+   * Returns the changes since the last call, as operations on unprefixed keys. Each record is wrapped lazily in a
+   * checksummed envelope (record-envelope.ts) with the flush number `flush`.
    */
   takeChanges(flush: number): Iterable<StoreOp> {
     const { dirty } = this;
@@ -46,7 +46,7 @@ function* sealedOps(bodies: Table['dirty'], flush: number): Generator<StoreOp> {
   }
 }
 
-/** The logical key of a record of this kind. */
+/** The unprefixed key of a record of this kind. */
 export function logicalKey(kind: number, name: Uint8Array): Buffer {
   return Buffer.concat([Buffer.of(kind), name]);
 }

@@ -289,7 +289,7 @@ export class AuthTable extends Table {
     for (const existing of this.byName.values()) existing.invalidatePrincipal();
   }
 
-  /** True if this is the logical key of a quota account. */
+  /** True if this is the unprefixed key of a quota account. */
   static isAccountKey(logical: Buffer): boolean {
     return logical.toString('utf8', 1).startsWith(ACCOUNT_PREFIX);
   }

@@ -103,7 +103,7 @@ export function* compactPage(
     ops.push({ key: diskKey, value: null });
   };
   const removeVersion = ({ key, before }: StoredEvent, superseded: Revision): void => {
-    // `before` is the revision of the version that the event superseded, or 0 if the key did not exist.
+    // If the key did not exist, the event superseded no version.
     if (before === 0) return;
     const found = spans.find(readFromDisk, key, before, superseded);
     remove(stateKey(generation, found.logical), found.sealed);

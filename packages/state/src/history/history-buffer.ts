@@ -208,7 +208,7 @@ function wasCurrentAt(version: Version, revision: Revision): boolean {
 }
 
 /**
- * Turns a layer into the disk writes of flush number `flush`, one at a time. Keys are logical keys: the caller adds the
+ * Turns a layer into the disk writes of flush number `flush`, one at a time. Keys are unprefixed: the caller adds the
  * state's key prefix. `count` and `hash` total the records generated so far.
  */
 export class HistoryRecords {

@@ -105,7 +105,7 @@ export class HistoryPageBuilder {
     return this.events >= PAGE_ENTRIES_MAX || this.lookups >= LOOKUPS_MAX;
   }
 
-  /** Adds the values to a stored event. `before` is the key's previous modRevision, or 0 if it did not exist. */
+  /** Adds the values to a stored event. `previousRevision` is 0 if the key did not exist. */
   private resolve(revision: Revision, { kind, key, before }: StoredEvent): KvEvent {
     const previous = this.query.previous && before > 0 ? this.entry(key, before, revision) : null;
     if (kind === 'put') return { type: 'put', entry: this.entry(key, revision, null), previous };

@@ -1,13 +1,13 @@
 /**
- * The on-disk format of the history: earlier versions of keys, and the events of each revision. The records are sealed,
- * that is, wrapped in a checksummed envelope (record-envelope.ts). The keys below are logical keys, which lack the
- * generation prefix (state-records.ts). Sizes in bytes are in parentheses. The first letter is the record's kind.
- * No I/O.
+ * The on-disk format of the history: earlier versions of keys, and the events of each revision. The records are wrapped
+ * in a checksummed envelope (record-envelope.ts). The keys below lack the generation prefix (state-records.ts). Sizes
+ * in bytes are in parentheses. The first letter is the record's kind. No I/O.
  *
  *     g + span (5) + key' + revision (8)
  *                                  body: revision that superseded it (8) | the record as it was (kv-record.ts)
  *     h + key' + revision (8)      the same, in older directories (identity-file.ts)
- *     w + revision (8) + index (4) body: [part, …], a part [revision, note, index, more, [kind, key, before, …]]
+ *     w + revision (8) + index (4) body: [part, …], a part
+ *                                  [revision, note, index, more, [kind, key, previousRevision, …]]
  *                                  and, from TIME_INDEX_VERSION on, the cluster time
  *
  * Versions: a span is a partition that covers a fixed number of revisions (version-spans.ts). key' is the key with 00
@@ -16,8 +16,8 @@
  *
  * Revisions: small ones share a record, and a large one is split into parts across several records. `index` is the
  * position of the part's first event within the revision. `more` means that another part follows in the next record.
- * The record's key identifies its first part. `before` is the revision of the version that an event superseded, or 0 if
- * the key did not exist. `note` holds the revision's author, reason and time.
+ * The record's key identifies its first part. `previousRevision` is the revision of the version that an event
+ * superseded, or 0 if the key did not exist. `note` holds the revision's author, reason and time.
  */
 import {
   KEY_BYTES_MAX,
@@ -135,7 +135,7 @@ export function versionKey(span: Span, key: string, revision: number): Buffer {
 }
 
 /**
- * Offset of key' in the logical key of a version. From there on, versions of different spans can be compared.
+ * Offset of key' in the unprefixed key of a version. From there on, versions of different spans can be compared.
  */
 export const orderOffset = (logical: Buffer): number => (logical[0] === KIND_VERSION ? 1 + SPAN_BYTES : 1);
 
@@ -148,14 +148,14 @@ function escape(key: string): string {
   return key.includes('\0') ? key.replaceAll('\0', '\0\xff') : key;
 }
 
-/** Encodes a version for disk. `logical` is its `versionKey()`, and `flush` the sequence number of the write. */
+/** Encodes a version for disk. `unprefixedKey` is its `versionKey()`, and `flush` the write's sequence number. */
 export function sealVersion(logical: Buffer, flush: number, { superseded, record }: Version): Buffer {
   return sealNumbered(logical, flush, superseded, storedPartOf(record));
 }
 
 export const revisionOfVersion = (logical: Buffer): number => readU53(logical, logical.length - U53_BYTES);
 
-/** The revision that superseded a version, from its unsealed body. */
+/** The revision that superseded a version, from the body of its record. */
 export const supersededBy = (body: Buffer): number => readU53(body, 0);
 
 /** @throws StoreError damaged */
@@ -165,7 +165,7 @@ export function decodeVersion(logical: Buffer, body: Buffer): Version {
   return { revision: revisionOfVersion(logical), superseded, record };
 }
 
-/** The logical key of the record that begins with this part. */
+/** The unprefixed key of the record that begins with this part. */
 export function revisionKey(revision: number, index = 0): Buffer {
   const key = Buffer.allocUnsafe(1 + U53_BYTES + 4);
   key.writeUInt8(KIND_REVISION, 0);
@@ -200,7 +200,7 @@ export function recordBody(parts: number, encoded: Uint8Array): Buffer {
 }
 
 /**
- * Returns the logical key and the unsealed body of an on-disk history record.
+ * Verifies the checksum of an on-disk history record, and returns its unprefixed key and its body.
  * @throws StoreError damaged
  */
 export function unsealPair([diskKey, sealed]: Pair): [logical: Buffer, body: Buffer] {

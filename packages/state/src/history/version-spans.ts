@@ -52,14 +52,14 @@ export class VersionSpans {
     private readonly layout: 'spans' | 'one-order',
   ) {}
 
-  /** The logical key (the disk key without its generation prefix) for a new version of `key`. */
+  /** The disk key, without its generation prefix, for a new version of `key`. */
   keyOf(key: string, { revision, superseded }: Pick<Version, 'revision' | 'superseded'>): Buffer {
     return versionKey(this.layout === 'spans' ? this.spanOf(superseded) : null, key, revision);
   }
 
   /**
    * Finds the version of `key` that `revision` created, given that a revision from `first` to `last` superseded it.
-   * `read` takes a logical key.
+   * `read` takes an unprefixed key.
    * @throws StoreError damaged: the version is missing, or was compacted in the meantime
    */
   find(

@@ -77,7 +77,7 @@ export function* countPage(
     const current = overlay && reader && (yield* countCurrent(reader, generation, overlay, pageKeysMax));
     const next = current?.next ?? null;
     let count = current?.count ?? keyCount;
-    // Undo the changes since the revision: `before > 0` means that the key existed then, `exists` that it does now.
+    // Undo the changes since the revision. A key existed then if `previousRevision > 0`, and does now if `exists`.
     for (const [key, { before, exists }] of changed)
       if (next === null || key < next) count += Number(before > 0) - Number(exists);
     return { count, next };

@@ -5,10 +5,10 @@
  * TTLs run on cluster time, a clock in the log that only the leader advances. A lease does not expire by itself. The
  * leader proposes its expiry, and applying that command checks that it is due, so no replica's local clock decides.
  *
- * On disk, each lease has one record, and each attached key an empty attachment record. In the code, `logical` is a
- * record's disk key without the prefix that all records share (state-records.ts), and `sealed` is the record with its
- * checksum. The base class `Table` provides `dirty`, the records that the next flush writes (null: deletes), and
- * `hash`, the sum of the hashes of all records, which is the table's part of the state's content hash.
+ * On disk, each lease has one record, and each attached key an empty attachment record. Record keys are handled here
+ * without the generation prefix (state-records.ts). The base class `Table` provides `dirty`, the records that the next
+ * flush writes (null: deletes), and `hash`, the sum of the hashes of all records, which is the table's part of the
+ * state's content hash.
  */
 import {
   type ClusterMs,
@@ -155,7 +155,7 @@ export class LeaseTable extends Table {
     if (lease !== undefined && !lease.keys.has(key)) this.dirty.set(keyText(this.addKey(lease, key)), EMPTY);
   }
 
-  /** Adds the key to the lease and to the hashes. Returns the logical key of its attachment record. */
+  /** Adds the key to the lease and to the hashes. Returns the unprefixed key of its attachment record. */
   private addKey(lease: LeaseState, key: string): Buffer {
     lease.keys.add(key);
     const logical = attachmentKey(lease, key);

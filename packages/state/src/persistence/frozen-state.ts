@@ -26,7 +26,7 @@ export interface FrozenState {
   /** The keys that were changed since the previous flush. */
   readonly layer: Layer;
   readonly history: HistoryLayer;
-  /** The changes of each table, on logical keys: disk keys without the generation prefix (state-records.ts). */
+  /** The changes of each table, on keys without the generation prefix (state-records.ts). */
   readonly tables: readonly Iterable<StoreOp>[];
 }
 

@@ -6,7 +6,7 @@
  * Compacting the history removes both. On disk, stubs and values therefore correspond one to one. All values up to the
  * revision of the last flush are on disk.
  *
- * A disk key is a prefix with the state's `generation` number, followed by the logical key (state-records.ts).
+ * A disk key is a prefix with the state's `generation` number, followed by the record's own key (state-records.ts).
  */
 import { crc32 } from 'node:zlib';
 import type { Revision } from '@kvd/protocol';
@@ -44,13 +44,13 @@ import { stateKey, valueKey } from './state-records.js';
 export const hasNewValue = (record: KvRecord, flushed: Revision): boolean =>
   isOutOfLine(record) && modRevisionOf(record) > flushed;
 
-/** Returns the operation that writes a record's value under its logical key. `key` has one character per byte. */
+/** Returns the operation that writes a record's value under its unprefixed key. `key` has one character per byte. */
 export function valueOp(key: string, record: KvRecord): StoreOp {
   return { key: valueKey(keyBytes(key), modRevisionOf(record)), value: valueRecordOf(record) };
 }
 
 /**
- * Returns the record with its value. `read` takes a logical key.
+ * Returns the record with its value. `read` takes an unprefixed key.
  * @throws StoreError damaged: the value does not exist
  */
 export function withLoadedValue(

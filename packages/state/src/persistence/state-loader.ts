@@ -8,7 +8,7 @@
  * - The head is the state's metadata record. It holds the content hash (the sum of the hashes of all current records)
  *   and names the current generation.
  * - A generation is the numbered key prefix of all other records. Installing a snapshot starts a new generation.
- * - A logical key is a disk key without that prefix. Its first byte is the kind of the record.
+ * - The first byte after that prefix is the kind of the record.
  */
 import type { Done } from '@kvd/replica';
 import {
@@ -92,7 +92,7 @@ export function formatStateOps(): StoreOp[] {
   ];
 }
 
-/** What loadState returns after formatStateOps were written. */
+/** What loadState returns after initialStateOps were written. */
 export function freshState(): LoadedState {
   return {
     head: emptyHead(FIRST_GENERATION),
@@ -131,7 +131,7 @@ export class StateRecords extends Tables {
   private readonly historyHash = new Hash64();
   private readonly values = new ValueBalance();
 
-  /** Adds a record by its logical key. @throws StoreError damaged */
+  /** Adds a record by its unprefixed key. @throws StoreError damaged */
   add(logical: Buffer, record: Buffer): void {
     if (logical.length === 0) throw damaged('a record has no key');
     switch (logical.readUInt8(0)) {

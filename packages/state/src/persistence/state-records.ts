@@ -29,9 +29,9 @@
  *
  *     V + generation (4) + v + revision + key     out-of-line value (kv-record.ts) of the record with this modRevision
  *
- * The part after the generation is the logical key, and its first letter is the record's kind (`KIND_…`). Values sort
- * in the order in which they are written, so LevelDB moves their tables down its levels without rewriting them. A flush
- * is one atomic write of recent changes. To seal a record is to wrap it in a checksummed envelope (record-envelope.ts).
+ * The part after the generation is the unprefixed key, and its first letter is the record's kind (`KIND_…`). Values
+ * sort in the order in which they are written, so LevelDB moves their tables down its levels without rewriting them. A
+ * flush is one atomic write of recent changes. The checksummed envelope is defined in record-envelope.ts.
  */
 import type { ConfigurationAt, MarkerNumber, Slot } from '@kvd/paxos';
 import {
@@ -106,7 +106,7 @@ export const KIND_VALUE = 0x76;
 export const KIND_REVISION = 0x77;
 
 const GENERATION_BYTES = 4;
-/** Length of the part before the logical key. */
+/** Length of the generation prefix. */
 export const PREFIX_BYTES = 1 + GENERATION_BYTES;
 /** The offset of the user key within the disk key of its record. */
 export const USER_KEY_OFFSET = PREFIX_BYTES + 1;
@@ -273,7 +273,7 @@ export function generationOf(key: Buffer): number {
   return key.readUInt32BE(1);
 }
 
-/** The disk key of a logical key. */
+/** Adds the generation prefix to a key, which gives its disk key. */
 export function stateKey(generation: number, logical: Buffer): Buffer {
   const key = Buffer.allocUnsafe(PREFIX_BYTES + logical.length);
   key.write(logical[0] === KIND_VALUE ? VALUES : RECORDS, 0, 'latin1');
@@ -309,8 +309,8 @@ export function kindRange(generation: number, first: number, last: number): KeyR
 }
 
 /**
- * The logical key of the value of the key's record with this modRevision. The revision comes first, so values
- * sort in the order in which they are written.
+ * The unprefixed key of the value of the key's record with this modRevision. The revision comes first, so values sort
+ * in the order in which they are written.
  */
 export function valueKey(key: Uint8Array, revision: Revision): Buffer {
   const logical = Buffer.allocUnsafe(1 + U53_BYTES + key.length);
@@ -329,7 +329,7 @@ export function sessionKey(session: number): Buffer {
   return numberKey('s', session);
 }
 
-/** The logical key of a block of a session's stored results. */
+/** The unprefixed key of a block of a session's stored results. */
 export function resultsKey(session: number, block: number): Buffer {
   const key = Buffer.allocUnsafe(1 + 2 * U53_BYTES);
   key.writeUInt8(KIND_RESULTS, 0);
@@ -338,7 +338,7 @@ export function resultsKey(session: number, block: number): Buffer {
   return key;
 }
 
-/** The logical key of a single result that is too large for a block. */
+/** The unprefixed key of a single result that is too large for a block. */
 export function resultKey(session: number, sequence: number): Buffer {
   const key = resultsKey(session, sequence);
   key.writeUInt8(KIND_RESULT, 0);
@@ -349,7 +349,7 @@ export function sessionOf(logical: Buffer): number {
   return readU53(logical, 1);
 }
 
-/** The second number in the logical key of stored results: the block, or the sequence number of a single result. */
+/** The second number in the unprefixed key of stored results: the block, or the sequence number of a single result. */
 export function blockOf(logical: Buffer): number {
   return readU53(logical, 1 + U53_BYTES);
 }

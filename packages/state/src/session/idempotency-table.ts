@@ -165,7 +165,7 @@ export class IdempotencyTable extends Table {
   }
 
   /**
-   * Loads one record, given its logical key (state-records.ts) and its checksummed (sealed) bytes.
+   * Loads one record, given its unprefixed key (state-records.ts) and its checksummed bytes.
    * @throws StoreError damaged
    */
   load(logical: Buffer, sealed: Buffer): void {

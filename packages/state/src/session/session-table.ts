@@ -10,8 +10,7 @@
  * flush. A block is rewritten only when it gains a result, so it may still contain discarded results, which loading
  * skips.
  *
- * In the methods that load records, `logical` is a disk key without the prefix that all records share
- * (state-records.ts), and `sealed` is the record with its checksum.
+ * Records are loaded by their keys without the generation prefix (state-records.ts).
  */
 import { crc32 } from 'node:zlib';
 import {

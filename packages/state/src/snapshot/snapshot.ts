@@ -4,12 +4,12 @@
  * consists of these items, each beginning with a type byte. Sizes in bytes are in parentheses.
  *
  *     1 | length (4) | head                                          first
- *     2 | key length (2) | record length (4) | key | record          records by logical key, out-of-line values last
+ *     2 | key length (2) | record length (4) | key | record          records by unprefixed key, out-of-line values last
  *     3 | number of records (8)                                      last
  *
  * A chunk contains only complete items. Records are in their on-disk form, with their checksums, and the head (the
- * state's metadata record) holds the content hash of the whole state. A logical key is a disk key without its
- * generation prefix (state-records.ts).
+ * state's metadata record) holds the content hash of the whole state. Keys are sent without their generation prefix
+ * (state-records.ts).
  *
  * A snapshot of only the current state (the extent `present`) is used for backups. It has no history, and all values
  * are inline in their records.
@@ -143,7 +143,7 @@ export class StateSnapshot implements SnapshotReader {
   private *withValues(taken: readonly Pair[]): Coroutine<readonly Pair[]> {
     const lacking = taken.filter((pair) => this.lacksValue(...pair));
     if (lacking.length === 0) return taken;
-    // The first byte of a logical key is the record's kind, and the rest is the user's key.
+    // The first byte of an unprefixed key is the record's kind, and the rest is the user's key.
     const stubs = lacking.map(([logical, record]) => [logical.subarray(1), record] as const);
     const withValues = (yield* loadValues(this.reader, this.head.generation, stubs)).values();
     return taken.map((pair) =>
@@ -207,7 +207,7 @@ function encodeHead(head: StateHead): Buffer {
   return Buffer.concat([bytes, body]);
 }
 
-/** Encodes records under their logical keys. */
+/** Encodes records under their unprefixed keys. */
 function encodeRecords(records: readonly Pair[]): Buffer {
   let size = 0;
   for (const [logical, record] of records) size += RECORD_HEADER_BYTES + logical.length + record.length;

@@ -81,8 +81,8 @@ export function recordHash(key: Buffer, body: Uint8Array): Hash64 {
 }
 
 /**
- * Adds a stored record to a sum of record hashes. The record is "sealed": wrapped in an envelope with a CRC
- * (record-envelope.ts). That CRC is reused, so the record need not be hashed again.
+ * Adds a stored record to a sum of record hashes. The record is wrapped in an envelope with a CRC (record-envelope.ts).
+ * That CRC is reused, so the record need not be hashed again.
  */
 export function addSealed(hash: Hash64, record: Buffer): void {
   const crc = sealedCrc(record);

@@ -4,8 +4,6 @@
  *
  *     version (1 byte) | CRC-32 (4) | number of the marker it was written with (8) | body
  *
- * To "seal" a record is to wrap it in this envelope; to "unseal" it is to verify and unwrap it.
- *
  * The log numbers its writes 1, 2, 3, …, and stores a commit record, called a marker, with each (log/marker-series.ts).
  * So the marker number tells which write stored the record. The CRC covers the key, the marker number and the body, so
  * it also detects a record stored under the wrong key.
@@ -31,7 +29,7 @@ interface Sealed {
   readonly crc: number;
 }
 
-/** Creates a sealed record. Copies `body`. */
+/** Wraps a copy of `body` in a checksummed envelope. */
 export function seal(key: Buffer, marker: number, body: Uint8Array): Buffer {
   const record = allocate(BODY_OFFSET + body.length);
   record.writeUInt8(VERSION, 0);
@@ -41,7 +39,7 @@ export function seal(key: Buffer, marker: number, body: Uint8Array): Buffer {
   return record;
 }
 
-/** Creates a sealed record whose body is a number followed by `body`. */
+/** Creates a checksummed record whose body is a number followed by `body`. */
 export function sealNumbered(key: Buffer, marker: number, number: number, body: Uint8Array): Buffer {
   const record = allocate(BODY_OFFSET + U53_BYTES + body.length);
   record.writeUInt8(VERSION, 0);
@@ -62,7 +60,7 @@ export function unseal(key: Buffer, record: Buffer): Sealed {
   return { marker: readU53(record, MARKER_OFFSET), body: record.subarray(BODY_OFFSET), crc };
 }
 
-/** The CRC in a sealed record. */
+/** The CRC in a record's envelope. */
 export function sealedCrc(record: Buffer): number {
   return record.readUInt32BE(CRC_OFFSET);
 }

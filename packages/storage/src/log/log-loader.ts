@@ -69,7 +69,7 @@ export function formatLogOps(identity: Identity): StoreOp[] {
   ];
 }
 
-/** What loadLog returns after formatLogOps were written. */
+/** What loadLog returns after initialLogOps were written. */
 export function emptyLog(identity: Identity): LoadedLog {
   const series = new MarkerSeries(FIRST_MARKER);
   series.add({ slots: [], identity: true, configurations: false });

@@ -8,8 +8,8 @@
  *     i          identity: the replica's id and its incarnation (the id of its data directory)
  *     m + number marker of the write with this number: a commit record that lists what it wrote
  *
- * Each `seal…` function encodes a record and wraps it in an envelope with a checksum and the number of the write
- * (`marker`) that stores it (record-envelope.ts). Each `unseal…` function verifies and decodes one. No I/O.
+ * Each `encode…Record` function encodes a record and wraps it in an envelope with a checksum and the number of the
+ * write (`marker`) that stores it (record-envelope.ts). Each `decode…Record` function verifies and decodes one. No I/O.
  */
 import type { Ballot, ConfigurationAt, Identity, LogEntry, MarkerNumber, Slot } from '@kvd/paxos';
 import { bool, encodeAs, list, record, str, uint } from '@kvd/protocol';

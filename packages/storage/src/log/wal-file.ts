@@ -4,7 +4,7 @@
  * full when it is created. So a sync has no size change to record, which is most of its cost on a journaling file
  * system.
  *
- * Writes are numbered, and each takes whole sectors. Each sector is "sealed": wrapped in a checksummed envelope
+ * Writes are numbered, and each takes whole sectors. Each sector is wrapped in a checksummed envelope
  * (record-envelope.ts) with the number of its write (`marker`) and the total length of the write's operations.
  *
  * The file is overwritten from its start after each checkpoint. A leftover sector has an older number, so it is never
@@ -27,7 +27,7 @@ export const SECTOR_BYTES = 512;
 const SECTOR_PAYLOAD_BYTES = 491;
 /** Room for 512 small writes between checkpoints. With a much smaller file, checkpoints would show in p99 latency. */
 const FILE_BYTES = 512 * SECTOR_BYTES;
-/** The key of the database record which marks the WAL file as in use. Sectors are also sealed with this key. */
+/** The key of the database record which marks the WAL file as in use. Sector checksums also cover this key. */
 export const WAL_KEY = Buffer.from('a');
 
 const OPS: Codec<readonly { readonly key: Uint8Array; readonly value: Uint8Array | null }[]> = list(
