@@ -2,9 +2,9 @@
  * What kvd's etcd-compatible API needs from the rest of kvd. `EtcdPorts` lists those dependencies ("ports" as in ports
  * and adapters, not TCP ports), and etcd-listener.ts in @kvd/kvd implements it. `Caller` is the context of one call.
  *
- * A token is kvd's equivalent of an etcd user: a named identity with permissions, referred to by its `TokenId`. A
- * client proves that it holds a token with the token's secret, a client certificate, or the temporary credential that a
- * password login returns. A refusal is the reason for denying a client access.
+ * This package uses etcd's terms. What the rest of kvd calls a token is a user here, so a user id has the type
+ * `TokenId`. A client authenticates with a client certificate or an auth token, which is either the user's secret or
+ * the temporary token that a password login returns. A refusal is the reason for denying a client access.
  */
 import type { Origin, Password, Refusal, Request, Response, Revision, TokenId } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/replica';
@@ -14,7 +14,7 @@ import type { KeyRange } from './kv/ranges.js';
 import type { ResponseHeaders } from './services/id-mapping.js';
 
 /**
- * Sends requests to the replica with the permissions of one token. Its promises never reject: errors are returned as
+ * Sends requests to the replica with the permissions of one user. Its promises never reject: errors are returned as
  * responses.
  */
 export interface ReplicaClient {
@@ -30,7 +30,7 @@ export interface ReplicaClient {
  * not trusted.
  */
 interface CertificateIdentity {
-  /** The token that the certificate maps to. Empty if there is none. */
+  /** The id of the user that the certificate maps to. Empty if there is none. */
   readonly token: TokenId;
   /** The reason for refusing the connection, or null if it may be used. */
   readonly refusal: string | null;
@@ -53,10 +53,10 @@ export interface KeyChange {
 
 /** Password authentication. If a client sends too many logins, some are rejected with KVD_OVERLOADED. */
 export interface Logins {
-  /** Returns the token id for a login credential, or null if the string is not a login credential. */
+  /** Returns the user id for an auth token, or null if the string did not come from a password login. */
   idOf(credential: string): TokenId | Promise<TokenId> | null;
   /**
-   * Returns a credential to send with each call, or null if the user does not exist or the password is wrong.
+   * Returns an auth token to send with each call, or null if the user does not exist or the password is wrong.
    * @throws KvdError
    */
   logIn(name: string, password: string, caller: Caller): Promise<string | null>;
@@ -77,7 +77,7 @@ export interface EtcdPorts {
   authIneffectiveReason(): Promise<string | null>;
   /** Returns the identity that the client presented when it connected. */
   certificateIdentityOf(socket: Socket): CertificateIdentity;
-  /** Called when a watch is opened. Logs which token watches which keys, if the logging of reads is enabled. */
+  /** Called when a watch is opened. Logs which user watches which keys, if the logging of reads is enabled. */
   onWatch(token: TokenId, remoteAddress: string, request: Parameters<ReplicaApi['watch']>[2]): void;
   /**
    * The origin check (against CSRF and DNS rebinding) for HTTP/1.1 requests, the same as on kvd's own HTTP port.
@@ -86,16 +86,16 @@ export interface EtcdPorts {
    */
   checkOrigin(request: IncomingMessage, response: ServerResponse): boolean;
   /**
-   * Checks a token. Returns null at once if the token is known to be valid or none is required. Otherwise returns a
+   * Checks a user id. Returns null at once if it is known to be valid or none is required. Otherwise returns a
    * promise of the reason for rejecting it, or of null if it turns out to be valid.
    */
   refusalOf(token: TokenId): Promise<Refusal | null> | null;
   /** Like `refusalOf()`, for admin-only operations. */
   adminRefusalOf(token: TokenId): Promise<Refusal | null> | null;
-  /** Called when the client of this connection has presented a valid token, or needs none. */
+  /** Called when the client of this connection has authenticated as a valid user, or does not need to. */
   onAuthenticated(socket: Socket, token: TokenId): void;
   /**
-   * Called when a client was denied access to a method. `isAuthenticated` is true if its token is valid but lacks the
+   * Called when a client was denied access to a method. `isAuthenticated` is true if its user is valid but lacks the
    * permission.
    */
   onRefused(remoteAddress: string, method: string, reason: string, isAuthenticated: boolean): void;

@@ -201,7 +201,7 @@ export class Learner {
     this.advance();
   }
 
-  /** Moves `chosenThrough` over the values in `known`, up to the first gap. */
+  /** Moves `chosenThrough` over the values in `chosenOutOfOrder`, up to the first gap. */
   private advance(): void {
     for (
       let next = this.known.get(this.chosenThrough + 1);

@@ -1,13 +1,13 @@
 /**
  * Validates that the state of a replicated object (replicated.ts) is JSON, and deep-freezes it. A replicated object is
- * an application-defined state machine with a copy in each process. Its snapshots are JSON, so a state that JSON cannot
- * represent would differ in a copy that starts from a snapshot.
+ * an application-defined state machine with an instance in each process. Its snapshots are JSON, so a state that JSON
+ * cannot represent would differ in an instance that starts from a snapshot.
  */
 import { KvdError } from '@kvd/protocol';
 
 /**
  * Freezes the new parts of a state; parts that are already frozen were validated earlier. Undefined properties are
- * removed, because they would be missing in copies that start from a snapshot, and -0 becomes 0 for the same reason.
+ * removed, because they would be missing in instances that start from a snapshot, and -0 becomes 0 for the same reason.
  * Parts that are unchanged since `before`, an earlier frozen state, cost almost nothing.
  *
  * @throws KvdError KVD_REJECTED: some part is not JSON

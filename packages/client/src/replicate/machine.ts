@@ -1,7 +1,7 @@
 /**
  * The state machine of a replicated object (`kv.replicate()`). The application supplies a JSON state and a
  * deterministic apply(state, command). Any process submits commands with do(), and every process runs them in log order
- * on its own instance, called a "copy". This file holds one copy's state and cached results. Both depend only on the
+ * on its own instance. This file holds one instance's state and cached results. Both depend only on the
  * order of the commands, so they are identical in every process. No I/O.
  */
 import { createHash } from 'node:crypto';
@@ -24,7 +24,7 @@ export type Apply<State, Command, Result> = (state: State, command: Command, con
 
 /** A command as it is stored in the cluster. */
 export interface CommandJson {
-  /** A random id of the do() call, by which the submitting process finds its result. */
+  /** A random request id, unique to one do() call, by which the submitting process finds its result. */
   readonly call: string;
   readonly command?: unknown;
   readonly wallMs: number;
@@ -32,7 +32,7 @@ export interface CommandJson {
   readonly id?: string;
 }
 
-/** What all copies must agree on at one log position. The state is frozen, so retaining it costs nothing. */
+/** What all instances must agree on at one log position. The state is frozen, so retaining it costs nothing. */
 export interface ObjectCheckpoint {
   readonly state: object;
   readonly version: number;
@@ -42,7 +42,7 @@ export interface ObjectCheckpoint {
 }
 
 interface MachineJson extends ObjectCheckpoint {
-  /** The result cache. Snapshots store it under this name. */
+  /** The result cache, which deduplicates commands. Snapshots store it under this name. */
   readonly answers: ApplyResultCacheJson;
 }
 
@@ -118,8 +118,8 @@ export class ObjectStateMachine {
 }
 
 /**
- * Returns why the result is not JSON, if it is not. The command is applied regardless: copies running earlier releases,
- * which do not check this, must reach the same state.
+ * Returns why the result is not JSON, if it is not. The command is applied regardless: instances running earlier
+ * releases, which do not check this, must reach the same state.
  */
 function problemOf(result: unknown): string | undefined {
   try {
@@ -130,7 +130,7 @@ function problemOf(result: unknown): string | undefined {
   }
 }
 
-/** Hashes a checkpoint. Copies compare these hashes to detect an apply() that is not deterministic. */
+/** Hashes a checkpoint. Instances compare these hashes to detect an apply() that is not deterministic. */
 export function hashOf(checkpoint: ObjectCheckpoint): string {
   const { state, version, index, trail } = checkpoint;
   return createHash('sha256')

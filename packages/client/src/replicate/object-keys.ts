@@ -1,8 +1,8 @@
 /**
  * The key layout of a replicated object (replicated.ts), and the format of its log entries. A replicated object is an
- * application-defined state machine. Each process has an instance of it, a "copy", and applies the commands in the
+ * application-defined state machine. Each process has an instance of it, and applies the commands in the
  * object's log. That log is a journal: an append-only log stored as one key per entry. Snapshots of the state allow it
- * to be trimmed, and the "head" key points to the latest snapshot. No I/O.
+ * to be trimmed, and a manifest (the key `head`) points to the latest snapshot. No I/O.
  */
 import { randomBytes } from 'node:crypto';
 import { sortableDigits, journalPrefix, KvdError, op, type TxnOperation, writeJson } from '@kvd/protocol';
@@ -14,8 +14,8 @@ export type LogEntry =
   /** This version of the application's apply() function is in effect from here on. */
   | { readonly type: 'version'; readonly version: number }
   /**
-   * A snapshot mark. The copy with the id `writer` takes a snapshot at this position. Every copy remembers its own
-   * state here, to compare it with that snapshot.
+   * A snapshot marker. The instance with the id `writer` takes a snapshot at this position. Every instance remembers
+   * its own state here, to compare it with that snapshot.
    */
   | { readonly type: 'mark'; readonly writer: string };
 
@@ -48,7 +48,7 @@ export function parseEntry(text: string): LogEntry {
   );
 }
 
-/** Returns null if the text is not a valid head, which means that the key was written by hand. */
+/** Returns null if the text is not a valid manifest, which means that the key was written by hand. */
 export function parseHead(text: string): SnapshotHead | null {
   try {
     const { id, through, parts, bytes, hash } = JSON.parse(text) as SnapshotHead;
@@ -64,13 +64,15 @@ export function parseHead(text: string): SnapshotHead | null {
 export class ObjectKeys {
   /** The name of the journal that holds the object's log. */
   readonly journal: string;
-  /** The prefix of the log's entries, and of the head. */
+  /** The prefix of the log's entries, and of the manifest. */
   readonly log: string;
-  /** The key that holds the SnapshotHead. */
+  /** The key that holds the SnapshotManifest. */
   readonly head: string;
-  /** The prefix under which each running copy has a key. The value is the highest version of apply() it supports. */
+  /**
+   * The prefix under which each running instance has a key. The value is the highest version of apply() it supports.
+   */
   readonly copies: string;
-  /** A key that is rewritten whenever a copy joins, so that a transaction can check that none has joined. */
+  /** A key that is rewritten whenever an instance joins, so that a transaction can check that none has joined. */
   readonly joinMarker: string;
   /** The prefix of the snapshots' parts. */
   readonly snapshots: string;

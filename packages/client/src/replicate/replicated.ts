@@ -1,17 +1,17 @@
 /**
  * A replicated object: an application-defined state machine that has the same state in every process. Each process has
- * a "copy" of it. do() appends a command to the object's log, and every copy runs it through the application's apply().
- * The log is a journal: an append-only log stored as one key per entry. The key `head` points to the latest snapshot
- * (object-keys.ts). A copy follows both through a mirror, a watch-backed cache of a key range. "Version" here means the
- * version of apply(), which rises once all running copies support a newer one.
+ * an instance of it. do() appends a command to the object's log, and every instance runs it through the application's
+ * apply(). The log is a journal: an append-only log stored as one key per entry. A manifest points to the latest
+ * snapshot (object-keys.ts). An instance follows both through a mirror, a watch-backed cache of a key range. "Version"
+ * here means the version of apply(), which rises once all running instances support a newer one.
  *
- * Rule: every copy applies the same commands in the same order, each exactly once, or starts from the state that
- *   another copy had at one position in that order.
+ * Rule: every instance applies the same commands in the same order, each exactly once, or starts from the state that
+ *   another instance had at one position in that order.
  * Why it holds: the log is a journal, so the cluster assigns each command its index exactly once. A mirror of the log
  *   delivers every new entry in that order. If the mirror had to reload the log, entries may have been trimmed; all
- *   trimmed entries are in the snapshot that the head points to, so the copy continues from there. Recent results are
- *   part of the snapshot. They answer a command whose idempotency key (`id`) is a duplicate, and a caller that was
- *   paused while its command was applied.
+ *   trimmed entries are in the snapshot that the manifest points to, so the instance continues from there. Recent
+ *   results are part of the snapshot. They answer a command whose idempotency key (`id`) is a duplicate, and a caller
+ *   that was paused while its command was applied.
  * The test that catches a violation: replicate.test.ts replays what processes did while they were killed and paused,
  * and compares their states at equal log positions.
  */
@@ -34,7 +34,7 @@ import { checkId, checkReplicateOptions, type DoOptions, type ReplicateOptions }
 import { type SnapshotHead, type LogEntry, parseEntry, parseHead, ObjectKeys } from './object-keys.js';
 import { deleteSnapshots, readSnapshot, writeSnapshot } from './snapshots.js';
 
-/** A call of do() that is waiting for its result. */
+/** A request, made by do(), that is waiting for its result. */
 interface PendingCall {
   /** The application's idempotency key, if it gave one. */
   readonly id: string | undefined;
@@ -49,8 +49,9 @@ const RETRY_MS = 100;
 
 export class Replicated<State extends object, Command, Result> {
   /**
-   * Fires when this copy cannot continue. Its reason is a KvdError: KVD_LEVEL_TOO_LOW if a version takes effect that
-   * this application does not support, KVD_STATE_DIVERGED if apply() produced a different state here than elsewhere.
+   * Fires when this instance cannot continue. Its reason is a KvdError: KVD_LEVEL_TOO_LOW if a version takes effect
+   * that this application does not support, KVD_STATE_DIVERGED if apply() produced a different state here than
+   * elsewhere.
    */
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
@@ -61,11 +62,11 @@ export class Replicated<State extends object, Command, Result> {
   /** The index of the last log entry that was applied; -1 until the first snapshot is loaded. */
   private appliedThrough = -1;
   private head: SnapshotHead | null = null;
-  /** True while the state hash in a changed head has not been compared with this copy's state. */
+  /** True while the state hash in a changed manifest has not been compared with this instance's state. */
   private isHeadNew = false;
   /** Entries that have not been applied yet, by index. */
   private unappliedEntries = new Map<number, Entry>();
-  /** The highest log index that was seen deleted. Infinity if the head was deleted or moved backward. */
+  /** The highest log index that was seen deleted. Infinity if the manifest was deleted or moved backward. */
   private deletedThrough = 0;
   /**
    * True at startup and after the mirror has reloaded: entries may have been trimmed unseen, so a snapshot may be
@@ -73,16 +74,16 @@ export class Replicated<State extends object, Command, Result> {
    */
   private hasGap = true;
   private isLoading = false;
-  /** The pending calls of do(), by call id. */
+  /** The pending requests, by request id. */
   private readonly pendingCalls = new Map<string, PendingCall>();
-  /** This copy's registration: a leased key that holds the highest version it supports. */
+  /** This instance's registration: a leased key that holds the highest version it supports. */
   private membership: Membership | null = null;
-  /** Mirrors the registrations of all running copies. */
+  /** Mirrors the registrations of all running instances. */
   private copies: Mirror | null = null;
   private log: Mirror | null = null;
   private snapshotter: ObjectSnapshotter | null = null;
   private markStarted = (): void => undefined;
-  /** Resolves when this copy has first caught up with the log, or has ended. */
+  /** Resolves when this instance has first caught up with the log, or has ended. */
   private readonly started = new Promise<void>((resolve) => (this.markStarted = resolve));
 
   private constructor(
@@ -95,7 +96,7 @@ export class Replicated<State extends object, Command, Result> {
     this.clock = new ClusterClock(context, this.keys.joinMarker);
   }
 
-  /** @internal Resolves when this copy has applied all earlier commands. */
+  /** @internal Resolves when this instance has applied all earlier commands. */
   static async open<State extends object, Command, Result>(
     context: ClientContext,
     name: string,
@@ -122,7 +123,7 @@ export class Replicated<State extends object, Command, Result> {
     return this.requireMachine().checkpoint.state as State;
   }
 
-  /** The number of commands passed to apply(). Copies with the same index have the same state. */
+  /** The number of commands passed to apply(). Instances with the same index have the same state. */
   get index(): number {
     return this.requireMachine().checkpoint.index;
   }
@@ -184,10 +185,10 @@ export class Replicated<State extends object, Command, Result> {
     }
   }
 
-  /** Resolves when this copy has applied every command that completed before this call. */
+  /** Resolves when this instance has applied every command that completed before this call. */
   async sync(options: OperationOptions = {}): Promise<void> {
     this.requireMachine();
-    // The log mirror closes when this copy ends, but only the copy has the real cause.
+    // The log mirror closes when this instance ends, but only the instance has the real cause.
     await this.log?.sync(options).catch((error: unknown) => {
       throw this.endError ?? error;
     });
@@ -202,8 +203,8 @@ export class Replicated<State extends object, Command, Result> {
   }
 
   /**
-   * Closes this copy. The object remains in the cluster. Waits for the cluster for up to `timeoutMs`, by default the
-   * client's timeout. If that elapses, other copies see this one leave when its `ttlMs` expires.
+   * Closes this instance. The object remains in the cluster. Waits for the cluster for up to `timeoutMs`, by default
+   * the client's timeout. If that elapses, other instances see this one leave when its `ttlMs` expires.
    */
   async close(options: CloseOptions = {}): Promise<void> {
     const timeoutMs = closeTimeoutOf('close', options);
@@ -217,7 +218,7 @@ export class Replicated<State extends object, Command, Result> {
     return `object '${this.name}'`;
   }
 
-  /** @throws KvdError This copy cannot continue */
+  /** @throws KvdError This instance cannot continue */
   private requireMachine(): ObjectStateMachine {
     if (this.endError !== null) throw this.endError;
     if (this.machine === null)
@@ -236,13 +237,13 @@ export class Replicated<State extends object, Command, Result> {
     }
   }
 
-  /** Registers this copy, opens the mirrors, creates the object if it is new, and catches up with the log. */
+  /** Registers this instance, opens the mirrors, creates the object if it is new, and catches up with the log. */
   private async join(limits: OperationOptions): Promise<void> {
     const { context, keys } = this;
     const { version, ttlMs = TTL_MS } = this.options;
     const id = randomBytes(8).toString('hex');
     const extraOperations = [op.put(keys.joinMarker, '')];
-    // A copy that was paused rejoins, and resets its clock when it does.
+    // An instance that was paused rejoins, and resets its clock when it does.
     const onJoined = (revision: number, options: OperationOptions) => this.clock.set(revision, options);
     const spec = { id, key: keys.copies + id, value: String(version), ttlMs, extraOperations, onJoined };
     this.membership = await Membership.join(context, spec, limits);
@@ -296,7 +297,7 @@ export class Replicated<State extends object, Command, Result> {
     return (state, command, context) => options.apply(state as State, command as Command, context);
   }
 
-  /** Resolves when no snapshot load is pending, or when this copy has ended. */
+  /** Resolves when no snapshot load is pending, or when this instance has ended. */
   private async waitForSnapshotLoad(): Promise<void> {
     await this.started;
     while (this.hasGap && this.endError === null)
@@ -305,14 +306,14 @@ export class Replicated<State extends object, Command, Result> {
 
   // The log
 
-  /** Records the change of one key in the log mirror: the head, or a log entry. onLogUpdate() then acts on it. */
+  /** Records the change of one key in the log mirror: the manifest, or a log entry. onLogUpdate() then acts on it. */
   private onChange(before: Entry | undefined, entry: Entry | undefined): void {
     const { key = '' } = entry ?? before ?? {};
     if (key === this.keys.head) {
       const head = entry === undefined ? null : parseHead(entry.text());
       if (entry !== undefined && head === null) return this.failAsEdited(`the key ${key} is not valid`);
       if (head === null || head.through < (this.head?.through ?? 0))
-        // The object was deleted or restored to an older state. This makes onLogUpdate() end the copy.
+        // The object was deleted or restored to an older state. This makes onLogUpdate() end the instance.
         this.deletedThrough = Number.POSITIVE_INFINITY;
       this.head = head ?? this.head;
       this.isHeadNew = true;
@@ -388,7 +389,7 @@ export class Replicated<State extends object, Command, Result> {
     try {
       const text = await readSnapshot(this.context, this.keys, head, {});
       if (text === null) {
-        // A snapshot is deleted only after the head points to a newer one.
+        // A snapshot is deleted only after the manifest points to a newer one.
         await this.log?.sync();
         if (this.head?.id === head.id) this.failAsEdited('parts of its snapshot are missing');
       } else this.installSnapshot(head, text);
@@ -412,7 +413,7 @@ export class Replicated<State extends object, Command, Result> {
     for (const pendingCall of this.pendingCalls.keys()) this.resolveFromCache(pendingCall);
   }
 
-  /** Ends this copy if the version in effect is newer than the application supports. */
+  /** Ends this instance if the version in effect is newer than the application supports. */
   private checkVersion({ checkpoint }: ObjectStateMachine): void {
     const { version } = this.options;
     if (checkpoint.version <= version) return;
@@ -426,7 +427,7 @@ export class Replicated<State extends object, Command, Result> {
     void snapshotter?.raiseVersion(machine.checkpoint.version);
   }
 
-  // Pending calls
+  // Pending requests
 
   private async write(
     logEntry: LogEntry & { readonly call: string },
@@ -441,8 +442,8 @@ export class Replicated<State extends object, Command, Result> {
   }
 
   /**
-   * Resolves a call from the result cache, because its command may be in the snapshot that this copy loaded. Resolves
-   * it with null if the command is known to be applied but its result is no longer cached.
+   * Resolves a request from the result cache, because its command may be in the snapshot that this instance loaded.
+   * Resolves it with null if the command is known to be applied but its result is no longer cached.
    */
   private resolveFromCache(call: string): void {
     const pendingCall = this.pendingCalls.get(call);

@@ -1,8 +1,8 @@
 /**
  * Caches the results of commands in a replicated object (an application-defined state machine; replicated.ts). Every
- * command has a random `call` id, unique to one do() call, and may have an `id`, the application's idempotency key.
- * Results by `id` deduplicate retried commands. Results by `call` serve a process that was paused and skipped its own
- * command by loading a snapshot. The cache is part of the replicated state: it depends only on the order of the
+ * command has a random request id, unique to one do() call, and may have an `id`, the application's idempotency key.
+ * Results by `id` deduplicate retried commands. Results by request id serve a process that was paused and skipped its
+ * own command by loading a snapshot. The cache is part of the replicated state: it depends only on the order of the
  * commands.
  */
 
@@ -28,7 +28,7 @@ const CLOCK_STEP_MS_MAX = 60_000;
 
 /**
  * The cache as snapshots store it. `ids`: the results by idempotency key (the option `id` of do()). `latest`: the most
- * recent results by call id.
+ * recent results by request id.
  */
 export interface ApplyResultCacheJson {
   readonly clockMs: number;
@@ -78,7 +78,7 @@ export class ApplyResultCache {
   private applyOnceForId(id: string, run: () => ApplyResult): ApplyResult {
     const known = this.ids.get(id)?.answer;
     if (known !== undefined) return known;
-    // The text goes into snapshots that copies of other releases load, so it must not change.
+    // The text goes into snapshots that instances of other releases load, so it must not change.
     if (this.ids.size >= IDS_MAX)
       return { code: 'KVD_OVERLOADED', text: `${IDS_MAX} ids were given within an hour` };
     const answer = run();

@@ -1,6 +1,6 @@
 /**
  * Stores the snapshots of a replicated object (an application-defined state machine; replicated.ts) as keys. A snapshot
- * may have any size, so it is split into parts: values of at most PART_BYTES. A separate key, the head (SnapshotHead),
+ * may have any size, so it is split into parts: values of at most PART_BYTES. A separate key, the manifest,
  * points to the current snapshot.
  */
 import type { OperationOptions } from '../options.js';
@@ -10,7 +10,7 @@ import type { SnapshotHead, ObjectKeys } from './object-keys.js';
 const PART_BYTES = 512 * 1024;
 const PART_DIGITS = 6;
 
-/** Writes the parts of a snapshot. They take effect once the head points to them. */
+/** Writes the parts of a snapshot. They take effect once the manifest points to them. */
 export async function writeSnapshot(
   { writes }: ClientContext,
   keys: ObjectKeys,

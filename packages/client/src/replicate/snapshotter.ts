@@ -1,20 +1,20 @@
 /**
- * Maintains a replicated object: an application-defined state machine, of which each process has a "copy" that applies
- * a shared log of commands (replicated.ts). Maintenance means taking snapshots, trimming the log, and raising the
- * version of the application's apply() function. To take a snapshot, a copy appends a "mark" entry to the log, and
- * saves its state when it reaches that entry. The other copies remember their own state at the mark. Any copy may
- * safely do all of it at any time; to save work, only the copy that joined first does. Every copy verifies its state
- * against the snapshots.
+ * Maintains a replicated object: an application-defined state machine, of which each process has an instance that
+ * applies a shared log of commands (replicated.ts). Maintenance means taking snapshots, trimming the log, and raising
+ * the version of the application's apply() function. To take a snapshot, an instance appends a snapshot marker to the
+ * log, and saves its state when it reaches that entry. The other instances remember their own state at the marker. Any
+ * instance may safely do all of it at any time; to save work, only the instance that joined first does. Every instance
+ * verifies its state against the snapshots.
  *
- * Versions. Rule: a version takes effect at one log entry, which is written only if all running copies support that
+ * Versions. Rule: a version takes effect at one log entry, which is written only if all running instances support that
  * version.
- * Why it is safe: the entry is written on the condition that no copy has joined since the copies were read. A copy that
- *   joins later, or resumes after a pause, reaches the entry in log order, and stops there if it does not support the
- *   version.
+ * Why it is safe: the entry is written on the condition that no instance has joined since the instances were read. An
+ *   instance that joins later, or resumes after a pause, reaches the entry in log order, and stops there if it does not
+ *   support the version.
  *
- * Snapshots. Rule: the head (SnapshotHead) points to a complete snapshot, and every entry after it is in the log.
- * Why it holds: the head is written after the snapshot's parts, and only replaces an older head that already existed.
- *   Entries and older snapshots are deleted after that.
+ * Snapshots. Rule: the manifest points to a complete snapshot, and every entry after it is in the log.
+ * Why it holds: the manifest is written after the snapshot's parts, and only replaces an older manifest that already
+ *   existed. Entries and older snapshots are deleted after that.
  * The test that catches a violation: snapshotter.test.ts.
  */
 import { sortableDigits, type TxnParts } from '@kvd/protocol';
@@ -33,7 +33,7 @@ import { deleteSnapshots, writeSnapshot } from './snapshots.js';
  */
 const SNAPSHOT_INTERVAL_ENTRIES = 1_000;
 const BYTES_MIN = 1024 * 1024;
-/** The number of snapshot marks that are remembered. A mark whose writer died never gets a snapshot. */
+/** The number of snapshot markers that are remembered. A marker whose writer died never gets a snapshot. */
 const MARKS_MAX = 4;
 const TIMEOUT_MS = 60_000;
 
@@ -46,12 +46,12 @@ const lowest = (numbers: readonly number[]): number =>
   numbers.reduce((a, b) => Math.min(a, b), Number.POSITIVE_INFINITY);
 
 export class ObjectSnapshotter {
-  /** For each recent mark, by log index: this copy's state and the value of `total` at that position. */
+  /** For each recent marker, by log index: this instance's state and the value of `total` at that position. */
   private readonly marks = new Map<
     number,
     { readonly checkpoint: ObjectCheckpoint; readonly counted: LogUsage }
   >();
-  /** Entries that this copy has applied. */
+  /** Entries that this instance has applied. */
   private total: LogUsage = { entries: 0, bytes: 0 };
   /** The part of `total` that the current snapshot includes. */
   private saved: LogUsage = { entries: 0, bytes: 0 };
@@ -61,40 +61,46 @@ export class ObjectSnapshotter {
   constructor(
     private readonly context: ClientContext,
     private readonly keys: ObjectKeys,
-    /** This copy's registration. */
+    /** This instance's registration. */
     private readonly membership: Membership,
-    /** A watch-backed cache of all registrations: one leased key per copy, holding the highest version it supports. */
+    /**
+     * A watch-backed cache of all registrations: one leased key per instance, holding the highest version it supports.
+     */
     private readonly copies: Mirror,
-    /** A watch-backed cache of the log's entries and of the head key. */
+    /** A watch-backed cache of the log's entries and of the manifest key. */
     private readonly log: Mirror,
   ) {}
 
   /**
-   * The running copies. A key without a lease is no running copy: it is the join marker, or was recreated by a restore.
+   * The running instances. A key without a lease is no running instance: it is the join marker, or was recreated by a
+   * restore.
    */
   private get running(): readonly Entry[] {
     return this.copies.entries().filter(({ lease }) => lease !== 0);
   }
 
-  /** True if this copy is the one that joined first. */
+  /** True if this instance is the one that joined first. */
   private get isFirst(): boolean {
     if (this.copies.signal.aborted) return false;
     const first = lowest(this.running.map(({ createRevision }) => createRevision));
     return this.copies.get(this.keys.copies + this.membership.id)?.createRevision === first;
   }
 
-  /** The highest version that all copies support. */
+  /** The highest version that all instances support. */
   get commonVersion(): number {
     return lowest(this.running.map((entry) => Number(entry.text())));
   }
 
-  /** A condition that holds if no copy has joined since `copies` was read. Every join rewrites the key `joinMarker`. */
+  /**
+   * A condition that holds if no instance has joined since `instances` was read. Every join rewrites the key
+   * `joinMarker`.
+   */
   get noCopyJoined() {
     const { joinMarker } = this.keys;
     return compare.modRevision(joinMarker, '=', this.copies.get(joinMarker)?.modRevision ?? 0);
   }
 
-  /** Activates a higher version if all copies support one. Never rejects. */
+  /** Activates a higher version if all instances support one. Never rejects. */
   async raiseVersion(currentVersion: number): Promise<void> {
     if (this.isRaising || !this.isFirst) return;
     const version = this.commonVersion;
@@ -122,7 +128,7 @@ export class ObjectSnapshotter {
     if (!(await this.transact({ compares: [], success }))) this.isSaving = false;
   }
 
-  /** Handles log entry `logIndex`, which is a snapshot mark. */
+  /** Handles log entry `logIndex`, which is a snapshot marker. */
   mark(logIndex: number, writer: string, machine: ObjectStateMachine): void {
     const { checkpoint } = machine;
     this.marks.set(logIndex, { checkpoint, counted: this.total });
@@ -132,15 +138,15 @@ export class ObjectSnapshotter {
   }
 
   /**
-   * Called when this copy has loaded the current snapshot. It may thereby have skipped a mark of its own, so it must
-   * stop waiting for that mark.
+   * Called when this instance has loaded the current snapshot. It may thereby have skipped a marker of its own, so it
+   * must stop waiting for that marker.
    */
   onSnapshotLoaded(): void {
     this.saved = this.total;
     this.isSaving = false;
   }
 
-  /** Records a new current snapshot. Returns false if this copy had a different state at that log position. */
+  /** Records a new current snapshot. Returns false if this instance had a different state at that log position. */
   verifyHead(head: SnapshotHead): boolean {
     const mark = this.marks.get(head.through);
     for (const logIndex of this.marks.keys()) if (logIndex <= head.through) this.marks.delete(logIndex);
@@ -154,7 +160,8 @@ export class ObjectSnapshotter {
     const id = keys.newSnapshot(through);
     try {
       const before = log.get(keys.head);
-      // While this copy was partitioned, another copy may have taken a newer snapshot and trimmed the log up to it.
+      // While this instance was partitioned, another instance may have taken a newer snapshot and trimmed the log up to
+      // it.
       if (before === undefined || (JSON.parse(before.text()) as SnapshotHead).through >= through) return;
       const size = await writeSnapshot(context, keys, id, text, { timeoutMs: TIMEOUT_MS });
       const head: SnapshotHead = { id, through, ...size, hash: hashOf(checkpoint) };
@@ -163,7 +170,7 @@ export class ObjectSnapshotter {
         success: [op.put(keys.head, JSON.stringify(head))],
       });
       if (isHeadUpdated) await this.trim(id, through);
-      // If the outcome is unknown, the head may point to this snapshot.
+      // If the outcome is unknown, the manifest may point to this snapshot.
       else if (isHeadUpdated === false) await deleteSnapshots(context, keys, { only: id });
     } catch {
       // The next snapshot deletes what is left of this one.

@@ -220,7 +220,7 @@ export async function countAfterPage(
   return total;
 }
 
-/** Returns the current revision, by reading a key that every token may read. */
+/** Returns the current revision, by reading a key that every user may read. */
 export async function currentRevision(caller: Caller, consistency?: Consistency): Promise<Revision> {
   return (await readKey(caller, SMALLEST_KEY, null, consistency)).revision;
 }

@@ -1,9 +1,9 @@
 /**
- * Authenticates calls to kvd's etcd-compatible API, over both gRPC and JSON. A token is kvd's equivalent of an etcd
- * user. `callerOf()` works out which token a call presents, and `refusalOf()` checks that this token is valid.
+ * Authenticates calls to kvd's etcd-compatible API, over both gRPC and JSON. `callerOf()` works out which user makes a
+ * call, and `refusalOf()` checks that this user is valid. A user id has the type `TokenId`.
  *
- * A header may hold either the temporary credential of a password login or a token's secret. If it holds neither, the
- * call gets the token that the connection's client certificate maps to, if any.
+ * A header may hold an auth token: either the temporary one from a password login, or a user's secret. Without one, the
+ * call is made as the user that the connection's client certificate maps to, if any.
  */
 import { bearerOf, NO_TOKEN, type TokenId, tokenIdOf } from '@kvd/protocol';
 import type { Socket } from 'node:net';
@@ -17,7 +17,7 @@ const TIMEOUT_MS = 7_000;
 /** The metadata from a call's headers, for both gRPC and JSON. */
 interface CallMetadata
   extends Pick<Caller, 'requiresLeader' | 'isDisconnected' | 'onDisconnect' | 'isWritable' | 'whenWritable'> {
-  /** Set by etcd's clients to the token that Authenticate returned. */
+  /** Set by etcd's clients to the auth token that Authenticate returned. */
   readonly token?: string | undefined;
   readonly authorization: string | undefined;
   readonly timeoutMs?: number | undefined;
@@ -45,7 +45,7 @@ export class CallAuthenticator {
   }
 
   /**
-   * Checks that the token is valid, but not what it may access. Returns null at once if it is known to be valid.
+   * Checks that the user is valid, but not what it may access. Returns null at once if it is known to be valid.
    * Otherwise returns a promise of the error to send, or of null. Call this before reading the request message, so that
    * unauthenticated clients cannot make this process buffer large messages.
    */
@@ -69,8 +69,8 @@ export class CallAuthenticator {
   }
 
   /**
-   * Builds the context of a call, including its token. Returns a promise only if the call presents a login credential
-   * that this replica does not know yet.
+   * Builds the context of a call, including its user id. Returns a promise only if the call presents a login's auth
+   * token that this replica does not know yet.
    * @throws StatusError when the certificate of the connection is missing or not trusted
    */
   callerOf(socket: Socket, metadata: CallMetadata): Caller | Promise<Caller> {
@@ -102,14 +102,14 @@ export class CallAuthenticator {
   }
 }
 
-/** The token alone, without the word `Bearer` before it. */
+/** The auth token alone, without the word `Bearer` before it. */
 function bareTokenOf({ token, authorization = '' }: CallMetadata): string {
   return token ?? authorization.replace(/^Bearer +/i, '');
 }
 
 /**
- * The id of the token whose secret is in the headers, bare or as `Bearer SECRET`. A string that is not a kvd secret
- * maps to an id that no token has. The call is then rejected, which makes etcd's clients log in again.
+ * The id of the user whose secret is in the headers, bare or as `Bearer SECRET`. A string that is not a kvd secret
+ * maps to an id that no user has. The call is then rejected, which makes etcd's clients log in again.
  */
 function tokenIn({ token, authorization = '' }: CallMetadata): TokenId {
   if (token) return tokenIdOf(token);

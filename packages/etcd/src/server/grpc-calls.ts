@@ -341,7 +341,7 @@ function drained(stream: Stream): Promise<void> {
   });
 }
 
-/** Unauthenticated clients get a small limit, because they send only names and tokens. */
+/** Unauthenticated clients get a small limit, because they send only names and auth tokens. */
 function messageBytesMax({ allowsUnauthenticated }: Method): number {
   return allowsUnauthenticated ? UNAUTHENTICATED_BYTES_MAX : REQUEST_BYTES_MAX;
 }

@@ -97,7 +97,7 @@ export class GrpcServer {
           ? new BidiStreamCall(stream, method, caller, budget)
           : new SingleRequestCall(stream, method, caller, budget, fail);
       };
-      // Returns null if the call may begin at once. Otherwise returns a promise of the error, or of null if the token
+      // Returns null if the call may begin at once. Otherwise returns a promise of the error, or of null if the user
       // is valid after all. PendingAuthCall buffers the request until that promise resolves.
       const authorize = (caller: Caller) =>
         method.allowsUnauthenticated ? null : authenticator.refusalOf(socket, caller.token);

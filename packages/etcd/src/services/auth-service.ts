@@ -3,13 +3,13 @@
  *
  * kvd has tokens instead of users: a token is a named identity with permissions, which a client normally proves with a
  * generated secret. Each etcd user is a kvd token, usually with a password instead of a secret. Roles hold the same
- * kind of range permissions that tokens can have. Logging in with a password returns a temporary credential. Logging in
- * with a token's name and its secret as the password returns that secret.
+ * kind of range permissions that tokens can have. Logging in with a password returns a temporary auth token. Logging in
+ * with a user's name and its secret as the password returns that secret.
  *
  * Each method is declared as `unary(gRPC name, JSON path, request type, response type, handler)`. A change first reads
- * an `AuthReport`, the list of tokens and roles, to fail with the same error as etcd, and then sends a kvd command.
+ * an `AuthReport`, the list of users and roles, to fail with the same error as etcd, and then sends a kvd command.
  *
- * In kvd's commands and reports, `rights` holds a token's own permissions, `more` its roles and range permissions, and
+ * In kvd's commands and reports, `rights` holds a user's own permissions, `more` its roles and range permissions, and
  * `given` is true for a grant and false for a revocation.
  */
 import {
@@ -68,7 +68,7 @@ export const AUTH = [
     const { enabled } = await readAuthReport(caller, true);
     const reason = enabled ? null : await ports.authIneffectiveReason();
     if (reason !== null) throw new StatusError(CODE.failedPrecondition, reason);
-    // `auth-resume` enables authentication with the existing tokens. The root user must then be able to log in.
+    // `auth-resume` enables authentication with the existing users. The root user must then be able to log in.
     return changeAuth(caller, { type: 'auth-resume' }, (report) => {
       const root = userIn(report, ROOT_USER);
       if (root === undefined) return 'rootUserNotFound';
@@ -103,7 +103,7 @@ export const AUTH = [
         const { replicaClientOf, logins } = caller.ports;
         const isToken = password.startsWith(TOKEN_PREFIX);
         const id = isToken ? tokenIdOf(password) : caller.token;
-        // If the password is a token's secret, read as that token: `report.name` is then the token's name.
+        // If the password is a user's secret, read as that user: `report.name` is then the user's name.
         const report = await readAuthReport(
           { ...caller, token: id, replicaClient: replicaClientOf(id) },
           false,
@@ -132,7 +132,7 @@ export const AUTH = [
       // Checked before the password is hashed, because that takes long.
       await checkAuthChange(caller, isNew);
       const password = options?.no_password ? null : await caller.ports.logins.newPassword(text, caller);
-      // The user has no secret until `kvctl token rotate` creates one. So the token gets the id that a client
+      // The user has no secret until `kvctl token rotate` creates one. So the user gets the id that a client
       // certificate with this name maps to.
       const token = certificateIdOf(name);
       return changeAuth(
@@ -293,7 +293,7 @@ export const AUTH = [
  */
 type AuthChangeCheck = (report: AuthReport) => StatusName | null;
 
-/** All tokens and roles if `list` is true, which only admins may see; else those of the caller. */
+/** All users and roles if `list` is true, which only admins may see; else those of the caller. */
 async function readAuthReport(caller: Caller, list: boolean): Promise<AuthReport> {
   return (await read(caller, { type: 'auth', consistency: 'linearizable', list }, 'auth')).report;
 }

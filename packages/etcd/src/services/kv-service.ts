@@ -83,7 +83,7 @@ async function compact(caller: Caller, revision: Revision): Promise<Revision> {
   if (revision > 0 && supportsGuardedCommands(caller))
     return (await mutate(caller, guarded(command, { historyFrom: revision }), 'applied')).revision;
   // The cluster version is too old for guards, or the revision is 0, which a guard cannot express. Check by reading
-  // first. The key does not matter, and every token may read SMALLEST_KEY.
+  // first. The key does not matter, and every user may read SMALLEST_KEY.
   const bounds = await readRevisionBounds(caller, SMALLEST_KEY);
   if (revision > bounds.revision) throw status('futureRevision');
   if (revision > bounds.compactRevision) await sendIdempotent(caller, command, 'done');

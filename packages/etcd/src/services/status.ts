@@ -123,8 +123,8 @@ const STATUS_BY_ERROR_CODE: Partial<Readonly<Record<ErrorCode, StatusName>>> = {
 };
 
 /**
- * Converts a kvd error to etcd's form. `token` is the auth token that the client presented. An unauthenticated client
- * without a token gets "user name is empty", because that error makes etcd's clients log in.
+ * Converts a kvd error to etcd's form. `userId` is the user that the client claimed to be. An unauthenticated client
+ * without an auth token gets "user name is empty", because that error makes etcd's clients log in.
  */
 export function statusOf({ code, message }: Pick<KvdError, 'code' | 'message'>, token: TokenId): StatusError {
   if (isOverQuota({ code, message })) return new StatusError(CODE.resourceExhausted, message, message);

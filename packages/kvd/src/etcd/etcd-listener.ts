@@ -115,7 +115,7 @@ export class EtcdListener {
       replica,
       replicaClientOf: (token) => requesters.forToken(token),
       logins: {
-        // Maps the credential from an earlier login to the id of its token.
+        // Maps etcd's auth token from an earlier login to the id of the user's kvd token.
         idOf: (credential) => (credential.startsWith(LOGIN_PREFIX) ? logins.idOf(credential) : null),
         logIn: (name, password, caller) => logins.logIn(name, password, passwordClientOf(caller)),
         newPassword: (password, caller) => logins.newPassword(password, passwordClientOf(caller)),

@@ -1,7 +1,7 @@
 /**
- * Describes where this replica's log starts, for a lagging witness. A witness votes but keeps no key-value state, so
- * instead of installing a snapshot it skips to the first slot that the sender's log still has (rule W2 of
- * MEMBERSHIP.md).
+ * Describes the base of this replica's log (where it starts), for a lagging witness. A witness votes but keeps no
+ * key-value state, so instead of installing a snapshot it skips to the first slot that the sender's log still has (rule
+ * W2 of MEMBERSHIP.md).
  */
 import type { ConfigurationAt, ConfigurationHistory, Slot } from '@kvd/paxos';
 
@@ -13,7 +13,7 @@ export interface LogHead {
 }
 
 /**
- * The head of this replica's log, or null if a witness must not skip to it.
+ * The base of this replica's log, or null if a witness must not skip to it.
  *
  * Rule: a witness may skip only slots that every data voter (a voter that is not a witness) has on disk (W1). That
  *   holds after an ordinary log truncation. A truncation caused by installing a snapshot shows only that we have them,

@@ -62,7 +62,7 @@ export class SnapshotReceiver {
     private readonly handler: SnapshotReceiverHandler,
     /**
      * True for a witness, a member that votes but stores no key-value data. In place of a state it requests only the
-     * "head" of the sender's log: the slot through which that log is truncated, and the configurations that apply
+     * base of the sender's log: the slot through which that log is truncated, and the configurations that apply
      * there. (Rule W2 of MEMBERSHIP.md)
      */
     private readonly headOnly: boolean,

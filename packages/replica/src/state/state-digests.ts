@@ -2,7 +2,7 @@
  * Divergence detection: checks that all replicas that applied the same log slots have the same key-value state (safety
  * rule S12 of PROTOCOL.md). After every 1,024th slot, each replica records a digest: the slot and the hash of its
  * state. Followers send their latest digest with heartbeat responses. The leader compares the voters' digests, and
- * sends the majority's digest (the verdict) with its heartbeats. A replica with a different hash has a wrong state.
+ * sends the majority's digest with its heartbeats. A replica with a different hash has a wrong state.
  */
 import { type Digest, majorityOf, type ReplicaId, type Slot } from '@kvd/paxos';
 

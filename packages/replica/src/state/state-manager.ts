@@ -48,7 +48,7 @@ const REPAIR_EVERY_MS = 1000;
 const STUCK_REPAIR_EVERY_MS = 5000;
 /** If a reloaded state fails again within this time, a peer's snapshot is preferred to another reload. */
 const RELOAD_PROBATION_MS = 60_000;
-/** The snapshot id of the single, empty chunk that `sendHead()` sends to a witness. */
+/** The snapshot id of the single, empty chunk that `sendLogBase()` sends to a witness. */
 const HEAD_ONLY = 1;
 
 export interface StateManagerDependencies
@@ -230,7 +230,7 @@ export class StateManager {
   // Snapshots
 
   /**
-   * Sends a witness the "head" of our log in place of a snapshot: the slot through which the log is truncated, and the
+   * Sends a witness the base of our log in place of a snapshot: the slot through which the log is truncated, and the
    * configurations that apply there (log-head.ts). The witness skips to that slot. (Rule W2 of MEMBERSHIP.md)
    */
   sendHead(to: ReplicaId): void {

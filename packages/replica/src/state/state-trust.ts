@@ -1,6 +1,6 @@
 /**
  * Tracks whether this replica trusts its own state (the key-value data that results from applying the log). The state
- * is distrusted when it fails (it cannot be read or written), or is contradicted (its hash differs from the
+ * is distrusted when it fails (it cannot be read or written), or has diverged (its hash differs from the
  * majority's). There are two repairs: reload the state from disk, or fetch a peer's snapshot. This class only decides
  * which repair comes next; `StateManager` performs it.
  *
@@ -127,7 +127,7 @@ export class StateTrust {
    * Called when the requested snapshot did not arrive, or could not be installed (`whileInstalling`).
    *
    * A failed state falls back to a reload. All replicas may have failed at once, because their disks were full, and
-   * then none has a snapshot until one of them reloads its own state. A contradicted state can only fetch again, after
+   * then none has a snapshot until one of them reloads its own state. A diverged state can only fetch again, after
    * reopening the store if the installation failed.
    */
   onNoSnapshot(whileInstalling: boolean): void {

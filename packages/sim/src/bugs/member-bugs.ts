@@ -126,7 +126,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     replicas: 5,
     scenario: 'witness-far-behind',
     replica: ({ logDriver, stateManager }) =>
-      // `sendHead()` tells a lagging witness to skip to the slot through which the sender's log is truncated.
+      // `sendLogBase()` tells a lagging witness to skip to the slot through which the sender's log is truncated.
       wrap(stateManager, 'sendHead', (sendHead) => (to) => {
         const { truncatedThrough } = logDriver;
         logDriver.truncatedThrough = logDriver.chosenThrough;
