@@ -9,8 +9,6 @@
  *   deleted or repaired), and the directory is formatted again.
  * - If only the state is damaged, the state is dropped, because the log or another replica can rebuild it.
  *
- * In names, "found" means bootstrap, and the "founding" list is the list of the cluster's initial members.
- *
  * The files of a directory are described at `DataDirectoryPart` (directory-disk.ts).
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';

@@ -29,12 +29,12 @@ export interface DirectoryIdentity extends Identity {
   /** Empty until it is known. */
   readonly clusterId: ClusterId;
   /**
-   * The founding (initial) members as `ID=HOST:PORT,…` sorted by id, as given when the directory was formatted. Empty
+   * The initial members as `ID=HOST:PORT,…` sorted by id, as given when the directory was formatted. Empty
    * if the replica joined an existing cluster.
    */
   readonly founding: string;
   /**
-   * True if the replica may take part in bootstrapping ("founding") a cluster. False once the directory has been
+   * True if the replica may take part in bootstrapping a cluster. False once the directory has been
    * quarantined (its damaged files moved aside), and for a replica that joined an existing cluster.
    */
   readonly mayFound: boolean;

@@ -11,7 +11,7 @@ import type { Outbox } from './outbox.js';
 import type { Rules } from './rules.js';
 import type { ClusterId, Identity, ReplicaId, Slot } from './types.js';
 
-/** A member of the initial cluster. "Founding" is kvd's word for bootstrapping a new cluster. */
+/** A member of the initial cluster. */
 export interface FoundingMember {
   readonly id: ReplicaId;
   readonly address: string;

@@ -7,8 +7,7 @@
  * gone down, the sender's directory may have been rolled back to an older copy, and its votes are ignored. Second, a
  * prepare or probe (Raft: pre-vote) is answered only if both sender and receiver are voters.
  *
- * `chosenThrough` is Raft's commit index. `history` holds the member lists; `history.founded` means that the cluster is
- * bootstrapped.
+ * `chosenThrough` is Raft's commit index. `history` holds the member lists.
  */
 import { compareBallots } from './ballot.js';
 import { chosenThroughOf, type PaxosContext } from './context.js';
@@ -206,8 +205,7 @@ export class MessageHandler {
   }
 
   /**
-   * May this replica vote? Before bootstrap it may if it is an initial member (`founding`) that is allowed to bootstrap
-   * (`mayFound`). (S5)
+   * May this replica vote? Before bootstrap it may if it is an initial member that is allowed to bootstrap. (S5)
    */
   mayVote(): boolean {
     const { acceptor, history, options } = this.context;

@@ -7,9 +7,9 @@
  * most one write is in flight at a time.
  *
  * Terms: a slot is a position in the log, and `chosenThrough` is Raft's commit index. A configuration is the list of
- * members, and an incarnation is the random id of a replica's data directory. To "found" a cluster is to bootstrap it;
- * `options.founding` lists the initial members. A role is null while it is down, after a log failure or in chaos
- * testing. S1, S3 and so on are the safety rules of PROTOCOL.md; each follows the sentence that states it.
+ * members, and an incarnation is the random id of a replica's data directory. A role is null while it is down, after a
+ * log failure or in chaos testing. S1, S3 and so on are the safety rules of PROTOCOL.md; each follows the sentence that
+ * states it.
  */
 import { Acceptor } from './acceptor.js';
 import { formatBallot, ZERO_BALLOT } from './ballot.js';
@@ -417,7 +417,7 @@ export class PaxosNode {
     return ids.filter((id) => id !== this.self.replicaId);
   }
 
-  /** Contacts are replicas that may know the membership although no configuration lists them. */
+  /** Seed peers are replicas that may know the membership although no configuration lists them. */
   private peersAndContacts(): ReplicaId[] {
     return [...new Set([...this.peers(), ...(this.options.contacts?.() ?? [])])];
   }

@@ -7,7 +7,7 @@
  *
  * Terms: a slot is a position in the log, and `chosenThrough` is Raft's commit index. A large promise arrives in
  * *pages*, each requested by another prepare. A configuration is the list of members; until the cluster is bootstrapped
- * there is none, and `options.founding` lists the initial members. An incarnation is the random id of a replica's data
+ * there is none, only `options.initialMembers`. An incarnation is the random id of a replica's data
  * directory. S3 and S5 are safety rules of PROTOCOL.md.
  */
 import { compareBallots, ZERO_BALLOT } from './ballot.js';
@@ -64,8 +64,8 @@ export class Proposer {
 
   /**
    * May this replica lead in the next slot? Its learner role must be running, and it must be a voter (not a witness,
-   * which keeps no data). Before bootstrap, it must be an initial member that is allowed to bootstrap (`mayFound`) and
-   * has not heard of an existing cluster (`foundedElsewhere`). (S5)
+   * which keeps no data). Before bootstrap, it must be an initial member that is allowed to bootstrap and
+   * has not heard of an existing cluster (`bootstrappedElsewhere`). (S5)
    */
   get mayLead(): boolean {
     const { learner, history, options, rules } = this.context;

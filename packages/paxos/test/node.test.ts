@@ -1,5 +1,6 @@
 /**
- * Tests a single replica: crashes, killed roles, a failed log, rolled-back data directories, and founding a cluster.
+ * Tests a single replica: crashes, killed roles, a failed log, rolled-back data directories, and bootstrapping a
+ * cluster.
  */
 import { test } from 'tap';
 import type { Message } from '../src/messages.js';

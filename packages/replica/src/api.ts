@@ -56,7 +56,7 @@ export interface WatchSink {
   notify(watchId: number, message: WatchMessage): void;
 }
 
-/** A member of the initial cluster. "Founding" is kvd's word for bootstrapping a new cluster. */
+/** A member of the initial cluster. */
 export interface FoundingReplica {
   readonly id: ReplicaId;
   /** The replica's address, from the options with which this process was started. */

@@ -1,7 +1,6 @@
 /**
  * Creates a replica's Paxos core (the consensus logic, without I/O) from the replica's options and its stored log.
- * NodeOptions in @kvd/paxos documents each option. "Founding" means bootstrapping a new cluster: `founding` lists the
- * initial members, and `mayFound` allows this replica to take part.
+ * NodeOptions in @kvd/paxos documents each option.
  */
 import { PaxosNode } from '@kvd/paxos';
 import type { ReplicaContext } from './replica-context.js';

@@ -2,7 +2,7 @@
  * Builds the response to GET /v1/status: the replica's role, its progress, whether it is ready, and the members that it
  * knows. If the replica is not an ordinary voter, `reason` says why.
  *
- * Some names differ from the usual terms: "founding" means bootstrapping, `level` is the cluster version, and
+ * Some names differ from the usual terms: the role `founding` means bootstrapping, `level` is the cluster version, and
  * `cutThrough` is the last truncated log slot. An incarnation is the identity of a data directory, and changes when the
  * disk is lost. A witness votes but stores no key-value data.
  */
@@ -74,7 +74,7 @@ export function describeStatus(deps: StatusSources): ReplicaStatus {
  * Returns the role and the reason for it, or '' if it needs none.
  * @param phase how far the replica is in becoming leader. Probing is Raft's pre-vote.
  * @param votes whether the replica is a voting member
- * @param founded whether the replica knows the cluster's initial configuration
+ * @param isBootstrapped whether the replica knows the cluster's initial configuration
  */
 function roleOf(
   deps: StatusSources,
@@ -91,7 +91,7 @@ function roleOf(
   if (!founded) {
     if (deps.node.knowsCluster)
       return ['founding', 'its data directory is new: it is copying all data from the other replicas'];
-    // `mayFound`: the replica may take part in bootstrapping. Quarantine (moving damaged files aside) forbids that.
+    // Quarantine (moving damaged files aside) forbids a replica to take part in bootstrapping.
     const reason = deps.options.mayFound
       ? 'waiting for all founding members'
       : 'its data directory was quarantined: it is waiting for a peer that knows the cluster';

@@ -17,7 +17,7 @@ const configurationOf = (replaces: Slot, ...members: Member[]): Configuration =>
   acceptQuorum: 0,
 });
 
-/** Replicas 1 and 2 were replaced by 4 and 5. Replica 1 was offline, and has only the founding configuration. */
+/** Replicas 1 and 2 were replaced by 4 and 5. Replica 1 was offline, and has only the initial configuration. */
 const FOUNDING = configurationOf(0, voter(1), voter(2), witness(3));
 const LATEST: ConfigurationAt = {
   slot: 60,

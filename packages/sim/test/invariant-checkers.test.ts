@@ -23,7 +23,7 @@ const entry = (slot: number, at: Ballot, value: Value): LogEntry => ({
 });
 const write = (...entries: LogEntry[]): Persist => ({ entries });
 
-/** Three replicas that founded a cluster in slot 1. */
+/** Three replicas that bootstrapped a cluster in slot 1. */
 function founded(): ProtocolChecker {
   const votes = new ProtocolChecker();
   const configuration: Configuration = {
@@ -150,7 +150,7 @@ test('a snapshot is not installed if the log no longer reaches back to it', (t) 
 });
 
 /**
- * Chooses no-ops before `slot`, and in it a configuration that replaces the founding one, by the votes of
+ * Chooses no-ops before `slot`, and in it a configuration that replaces the initial one, by the votes of
  * replicas 1 and 2.
  */
 function reconfigured(votes: ProtocolChecker, slot: number, members: Configuration['members']): void {

@@ -57,7 +57,7 @@ export type Later<T> = () => T;
 
 /**
  * The replicas to connect to, and to direct clients to, until the membership is known: the cluster's initial members
- * (`founding`), and the other known replicas (`contacts`). For the same id, the contact wins.
+ * and the seed peers (the other known replicas). For the same id, the seed peer wins.
  */
 export function seedPeersOf({ founding, contacts }: DataDirectory): readonly PeerAddress[] {
   return [...new Map([...(founding ?? []), ...contacts].map((peer) => [peer.id, peer])).values()];

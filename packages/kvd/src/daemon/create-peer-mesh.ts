@@ -29,7 +29,6 @@ export function createPeerMesh(
     certificates,
     yieldToCluster: (cluster) => lifecycle.yieldToCluster(cluster),
   });
-  // `founding` lists the cluster's initial members.
   const { identity, clusterId, foundingList: founding } = directory.opened;
   const mesh = new PeerMesh({
     identity,

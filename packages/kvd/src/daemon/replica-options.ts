@@ -19,7 +19,6 @@ export function replicaOptions(options: KvdOptions, directory: DataDirectory): R
     witness: opened.state instanceof WitnessState,
     // Used only if this replica bootstraps a cluster.
     newClusterId: randomBytes(16).toString('hex'),
-    // Whether this replica may take part in bootstrapping ("founding") a cluster.
     mayFound: opened.mayFound,
     address,
   };

@@ -62,7 +62,7 @@ export interface KvdOptions {
   readonly acceptQuorum: number;
   /** The number of slots after which a membership change takes effect. */
   readonly alpha: number;
-  /** The FOUNDING_OPTIONS that were given explicitly at this start. */
+  /** The BOOTSTRAP_OPTIONS that were given explicitly at this start. */
   readonly foundingOptions: ReadonlyMap<FoundingOption, number>;
   /** How many log slots the leader may propose at the same time. */
   readonly inFlightSlots: number;

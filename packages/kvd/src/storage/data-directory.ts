@@ -1,6 +1,6 @@
 /**
  * Opens the data directory at startup, and determines this replica's address and peers. There are four sources: the
- * flags; the initial members ("founding list" or "founders"), stored when --peers bootstrapped the cluster; the latest
+ * flags; the initial members, stored when --peers bootstrapped the cluster; the latest
  * configuration (membership) in the Paxos log; and the replicas named in --join. Maps errors to exit codes, and warns
  * about everything that was quarantined (moved aside because it is corrupt). The layout of the directory and the
  * detection of corruption are in @kvd/directory.
@@ -33,7 +33,7 @@ export interface DataDirectory {
   readonly founding: readonly FoundingReplica[] | null;
   /**
    * The replicas to contact while no configuration is known. Those found through --join take precedence over those in
-   * the founding list.
+   * the initial cluster.
    */
   readonly contacts: readonly PeerAddress[];
   /** The HOST:PORT advertised to peers and clients. */
@@ -141,7 +141,7 @@ async function resolveMembership(
 }
 
 /**
- * Determines this replica's advertised address. `foundingAddress` is its address in the founding list, and `known` its
+ * Determines this replica's advertised address. `initialAddress` is its address in the initial cluster, and `known` its
  * address in the log.
  * @throws StartError if no source specifies it
  */
@@ -151,7 +151,7 @@ function advertisedAddressOf(
   known: string | undefined,
 ): string {
   // Precedence: the address from the flags; --listen, unless this is an initial member that has an address; the log;
-  // the founding list. NO_ADDRESS, the placeholder of a replica without a port, is used only without --listen.
+  // the initial cluster. NO_ADDRESS, the placeholder of a replica without a port, is used only without --listen.
   const isFounder = foundingAddress !== undefined && foundingAddress !== NO_ADDRESS;
   const candidate = [isFounder ? null : connectableAddressOf(listen), known, foundingAddress].find(
     (each) => each && each !== NO_ADDRESS,

@@ -98,7 +98,7 @@ export function recovered(replica: ReplicaId, parts: Partial<RecoveredLog> = {})
   };
 }
 
-/** The disk of a member of a cluster founded by `ids`. The member has learned slots 1 to `chosenThrough`. */
+/** The disk of a member of a cluster bootstrapped by `ids`. The member has learned slots 1 to `chosenThrough`. */
 export function member(
   replica: ReplicaId,
   ids: readonly ReplicaId[],

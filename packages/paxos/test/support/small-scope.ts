@@ -1,6 +1,6 @@
 /**
  * A model small enough for exhaustive model checking: three acceptors, two proposers and two slots (2 and 3; slot 1
- * holds the founding configuration). Acceptor, Learner, Outbox, PromiseSet and the quorum code are the real
+ * holds the initial configuration). Acceptor, Learner, Outbox, PromiseSet and the quorum code are the real
  * implementations. The proposers (which may send a message whenever some set of received responses allows it), the
  * network and the disks are simple stand-ins.
  *

@@ -1,5 +1,5 @@
 /**
- * Compares lists of initial members. The list with which a cluster is bootstrapped (`founding` in the code) has the
+ * Compares lists of initial members. The list with which a cluster is bootstrapped (the initial cluster) has the
  * form `ID=HOST:PORT,…`. The entry of a witness (a member that votes but never leads) ends in `/witness`. Addresses may
  * change later; the initial ids and roles may not.
  */
@@ -21,7 +21,7 @@ export function foundingMembers(founding: string): string {
 }
 
 /**
- * Returns whether `list`, in the form that foundingMembers() returns, names exactly these members. The list may omit
+ * Returns whether `list`, in the form that initialIdsAndRoles() returns, names exactly these members. The list may omit
  * learners, which the `--peers` flag cannot describe.
  */
 export function matchesMembers(

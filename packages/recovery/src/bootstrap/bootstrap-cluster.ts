@@ -4,10 +4,10 @@
  * other's incarnations (the unique ids of data directories).
  *
  * In an ordinary new cluster, the initial members agree on their first configuration in slot 1 (`founding` and
- * `mayFound` in the code refer to that step). This cluster skips the step: its first configuration is written directly
- * into `BootstrapRequest.slot`. Every log starts out chosen and truncated (`cutThrough`) through that slot, so phase 1
- * starts above it. A configuration normally takes effect alpha slots after its own, but the oldest one also governs the
- * slots before that (ConfigurationHistory.at), as on any replica that started from a snapshot.
+ * `mayFound` in identity.json refer to that step). This cluster skips the step: its first configuration is written
+ * directly into `BootstrapRequest.slot`. Every log starts out chosen and truncated (`cutThrough`) through that slot, so
+ * phase 1 starts above it. A configuration normally takes effect alpha slots after its own, but the oldest one also
+ * governs the slots before that (ConfigurationHistory.at), as on any replica that started from a snapshot.
  *
  * In each directory the ack file (which records the log's last acknowledged write) is written first and identity.json
  * last. So an interrupted directory looks like a used one without an identity. kvd moves its files aside and does not

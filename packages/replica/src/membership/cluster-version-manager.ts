@@ -46,7 +46,6 @@ export class ClusterVersionManager {
    */
   get current(): number {
     const { history, chosenThrough } = this.node();
-    // `founded` is false until this replica knows the cluster's initial configuration.
     return history.founded ? clusterVersionOf(history.at(chosenThrough + 1)) : 0;
   }
 

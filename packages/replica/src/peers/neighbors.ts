@@ -21,8 +21,8 @@ export interface Neighbor {
 
 /**
  * The addresses given when this process started: its own (`address`), those of the initial members of a new cluster
- * (`founding`), and those of replicas that may know the current members (`contacts`). `fallbackAddresses` are tried for
- * any peer. An entry in `dialOverrides` replaces all other addresses of its peer.
+ * (`initialMembers`), and those of replicas that may know the current members (`seedPeers`). `fallbackAddresses` are
+ * tried for any peer. An entry in `dialOverrides` replaces all other addresses of its peer.
  */
 type AddressOptions = Pick<
   ReplicaOptions,
@@ -97,7 +97,7 @@ export class Neighbors {
 
   /**
    * The best known address of a member. In order of preference: the one that it advertises on a live connection; the
-   * one in `contacts`, unless the log has changed its address since startup; the one in the configuration.
+   * one in `seedPeers`, unless the log has changed its address since startup; the one in the configuration.
    */
   addressOf(member: Member): string {
     const { replicaId, incarnation, address } = member;
@@ -133,7 +133,7 @@ export class Neighbors {
       add(member.replicaId, this.addressOf(member), member.address);
     if (!configuration) for (const { id, address } of founding ?? []) add(id, address);
     // A replica that is not a member, or was offline for a long time, may be able to learn the members only from its
-    // contacts. So contacts that are not members are dialed until we learn a newer configuration that lists us.
+    // seed peers. So seed peers that are not members are dialed until we learn a newer configuration that lists us.
     const hasLearned =
       configuration !== undefined &&
       isLater(configuration, this.startupConfiguration) &&

@@ -10,7 +10,7 @@
  * lists the new incarnation (MEMBERSHIP.md).
  *
  * `world.protocol` is the invariant checker that sees every disk write. Its `chain` lists the chosen configurations.
- * `foundingHosts` are the machines of the initial members.
+ * `initialHosts` are the machines of the initial members.
  */
 import type { Configuration, Member } from '@kvd/paxos';
 import { quorumsOf, votingMembers } from '../checkers/configurations.js';

@@ -1,11 +1,11 @@
-/** The initial (founding) members with which a cluster is bootstrapped, and the addresses on which machines listen. */
+/** The initial members with which a cluster is bootstrapped, and the addresses on which machines listen. */
 import { WITNESS_SUFFIX } from '@kvd/protocol';
 import type { FoundingReplica } from '@kvd/replica';
 import type { Plan } from '../plan/plan.js';
 
 export interface Founding {
   readonly replicas: readonly FoundingReplica[];
-  /** The founding members, in the format that an operator uses in kvd's configuration. */
+  /** The initial members, in the format that an operator uses in kvd's configuration. */
   readonly list: string;
 }
 

@@ -3,7 +3,7 @@
  * and constructors for common faults.
  *
  * A plan (plan.ts) describes one run, and is either random or written by hand as a scenario. Machines 1 to
- * `plan.replicas` are the initial (founding) members; spare machines have higher numbers and may join later. In a
+ * `plan.replicas` are the initial members; spare machines have higher numbers and may join later. In a
  * fault, `atMs` is when it happens, `forMs` how long it lasts, and `downMs` how long the process stays down.
  */
 import { Random, times } from '../run/random.js';
@@ -26,7 +26,7 @@ export class FaultRandom extends Random {
     super(seed, stream);
   }
 
-  /** The ids of the founding members. */
+  /** The ids of the initial members. */
   get ids(): number[] {
     return times(this.plan.replicas, (i) => i + 1);
   }
@@ -40,7 +40,7 @@ export class FaultRandom extends Random {
     return this.integer(1, this.plan.replicas);
   }
 
-  /** The leader, or a random founding member. */
+  /** The leader, or a random initial member. */
   anyReplica(): FaultTarget {
     return this.chance(0.5) ? 'leader' : this.foundingMember();
   }

@@ -5,7 +5,7 @@
  * A plan (plan/plan.ts) lists the faults and client operations of one run. After `faultsEndMs`, the cluster must
  * recover.
  *
- * The cluster is bootstrapped by its initial ("founding") members; spare machines may join later. At
+ * The cluster is bootstrapped by its initial members; spare machines may join later. At
  * `faultsEndMs + graceMs`, the liveness probe sends a write and a read to every member. By `endMs`, every request must
  * have been answered and every member must have caught up.
  */

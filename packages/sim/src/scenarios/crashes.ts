@@ -7,7 +7,6 @@
  *
  * In `crashes(writes, during)`, `writes` says how many of a dying process's unfinished writes reach the disk: none
  * (`lost`), `some` or `all`. `during` makes it die in the middle of a `write` or a `send`; null means at any moment.
- * Founding members are the initial members of the cluster.
  */
 import { CLUSTER_VERSION } from '@kvd/protocol';
 import { liveness } from '../checkers/violation.js';

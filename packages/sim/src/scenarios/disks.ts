@@ -6,9 +6,9 @@
  * end. Faults end at `faultsEndMs`. scenario.ts and plan/plan.ts describe all fields and faults.
  *
  * A data directory holds the Paxos `log` and the `state` (the applied keys). Its identity is called an incarnation. A
- * replica that loses its directory gets a new incarnation, and votes again only after the cluster has readmitted it. A
- * founding member is one of the initial members. `wipe(replica, downMs, atMs)` empties a directory, and
- * `isolate(replica, forMs, atMs)` cuts a replica off from the network.
+ * replica that loses its directory gets a new incarnation, and votes again only after the cluster has readmitted it.
+ * `wipe(replica, downMs, atMs)` empties a directory, and `isolate(replica, forMs, atMs)` cuts a replica off from the
+ * network.
  */
 import { safety } from '../checkers/violation.js';
 import { crash, isolate, wipe } from '../plan/fault-random.js';

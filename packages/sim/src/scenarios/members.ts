@@ -5,7 +5,7 @@
  * hold. `shape` overrides settings of the plan, `faults` generates its faults and membership changes, and `expect` is
  * an extra check at the end. Faults end at `faultsEndMs`. scenario.ts and plan/plan.ts describe all fields and faults.
  *
- * Founding members are the initial members, with the ids `random.ids`. Spares are machines that may join later;
+ * The initial members have the ids `random.ids`. Spares are machines that may join later;
  * `random.spare` is the id of the first. A replica that loses its disk votes again only after the cluster has
  * readmitted it. The fault constructors are `add(atMs, joiner)`, `replace(atMs, leaver, joiner)`,
  * `wipe(replica, downMs, atMs)` and `crash(replica, downMs, writes, trigger, atMs)`.

@@ -4,7 +4,7 @@
  *
  * A scenario customizes the plan (the seed-generated description) of a run. `title` states what happens, `shape`
  * overrides settings of the plan, and `faults` generates its faults. `every(periodMs, count, draw)` generates `count`
- * rounds of faults. A founding member is one of the initial members, and a spare is a machine that may join later.
+ * rounds of faults. A spare is a machine that may join later.
  * scenario.ts and plan/plan.ts describe all fields and faults.
  */
 import { memberChange, crash, isolate, type FaultRandom } from '../plan/fault-random.js';
@@ -95,7 +95,7 @@ export const ROLE_KILLS: readonly Scenario[] = [
         atMs: atMs + random.between(0, 1500),
       });
       return [
-        // The spare joins and leaves. Then a founding member is made leader, demoted and promoted.
+        // The spare joins and leaves. Then an initial member is made leader, demoted and promoted.
         type
           ? memberChange(atMs, { type, replica: type === 'remove' ? random.spare : founder })
           : add(atMs, random.spare),

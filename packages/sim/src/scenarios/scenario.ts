@@ -161,7 +161,7 @@ export function defaultTiming(plan: Plan): Partial<Plan> {
 
 /**
  * Fails unless every initial member that lost its data directory votes again with its new incarnation (the identity of
- * its new directory). `chain` lists the configurations chosen in the run: `founding` is the first, and `members` are
+ * its new directory). `chain` lists the configurations chosen in the run: `initial` is the first, and `members` are
  * those of the latest.
  */
 export function expectReadmitted({ protocol: { chain }, hosts }: EndedRun): void {

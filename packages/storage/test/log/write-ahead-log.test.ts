@@ -48,7 +48,7 @@ const numbersIn = (path: string): number[] =>
 const inMemory = (disk: MemoryDisk): Promise<OpenedDirectory> =>
   openMemoryDirectory(disk, { ...REQUEST, newIncarnation: () => INCARNATION });
 
-/** The write of a founding configuration with the given cluster version, in slot 1. */
+/** The write of an initial configuration with the given cluster version, in slot 1. */
 function founding({ identity }: OpenedDirectory, level = WAL_VERSION): Persist {
   const members = [{ ...identity, role: 'voter' as const, address: '127.0.0.1:1' }];
   const configuration = { clusterId: CLUSTER, alpha: 16, replaces: 0, members, acceptQuorum: 0, level };
