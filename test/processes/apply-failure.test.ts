@@ -95,7 +95,7 @@ test('three replicas report a failing command, and the procedure of the manual l
   for (const failure of failures)
     t.match(failure, {
       ...brief,
-      details: { command, message: 'the planted bug chokes on "…"', stack: [/apply-throws/] },
+      details: { command, message: 'the planted bug chokes on "…"', stack: [/plant-.*bug\.mjs/] },
     });
 
   t.comment('a restart replays the log, and reports the same');
