@@ -68,7 +68,7 @@ export class ReaderBarrier {
   constructor(
     private readonly location: string,
     writeBufferBytes: number,
-    private readonly openCopy: (position: string) => Promise<Database>,
+    private readonly openCopy: (directory: string) => Promise<Database>,
   ) {
     this.memtable = new MemtableEstimate(writeBufferBytes);
   }
