@@ -4,7 +4,7 @@
  * changed since. restore.ts in @kvd/protocol computes those transactions, and explains why that is safe.
  */
 import {
-  changedSince,
+  changedKeysMessage,
   checkOptions,
   type Entry as WireEntry,
   type KeyToRestore,
@@ -79,14 +79,14 @@ export async function restoreWith(
   const { at, ifUnchangedSince } = options;
   if ((at === undefined) === (options.revision === undefined))
     throw badRequest('restore needs either revision or at');
-  const wanted =
+  const pastRevision =
     at === undefined
       ? checkRevision('revision', options.revision)
       : (await kv.revisionAt(at, shared)).revision;
   // A read interprets revision 0 as the current revision.
-  if (wanted === 0 && past === undefined) throw badRequest('nothing had been stored yet at that point');
+  if (pastRevision === 0 && past === undefined) throw badRequest('nothing had been stored yet at that point');
   // The revision that counts as the present.
-  const since = ifUnchangedSince ?? (await kv.revision(shared));
+  const presentRevision = ifUnchangedSince ?? (await kv.revision(shared));
 
   async function* read(revision: number): AsyncGenerator<WireEntry> {
     for await (const { keyBytes, value, createRevision, modRevision, version, lease } of kv.scan({
@@ -96,23 +96,23 @@ export async function restoreWith(
       yield { key: keyBytes, value, createRevision, modRevision, version, lease };
   }
   async function* keysChanged(): AsyncGenerator<Uint8Array> {
-    for await (const { events } of kv.history({ ...range, fromRevision: since + 1 }))
+    for await (const { events } of kv.history({ ...range, fromRevision: presentRevision + 1 }))
       yield* events.map(({ key }) => key);
   }
   const rejectIfChanged = async (): Promise<void> => {
-    const changed = await changedSince(since, keysChanged());
+    const changed = await changedKeysMessage(presentRevision, keysChanged());
     if (changed !== null) throw new KvdError('KVD_CONDITION_FALSE', `${changed}; nothing was done`);
   };
   // Whether a restored key can be attached to its former lease.
   const hasLease = async (lease: number): Promise<boolean> =>
-    !isForeign && (await kv.lease.show(lease, shared).catch(unlessForbidden)) !== undefined;
+    !isForeign && (await kv.lease.show(lease, shared).catch(ignoreForbiddenError)) !== undefined;
 
   if (ifUnchangedSince !== undefined && !dryRun) await rejectIfChanged();
   const counts = emptyRestoreCounts();
-  const source = { past: past ?? read(wanted), present: read(since), hasLease };
-  const reason = options.reason ?? restoreReason(wanted);
+  const source = { past: past ?? read(pastRevision), present: read(presentRevision), hasLease };
+  const reason = options.reason ?? restoreReason(pastRevision);
   const changes: RestoreResult['changes'][number][] = [];
-  let [revision, transactions, restored] = [since, 0, 0];
+  let [revision, transactions, restored] = [presentRevision, 0, 0];
   try {
     for await (const { keys, txn } of restoreParts(
       source,
@@ -139,7 +139,7 @@ export async function restoreWith(
       error.message += `; ${restored} keys were restored before: run it again for the rest`;
     throw error;
   }
-  return { revision, ...counts, transactions, ifUnchangedSince: since, changes };
+  return { revision, ...counts, transactions, ifUnchangedSince: presentRevision, changes };
 }
 
 function toChange({ key, past, present }: KeyToRestore): RestoreResult['changes'][number] {
@@ -148,6 +148,6 @@ function toChange({ key, past, present }: KeyToRestore): RestoreResult['changes'
 }
 
 /** Treats a forbidden lease as missing: a client may not attach keys to the lease of another auth token. */
-function unlessForbidden(error: unknown): undefined {
+function ignoreForbiddenError(error: unknown): undefined {
   if (!(error instanceof KvdError && error.code === 'KVD_FORBIDDEN')) throw error;
 }

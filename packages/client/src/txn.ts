@@ -34,10 +34,10 @@ export const compare = rejectingOptions({
     comparison: checkComparison(comparison),
     value: ownedBytes(value, 'value'),
   }),
-  version: ofNumber('version'),
-  createRevision: ofNumber('create-revision'),
-  modRevision: ofNumber('mod-revision'),
-  lease: ofNumber('lease'),
+  version: numericCompareBuilder('version'),
+  createRevision: numericCompareBuilder('create-revision'),
+  modRevision: numericCompareBuilder('mod-revision'),
+  lease: numericCompareBuilder('lease'),
   /** The key is unchanged since get() returned it: `seen` is its entry, or undefined if it was absent. */
   unchanged(key: Bytes, seen: Entry | undefined): Compare {
     if (seen === undefined) return compare.absent(key);
@@ -70,7 +70,7 @@ function rejectingOptions<Builders extends Record<string, (...args: never[]) => 
 }
 
 /** Returns the builder of conditions on one numeric field of a key. */
-function ofNumber(
+function numericCompareBuilder(
   target: 'version' | 'create-revision' | 'mod-revision' | 'lease',
 ): (key: Bytes, comparison: Comparison, number: number) => Compare {
   return (key, comparison, number) => ({

@@ -41,10 +41,10 @@ function setUp(through: number) {
 
 t.test('a snapshot never replaces a newer one', async (t) => {
   const { caretaker, wrote } = setUp(2_000);
-  caretaker.mark(1_000, 'me', machine);
+  caretaker.onSnapshotMark(1_000, 'me', machine);
   await endOfTurn();
   t.equal(wrote(places.head), 0, 'the entries between them are trimmed');
-  caretaker.mark(3_000, 'me', machine);
+  caretaker.onSnapshotMark(3_000, 'me', machine);
   await endOfTurn();
   t.equal(wrote(places.head), 1);
 });
@@ -52,7 +52,7 @@ t.test('a snapshot never replaces a newer one', async (t) => {
 t.test('an instance that skipped its own snapshot marker still takes later snapshots', async (t) => {
   const { caretaker, head, wrote } = setUp(0);
   const countThousand = async (): Promise<void> => {
-    for (let i = 0; i < 1_000; i += 1) caretaker.count(1);
+    for (let i = 0; i < 1_000; i += 1) caretaker.countAppliedEntry(1);
     await caretaker.saveIfDue(head);
   };
   await countThousand();

@@ -12,7 +12,7 @@
  * The files of a directory are described at `DataDirectoryPart` (directory-disk.ts).
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
-import { foundingMembers, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol';
+import { initialIdsAndRoles, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol';
 import type { Done } from '@kvd/replica';
 import {
   closeStore,
@@ -280,15 +280,15 @@ function checkOwner(disk: DirectoryDisk, options: OpenDirectoryOptions, identity
  * @throws DirectoryError the initial members in `options` match neither those in the identity file nor the latest
  * members in `log`
  */
-function checkFounding(
+function checkInitialMembers(
   { disk, options }: OpenContext,
   { founding }: DirectoryIdentity,
   log?: LoadedLog,
 ): void {
   if (!options.founding) return;
   const members = log?.recovered.configurations.at(-1)?.configuration.members ?? [];
-  const requested = foundingMembers(options.founding);
-  if (requested === foundingMembers(founding) || matchesMembers(requested, members)) return;
+  const requested = initialIdsAndRoles(options.founding);
+  if (requested === initialIdsAndRoles(founding) || matchesMembers(requested, members)) return;
   const written =
     founding === ''
       ? `${disk.name} joined an existing cluster`
@@ -307,7 +307,7 @@ function checkWitnessRole(context: OpenContext, identity: DirectoryIdentity): vo
   const { witness } = identity;
   if (witness === isWitness(context)) return;
   // If the member list is wrong too, report that error instead.
-  checkFounding(context, identity);
+  checkInitialMembers(context, identity);
   const { name } = context.disk;
   const message = witness
     ? `${name} belongs to a witness, which keeps no state; this replica is not a witness`
@@ -366,7 +366,7 @@ async function open(
   // A string is the description of the damage.
   if (typeof loaded === 'string') return quarantineAndFormat(context, 'log-damaged', loaded);
   try {
-    checkFounding(context, identity, loaded);
+    checkInitialMembers(context, identity, loaded);
     const { replicaId, incarnation } = loaded.recovered.identity;
     if (incarnation === identity.incarnation && replicaId === identity.replicaId) {
       const state = isWitness(context)

@@ -107,7 +107,7 @@ export async function openDirectory(path: string, options: OpenDirectoryOptions)
   for (;;) {
     try {
       await waitUntilDiskResponds(disk.name, disk.diskWait);
-      const isUnused = isEmptyAndOurs(disk.name);
+      const isUnused = isEmptyOwnedAndWorldReadable(disk.name);
       makeDirectory(disk.name);
       const opened = await openOnDisk(disk, options);
       if (isUnused) restrictToOwner(disk.name);
@@ -325,7 +325,7 @@ export function levelDbOptions(part: StorePart | 'values', replicaId: ReplicaId 
  * True for an empty directory that this user owns and that other users can read. kvd makes such a directory private
  * when it first uses it. A world-writable directory, such as /tmp, is shared with others and does not count.
  */
-function isEmptyAndOurs(path: string): boolean {
+function isEmptyOwnedAndWorldReadable(path: string): boolean {
   const found = statSync(path, { throwIfNoEntry: false });
   if (found === undefined || !found.isDirectory() || found.uid !== process.getuid?.()) return false;
   const isWorldReadable = (found.mode & 0o005) !== 0 && (found.mode & 0o002) === 0;

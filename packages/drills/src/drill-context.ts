@@ -37,9 +37,9 @@ export interface DrillContextOptions {
 }
 
 /** Timeouts: for a chaos request, for a leader to be elected, and for any other awaited condition. */
-const CALL_MS = 1_000;
-const LEADER_MS = 20_000;
-const READY_MS = 30_000;
+const CHAOS_REQUEST_TIMEOUT_MS = 1_000;
+const LEADER_TIMEOUT_MS = 20_000;
+const CONDITION_TIMEOUT_MS = 30_000;
 
 export class DrillContext {
   readonly network = new DrillNetwork();
@@ -130,7 +130,7 @@ export class DrillContext {
       action === 'campaign'
         ? { method: 'POST', path: '/v1/chaos/campaign' }
         : { method: 'PUT', path: '/v1/chaos', body: JSON.stringify(action) };
-    const reply = await request(this.cluster.address(id), call, CALL_MS);
+    const reply = await request(this.cluster.address(id), call, CHAOS_REQUEST_TIMEOUT_MS);
     if (reply.status !== 200) throw new Error(`replica ${id}: ${errorOf(reply)}`);
   }
 
@@ -192,7 +192,7 @@ export class DrillContext {
   async waitForLeader(): Promise<number> {
     let leader = 0;
     await this.cluster.expect(
-      LEADER_MS,
+      LEADER_TIMEOUT_MS,
       async () => {
         const states = await this.cluster.states();
         const isAgreed = (id: number): boolean =>
@@ -200,7 +200,7 @@ export class DrillContext {
         leader = states.find(({ id, role }) => role === 'leader' && isAgreed(id))?.id ?? 0;
         return leader !== 0;
       },
-      () => `there was no leader for ${LEADER_MS} ms`,
+      () => `there was no leader for ${LEADER_TIMEOUT_MS} ms`,
     );
     return leader;
   }
@@ -220,7 +220,11 @@ export class DrillContext {
   }
 
   until(what: string, predicate: Condition): Promise<void> {
-    return this.cluster.expect(READY_MS, predicate, () => `timed out waiting until ${what} (${READY_MS} ms)`);
+    return this.cluster.expect(
+      CONDITION_TIMEOUT_MS,
+      predicate,
+      () => `timed out waiting until ${what} (${CONDITION_TIMEOUT_MS} ms)`,
+    );
   }
 
   private describeReplicas(ids: readonly number[]): string {

@@ -82,7 +82,7 @@ async function injectFaultsUnderLoad(
   const { cluster, network, load } = context;
   const onAborted = (error: unknown): void =>
     context.check('the drill was done', false, `aborted: ${messageOf(error)}`);
-  let loadedMs = 0;
+  let loadStartMs = 0;
   let progress: NodeJS.Timeout | undefined;
   try {
     cluster.copyTemplate(templateDir);
@@ -90,7 +90,7 @@ async function injectFaultsUnderLoad(
     await context.waitUntilReady(...context.ids);
     context.startMs = performance.now();
     await load.start();
-    loadedMs = context.now;
+    loadStartMs = context.now;
     progress = setInterval(() => context.options.progress.progress(load, context.now), PROGRESS_MS);
     await context.sleep(WARM_UP_MS);
     await drill.injectFaults(context);
@@ -114,7 +114,7 @@ async function injectFaultsUnderLoad(
     const endedMs = await recover(context);
     await drill.verify?.(context).catch(onAborted);
     await load.stop();
-    return [loadedMs, endedMs];
+    return [loadStartMs, endedMs];
   } finally {
     clearInterval(progress);
   }
@@ -141,7 +141,7 @@ async function recover(context: DrillContext): Promise<number> {
 async function checkDrill(
   drill: Drill,
   context: DrillContext,
-  [loadedMs, tookMs]: [number, number],
+  [loadStartMs, tookMs]: [number, number],
 ): Promise<FinishedDrill> {
   const { cluster, load, injections, checks } = context;
   context.options.progress.phase('comparing states, checking the history');
@@ -150,7 +150,7 @@ async function checkDrill(
     await recordFinalValues(context, id).catch((error) =>
       context.check('every replica can be read', false, `replica ${id}: ${messageOf(error)}`),
     );
-  const longestGap = load.longestGap(loadedMs, tookMs);
+  const longestGap = load.longestGap(loadStartMs, tookMs);
   // `mayStall` marks a drill whose faults are allowed to make the cluster unavailable.
   if (!drill.mayStall) {
     const detail = `longest gap ${Math.round(longestGap.ms)} ms, at most ${GAP_MS_MAX} ms`;
@@ -162,9 +162,13 @@ async function checkDrill(
   const data = await load.checkData(history.operations);
 
   // A drill without writes would lose nothing and prove nothing.
-  const done = (op: string): number =>
+  const countSucceeded = (op: string): number =>
     history.operations.filter((each) => each.op === op && each.outcome === 'ok').length;
-  const [puts, gets, transactions] = [done('put'), done('get'), data.bank.transfers + data.counter.value];
+  const [puts, gets, transactions] = [
+    countSucceeded('put'),
+    countSucceeded('get'),
+    data.bank.transfers + data.counter.value,
+  ];
   context.check(
     'there was something to lose',
     Math.min(puts, gets, transactions) > 0,

@@ -41,7 +41,7 @@ export function findings({ replicas, nowMs }: Health): Finding[] {
     ...checkApplyFailures(replicas),
     ...checkQuorum(cluster),
     ...checkStateHashes(replicas),
-    ...checkExposure(replicas),
+    ...checkUnauthenticatedAccess(replicas),
     ...checkClusterVersion(replicas),
     ...[...duplicates].map(duplicateIncarnationAlarm),
     ...replicas
@@ -206,7 +206,7 @@ function checkClusterVersion(replicas: readonly ReplicaHealth[]): Finding[] {
 }
 
 /** Reports the replicas that are exposed to unauthenticated clients, with one finding for each reason. */
-function checkExposure(replicas: readonly ReplicaHealth[]): Finding[] {
+function checkUnauthenticatedAccess(replicas: readonly ReplicaHealth[]): Finding[] {
   const byReason = new Map<string, number[]>();
   for (const { id, status } of replicas) {
     const reason = stringIn(status, 'exposure');

@@ -287,13 +287,13 @@ function userName(): string {
 }
 
 /** How long isRefused() waits for a TCP connection. */
-const LISTEN_MS = 1_000;
+const LISTENER_CHECK_TIMEOUT_MS = 1_000;
 
 /** True if the address refuses connections. A slow or unresponsive address may still have a replica. */
 async function isRefused(address: string): Promise<boolean> {
   const socket = createConnection(splitAddress(address));
   try {
-    await once(socket, 'connect', { signal: AbortSignal.timeout(LISTEN_MS) });
+    await once(socket, 'connect', { signal: AbortSignal.timeout(LISTENER_CHECK_TIMEOUT_MS) });
     return false;
   } catch (error) {
     return describeError(error).code === 'ECONNREFUSED';

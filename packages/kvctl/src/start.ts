@@ -27,7 +27,7 @@ const READY_MS = 60_000;
 /** How long to wait for slow replicas once a majority is ready. */
 const STRAGGLERS_MS = 15_000;
 /** The interval at which the replicas' status is polled. */
-const WATCH_MS = 500;
+const STATUS_POLL_MS = 500;
 
 /**
  * `npm start` exits once no replica has been running for this long. `kvctl cluster restart` of a sole replica takes
@@ -61,7 +61,7 @@ class ForegroundCluster {
         cluster.reload();
         this.view.show({ processes: cluster.processes(), reports: await cluster.reports() });
         if (!cluster.isDown) aliveMs = performance.now();
-        await sleep(WATCH_MS, undefined, { signal: this.stopping.signal });
+        await sleep(STATUS_POLL_MS, undefined, { signal: this.stopping.signal });
       }
       if (!this.stopped) this.view.print('no replica is running any more');
     } catch (error) {

@@ -115,7 +115,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
 
   async _get(key: Encoded, { valueEncoding, snapshot }: ReadOptions): Promise<Encoded | undefined> {
     const remote = this.#connected();
-    const at = this.#keyspace.key(key);
+    const at = this.#keyspace.toClusterKey(key);
     const value = await this.#readOne(snapshot, (revision) => remote.get(at, revision));
     return value && fromBytes(value, valueEncoding);
   }
@@ -131,7 +131,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
 
   async _has(key: Encoded, { snapshot }: Pick<ReadOptions, 'snapshot'>): Promise<boolean> {
     const remote = this.#connected();
-    const at = this.#keyspace.key(key);
+    const at = this.#keyspace.toClusterKey(key);
     return this.#readOne(snapshot, (revision) => remote.has(at, revision));
   }
 
@@ -210,13 +210,13 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
     snapshot: unknown,
     read: (key: Uint8Array, revision: number) => Promise<T>,
   ): Promise<T[]> {
-    const located = keys.map((key) => this.#keyspace.key(key));
+    const clusterKeys = keys.map((key) => this.#keyspace.toClusterKey(key));
     return this.#order.track(async () => {
       const revision = await this.#revision(snapshot);
       const values: T[] = [];
       // Limits how many reads wait in the client at once.
-      for (let at = 0; at < located.length; at += READ_CONCURRENCY) {
-        const page = located.slice(at, at + READ_CONCURRENCY);
+      for (let at = 0; at < clusterKeys.length; at += READ_CONCURRENCY) {
+        const page = clusterKeys.slice(at, at + READ_CONCURRENCY);
         values.push(...(await Promise.all(page.map((key) => read(key, revision)))));
       }
       return values;
@@ -230,7 +230,7 @@ export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, 
 
   /** @throws LevelError LEVEL_INVALID_KEY, LEVEL_INVALID_VALUE */
   #toWrite(operation: BatchOperation): Write {
-    const key = this.#keyspace.key(operation.key);
+    const key = this.#keyspace.toClusterKey(operation.key);
     if (operation.type === 'del') return { key, value: null };
     const value = toBytes(operation.value);
     try {

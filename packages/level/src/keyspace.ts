@@ -35,11 +35,11 @@ export class Keyspace {
     if (prefix.length >= KEY_BYTES_MAX)
       throw new TypeError(`prefix: ${prefix.length} bytes is too long: expected less than ${KEY_BYTES_MAX}`);
     this.#prefix = Uint8Array.from(prefix);
-    this.#whole = { from: this.#prefix, to: firstBeyond(this.#prefix) };
+    this.#whole = { from: this.#prefix, to: firstAfterPrefix(this.#prefix) };
   }
 
   /** Returns the cluster key for a Level key. @throws LevelError LEVEL_INVALID_KEY */
-  key(encoded: Encoded): Uint8Array {
+  toClusterKey(encoded: Encoded): Uint8Array {
     const key = this.locate(encoded);
     try {
       checkKey(key);
@@ -64,10 +64,10 @@ export class Keyspace {
    */
   range({ gt, gte, lt, lte }: Bounds): Range {
     let { from, to }: { from: Uint8Array | null; to: Uint8Array | null } = this.#whole;
-    if (gte !== undefined) from = firstFrom(this.locate(gte));
+    if (gte !== undefined) from = firstAtOrAfter(this.locate(gte));
     else if (gt !== undefined) from = firstAfter(this.locate(gt));
     if (lte !== undefined) to = firstAfter(this.locate(lte));
-    else if (lt !== undefined) to = firstFrom(this.locate(lt));
+    else if (lt !== undefined) to = firstAtOrAfter(this.locate(lt));
     return from === null ? NO_KEYS : { from, to };
   }
 }
@@ -87,7 +87,7 @@ export function isIn({ from, to }: Range, key: Uint8Array): boolean {
 /** The rest of a range from `bound` on, in the direction of reading. `bound` is part of it. */
 export function fromBound(range: Range, bound: Uint8Array, reverse: boolean): Range {
   if (reverse) return { from: range.from, to: firstAfter(bound) };
-  const from = firstFrom(bound);
+  const from = firstAtOrAfter(bound);
   return from === null ? NO_KEYS : { from, to: range.to };
 }
 
@@ -99,20 +99,20 @@ export function beyond(range: Range, key: Uint8Array, reverse: boolean): Range {
 }
 
 /** The first possible key that is not below `bound`. Null when there is none. */
-function firstFrom(bound: Uint8Array): Uint8Array | null {
+function firstAtOrAfter(bound: Uint8Array): Uint8Array | null {
   // A bound that is too long to be a key sorts after its own truncation, so take the first key after that.
-  return bound.length <= KEY_BYTES_MAX ? bound : firstBeyond(bound.subarray(0, KEY_BYTES_MAX));
+  return bound.length <= KEY_BYTES_MAX ? bound : firstAfterPrefix(bound.subarray(0, KEY_BYTES_MAX));
 }
 
 /** The first possible key above `bound`. Null when there is none. */
 function firstAfter(bound: Uint8Array): Uint8Array | null {
   // Normally the next key is `bound` plus a zero byte. At the maximum key length, no byte can be appended.
-  if (bound.length >= KEY_BYTES_MAX) return firstBeyond(bound.subarray(0, KEY_BYTES_MAX));
+  if (bound.length >= KEY_BYTES_MAX) return firstAfterPrefix(bound.subarray(0, KEY_BYTES_MAX));
   return concat(bound, Uint8Array.of(0));
 }
 
 /** The first key after all that begin with `prefix`. Null when there is none. */
-function firstBeyond(prefix: Uint8Array): Uint8Array | null {
+function firstAfterPrefix(prefix: Uint8Array): Uint8Array | null {
   const end = prefixEnd(prefix);
   // prefixEnd() returns no bytes if the prefix is empty or consists only of 0xff bytes.
   return end.length === 0 ? null : end;

@@ -41,7 +41,7 @@ t.test(
       fc.pre(possible(prefix, key));
       const space = new Keyspace(prefix);
       const range = space.range(given);
-      const found = isIn(range, space.key(key));
+      const found = isIn(range, space.toClusterKey(key));
       if (found !== means(key, given)) return false;
       return (
         !(found && isEmpty(range)) &&
@@ -57,7 +57,7 @@ t.test('a range can be narrowed to start at a bound or after a key, in both dire
   const property = fc.property(prefixes, piece, piece, fc.boolean(), (prefix, a, b, reverse) => {
     fc.pre(possible(prefix, b));
     const space = new Keyspace(prefix);
-    const [bound, key] = [space.locate(a), space.key(b)];
+    const [bound, key] = [space.locate(a), space.toClusterKey(b)];
     const order = Buffer.compare(key, bound) * (reverse ? -1 : 1);
     const whole = space.range({});
     if (isIn(fromBound(whole, bound, reverse), key) !== order >= 0) return false;
@@ -81,18 +81,18 @@ t.test('a prefix is copied, so later changes to its array have no effect', async
   const prefix = Buffer.from('a/');
   const space = new Keyspace(prefix);
   prefix.write('zz');
-  t.equal(text(space.key('k')), 'a/k');
+  t.equal(text(space.toClusterKey('k')), 'a/k');
 });
 
 t.test('an invalid key is rejected, with the reason as the cause', async (t) => {
   const code = 'LEVEL_INVALID_KEY';
   const none = new Keyspace(Buffer.from(''));
-  t.throws(() => none.key(''), { code, cause: { code: 'KVD_BAD_REQUEST' } });
+  t.throws(() => none.toClusterKey(''), { code, cause: { code: 'KVD_BAD_REQUEST' } });
   const two = new Keyspace(Buffer.from('a/'));
-  t.equal(two.key('').length, 2, 'the empty key of a database with a prefix is the prefix');
-  t.equal(two.key('x'.repeat(KEY_BYTES_MAX - 2)).length, KEY_BYTES_MAX);
-  t.throws(() => two.key('x'.repeat(KEY_BYTES_MAX - 1)), { code, cause: { code: 'KVD_TOO_LARGE' } });
+  t.equal(two.toClusterKey('').length, 2, 'the empty key of a database with a prefix is the prefix');
+  t.equal(two.toClusterKey('x'.repeat(KEY_BYTES_MAX - 2)).length, KEY_BYTES_MAX);
+  t.throws(() => two.toClusterKey('x'.repeat(KEY_BYTES_MAX - 1)), { code, cause: { code: 'KVD_TOO_LARGE' } });
   t.throws(() => new Keyspace(Buffer.alloc(KEY_BYTES_MAX)), TypeError);
-  const longest = none.key('x'.repeat(KEY_BYTES_MAX));
+  const longest = none.toClusterKey('x'.repeat(KEY_BYTES_MAX));
   t.ok(isIn(onlyKey(longest), longest));
 });

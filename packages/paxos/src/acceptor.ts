@@ -115,7 +115,7 @@ export class Acceptor {
   private mayAcceptIn(slot: Slot): boolean {
     // Slot 1 holds the initial configuration, so it is the only slot that is voted on while none is known.
     if (slot === 1) return true;
-    return this.history.founded && slot <= this.chosenThrough + this.history.alpha;
+    return this.history.isBootstrapped && slot <= this.chosenThrough + this.history.alpha;
   }
 
   /** The promised ballot never decreases. (S2) */

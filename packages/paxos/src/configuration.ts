@@ -109,7 +109,7 @@ export class ConfigurationHistory {
   }
 
   /** False until this replica knows the initial configuration, that is, knows that the cluster is bootstrapped. */
-  get founded(): boolean {
+  get isBootstrapped(): boolean {
     return this.list.length > 0;
   }
 
@@ -192,7 +192,7 @@ export class ConfigurationHistory {
   }
 
   /** True if any known configuration lists this incarnation. */
-  lists(identity: Identity): boolean {
+  listsMember(identity: Identity): boolean {
     return this.list.some(({ configuration }) => memberOf(configuration, identity) !== undefined);
   }
 }

@@ -212,7 +212,7 @@ export class Leadership {
    * every input.
    */
   pump(): ConfirmedRead[] {
-    this.recover();
+    this.proposeRecoveredValues();
     // The voters of the next configuration must also promise and respond. No read is confirmed without them.
     const configuration = this.context.history.at(this.chosenThrough + 1);
     if (!configuration) return [];
@@ -261,7 +261,7 @@ export class Leadership {
    * that a slot of our own ballot is in flight (S3, S7). No-ops also fill the slots up to the one where the latest
    * configuration takes effect (S11).
    */
-  private recover(): void {
+  private proposeRecoveredValues(): void {
     for (;;) {
       this.nextSlot = Math.max(this.nextSlot, this.chosenThrough + 1);
       const slot = this.nextSlot;
@@ -272,7 +272,7 @@ export class Leadership {
       if (!this.mayProposeIn(slot)) return;
       const found = this.promises.mustPropose(slot);
       this.barrier = slot;
-      this.proposeIn(slot, found?.value ?? (slot === 1 ? this.foundingValue() : NOOP));
+      this.proposeIn(slot, found?.value ?? (slot === 1 ? this.initialConfigurationValue() : NOOP));
     }
   }
 
@@ -282,8 +282,8 @@ export class Leadership {
    */
   private mayProposeIn(slot: Slot): boolean {
     const { history } = this.context;
-    if (slot === 1) return !history.founded;
-    if (!history.founded || slot > this.chosenThrough + history.alpha) return false;
+    if (slot === 1) return !history.isBootstrapped;
+    if (!history.isBootstrapped || slot > this.chosenThrough + history.alpha) return false;
     const configuration = history.at(slot);
     return configuration !== null && this.isPromisedBy(configuration);
   }
@@ -425,7 +425,7 @@ export class Leadership {
   }
 
   /** The value of slot 1, which bootstraps the cluster: the initial members, with the incarnations that promised. */
-  private foundingValue(): Value {
+  private initialConfigurationValue(): Value {
     const { founding, newClusterId, alpha, acceptQuorum = 0, foundingVersion } = this.context.options;
     const votes = this.promises.votes();
     const members = founding.map(({ id, address, role = 'voter' }) => {
@@ -454,7 +454,7 @@ export class Leadership {
 
   private peers(): ReplicaId[] {
     const { history, options } = this.context;
-    const ids = history.founded
+    const ids = history.isBootstrapped
       ? history.replicasFrom(this.chosenThrough + 1)
       : options.founding.map((member) => member.id);
     return ids.filter((id) => id !== this.self.replicaId);

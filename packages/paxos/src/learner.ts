@@ -42,12 +42,12 @@ export class Learner {
   /** Values that are chosen while a slot below them is still missing. At most alpha ahead. */
   readonly known = new Map<Slot, KnownValue>();
   /** The chosenThrough that each peer has reported. */
-  private readonly peers = new Map<ReplicaId, Slot>();
+  private readonly chosenThroughByPeer = new Map<ReplicaId, Slot>();
   /** The one outstanding fetch. `unsent` is set if there was no connection to send it on. */
   private fetching: { readonly from: ReplicaId; readonly timer: RetransmitTimer; unsent: boolean } | null =
     null;
   /** One retransmit timer per peer, so that a dead peer does not lengthen the timeout for the others. */
-  private readonly timer = new Map<ReplicaId, RetransmitTimer>();
+  private readonly timersByPeer = new Map<ReplicaId, RetransmitTimer>();
   /** Our chosenThrough at the time a peer reported that it had truncated the slots after it. */
   private truncationReportedAt: Slot | null = null;
 
@@ -94,7 +94,7 @@ export class Learner {
    */
   learn(slot: Slot, value: Value, ballot: Ballot | null): void {
     // Before the cluster is bootstrapped, only slot 1 can be learned: it holds the initial configuration.
-    const ahead = this.history.founded ? this.history.alpha : 1;
+    const ahead = this.history.isBootstrapped ? this.history.alpha : 1;
     if (slot <= this.chosenThrough || slot > this.chosenThrough + ahead) return;
     if (!this.known.has(slot)) this.known.set(slot, { value, ballot });
     this.advance();
@@ -115,16 +115,17 @@ export class Learner {
 
   /** Records a peer's chosenThrough. No value is treated as chosen because of it. */
   recordPeerProgress(from: ReplicaId, chosenThrough: Slot): void {
-    if (chosenThrough > (this.peers.get(from) ?? 0)) this.peers.set(from, chosenThrough);
+    if (chosenThrough > (this.chosenThroughByPeer.get(from) ?? 0))
+      this.chosenThroughByPeer.set(from, chosenThrough);
   }
 
   peerChosenThrough(peer: ReplicaId): Slot {
-    return this.peers.get(peer) ?? 0;
+    return this.chosenThroughByPeer.get(peer) ?? 0;
   }
 
   /** Is a peer known to be ahead? */
   get isBehind(): boolean {
-    for (const slot of this.peers.values()) if (slot > this.chosenThrough) return true;
+    for (const slot of this.chosenThroughByPeer.values()) if (slot > this.chosenThrough) return true;
     return false;
   }
 
@@ -145,8 +146,8 @@ export class Learner {
 
   /** The peer may be gone permanently, so stop waiting for its responses. */
   onDisconnected(peer: ReplicaId): void {
-    this.peers.delete(peer);
-    this.timer.delete(peer);
+    this.chosenThroughByPeer.delete(peer);
+    this.timersByPeer.delete(peer);
     if (this.fetching?.from === peer) this.fetching = null;
   }
 
@@ -163,7 +164,9 @@ export class Learner {
   /** Requests the next page from one of the peers that are ahead. */
   fetchMore(): void {
     if (this.fetching) return;
-    const ahead = [...this.peers].filter(([, slot]) => slot > this.chosenThrough).map(([id]) => id);
+    const ahead = [...this.chosenThroughByPeer]
+      .filter(([, slot]) => slot > this.chosenThrough)
+      .map(([id]) => id);
     // If a peer has truncated the next slot, also try replicas that are not known to be ahead.
     const candidates =
       this.truncationReportedAt === this.chosenThrough ? [...new Set([...ahead, ...this.others()])] : ahead;
@@ -175,8 +178,8 @@ export class Learner {
     // Backpressure: wait until enough of the entries fetched earlier are written, so that memory stays bounded when the
     // disk is slow.
     if (this.fetching || this.out.waitingEntries > FETCH_SLOTS) return;
-    const timer = this.timer.get(from) ?? new RetransmitTimer(FETCH_TIMEOUT_TICKS);
-    this.timer.set(from, timer);
+    const timer = this.timersByPeer.get(from) ?? new RetransmitTimer(FETCH_TIMEOUT_TICKS);
+    this.timersByPeer.set(from, timer);
     timer.begin();
     this.fetching = { from, timer, unsent: false };
     const fromSlot = this.chosenThrough + 1;

@@ -198,8 +198,9 @@ export class MessageHandler {
   private refusesNonVoter(from: Identity): boolean {
     const { chosenThrough } = this;
     const { history } = this.context;
-    if (this.mayVote() && (!history.founded || history.isVoterFrom(chosenThrough + 1, from))) return false;
-    if (history.founded)
+    if (this.mayVote() && (!history.isBootstrapped || history.isVoterFrom(chosenThrough + 1, from)))
+      return false;
+    if (history.isBootstrapped)
       this.context.out.sendNow([from.replicaId], { type: 'chosen', entries: [], chosenThrough });
     return true;
   }
@@ -210,7 +211,7 @@ export class MessageHandler {
   mayVote(): boolean {
     const { acceptor, history, options } = this.context;
     const { identity, founding, mayFound } = options;
-    if (history.founded)
+    if (history.isBootstrapped)
       return history.isVoterFrom((acceptor?.chosenThrough ?? this.chosenThrough) + 1, identity);
     return mayFound && founding.some((member) => member.id === identity.replicaId);
   }

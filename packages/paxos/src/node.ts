@@ -244,8 +244,8 @@ export class PaxosNode {
     return {
       phase: this.proposer?.state.phase ?? 'idle',
       votes: this.messages.mayVote(),
-      founded: this.history.founded,
-      named: this.history.lists(this.options.identity),
+      founded: this.history.isBootstrapped,
+      named: this.history.listsMember(this.options.identity),
       leader: this.election.leader,
       ballot: formatBallot(this.context.acceptor?.promised ?? ZERO_BALLOT),
       clusterId: latest?.clusterId ?? '',
@@ -411,7 +411,7 @@ export class PaxosNode {
    * The other replicas that may know chosen values: the members, or the initial members until a configuration is known.
    */
   private peers(): ReplicaId[] {
-    const ids = this.history.founded
+    const ids = this.history.isBootstrapped
       ? this.history.replicasFrom(this.chosenThrough + 1)
       : this.options.founding.map((member) => member.id);
     return ids.filter((id) => id !== this.self.replicaId);

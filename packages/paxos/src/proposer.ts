@@ -72,9 +72,9 @@ export class Proposer {
     if (!learner) return false;
     const configuration = history.at(learner.chosenThrough + 1);
     if (configuration) return rules.mayLead(configuration, this.self);
-    const founder = options.founding.find((member) => member.id === this.self.replicaId);
-    const mayFoundCluster = options.mayFound && !this.context.foundedElsewhere;
-    return mayFoundCluster && founder !== undefined && founder.role !== 'witness';
+    const initialMember = options.founding.find((member) => member.id === this.self.replicaId);
+    const mayBootstrap = options.mayFound && !this.context.foundedElsewhere;
+    return mayBootstrap && initialMember !== undefined && initialMember.role !== 'witness';
   }
 
   tick(): void {

@@ -118,8 +118,8 @@ test('the history reports which replicas may vote from a given slot on, and whic
   t.ok(history.isVoterFrom(10, identity(1)));
   t.notOk(history.isVoterFrom(11, identity(1)), 'replaced in slot 7');
   t.ok(history.isVoterFrom(2, identity(2)), 'for later slots');
-  t.ok(history.lists(identity(1)));
-  t.notOk(history.lists(identity(1, 1)));
+  t.ok(history.listsMember(identity(1)));
+  t.notOk(history.listsMember(identity(1, 1)));
   t.same(history.replicasFrom(2), [1, 2]);
   t.same(history.replicasFrom(11), [2]);
 });

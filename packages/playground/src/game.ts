@@ -232,9 +232,11 @@ export class Game {
 
   #toggleLink(a: number, b: number): string | undefined {
     if (a === b || this.world.hosts[b - 1] === undefined) return undefined;
-    if (this.#cutLinks.delete(linkOf(a, b))) return `The link between ${a} and ${b} is restored.`;
-    this.#cutLinks.add(linkOf(a, b));
-    this.#inFlight = this.#inFlight.filter(({ from, to }) => linkOf(from, to) !== linkOf(a, b));
+    if (this.#cutLinks.delete(networkLinkKeyOf(a, b))) return `The link between ${a} and ${b} is restored.`;
+    this.#cutLinks.add(networkLinkKeyOf(a, b));
+    this.#inFlight = this.#inFlight.filter(
+      ({ from, to }) => networkLinkKeyOf(from, to) !== networkLinkKeyOf(a, b),
+    );
     return `The link between ${a} and ${b} is cut.`;
   }
 
@@ -277,7 +279,7 @@ export class Game {
   /** Intercepts a message from the network. Returns false if the message should be delivered without being shown. */
   #intercept({ id: from, identity }: Host, receiver: Host, bytes: Uint8Array): boolean {
     const to = receiver.id;
-    let isIntercepted = this.#cutLinks.has(linkOf(from, to));
+    let isIntercepted = this.#cutLinks.has(networkLinkKeyOf(from, to));
     if (isIntercepted || identity === null || !receiver.isUp) return isIntercepted;
     decodePeerFrame(bytes, ({ message }) => {
       const description = describeMessage(message, this.#showsHeartbeats);
@@ -327,7 +329,9 @@ export class Game {
       const state = this.#paused.has(id)
         ? 'is paused'
         : (STATES[role] ?? (leader === 0 ? 'waits' : 'follows'));
-      const cutFrom = hosts.map((other) => other.id).filter((other) => this.#cutLinks.has(linkOf(id, other)));
+      const cutFrom = hosts
+        .map((other) => other.id)
+        .filter((other) => this.#cutLinks.has(networkLinkKeyOf(id, other)));
       // `isKnown`: this replica knows that the slot is chosen.
       const log = disk.entries.map((entry) => ({ ...entry, isKnown: entry.slot <= chosenThrough }));
       return { id, state, promised: disk.promised, cutFrom, log };
@@ -378,7 +382,7 @@ const STATES: Readonly<Record<string, string>> = {
   down: 'down',
 };
 
-const linkOf = (a: number, b: number): string => `${Math.min(a, b)}.${Math.max(a, b)}`;
+const networkLinkKeyOf = (a: number, b: number): string => `${Math.min(a, b)}.${Math.max(a, b)}`;
 
 /** The name by which moves refer to a message. */
 export const messageNameOf = ({ type, from, to }: InFlightMessage): string => `${type}.${from}.${to}`;

@@ -29,7 +29,7 @@ import {
 } from './session.js';
 
 /** Milliseconds per move during playback. */
-const SPEEDS = { slow: 2_400, normal: 1_200, fast: 300 };
+const MOVE_MS_BY_SPEED = { slow: 2_400, normal: 1_200, fast: 300 };
 /** The number of recent moves that are described in text. */
 const NARRATED_MOVES = 4;
 
@@ -81,7 +81,7 @@ function Page() {
 
 /** `correct` is the same run replayed with all rules enabled, for comparison after a safety violation. */
 function GameView({ run, game, correct }: DisplayedRun) {
-  const moveMs = useSignal(SPEEDS.normal);
+  const moveMs = useSignal(MOVE_MS_BY_SPEED.normal);
   const view = game.views[playbackPosition.value] as GameSnapshot;
   const isAtEnd = playbackPosition.value === run.moves.length;
   useEffect(() => {
@@ -121,7 +121,7 @@ function GameView({ run, game, correct }: DisplayedRun) {
           value={moveMs.value}
           onChange={({ currentTarget }) => (moveMs.value = Number(currentTarget.value))}
         >
-          {Object.entries(SPEEDS).map(([name, ms]) => (
+          {Object.entries(MOVE_MS_BY_SPEED).map(([name, ms]) => (
             <option key={name} value={ms}>
               {name}
             </option>

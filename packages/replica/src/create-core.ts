@@ -28,7 +28,7 @@ export function createCore(deps: CoreDependencies): PaxosNode {
       // 0 means a majority.
       acceptQuorum: options.acceptQuorum ?? 0,
       // The cluster version (feature level) that all initial members support.
-      foundingVersion: () => versions.ofFounders(founding),
+      foundingVersion: () => versions.ofInitialMembers(founding),
       contacts: () => [...neighbors.ids, ...contacts.map(({ id }) => id)],
       // The highest ballot counter that the state machine has applied. A new ballot must be above it.
       appliedCounter: () => ports.state.leader.counter,

@@ -66,7 +66,8 @@ export class ServingStatus {
   get localReadRefusal(): ServingRefusal | null {
     if (this.deps.options.witness) return unavailable('a witness keeps no state');
     // It may never learn a configuration, for instance if it is an initial member that was removed while offline.
-    if (!this.deps.node.history.founded) return unavailable('this replica has not joined a cluster yet');
+    if (!this.deps.node.history.isBootstrapped)
+      return unavailable('this replica has not joined a cluster yet');
     const isDown = this.deps.killedRoles.has('learner');
     return isDown ? unavailable('the learner of this replica is down') : null;
   }

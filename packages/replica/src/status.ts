@@ -113,7 +113,7 @@ function learnerReason({ node, identity, options }: StatusSources): string {
   if (listed === undefined) {
     // A replica that an earlier configuration lists, or that was started as an initial member, was once a member.
     const hint =
-      node.history.lists(identity) || options.founding?.length
+      node.history.listsMember(identity) || options.founding?.length
         ? 'it was removed'
         : 'add it with kvctl member add';
     return `it is not a member: ${hint}`;
@@ -132,7 +132,7 @@ function isReady(deps: StatusSources, leader: number): boolean {
   if (deps.ports.transport.whyMuted?.()) return false;
   if (deps.serving.isStateBehindLog) return false;
   // Slot 1 holds the initial configuration. Until this replica has learned it, only the leader may know it.
-  if (!deps.node.history.founded) return false;
+  if (!deps.node.history.isBootstrapped) return false;
   // A leader is established once it knows everything that was chosen under older ballots.
   if (leader === deps.identity.replicaId) return deps.node.isEstablished;
   return deps.neighbors.has(leader);

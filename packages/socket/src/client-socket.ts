@@ -186,7 +186,7 @@ export class ClientSocket implements ServerFrameHandler {
       if (!this.closed) this.events.onTransferProgress();
     });
     ws.on('unexpected-response', (request, response) => {
-      void refusalIn(response).then((refusal) => {
+      void readRefusal(response).then((refusal) => {
         request.destroy();
         const status = `${response.statusCode ?? 0} ${response.statusMessage ?? ''}`.trimEnd();
         if (refusal !== null) this.fail(new KvdError(refusal.code, `${this.address}: ${refusal.message}`));
@@ -269,7 +269,7 @@ export class ClientSocket implements ServerFrameHandler {
  * Reads the error with which kvd refused a connection. Returns null if the response is not from kvd, or contains no
  * error.
  */
-async function refusalIn(response: IncomingMessage): Promise<ErrorJson | null> {
+async function readRefusal(response: IncomingMessage): Promise<ErrorJson | null> {
   let body = '';
   try {
     for await (const bytes of response) {

@@ -80,7 +80,7 @@ export class DialDeadline {
     this.isLookingUp = HAS_LOOKUP_OPTION && isIP(host) === 0;
     this.timer = this.isLookingUp
       ? setTimeout(() => onTimeout(`could not be resolved within ${LOOKUP_MS_MAX} ms`), LOOKUP_MS_MAX)
-      : this.wait();
+      : this.startConnectTimer();
   }
 
   /** The `lookup` option for the connection. It uses the DNS cache, and starts the connect timeout when it finishes. */
@@ -93,7 +93,7 @@ export class DialDeadline {
       if (this.isLookingUp) {
         this.isLookingUp = false;
         clearTimeout(this.timer);
-        this.timer = this.wait();
+        this.timer = this.startConnectTimer();
       }
       const [first] = addresses ?? [];
       if (error !== null || first === undefined) callback(error ?? new Error(`${name} has no address`), '');
@@ -107,7 +107,7 @@ export class DialDeadline {
     clearTimeout(this.timer);
   }
 
-  private wait(): NodeJS.Timeout {
+  private startConnectTimer(): NodeJS.Timeout {
     return setTimeout(() => this.onTimeout(`did not respond within ${this.timeoutMs} ms`), this.timeoutMs);
   }
 }

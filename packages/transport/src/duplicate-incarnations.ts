@@ -80,7 +80,11 @@ export class DuplicateIncarnationDetector {
    * Pings two connections from the same incarnation. If both answer, there are two processes: records the duplicate and
    * closes both connections. Otherwise treats it as a reconnect, and closes only the older connection.
    */
-  async compare(peer: Identity, older: InboundPeerConnection, newer: InboundPeerConnection): Promise<void> {
+  async checkForDuplicate(
+    peer: Identity,
+    older: InboundPeerConnection,
+    newer: InboundPeerConnection,
+  ): Promise<void> {
     const alive = await Promise.all([older.respondsToPing(), newer.respondsToPing()]);
     if (alive.includes(false)) {
       older.close(CLOSE.replaced, 'replaced by a newer connection from the same replica');

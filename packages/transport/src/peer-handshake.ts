@@ -7,7 +7,7 @@
  * with which it bootstraps the cluster. `clusterId` and `founding` are compared only if neither end's is empty.
  */
 import type { IncomingHttpHeaders } from 'node:http';
-import { foundingMembers } from '@kvd/protocol';
+import { initialIdsAndRoles } from '@kvd/protocol';
 import type { PeerHello } from '@kvd/replica';
 import { CLOSE, type CloseCode } from '@kvd/socket';
 import type { Duplex } from 'node:stream';
@@ -40,7 +40,7 @@ export function checkPeerHello(
     const reason = `replica ${theirs.replicaId} belongs to cluster ${theirs.clusterId}, not ${ours.clusterId}`;
     return { code: CLOSE.wrongCluster, reason };
   }
-  if (hasOtherFounders(ours.founding, theirs.founding)) {
+  if (initialMembersDiffer(ours.founding, theirs.founding)) {
     const reason = `replica ${theirs.replicaId} was founded with ${theirs.founding}, not ${ours.founding}`;
     return { code: CLOSE.foundingMismatch, reason };
   }
@@ -71,8 +71,8 @@ export function integerHeader(headers: IncomingHttpHeaders, name: string): numbe
 }
 
 /** True if two lists of initial members differ. Addresses are ignored, because they may have changed since. */
-function hasOtherFounders(ours: string, theirs: string): boolean {
-  return ours !== '' && theirs !== '' && foundingMembers(ours) !== foundingMembers(theirs);
+function initialMembersDiffer(ours: string, theirs: string): boolean {
+  return ours !== '' && theirs !== '' && initialIdsAndRoles(ours) !== initialIdsAndRoles(theirs);
 }
 
 /**

@@ -132,7 +132,7 @@ export class PeerLink {
       this.counts.droppedDown += 1;
       return false;
     }
-    if (this.isFull(bytes.length)) {
+    if (this.mustDrop(bytes.length)) {
       this.counts.droppedFull += 1;
       return false;
     }
@@ -358,7 +358,7 @@ export class PeerLink {
   }
 
   /** True if a message of this size must be dropped. Also updates `full`. */
-  private isFull(bytes: number): boolean {
+  private mustDrop(bytes: number): boolean {
     const { bufferedBytesMax } = this.host.limits;
     if (bytes > PEER_FRAME_BYTES_MAX) {
       this.log('error', 'peer-message-too-large', `${bytes} bytes`);

@@ -76,7 +76,7 @@ export interface PeerStats extends Readonly<PeerCounts> {
 }
 
 const PARTITIONED_REASON = 'partitioned by fault injection';
-const NONE: ReadonlyMap<Incarnation, InboundPeerConnection> = new Map();
+const NO_CONNECTIONS: ReadonlyMap<Incarnation, InboundPeerConnection> = new Map();
 
 export class PeerMesh implements Transport {
   private readonly limits: PeerLimits;
@@ -351,7 +351,7 @@ export class PeerMesh implements Transport {
   }
 
   private inboundsOf(id: ReplicaId): ReadonlyMap<Incarnation, InboundPeerConnection> {
-    return this.established.get(id) ?? NONE;
+    return this.established.get(id) ?? NO_CONNECTIONS;
   }
 
   /**
@@ -395,7 +395,7 @@ export class PeerMesh implements Transport {
     if (before !== undefined) {
       if (!before.isMuted) this.options.handler.onPeerDisconnected(peer);
       before.isMuted = true;
-      void this.duplicates.compare(peer, before, inbound);
+      void this.duplicates.checkForDuplicate(peer, before, inbound);
     }
     if (this.duplicates.admit(inbound, peer)) this.acceptMessages(peer, theirs);
     else inbound.isMuted = true;

@@ -3,6 +3,6 @@ import { WatchHub } from '../../../packages/replica/src/watches/watch-hub.js';
 import { wrap } from '../../../packages/sim/src/bugs/patch.js';
 
 wrap(WatchHub.prototype, 'advance', (advance, hub) => (watcher) => {
-  watcher.advanceTo(hub['live'] + 1);
+  watcher.advanceTo(hub['dispatchedThrough'] + 1);
   advance(watcher);
 });

@@ -30,7 +30,7 @@ export function makeOperations(
   const key = (): string => keys.name(choose());
   /** A put whose value contains its start time, so that watchers can measure the delay. */
   const timestampedPut: Operation = async (client, startMs) => {
-    watchers.expect((await client.put(key(), values.timestamped(startMs))).revision);
+    watchers.recordAcknowledgedPut((await client.put(key(), values.timestamped(startMs))).revision);
     return true;
   };
   return {

@@ -48,7 +48,7 @@ export class Watchers {
   }
 
   /** Notes an acknowledged put, whose revision every watcher must see. */
-  expect(revision: number): void {
+  recordAcknowledgedPut(revision: number): void {
     if (revision > this.acknowledgedRevision) this.acknowledgedRevision = revision;
   }
 

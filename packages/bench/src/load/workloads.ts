@@ -90,16 +90,16 @@ export function operationChooser(mix: Workload['mix'], random: () => number): ()
   const kinds = OPERATION_KINDS.filter(
     (kind): kind is ClientOperationKind => kind !== 'event' && (mix[kind] ?? 0) > 0,
   );
-  const [only, ...others] = kinds;
-  if (only === undefined) throw new Error('the workload has no operations');
-  if (others.length === 0) return () => only;
+  const [firstKind, ...others] = kinds;
+  if (firstKind === undefined) throw new Error('the workload has no operations');
+  if (others.length === 0) return () => firstKind;
   return () => {
     let remaining = random();
     for (const kind of others) {
       remaining -= mix[kind] ?? 0;
       if (remaining < 0) return kind;
     }
-    return only;
+    return firstKind;
   };
 }
 

@@ -138,8 +138,8 @@ function checkVersions(history: History, findings: Findings): void {
   const byKey = writesByKey(history);
   // For each key: the sorted end times of its acknowledged writes, and the earliest start of an operation that may have
   // deleted it (Infinity if there is none).
-  const facts = new Map<string, { ends: number[]; firstDeletion: number }>();
-  const factsOf = (key: string) => {
+  const timesByKey = new Map<string, { ends: number[]; firstDeletion: number }>();
+  const timesOf = (key: string) => {
     const keyWrites = byKey.get(key) ?? [];
     // A transaction counts once, even if it writes the key several times. A null value is a deletion.
     const writers = distinct(
@@ -156,7 +156,7 @@ function checkVersions(history: History, findings: Findings): void {
     };
   };
   for (const { key, version = 0, index, start, end, name } of reads) {
-    const { ends, firstDeletion } = getOrCreate(facts, key, () => factsOf(key));
+    const { ends, firstDeletion } = getOrCreate(timesByKey, key, () => timesOf(key));
     const acknowledged = countWhile(ends, (writeEnd) => writeEnd < start);
     const mayBeDeleted = firstDeletion < Infinity && firstDeletion <= end;
     if (version >= acknowledged || findings.keys.has(key) || mayBeDeleted) continue;

@@ -50,7 +50,7 @@ export function writesByKey(history: History): Map<string, ObservedWrite[]> {
  * unless exactly one operation can have written that value. So it also returns undefined if the value is the one that
  * all keys start with, or if the key is ever appended to or incremented. `byKey` comes from `writesByKey()`.
  */
-export function soleWriters(
+export function makeSoleWriterLookup(
   history: History,
   byKey: ReadonlyMap<string, ObservedWrite[]>,
 ): (read: ObservedRead) => ObservedWrite | undefined {

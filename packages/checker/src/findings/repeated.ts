@@ -12,7 +12,7 @@
 import {
   type ObservedRead,
   observedReadsOf,
-  soleWriters,
+  makeSoleWriterLookup,
   type ObservedWrite,
   writesByKey,
 } from './reads-and-writes.js';
@@ -36,7 +36,7 @@ export function checkRepeated(history: History): Findings {
 
   /** A value that was written once must have the same revision in every read. */
   function checkRevisionsOfValues(): void {
-    const writerOf = soleWriters(history, writes);
+    const writerOf = makeSoleWriterLookup(history, writes);
     const firstReads = new Map<ObservedWrite, ObservedRead>();
     const reported = new Set<ObservedWrite>();
     for (const read of reads) {

@@ -15,7 +15,7 @@
 import {
   type ObservedRead,
   observedReadsOf,
-  soleWriters,
+  makeSoleWriterLookup,
   type ObservedWrite,
   writesByKey,
   writesOf,
@@ -82,9 +82,9 @@ export function checkRevisions(history: History): Findings {
       ) {
         const written = completed.isCreator ? writesOf(at(operations, completed.index), completed.index) : [];
         // The revision is a lower bound for the whole store, for the key that was read, and for each key written.
-        for (const about of [{ key: null }, completed, ...written]) {
-          if (completed.revision > (highest.get(about.key)?.revision ?? -Infinity))
-            highest.set(about.key, completed);
+        for (const scope of [{ key: null }, completed, ...written]) {
+          if (completed.revision > (highest.get(scope.key)?.revision ?? -Infinity))
+            highest.set(scope.key, completed);
         }
       }
       const before = highest.get(key);
@@ -113,7 +113,7 @@ export function checkRevisions(history: History): Findings {
 
   /** A read at a revision must return what was written at that revision. */
   function checkReads(): void {
-    const writerOf = soleWriters(history, writes);
+    const writerOf = makeSoleWriterLookup(history, writes);
     const firstReads = new Map<string, ObservedRead>();
     for (const reading of reads) {
       const { key, value, modRevision, index } = reading;

@@ -65,7 +65,7 @@ export class JsonLinesReader {
       throw malformed('not JSON');
     }
     if (!isObject(from)) throw malformed('not a JSON object');
-    if (from['op'] === 'final') this.finals.push({ ...read(from, FINAL), line } as FinalRead);
+    if (from['op'] === 'final') this.finals.push({ ...read(from, FINAL_READ_SHAPE), line } as FinalRead);
     else if (from['op'] !== 'history') this.operations.push(readOperation(from, line));
     else {
       const isFirst = this.header === undefined && this.operations.length + this.finals.length === 0;
@@ -175,9 +175,9 @@ const decimal: Field = (from, name) => {
 };
 
 /** The fields that describe an entry that was read. */
-const FOUND = { value, modRevision: count, version: count };
-const FINAL = { replica: participantName, key: text, ...FOUND, value: valueOrNull };
-const entries = list('an entry', () => ({ ...FOUND, key: text, value: text }));
+const READ_RESULT_SHAPE = { value, modRevision: count, version: count };
+const FINAL_READ_SHAPE = { replica: participantName, key: text, ...READ_RESULT_SHAPE, value: valueOrNull };
+const entries = list('an entry', () => ({ ...READ_RESULT_SHAPE, key: text, value: text }));
 
 const comparison = choice('=', '!=', '<', '>');
 const target = choice('exists', 'value', 'version', 'create-revision', 'mod-revision', 'lease');
@@ -192,17 +192,17 @@ const compares = list(
 );
 
 const actionOp = choice('get', 'put', 'delete', 'add', 'scan', 'delete-prefix');
-/** One branch of a transaction. Each action has the request fields (element 0 in `CALLS`) of its `op`. */
+/** One branch of a transaction. Each action has the request fields (element 0 in `OPERATION_SHAPES`) of its `op`. */
 const actions = list(
   'an action',
-  (action) => ({ op: actionOp, ...CALLS[actionOp(action, 'op') as OperationRequest['op']][0] }),
+  (action) => ({ op: actionOp, ...OPERATION_SHAPES[actionOp(action, 'op') as OperationRequest['op']][0] }),
   [],
 );
-const results = list('a result', () => ({ ...FOUND, entries, deleted: count }));
+const results = list('a result', () => ({ ...READ_RESULT_SHAPE, entries, deleted: count }));
 
 /** The request fields and response fields of each kind of operation. */
-const CALLS: Record<OperationRequest['op'], readonly [Shape, Shape]> = {
-  get: [{ key: text }, FOUND],
+const OPERATION_SHAPES: Record<OperationRequest['op'], readonly [Shape, Shape]> = {
+  get: [{ key: text }, READ_RESULT_SHAPE],
   put: [{ key: text, value: text }, { revision: count }],
   append: [{ key: text, value: text }, { revision: count }],
   delete: [{ key: text }, { deleted: count, revision: count }],
@@ -239,10 +239,10 @@ function readOperation(from: Fields, line: number): Operation {
     line,
     op,
   };
-  if (typeof op !== 'string' || !Object.hasOwn(CALLS, op)) {
+  if (typeof op !== 'string' || !Object.hasOwn(OPERATION_SHAPES, op)) {
     rejectField('op', `is ${JSON.stringify(op) ?? 'missing'}, not a known operation`);
   }
-  for (const shape of CALLS[op as OperationRequest['op']]) read(from, shape, common);
+  for (const shape of OPERATION_SHAPES[op as OperationRequest['op']]) read(from, shape, common);
   const operation = common as Operation;
   if (operation.op === 'txn') {
     const { length } = operation.succeeded === false ? operation.failure : operation.success;

@@ -93,14 +93,14 @@ function describeCompare(compare: Compare): string {
   return `${compare.target} of ${key} ${compare.comparison} ${compare.number}`;
 }
 
-/** Joins the first `limit` items, each formatted by `word`. If there are more, it adds the total: `… 9 keys`. */
+/** Joins the first `limit` items, each formatted by `formatItem`. If there are more, it adds the total: `… 9 keys`. */
 function formatList<T>(
   items: readonly T[],
-  word: (item: T) => string,
+  formatItem: (item: T) => string,
   plural: string,
   limit = PARTS_SHOWN,
 ): string {
-  const words = items.slice(0, limit).map(word);
+  const words = items.slice(0, limit).map(formatItem);
   if (items.length > limit) words.push(`… ${items.length} ${plural}`);
   return words.join(', ');
 }

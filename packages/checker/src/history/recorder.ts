@@ -45,7 +45,7 @@ export class HistoryRecorder {
   private readonly inFlight = new Map<number, Invocation>();
   private readonly finals: FinalRead[] = [];
   private nextId = 1;
-  private last = -Infinity;
+  private lastTimestamp = -Infinity;
 
   constructor(private readonly options: RecorderOptions) {
     const { baseRevision, write } = options;
@@ -121,7 +121,7 @@ export class HistoryRecorder {
   /** Returns a strictly increasing timestamp, because two events on one thread are never simultaneous. */
   private time(): number {
     const now = this.options.now();
-    this.last = now > this.last ? now : nextAbove(this.last);
-    return this.last;
+    this.lastTimestamp = now > this.lastTimestamp ? now : nextAbove(this.lastTimestamp);
+    return this.lastTimestamp;
   }
 }

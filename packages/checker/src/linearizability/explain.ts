@@ -36,12 +36,12 @@ export function explain(
   }
   if (!isLastToBlame) return `no order explains all responses, the last of which is to ${subject}`;
   // The keys of which the last step found a specific value.
-  const among = distinct(
+  const keysRead = distinct(
     culprits.flatMap(({ key, requires }) => (requires === undefined ? [] : formatValue(at(keys, key)))),
   );
-  if (among.length < 2)
+  if (keysRead.length < 2)
     return `no order explains all responses; without ${subject} the others can be ordered`;
-  return `${subject} found values of ${among.join(', ')} that no order of the other operations produces at the same time`;
+  return `${subject} found values of ${keysRead.join(', ')} that no order of the other operations produces at the same time`;
 }
 
 /**

@@ -124,51 +124,58 @@ export function checkLinearizability(history: History, options: CheckOptions = {
   let stepsUsed = 0;
 
   /**
-   * Searches for at most `stepsMax` steps, and until the time `lastMs`. `variant` selects the heuristic order in which
+   * Searches for at most `stepsMax` steps, and until the time `deadlineMs`. `variant` selects the heuristic order in which
    * the search tries its choices.
    */
   function attempt(
     problem: () => SearchProblem,
     variant: number,
     stepsMax: number,
-    lastMs: number,
+    deadlineMs: number,
   ): SearchVerdict {
-    if (now() > lastMs) return { answer: 'stopped' };
+    if (now() > deadlineMs) return { answer: 'stopped' };
     const last = stepsUsed + stepsMax;
     return search(
       problem(),
-      { spend: () => ++stepsUsed <= last && (stepsUsed % STEPS_PER_CLOCK_CHECK !== 0 || now() <= lastMs) },
+      {
+        spend: () => ++stepsUsed <= last && (stepsUsed % STEPS_PER_CLOCK_CHECK !== 0 || now() <= deadlineMs),
+      },
       variant,
     );
   }
 
   /**
    * Searches a group, and records it in `violated` if it cannot be linearized. Returns true if an attempt reached a
-   * verdict. In the first pass (`isFirst`) there is a single attempt. In the second pass the search restarts until a
+   * verdict. In the first pass (`isFirstPass`) there is a single attempt. In the second pass the search restarts until a
    * limit is reached, each time with a different heuristic variant. A lucky search ends quickly, so most attempts are
    * short. Some are longer, for groups that are expensive under any variant.
    */
-  function decide(group: KeyGroup, isFirst: boolean, lastMs: number): boolean {
+  function decide(group: KeyGroup, isFirstPass: boolean, deadlineMs: number): boolean {
     let problem: SearchProblem | undefined;
     const prepare = () =>
       (problem ??= new SearchProblem(group.steps, group.keys.length, initialValueOf(history)));
     const shortest = Math.max(
-      isFirst ? FIRST_TRY_STEPS : SHORT_TRY_STEPS,
+      isFirstPass ? FIRST_TRY_STEPS : SHORT_TRY_STEPS,
       TRY_STEPS_PER_OPERATION * group.steps.length,
     );
     const last = stepsUsed + stepLimit;
-    for (let variant = isFirst ? 0 : 1; ; variant++) {
+    for (let variant = isFirstPass ? 0 : 1; ; variant++) {
       // Every second attempt has the shortest length, every fourth has twice that, and so on: `variant & -variant` is
       // the lowest set bit of `variant`, which gives 1, 2, 1, 4, 1, 2, 1, 8, …
       const length = shortest * (variant & -variant || 1);
-      const { answer, notReached } = attempt(prepare, variant, Math.min(length, last - stepsUsed), lastMs);
+      const { answer, notReached } = attempt(
+        prepare,
+        variant,
+        Math.min(length, last - stepsUsed),
+        deadlineMs,
+      );
       if (answer === 'no')
         violated.push({
           keys: group.keys,
           show: (budgetFraction) => minimizeViolation(group, notReached, budgetFraction),
         });
       if (answer !== 'stopped') return true;
-      if (isFirst || stepsUsed >= last || now() > lastMs) return false;
+      if (isFirstPass || stepsUsed >= last || now() > deadlineMs) return false;
     }
   }
 
@@ -181,11 +188,11 @@ export function checkLinearizability(history: History, options: CheckOptions = {
     notReached: number | undefined,
     budgetFraction: number,
   ): Violation {
-    const [last, lastMs] = [
+    const [last, deadlineMs] = [
       stepsUsed + MINIMIZE_STEPS * budgetFraction,
       now() + MINIMIZE_MS * budgetFraction,
     ];
-    const isExhausted = () => stepsUsed >= last || now() > lastMs;
+    const isExhausted = () => stepsUsed >= last || now() > deadlineMs;
     const counterexample = minimize(steps, all.length, notReached, {
       isExhausted,
       check: (trial) => {
@@ -194,7 +201,7 @@ export function checkLinearizability(history: History, options: CheckOptions = {
           () => new SearchProblem(trial, all.length, initialValueOf(history)),
           0,
           MINIMIZE_TRIAL_STEPS,
-          lastMs,
+          deadlineMs,
         );
       },
     });

@@ -72,17 +72,17 @@ export function partition({ operations }: History): Partition {
 
   /** The moves of the branch being built, by group. */
   let movesByGroup = new Map<KeyGroup, Move[]>();
-  let count = 0;
+  let moveCount = 0;
 
-  function add(key: string, move: Partial<Move>): void {
-    checkSize(++count, MOVES_MAX, 'operations and reads of scans');
+  function addMove(key: string, move: Partial<Move>): void {
+    checkSize(++moveCount, MOVES_MAX, 'operations and reads of scans');
     const { group, index } = locationOf(key);
     getOrCreate(movesByGroup, group, () => []).push(makeMove(index, move));
   }
 
   /** Adds the precondition, in the group of `key`, that between `least` and `most` of the compares hold. */
   function addTally(key: string, compares: readonly Compare[], least: number, most: number): void {
-    add(key, {
+    addMove(key, {
       tally: {
         compares: compares.map((compare) => ({ key: locationOf(compare.key).index, compare })),
         least,
@@ -93,8 +93,8 @@ export function partition({ operations }: History): Partition {
 
   function addCompare(compare: Compare): void {
     if (compare.target === 'value' && compare.comparison === '=')
-      add(compare.key, { requires: compare.value });
-    else if (compare.target === 'exists' && !compare.exists) add(compare.key, { requires: null });
+      addMove(compare.key, { requires: compare.value });
+    else if (compare.target === 'exists' && !compare.exists) addMove(compare.key, { requires: null });
     else addTally(compare.key, [compare], 1, 1);
   }
 
@@ -113,22 +113,22 @@ export function partition({ operations }: History): Partition {
     }
     // A single key that was reported as deleted must have existed: its value was not null. Undefined checks nothing.
     const excludes = isCounted && keys.length === 1 ? null : undefined;
-    for (const key of keys) add(key, deleted === 0 ? { requires: null } : { excludes, sets: null });
+    for (const key of keys) addMove(key, deleted === 0 ? { requires: null } : { excludes, sets: null });
   }
 
   /** Adds the moves for one action: a plain operation, or one operation in the branch of a transaction. */
   function addAction({ action, result: { value, swapped, deleted, entries } }: ActionWithResult): void {
     switch (action.op) {
       case 'get':
-        return value === undefined ? undefined : add(action.key, { requires: value });
+        return value === undefined ? undefined : addMove(action.key, { requires: value });
       case 'put':
-        return add(action.key, { sets: action.value });
+        return addMove(action.key, { sets: action.value });
       case 'append':
-        return add(action.key, { appends: action.value });
+        return addMove(action.key, { appends: action.value });
       case 'cas':
         // With an unknown outcome, only a successful swap matters. A failed one is equivalent to omitting the
         // operation.
-        return add(
+        return addMove(
           action.key,
           swapped === false
             ? { excludes: action.expected }
@@ -138,7 +138,7 @@ export function partition({ operations }: History): Partition {
         // The sum determines the previous value, unless that was 0: the key may also have been absent.
         const sum = value === undefined ? undefined : integerOf(value ?? '');
         const before = sum === undefined ? 0n : sum - BigInt(action.delta);
-        return add(action.key, {
+        return addMove(action.key, {
           requires: before === 0n ? undefined : String(before),
           adds: action.delta,
           sets: value,
@@ -150,13 +150,13 @@ export function partition({ operations }: History): Partition {
         return addDeletion(keysUnder(action.prefix), deleted);
       case 'scan': {
         if (entries === undefined) return;
-        for (const entry of entries) add(entry.key, { requires: entry.value });
+        for (const entry of entries) addMove(entry.key, { requires: entry.value });
         const found = new Set(entries.map(({ key }) => key));
         // A scan that reached its limit implies nothing about the keys after its last entry.
         const last = entries.length >= (action.limit || Infinity) ? entries.at(-1)?.key : undefined;
         for (const key of keysUnder(action.prefix)) {
           if (!found.has(key) && (last === undefined || compareBytes(key, last) < 0))
-            add(key, { requires: null });
+            addMove(key, { requires: null });
         }
       }
     }
@@ -170,7 +170,7 @@ export function partition({ operations }: History): Partition {
       movesByGroup = new Map();
       const compares = operation.op === 'txn' ? operation.compares : [];
       // Compares do not count toward MOVES_MAX, so cancel in advance what add() is about to count for them.
-      count -= succeeded ? compares.length : 1;
+      moveCount -= succeeded ? compares.length : 1;
       // The success branch requires all compares to hold, and the failure branch at most all but one. The transaction's
       // keys are all in one group, so its first key serves to identify that group.
       if (succeeded) compares.forEach(addCompare);

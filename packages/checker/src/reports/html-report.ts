@@ -156,12 +156,12 @@ function chart({ rows, times }: Timeline, violation: Violation): string {
   const width = xOf(times.length + 1);
   const bottom = rows.length * ROW_HEIGHT;
   // Only every n-th column gets a time label, so that a label has room for ten characters.
-  const every = Math.ceil((10 * CHARACTER_WIDTH) / column);
+  const labelInterval = Math.ceil((10 * CHARACTER_WIDTH) / column);
   const shapes: string[] = [];
   times.forEach((time, columnIndex) => {
     const x = xOf(columnIndex);
     shapes.push(`<line class="tick" x1="${x}" y1="0" x2="${x}" y2="${bottom}" />`);
-    if (columnIndex % every === 0)
+    if (columnIndex % labelInterval === 0)
       shapes.push(`<text class="time" x="${x}" y="${bottom + 16}">${describeTime(time)}</text>`);
   });
   rows.forEach(({ client }, row) => {
@@ -178,7 +178,7 @@ function chart({ rows, times }: Timeline, violation: Violation): string {
       const free = LABEL_WIDTH + (bars[i + 1]?.from ?? times.length + 1) * column - x;
       const words = describeOperation(bar.operation, { key: violation.keys.length > 1 });
       shapes.push(
-        `<g class="bar ${bar.role}${isOpen ? ' open' : ''}"><title>${escapeHtml(details(bar, violation))}</title>` +
+        `<g class="bar ${bar.role}${isOpen ? ' open' : ''}"><title>${escapeHtml(tooltipOf(bar, violation))}</title>` +
           `<rect x="${x}" y="${y}" width="${barWidth}" height="${ROW_HEIGHT - 10}" rx="4" />` +
           `<text x="${x + 5}" y="${y + 16}">${escapeHtml(clip(words, Math.max(barWidth, free) - 10))}</text></g>`,
       );
@@ -192,7 +192,7 @@ ${shapes.join('\n')}
 }
 
 /** The tooltip of a bar. */
-function details({ operation, index }: Bar, violation: Violation): string {
+function tooltipOf({ operation, index }: Bar, violation: Violation): string {
   const lines = [
     describeOperation(operation),
     `client ${operation.client}`,

@@ -138,13 +138,13 @@ export function minimize(
 
   if (notReached !== undefined || current.length <= PREFIX_SEARCH_MAX) truncateTail();
   if (notReached !== undefined) dropEarlyPreconditions();
-  // Each pass splits the counterexample into `share` chunks, and tries to remove each chunk.
-  for (let share = 1; ; share *= 4) {
+  // Each pass splits the counterexample into `chunkCount` chunks, and tries to remove each chunk.
+  for (let chunkCount = 1; ; chunkCount *= 4) {
     const before = removableCount();
     // Only trials that are inconclusive in the last pass make minimality uncertain.
     isMinimal = true;
-    const chunk = Math.ceil(current.length / share);
-    dropKeys(Math.ceil(keys / share));
+    const chunk = Math.ceil(current.length / chunkCount);
+    dropKeys(Math.ceil(keys / chunkCount));
     dropPreconditions(chunk);
     dropSteps(chunk);
     truncateTail();

@@ -131,14 +131,16 @@ export class SearchProblem {
   /** In a register, returns the open steps that have started by `horizon` and write `value`. */
   openWritersOf(value: Value, horizon: number): SearchStep[] {
     const openWriters = this.writersByValue.get(0)?.get(value) ?? [];
-    return openWriters.map(({ kind }) => nextOf(kind, horizon)).filter((entry) => entry !== undefined);
+    return openWriters
+      .map(({ kind }) => nextOpenStepOf(kind, horizon))
+      .filter((entry) => entry !== undefined);
   }
 
   /** All ways of open steps that have begun by `horizon`. The oldest is last, and so tried first. */
   allOpenChoices(horizon: number): Choice[] {
     const choices = new Map<Way, Choice>();
     for (const { kind, access } of this.openWriters) {
-      const entry = nextOf(kind, horizon);
+      const entry = nextOpenStepOf(kind, horizon);
       if (entry !== undefined) choices.set(access.way, { entry, way: access.way });
     }
     return [...choices.values()].reverse();
@@ -152,7 +154,8 @@ export class SearchProblem {
     const choices: Choice[] = [];
     const visited = new Set<Way>();
     // A work list of unmet preconditions. The loop appends those of open writers that are blocked themselves.
-    const wanted = this.open.length === 0 ? [] : blocked.flatMap(({ accesses }) => unmet(accesses, state));
+    const wanted =
+      this.open.length === 0 ? [] : blocked.flatMap(({ accesses }) => unmetPreconditions(accesses, state));
     for (const { key, requires } of wanted) {
       const byValue = this.writersByValue.get(key);
       const openWriters =
@@ -164,7 +167,7 @@ export class SearchProblem {
           kind,
           access: { way, sets },
         } of ofValue ?? []) {
-          const entry = nextOf(kind, horizon);
+          const entry = nextOpenStepOf(kind, horizon);
           if (entry === undefined || visited.has(way)) continue;
           // The value that this writer would leave under the key, or undefined if it cannot run now.
           const left = state.valueAfter(way, key);
@@ -172,7 +175,7 @@ export class SearchProblem {
           visited.add(way);
           if (left !== undefined) choices.push({ entry, way });
           else
-            for (const access of unmet(
+            for (const access of unmetPreconditions(
               at(kind.open, 0).accesses.filter((each) => each.way === way),
               state,
             ))
@@ -191,7 +194,7 @@ function isSimple({ ways }: Step): boolean {
 }
 
 /** Of the open steps of a kind, only the first one that is not taken may come next. */
-function nextOf({ open, taken }: SearchStep['kind'], horizon: number): SearchStep | undefined {
+function nextOpenStepOf({ open, taken }: SearchStep['kind'], horizon: number): SearchStep | undefined {
   const entry = open[taken];
   return entry !== undefined && entry.start <= horizon ? entry : undefined;
 }
@@ -200,7 +203,7 @@ function nextOf({ open, taken }: SearchStep['kind'], horizon: number): SearchSte
  * Returns the key accesses of one way whose required value is not present. If there are none but the way still cannot
  * run, returns those that inspect their key, since they need a different value.
  */
-function unmet(accesses: readonly KeyAccess[], state: ModelState): KeyAccess[] {
+function unmetPreconditions(accesses: readonly KeyAccess[], state: ModelState): KeyAccess[] {
   const missing = accesses.filter(
     ({ key, requires }) => requires !== undefined && requires !== state.values[key],
   );

@@ -78,12 +78,12 @@ function narrowAll(spans: readonly Span[], initial: Value): boolean {
     if (sets !== undefined && changes(span.move)) spansOf(sets).sources.push(span);
     if (requires !== undefined && isKnown(span)) spansOf(requires).readers.push(span);
   }
-  // A work list of values to visit. limit() adds to it while the loop below iterates.
+  // A work list of values to visit. clampSpan() adds to it while the loop below iterates.
   const waiting = new Set(spansByValue.values());
   let isPossible = true;
 
   /** Clamps a span to the interval from `start` to `end`, and queues the affected values for another visit. */
-  function limit(span: Span, start: number, end: number): void {
+  function clampSpan(span: Span, start: number, end: number): void {
     if (start <= span.start && span.end <= end) return;
     const { requires, sets } = span.move;
     // An open step that gets an end has definitely taken effect, so its precondition now counts.
@@ -98,27 +98,27 @@ function narrowAll(spans: readonly Span[], initial: Value): boolean {
   /** Narrows the steps around a value that has one source. If `source` is undefined, it is the key's initial value. */
   function narrow({ value, sources: [source], readers }: ValueSpans): void {
     if (source !== undefined) {
-      limit(
+      clampSpan(
         source,
         -Infinity,
         minOf(readers, ({ end }) => end),
       );
-      for (const span of readers) limit(span, source.start, Infinity);
+      for (const span of readers) clampSpan(span, source.start, Infinity);
     }
     const [swap, second] = readers.filter(({ move }) => changes(move));
     if (second !== undefined) isPossible = false;
     const to = maxOf(readers, ({ start }) => start);
     if (swap !== undefined) {
-      limit(swap, to, Infinity);
-      for (const span of readers) limit(span, -Infinity, swap.end);
+      clampSpan(swap, to, Infinity);
+      for (const span of readers) clampSpan(span, -Infinity, swap.end);
     }
     // The value is present from `from` to `to`. A step that shows another value is moved out of that interval.
     const from = source?.end ?? -Infinity;
     const conflicts = ({ move }: Span, time: number) => from < time && time < to && showsOther(move, value);
     for (const span of between(byStart, 'start', from, to))
-      if (conflicts(span, span.start)) limit(span, to, Infinity);
+      if (conflicts(span, span.start)) clampSpan(span, to, Infinity);
     for (const span of between(byEnd, 'end', from, to))
-      if (conflicts(span, span.end)) limit(span, -Infinity, from);
+      if (conflicts(span, span.end)) clampSpan(span, -Infinity, from);
   }
 
   let visitsLeft = VISITS_PER_STEP * spans.length;

@@ -117,7 +117,7 @@ export class Sender<L extends SenderLink> {
     if (!this.backlog.hasQueuedAhead(operation) && this.hasCapacityFor(operation)) this.admit(operation);
     else {
       this.backlog.push(operation);
-      this.pump();
+      this.drainBacklog();
     }
     this.options.wakeAt(operation.deadlineMs);
   }
@@ -149,7 +149,7 @@ export class Sender<L extends SenderLink> {
       if (!operation.settled) this.options.wakeAt(operation.nextStepMs);
     }
     this.backlog.removeSettled();
-    this.pump();
+    this.drainBacklog();
   }
 
   private operations(): Operation[] {
@@ -166,7 +166,7 @@ export class Sender<L extends SenderLink> {
   }
 
   /** Admits queued operations as far as the in-flight limits allow. */
-  private pump(): void {
+  private drainBacklog(): void {
     this.backlog.drain(this.hasCapacityFor, this.admit);
     if (this.backlog.mutations.length > 0) this.openSession(this.nowMs);
   }
@@ -198,7 +198,7 @@ export class Sender<L extends SenderLink> {
     try {
       link.send(operation, this.nowMs);
     } catch (error) {
-      forget(link, operation);
+      removeOutstanding(link, operation);
       const refusal =
         error instanceof KvdError ? error : new KvdError('KVD_INTERNAL', String(error), 'not-done');
       this.fail(operation, operation.finalError(refusal));
@@ -209,7 +209,7 @@ export class Sender<L extends SenderLink> {
   private release(operation: Operation): void {
     if (!this.admitted.delete(operation.requestId)) return;
     this.admittedBytes -= operation.bytes;
-    if (operation.outstanding > 0) for (const link of this.links) forget(link, operation);
+    if (operation.outstanding > 0) for (const link of this.links) removeOutstanding(link, operation);
   }
 
   // Responses
@@ -218,7 +218,7 @@ export class Sender<L extends SenderLink> {
     this.nowMs = nowMs;
     const operation = link.outstanding.get(requestId);
     if (operation === undefined) return;
-    forget(link, operation);
+    removeOutstanding(link, operation);
     const error = errorIn(response);
     if (error === null) {
       this.sessionOf(operation)?.recordUse(operation.startedMs);
@@ -230,7 +230,7 @@ export class Sender<L extends SenderLink> {
       if (response.type === 'result' && error.code === 'KVD_OVERLOADED') this.acknowledge(false);
       this.onRefusal(operation, link, new KvdError(error.code, error.message, error.outcome));
     }
-    if (this.backlog.length > 0) this.pump();
+    if (this.backlog.length > 0) this.drainBacklog();
   }
 
   /** Handles an error response: retries the operation, fails it, or asks the cluster for its outcome. */
@@ -306,7 +306,7 @@ export class Sender<L extends SenderLink> {
         continue;
       this.send(operation, link);
     }
-    this.pump();
+    this.drainBacklog();
   }
 
   /** Called when a link has broken and is no longer in use. Requests sent on it may have been applied. */
@@ -314,7 +314,7 @@ export class Sender<L extends SenderLink> {
     this.nowMs = nowMs;
     this.links.delete(link);
     for (const operation of link.outstanding.values()) {
-      forget(link, operation);
+      removeOutstanding(link, operation);
       operation.uncertain = true;
       if (!operation.settled && !operation.isResolvingOutcome && operation.outstanding === 0)
         this.send(operation);
@@ -332,7 +332,7 @@ export class Sender<L extends SenderLink> {
     if (session === null) return false;
     // Replace a session that has been idle so long that it may have expired, to avoid an error, but only while it has
     // no mutation in flight. Also replace one in which an unknown outcome "pins" too many results.
-    const isStale = session.isStale(nowMs) && !session.has('under-way');
+    const isStale = session.isStale(nowMs) && !session.hasMutationInState('under-way');
     const { retainedResults } = session;
     if (isStale || (retainedResults >= SEQUENCES_AFTER_UNKNOWN_MAX && session.isPinned)) this.session = null;
     return this.session !== null && retainedResults < SESSION_IN_FLIGHT_MAX;
@@ -398,7 +398,7 @@ export class Sender<L extends SenderLink> {
   closeSession(nowMs: number, timeoutMs: number, done: () => void): void {
     this.nowMs = nowMs;
     const { session } = this;
-    if (session === null || session.has('unknown') || this.host.current === null) done();
+    if (session === null || session.hasMutationInState('unknown') || this.host.current === null) done();
     else this.sendControl({ type: 'close-session', session: session.id }, timeoutMs, done);
   }
 
@@ -410,6 +410,6 @@ export class Sender<L extends SenderLink> {
 }
 
 /** Removes the operation from the requests outstanding on this link. */
-function forget(link: SenderLink, operation: Operation): void {
+function removeOutstanding(link: SenderLink, operation: Operation): void {
   if (link.outstanding.delete(operation.requestId)) operation.outstanding--;
 }

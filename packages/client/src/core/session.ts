@@ -78,7 +78,7 @@ export class Session {
     return nowMs - this.usedMs >= STALE_MS;
   }
 
-  has(state: SequenceNumber['state']): boolean {
+  hasMutationInState(state: SequenceNumber['state']): boolean {
     return [...this.issued].some((sequenceNumber) => sequenceNumber.state === state);
   }
 

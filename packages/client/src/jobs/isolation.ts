@@ -9,17 +9,17 @@ import { pause } from './retry.js';
 const WAIT_MS_MAX = 60_000;
 
 /** Resolves when all isolated jobs queued so far have ended. */
-let last: Promise<unknown> = Promise.resolve();
+let allQueuedDone: Promise<unknown> = Promise.resolve();
 
 /**
  * Runs `task` when the earlier isolated jobs have ended, or after WAIT_MS_MAX. It also runs `task` as soon as one of
  * the signals fires, so the task has to check the signals itself.
  */
 export function runIsolated<T>(task: () => Promise<T>, signals: AbortSignal[]): Promise<T> {
-  const before = last;
+  const before = allQueuedDone;
   const previousDone = new AbortController();
   void before.then(() => previousDone.abort());
   const result = pause(WAIT_MS_MAX, AbortSignal.any([previousDone.signal, ...signals])).then(task);
-  last = Promise.allSettled([before, result]).then(() => undefined);
+  allQueuedDone = Promise.allSettled([before, result]).then(() => undefined);
   return result;
 }

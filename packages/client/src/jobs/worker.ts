@@ -305,7 +305,7 @@ export class Worker<Data = unknown> {
       if (jobs.length > 0) await versionCache.refreshIfStale({ signal });
       // Here `next` is a status, not a cursor. Null means that the response lists all jobs that the worker still holds,
       // not only the new ones. The cluster sends that full list when the worker may have lost a job.
-      if (next === null) this.markOthersLost(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
+      if (next === null) this.markUnlistedJobsLost(new Set(jobs.map(({ id, claim }) => `${claim} ${id}`)));
       for (const job of jobs) if (job.claim > after) this.startTask(context, job);
       after = Math.max(after, revision);
     };
@@ -320,7 +320,7 @@ export class Worker<Data = unknown> {
   }
 
   /** Marks as lost the jobs that the cluster no longer lists for this worker. `held` has "CLAIM ID" for each job. */
-  private markOthersLost(held: ReadonlySet<string>): void {
+  private markUnlistedJobsLost(held: ReadonlySet<string>): void {
     for (const [job, claim] of this.jobs)
       if (!held.has(`${claim} ${job.id}`) && !job.isTransitioning && !job.isEnded) job.markLost();
   }

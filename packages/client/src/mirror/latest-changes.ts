@@ -18,12 +18,12 @@ export interface MirrorChange {
 
 export class LatestChanges {
   /** The unread changes by key. `existedBefore`: the key existed before the first of its unread changes. */
-  private readonly waiting = new Map<
+  private readonly unread = new Map<
     string,
     { readonly change: MirrorChange; readonly existedBefore: boolean }
   >();
   /** Resumes after the changes already taken. A new iterator would first have to skip all deleted map entries. */
-  private next = this.waiting.entries();
+  private cursor = this.unread.entries();
 
   /**
    * Records that a key changed from `before` to `entry`, at least one of which is defined. `keyString` is the key's
@@ -31,25 +31,25 @@ export class LatestChanges {
    */
   record(keyString: string, before: Entry | undefined, entry: Entry | undefined): void {
     const { key = '', keyBytes = new Uint8Array(0) } = entry ?? before ?? {};
-    const existedBefore = this.waiting.get(keyString)?.existedBefore ?? before !== undefined;
+    const existedBefore = this.unread.get(keyString)?.existedBefore ?? before !== undefined;
     // A changed key keeps its position in the order, so a key that changes constantly is still read.
     if (entry !== undefined || existedBefore)
-      this.waiting.set(keyString, { change: { key, keyBytes, entry }, existedBefore });
-    else this.waiting.delete(keyString);
+      this.unread.set(keyString, { change: { key, keyBytes, entry }, existedBefore });
+    else this.unread.delete(keyString);
   }
 
   /** Removes and returns the oldest unread change, if any. */
   take(): MirrorChange | undefined {
-    if (this.waiting.size === 0) return undefined;
-    let first = this.next.next();
+    if (this.unread.size === 0) return undefined;
+    let first = this.cursor.next();
     // A Map iterator that has reached the end never yields entries that are added later.
     if (first.done === true) {
-      this.next = this.waiting.entries();
-      first = this.next.next();
+      this.cursor = this.unread.entries();
+      first = this.cursor.next();
     }
     if (first.done === true) return undefined;
     const [keyString, { change }] = first.value;
-    this.waiting.delete(keyString);
+    this.unread.delete(keyString);
     return change;
   }
 }

@@ -75,7 +75,7 @@ export class Mirror {
   /** The events of a revision that has only partly arrived. */
   private partialRevision: readonly WatchEvent[] = [];
   /** Callbacks to run at the next update. */
-  private readonly waiting: (() => void)[] = [];
+  private readonly updateCallbacks: (() => void)[] = [];
   /** The error that reads throw once the mirror has ended. */
   private endError: KvdError | null = null;
 
@@ -225,7 +225,7 @@ export class Mirror {
   private nextUpdate(timeoutMs: number): Promise<void> {
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, timeoutMs);
-      this.waiting.push(() => {
+      this.updateCallbacks.push(() => {
         clearTimeout(timer);
         resolve();
       });
@@ -289,7 +289,7 @@ export class Mirror {
 
   private notifyUpdate(): void {
     for (const { reader } of this.readers) reader.deliver();
-    for (const callback of this.waiting.splice(0)) callback();
+    for (const callback of this.updateCallbacks.splice(0)) callback();
     this.callbacks.onUpdate?.();
   }
 

@@ -188,7 +188,7 @@ class Contender {
     const { prefix, description, semaphoreWaiters } = this.target;
     await this.enterQueue(value, options);
     for (;;) {
-      const { entries, revision } = await this.readQueue().catch(unlessCompacted);
+      const { entries, revision } = await this.readQueue().catch(ignoreCompactedError);
       // Revision 0 is NOTHING_READ: a compaction interrupted the read, so repeat it.
       if (revision === 0) continue;
       // A semaphore ignores keys that were restored without a lease, because nobody would ever release them.
@@ -245,7 +245,7 @@ class Contender {
       for await (const event of watch) if (event.type === 'delete') return;
     } catch (error) {
       // The events of the blocking key have been compacted: read the queue again.
-      unlessCompacted(error);
+      ignoreCompactedError(error);
     }
   }
 }
@@ -256,7 +256,7 @@ const NOTHING_READ: { readonly entries: Entry[]; readonly revision: number } = {
  * The error handler for a read that can be repeated if its revision was compacted in the meantime.
  * @throws unknown Any other error
  */
-function unlessCompacted(error: unknown): typeof NOTHING_READ {
+function ignoreCompactedError(error: unknown): typeof NOTHING_READ {
   if (error instanceof KvdError && error.code === 'KVD_COMPACTED') return NOTHING_READ;
   throw error;
 }

@@ -77,7 +77,9 @@ export class Election {
   /** Reads the current leader. Resolves with undefined if there is none. */
   async leader(options?: ReadOptions): Promise<Leader | undefined> {
     const { entries } = await this.candidates(options);
-    return toLeader(firstOf(new Map(entries.map((e) => [e.key, candidateOf(e.key, e)])), this.prefix));
+    return toLeader(
+      oldestCandidateOf(new Map(entries.map((e) => [e.key, candidateOf(e.key, e)])), this.prefix),
+    );
   }
 
   /**
@@ -119,7 +121,7 @@ export class Election {
       if (current === null) return;
       const { entries, revision } = current;
       const known = new Map(entries.map((entry) => [entry.key, candidateOf(entry.key, entry)]));
-      const first = firstOf(known, this.prefix);
+      const first = oldestCandidateOf(known, this.prefix);
       if (lastYielded === null || !isSame(lastYielded, first)) yield toLeader((lastYielded = first));
       if (this.isEnded(signal)) return;
       const watch = this.context.watch({ prefix: this.prefix, fromRevision: revision + 1, signal });
@@ -133,7 +135,7 @@ export class Election {
             // last revision continues in the next batch.
             const next = events[at + 1];
             if (next === undefined ? more : next.modRevision === event.modRevision) continue;
-            const leader = firstOf(known, this.prefix);
+            const leader = oldestCandidateOf(known, this.prefix);
             if (!isSame(lastYielded, leader)) yield toLeader((lastYielded = leader));
           }
         }
@@ -197,7 +199,10 @@ function candidateOf(
 }
 
 /** Returns the candidate with the oldest key, which is the leader. */
-function firstOf(candidates: ReadonlyMap<string, Candidate>, prefix: string): Candidate | undefined {
+function oldestCandidateOf(
+  candidates: ReadonlyMap<string, Candidate>,
+  prefix: string,
+): Candidate | undefined {
   return contenders([...candidates.values()], prefix)[0];
 }
 

@@ -97,7 +97,7 @@ export class ObjectKeys {
   }
 
   /** Returns a new id for a snapshot that includes the log up to index `through`. Ids sort by that index. */
-  newSnapshot(through: number): string {
+  newSnapshotId(through: number): string {
     return `${sortableDigits(through)}-${randomBytes(8).toString('hex')}`;
   }
 }

@@ -276,7 +276,7 @@ export class Replicated<State extends object, Command, Result> {
     const state = checkObject('initial()', this.options.initial());
     const machine = ObjectStateMachine.create(this.applyFunction, state, snapshotter.commonVersion);
     // The initial state is stored as a snapshot that includes no log entries.
-    const id = keys.newSnapshot(0);
+    const id = keys.newSnapshotId(0);
     const size = await writeSnapshot(context, keys, id, machine.toText(), limits);
     const head: SnapshotHead = { id, through: 0, ...size, hash: hashOf(machine.checkpoint) };
     const created = await context.writes.transact(
@@ -372,11 +372,11 @@ export class Replicated<State extends object, Command, Result> {
     } catch (error) {
       return this.fail(error as KvdError);
     }
-    snapshotter.count(entry.value.length);
+    snapshotter.countAppliedEntry(entry.value.length);
     if (logEntry.type === 'command') {
       const applyResult = machine.do(logEntry);
       this.pendingCalls.get(logEntry.call)?.resolve(applyResult);
-    } else if (logEntry.type === 'mark') snapshotter.mark(logIndex, logEntry.writer, machine);
+    } else if (logEntry.type === 'mark') snapshotter.onSnapshotMark(logIndex, logEntry.writer, machine);
     else if (logEntry.version > machine.checkpoint.version) {
       machine.setVersion(logEntry.version);
       this.checkVersion(machine);

@@ -80,7 +80,7 @@ export class ObjectSnapshotter {
   }
 
   /** True if this instance is the one that joined first. */
-  private get isFirst(): boolean {
+  private get isOldestCopy(): boolean {
     if (this.copies.signal.aborted) return false;
     const first = lowest(this.running.map(({ createRevision }) => createRevision));
     return this.copies.get(this.keys.copies + this.membership.id)?.createRevision === first;
@@ -102,7 +102,7 @@ export class ObjectSnapshotter {
 
   /** Activates a higher version if all instances support one. Never rejects. */
   async raiseVersion(currentVersion: number): Promise<void> {
-    if (this.isRaising || !this.isFirst) return;
+    if (this.isRaising || !this.isOldestCopy) return;
     const version = this.commonVersion;
     if (!(version > currentVersion) || !Number.isFinite(version)) return;
     this.isRaising = true;
@@ -112,7 +112,7 @@ export class ObjectSnapshotter {
   }
 
   /** Counts an applied entry. */
-  count(bytes: number): void {
+  countAppliedEntry(bytes: number): void {
     this.total = { entries: this.total.entries + 1, bytes: this.total.bytes + bytes };
   }
 
@@ -122,14 +122,14 @@ export class ObjectSnapshotter {
     const bytes = this.total.bytes - this.saved.bytes;
     if (this.isSaving) return;
     if (entries < SNAPSHOT_INTERVAL_ENTRIES && bytes < Math.max(BYTES_MIN, head.bytes)) return;
-    if (!this.isFirst) return;
+    if (!this.isOldestCopy) return;
     this.isSaving = true;
     const success = [this.keys.append({ type: 'mark', writer: this.membership.id })];
     if (!(await this.transact({ compares: [], success }))) this.isSaving = false;
   }
 
   /** Handles log entry `logIndex`, which is a snapshot marker. */
-  mark(logIndex: number, writer: string, machine: ObjectStateMachine): void {
+  onSnapshotMark(logIndex: number, writer: string, machine: ObjectStateMachine): void {
     const { checkpoint } = machine;
     this.marks.set(logIndex, { checkpoint, counted: this.total });
     const [oldest] = this.marks.keys();
@@ -157,7 +157,7 @@ export class ObjectSnapshotter {
 
   private async save(through: number, checkpoint: ObjectCheckpoint, text: string): Promise<void> {
     const { context, keys, log } = this;
-    const id = keys.newSnapshot(through);
+    const id = keys.newSnapshotId(through);
     try {
       const before = log.get(keys.head);
       // While this instance was partitioned, another instance may have taken a newer snapshot and trimmed the log up to

@@ -25,7 +25,7 @@ export interface WatchDelivery {
 
 export class WatchPosition {
   /** The revision of the last event delivered, or the one before the first requested revision. */
-  private last: Revision;
+  private lastDeliveredRevision: Revision;
   /**
    * The first revision that has not been delivered completely; 0 until the first subscription reports where it starts.
    */
@@ -49,12 +49,12 @@ export class WatchPosition {
     private readonly reportsProgress = false,
   ) {
     this.next = fromRevision;
-    this.last = Math.max(0, fromRevision - 1);
+    this.lastDeliveredRevision = Math.max(0, fromRevision - 1);
   }
 
   /** The revision after which the watch starts. Undefined until a replica has reported it. */
   get startRevision(): Revision | undefined {
-    return this.next === 0 ? undefined : this.last;
+    return this.next === 0 ? undefined : this.lastDeliveredRevision;
   }
 
   /** Starts a new subscription. Returns the revision to request. */
@@ -69,49 +69,54 @@ export class WatchPosition {
    * resubscribe.
    */
   accept(message: Exclude<WatchMessage, { type: 'ended' }>): WatchDelivery | null | 'broken' {
-    if (message.type === 'created') return this.created(message.revision);
+    if (message.type === 'created') return this.acceptCreated(message.revision);
     if (this.expectedPrevious === null) return 'broken';
-    if (message.type === 'events') return this.events(message);
+    if (message.type === 'events') return this.acceptEvents(message);
     // A progress notification: everything up to its revision has arrived. The position must advance even without
     // events, or compaction would overtake it.
     if (message.revision < this.next || this.deliveredOfNext > 0) return null;
     this.next = message.revision + 1;
     if (!this.reportsProgress) return null;
-    const delivery = { previousRevision: this.last, revision: message.revision, more: false, events: [] };
-    this.last = message.revision;
+    const delivery = {
+      previousRevision: this.lastDeliveredRevision,
+      revision: message.revision,
+      more: false,
+      events: [],
+    };
+    this.lastDeliveredRevision = message.revision;
     return delivery;
   }
 
   /** Handles a subscription's first message, which says that its events start after `revision`. */
-  private created(revision: Revision): null | 'broken' {
+  private acceptCreated(revision: Revision): null | 'broken' {
     if (this.expectedPrevious !== null) return 'broken';
     if (this.next === 0) {
       this.next = revision + 1;
-      this.last = revision;
+      this.lastDeliveredRevision = revision;
     }
     if (revision !== this.next - 1) return 'broken';
     this.expectedPrevious = revision;
     return null;
   }
 
-  private events(message: Extract<WatchMessage, { type: 'events' }>): WatchDelivery | null | 'broken' {
+  private acceptEvents(message: Extract<WatchMessage, { type: 'events' }>): WatchDelivery | null | 'broken' {
     const { events, previous, revision, more } = message;
     if (previous !== this.expectedPrevious || revision < this.next || !isOrdered(events, this.next, revision))
       return 'broken';
     let skipped = 0;
-    while (this.toSkip > 0 && skipped < events.length && isOf(events[skipped], this.next)) {
+    while (this.toSkip > 0 && skipped < events.length && isEventOfRevision(events[skipped], this.next)) {
       this.toSkip -= 1;
       skipped += 1;
     }
     // If revision `next` is over, all of its repeated events must have been skipped by now.
-    const isPast = revision > this.next || !more;
-    if (this.toSkip > 0 && isPast) return 'broken';
+    const isNextRevisionComplete = revision > this.next || !more;
+    if (this.toSkip > 0 && isNextRevisionComplete) return 'broken';
     this.expectedPrevious = revision;
     const fresh = skipped === 0 ? events : events.slice(skipped);
     this.advance(fresh, revision, more);
     if (fresh.length === 0) return null;
-    const delivery = { previousRevision: this.last, revision, more, events: fresh };
-    this.last = revision;
+    const delivery = { previousRevision: this.lastDeliveredRevision, revision, more, events: fresh };
+    this.lastDeliveredRevision = revision;
     return delivery;
   }
 
@@ -123,11 +128,11 @@ export class WatchPosition {
     }
     if (revision > this.next) this.deliveredOfNext = 0;
     this.next = revision;
-    for (const event of fresh) if (isOf(event, revision)) this.deliveredOfNext += 1;
+    for (const event of fresh) if (isEventOfRevision(event, revision)) this.deliveredOfNext += 1;
   }
 }
 
-function isOf(event: KvEvent | undefined, revision: Revision): boolean {
+function isEventOfRevision(event: KvEvent | undefined, revision: Revision): boolean {
   return event !== undefined && revisionOf(event) === revision;
 }
 

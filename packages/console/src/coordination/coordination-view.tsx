@@ -10,7 +10,7 @@ import { formatBytes, count, formatDuration, formatDateTime, plural } from '../u
 import { members, replicas } from '../state/cluster.js';
 import { describeRange } from '../state/key-range.js';
 import { route } from '../state/route.js';
-import { rangesIn } from '../state/session.js';
+import { decodeRanges } from '../state/session.js';
 import {
   type ContendedResource,
   type CoordinationState,
@@ -272,7 +272,7 @@ function describePermissions({ admin, grants, ranges }: TokenInfo): string {
       (grant) =>
         `${ACCESS_VERBS[grant.access]} ${escapeForDisplay(readBytesField(grant, 'prefix')) || 'all keys'}`,
     ),
-    ...rangesIn(ranges).map((range) => `${ACCESS_VERBS[range.access]} ${describeRange(range)}`),
+    ...decodeRanges(ranges).map((range) => `${ACCESS_VERBS[range.access]} ${describeRange(range)}`),
   ];
   return all.length === 0 ? 'no permissions' : all.join(', ');
 }

@@ -88,7 +88,7 @@ export function QueueView({
   const path = `/v1/queues/${percentEncode(name)}`;
   const limit = useSignal(JOBS_SHOWN);
   // Incremented after each button action, to make usePolling() read again at once.
-  const changes = useSignal(0);
+  const actionCount = useSignal(0);
   const actionError = useSignal('');
   const { result, problem } = usePolling(
     async (signal) => {
@@ -100,7 +100,7 @@ export function QueueView({
       ]);
       return { ...queue, jobs, schedules };
     },
-    [limit.value, changes.value],
+    [limit.value, actionCount.value],
   );
 
   /**
@@ -111,7 +111,7 @@ export function QueueView({
     const send = async (): Promise<void> => {
       if (method === 'DELETE' && !confirm(`${label}?`)) return;
       actionError.value = await call(url, { method }).then(() => '', errorMessageOf);
-      changes.value += 1;
+      actionCount.value += 1;
     };
     return (
       <button type="button" aria-label={label} onClick={() => void send()}>

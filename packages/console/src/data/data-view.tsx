@@ -23,7 +23,7 @@ import {
   mayReadKey,
   mayWriteIn,
   readablePrefixes,
-  readableIn,
+  readableSpansUnder,
   readableRanges,
 } from '../state/session.js';
 import { type FolderPanelProps, watchChanges, WATCHES_MAX, onChanges } from './watch-prefix.js';
@@ -154,11 +154,11 @@ function ReadableRoots({ prefixes, denied }: ReadableRootsProps) {
 /** The list of a folder's keys and subfolders, kept current by watches. */
 function Folder({ folder, revision, selectedKey }: Omit<FolderRowsProps, 'list' | 'filter'>) {
   // The key ranges within the folder that the token may read. Each needs its own watch.
-  const spans = useMemo(() => readableIn(folder), []);
+  const spans = useMemo(() => readableSpansUnder(folder), []);
   const filter = useSignal('');
   const prefix = folder + bytesOf(filter.value);
   const list = useMemo(
-    () => new FolderList(folder, prefix === folder ? spans : readableIn(prefix), revision),
+    () => new FolderList(folder, prefix === folder ? spans : readableSpansUnder(prefix), revision),
     [prefix],
   );
   const isWatched = revision === 0 && spans.length <= WATCHES_MAX;

@@ -86,9 +86,9 @@ export class FolderList {
   async #load(from: Bytes): Promise<boolean> {
     try {
       // The size of the first page. On a reload, it covers the rows that were already loaded.
-      const first = Math.min(Math.max(FIRST_PAGE_SIZE, this.rows.length), RELOADED_MAX);
+      const firstPageSize = Math.min(Math.max(FIRST_PAGE_SIZE, this.rows.length), RELOADED_MAX);
       if (from === '') this.#spanIndex = 0;
-      const lines = await this.#fetchPage(from, from === '' ? first : PAGE_SIZE);
+      const lines = await this.#fetchPage(from, from === '' ? firstPageSize : PAGE_SIZE);
       if (from === '') this.rows.length = 0;
       // A line with the field `more` ends an incomplete page. Its field `next` is the first key of the next page.
       const continuation = lines.find((line) => 'more' in line);

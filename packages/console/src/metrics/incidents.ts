@@ -76,9 +76,9 @@ function corroborate(
   contradicting: number,
 ): readonly ReportedIncident[] {
   const { what, replica, reporter } = incident;
-  const same = (each: ReportedIncident): boolean =>
+  const isSameIncident = (each: ReportedIncident): boolean =>
     each.what === what && each.replica === replica && overlap(each, incident);
-  const confirming = new Set(all.filter(same).map((each) => each.reporter)).size;
+  const confirming = new Set(all.filter(isSameIncident).map((each) => each.reporter)).size;
   if (what === 'no-leader') return confirming > contradicting ? [incident] : [];
   if (what !== 'silent') return [incident];
   const countUnreachableReports = (id: number): number =>

@@ -36,14 +36,14 @@ export function RequestTraceView({ ids, requestKey, onClose }: RequestTraceViewP
   useLayoutEffect(() => {
     const steps: Step[] = [];
     // From this time on, a request for any key matches.
-    const anyFromMs = performance.now() + (requestKey === '' ? 0 : KEY_MATCH_TIMEOUT_MS);
+    const matchAnyKeyFromMs = performance.now() + (requestKey === '' ? 0 : KEY_MATCH_TIMEOUT_MS);
     // The id of the request being followed. Empty until one matches.
     let request = '';
     const stop = onSteps((received) => {
       steps.push(...received);
       if (steps.length > STEPS_MAX) steps.splice(0, steps.length - STEPS_MAX);
       const isMatch = (step: Step): boolean =>
-        startsClientRequest(step) && (step.key === requestKey || performance.now() >= anyFromMs);
+        startsClientRequest(step) && (step.key === requestKey || performance.now() >= matchAnyKeyFromMs);
       if (request === '') request = received.find(isMatch)?.request ?? '';
       if (request === '') return;
       tracedSteps.value = traceRequest(steps, request, ids);

@@ -64,13 +64,13 @@ function selectVisibleSteps(all: readonly Step[]): Step[] {
     .filter(({ type, message = '' }) => type !== 'message' || VISIBLE_MESSAGES.test(message))
     .slice(-8 * SHOWN_MAX);
   const isLive = all.every(({ type }) => type !== 'message');
-  const sent = new Set<string>();
+  const lostMessages = new Set<string>();
   return [...steps, ...(isLive ? inferMessages(steps) : [])]
     .filter(({ type, message, from, to, slot, ballot, arrives }) => {
       if (type !== 'message') return type in NOTES;
       const name = [message, from, to, slot, ballot].join();
       // Keep every delivered message, but only the first lost copy of each. `add()` returns the set, which is truthy.
-      return arrives !== null || (!sent.has(name) && sent.add(name));
+      return arrives !== null || (!lostMessages.has(name) && lostMessages.add(name));
     })
     .sort((a, b) => a.at - b.at)
     .slice(-SHOWN_MAX);

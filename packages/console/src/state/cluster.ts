@@ -185,14 +185,14 @@ function onReplicaEvent(event: ReplicaEvent): void {
 /** Follows the cluster state until `signal` is aborted, failing over to whichever replica responds. */
 export async function followCluster(signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
-    const from = endpointUrl.peek();
+    const attemptedUrl = endpointUrl.peek();
     try {
       const status = await readStatus(true, signal);
       applyStatus(status);
       // If the token's permissions could not be read earlier, try again now that a replica responds.
       if (hasSessionError()) await startSession();
       if (status.local === true && isAdmin.value) void refreshLocalCluster();
-      if (isAdmin.value) await listen(signal);
+      if (isAdmin.value) await streamLiveEvents(signal);
       else await poll(signal);
       if (signal.aborted) return;
       // The replica closed the stream. A different cluster may respond at that address next, so `silent` blocks all
@@ -202,7 +202,7 @@ export async function followCluster(signal: AbortSignal): Promise<void> {
       if (signal.aborted) return;
       // Authentication has been enabled, or this token is no longer valid.
       if (isApiError(error, 401) || isApiError(error, 403)) await startSession();
-      else if (endpointUrl.peek() === from) {
+      else if (endpointUrl.peek() === attemptedUrl) {
         if (reachability.peek() === 'open') reachability.value = 'silent';
         if (!(await failOver())) connection.value = 'lost';
       }
@@ -239,7 +239,7 @@ function applyStatus(status: ReplicaStatus): void {
 }
 
 /** Reads the `/v1/live` stream until it ends. Throws if no event arrives for UNREACHABLE_AFTER_MS. */
-async function listen(signal: AbortSignal): Promise<void> {
+async function streamLiveEvents(signal: AbortSignal): Promise<void> {
   const silence = new AbortController();
   const startSilenceTimer = (): number => setTimeout(() => silence.abort(), UNREACHABLE_AFTER_MS);
   let timer = startSilenceTimer();
@@ -262,7 +262,7 @@ async function listen(signal: AbortSignal): Promise<void> {
 }
 
 /**
- * The substitute for listen() without an admin token. The state of every member is derived from the endpoint's status.
+ * The substitute for streamLiveEvents() without an admin token. The state of every member is derived from the endpoint's status.
  */
 async function poll(signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {

@@ -48,7 +48,7 @@ export const readablePrefixes = computed<readonly Bytes[]>(() => {
 });
 
 /** The token's permissions on ranges that are not prefixes. */
-const ranges = computed(() => rangesIn(permissions.value?.ranges));
+const ranges = computed(() => decodeRanges(permissions.value?.ranges));
 
 const writable = computed<readonly KeySpan[]>(() => [
   ...(permissions.value?.grants ?? [])
@@ -60,7 +60,7 @@ const writable = computed<readonly KeySpan[]>(() => [
 export const readableRanges = computed(() => ranges.value.filter(({ access }) => access !== 'write-only'));
 
 /** Decodes ranges from the JSON form in which the replica reports them. */
-export function rangesIn(fields: readonly RangeFields[] = []): readonly KeyRange[] {
+export function decodeRanges(fields: readonly RangeFields[] = []): readonly KeyRange[] {
   return fields.map((range) => ({
     access: range.access,
     from: readBytesField(range, 'from'),
@@ -69,24 +69,24 @@ export function rangesIn(fields: readonly RangeFields[] = []): readonly KeyRange
 }
 
 /** The ranges of keys with this prefix that the token may read. */
-export function readableIn(prefix: Bytes): readonly KeySpan[] {
+export function readableSpansUnder(prefix: Bytes): readonly KeySpan[] {
   return spansWithin(prefix, [...readablePrefixes.value.map(spanOf), ...readableRanges.value]);
 }
 
 /** True if the token may read all keys with this prefix. */
 export function mayRead(prefix: Bytes): boolean {
   // Adjacent spans are merged, so a fully readable prefix yields one span that covers it exactly.
-  const [first] = readableIn(prefix);
+  const [first] = readableSpansUnder(prefix);
   return first?.from === prefix && first.to === spanOf(prefix).to;
 }
 
 /** True if the token may read at least some keys with this prefix, so that the page can show the folder. */
 export function mayBrowse(prefix: Bytes): boolean {
-  return readableIn(prefix).length > 0;
+  return readableSpansUnder(prefix).length > 0;
 }
 
 export function mayReadKey(key: Bytes): boolean {
-  return readableIn(key).some((span) => isInSpan(key, span));
+  return readableSpansUnder(key).some((span) => isInSpan(key, span));
 }
 
 export function mayWrite(key: Bytes): boolean {
@@ -109,7 +109,7 @@ export function hasSessionError(): boolean {
  * first, which is served immediately even without a quorum.
  */
 export async function startSession(): Promise<void> {
-  if (session.peek().phase === 'asking') await findReplica();
+  if (session.peek().phase === 'asking') await failOverIfUnresponsive();
   try {
     // `false`: read the status without sending the token.
     const { needsToken = false, ready } = await readStatus(false);
@@ -134,7 +134,7 @@ export async function startSession(): Promise<void> {
  * When the page is reloaded, its replica may be unresponsive. The page then fails over to a replica from the saved
  * member list.
  */
-async function findReplica(): Promise<void> {
+async function failOverIfUnresponsive(): Promise<void> {
   const membership = savedMembership();
   if (membership === null) return;
   try {

@@ -76,7 +76,8 @@ function reportReading(path: string): void {
 async function verifyPart(part: StorePart): Promise<void> {
   const databasePath = join(directory, part);
   if (task === 'files' || task === 'tables') return checkFiles(part, task === 'tables' ? PAUSE_FACTOR : 0);
-  const isFullCheck = part === 'state' && (task === 'records' || mustCheckState(databasePath) || isSmall());
+  const isFullCheck =
+    part === 'state' && (task === 'records' || mustCheckState(databasePath) || isStateSmall());
   if (task === 'start') await checkFiles(part, 0);
   reportReading(databasePath);
   const store = await (part === 'state'
@@ -101,12 +102,12 @@ async function checkFiles(part: StorePart, pauseFactor: number): Promise<void> {
     reportReading(join(databasePath, 'CURRENT'));
     // At startup, the log's tables only have to be readable, and their checksums are skipped. A flipped bit there
     // matters only if it is in a log record, and those have checksums of their own, which are checked next.
-    const isLog = part === 'log' && task === 'start';
-    if (!isLog)
+    const isLogAtStartup = part === 'log' && task === 'start';
+    if (!isLogAtStartup)
       await checkTables(databasePath, pauseFactor, (table) => reportReading(join(databasePath, table)));
     // The WAL files of an open database may be created and deleted at any time.
     const files = task === 'tables' ? [] : liveLevelLogFiles(databasePath);
-    for (const file of [...(isLog ? liveTables(databasePath) : []), ...files]) {
+    for (const file of [...(isLogAtStartup ? liveTables(databasePath) : []), ...files]) {
       reportReading(join(databasePath, file));
       checkReadable(`${name}/${file}`, join(databasePath, file));
       // Yield, so that the heartbeat timer can fire.
@@ -131,7 +132,7 @@ function isDecodeError(error: unknown): boolean {
   return !(error instanceof StoreError) && error instanceof Error && !('errno' in error);
 }
 
-function isSmall(): boolean {
+function isStateSmall(): boolean {
   return sizeOf(join(directory, 'state')) + sizeOf(join(directory, 'values')) <= FULL_CHECK_BYTES_MAX;
 }
 

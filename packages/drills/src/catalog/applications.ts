@@ -171,7 +171,7 @@ class LockHolderProcess {
 }
 
 /**
- * Checks in the history that only the holder of a lock wrote under it. `queue` is the prefix of the contenders' keys.
+ * Checks in the history that only the holder of a lock wrote under it. `contenderPrefix` is the prefix of the contenders' keys.
  * The contender with the oldest key holds the lock, and the revision that created that key is its fencing token. `key`
  * is the key that holders write; its values begin with the writer's token.
  *
@@ -180,7 +180,7 @@ class LockHolderProcess {
  */
 export async function checkFencedWrites(
   history: AsyncIterable<HistoryRevision>,
-  queue: string,
+  contenderPrefix: string,
   key: string,
 ): Promise<{ readonly writes: number; readonly tokens: number; readonly wrong: string | null }> {
   // Maps the key of each contender to its fencing token.
@@ -191,7 +191,7 @@ export async function checkFencedWrites(
     const holder = Math.min(...contenders.values());
     for (const event of events) {
       const name = event.keyText();
-      if (name.startsWith(queue)) {
+      if (name.startsWith(contenderPrefix)) {
         if (event.type === 'put') contenders.set(name, event.createRevision);
         else contenders.delete(name);
       } else if (name === key) {

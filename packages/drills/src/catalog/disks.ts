@@ -24,7 +24,7 @@ import { SHARED_PREFIX } from '../load/workload.js';
 import type { DrillContext } from '../drill-context.js';
 import { changeMembers, CHANGE_TIMEOUT_MS, membersCondition } from './members.js';
 
-const FLIPS = 3;
+const FLIPPED_BITS = 3;
 /** Bits are flipped only in a file of at least this size. */
 const FILE_BYTES_MIN = 1_024;
 const SMALL_DISK_MB = 64;
@@ -105,7 +105,7 @@ export const DISK_DRILLS: readonly DrillDefinition[] = [
     },
     prepare(context) {
       const victim = context.pickOne();
-      const disk = diskOf(context);
+      const disk = smallDiskPath(context);
       mkdirSync(disk);
       if (spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${SMALL_DISK_MB}m`, 'tmpfs', disk]).status !== 0)
         throw new DrillUnsupportedError('cannot mount a small tmpfs on this machine');
@@ -115,7 +115,7 @@ export const DISK_DRILLS: readonly DrillDefinition[] = [
     injectFaults: repeatedly(async (context) => {
       // prepare() moved exactly one replica to the small disk.
       const [victim = 1] = context.cluster.dataDirOverrides.keys();
-      const filler = path.join(diskOf(context), 'filler');
+      const filler = path.join(smallDiskPath(context), 'filler');
       context.recordInjection(`the disk of replica ${victim} fills up`);
       // Fill repeatedly: the replica first deletes its reserve (a ballast file), and may free more space. A replica
       // with a full disk reports the role `stopped`.
@@ -254,10 +254,10 @@ async function flipBits(context: DrillContext, id: number, part: 'state' | 'log'
   const acknowledged = (): string => readFileSync(path.join(dataDir, 'acknowledged'), 'latin1');
   const before = acknowledged();
   await context.until(`replica ${id} has acknowledged it`, () => acknowledged() !== before);
-  context.recordInjection(`kill -9 of replica ${id}, ${FLIPS} bits flipped in its ${part}`);
+  context.recordInjection(`kill -9 of replica ${id}, ${FLIPPED_BITS} bits flipped in its ${part}`);
   await context.cluster.kill(id);
   const content = readFileSync(file);
-  for (let flipped = 0; flipped < FLIPS; flipped++) {
+  for (let flipped = 0; flipped < FLIPPED_BITS; flipped++) {
     const at = Math.floor(bytes * (0.25 + context.random() / 2));
     content[at] = content.readUInt8(at) ^ (1 << Math.floor(context.random() * 8));
   }
@@ -280,7 +280,7 @@ function sizeOf(file: string): number {
   return statSync(file, { throwIfNoEntry: false })?.size ?? 0;
 }
 
-function diskOf({ cluster }: DrillContext): string {
+function smallDiskPath({ cluster }: DrillContext): string {
   return path.join(cluster.dir, 'small-disk');
 }
 
@@ -295,5 +295,5 @@ function fill(file: string): void {
 
 /** Does nothing when the disk is not mounted. */
 function unmount(context: DrillContext): void {
-  spawnSync('umount', ['-l', diskOf(context)]);
+  spawnSync('umount', ['-l', smallDiskPath(context)]);
 }

@@ -19,7 +19,7 @@ const THROTTLED_BYTES_PER_S = 2_000_000;
 const LARGE_BYTES = 500_000;
 const LARGE_COUNT = 8;
 /** Timeout of a large put: several times as long as the transfer needs on the bandwidth-limited links. */
-const LARGE_MS = 20_000;
+const LARGE_PUT_TIMEOUT_MS = 20_000;
 
 export const NETWORK_DRILLS: readonly DrillDefinition[] = [
   {
@@ -136,7 +136,7 @@ export const NETWORK_DRILLS: readonly DrillDefinition[] = [
     mayStall: true,
     expectedLinkEffects: ['late'],
     injectFaults: (context) =>
-      context.repeatWithClient('large', LARGE_MS, async (kv) => {
+      context.repeatWithClient('large', LARGE_PUT_TIMEOUT_MS, async (kv) => {
         context.recordInjection('all links are limited to 2 MB/s; 4 MB are written at once');
         context.network.set(context.ids, context.ids, { type: 'narrow', bytesPerS: THROTTLED_BYTES_PER_S });
         const fromMs = context.now;

@@ -10,9 +10,9 @@ import type { DrillContext } from '../drill-context.js';
 /** The exit status of a removed kvd. */
 const REMOVED_EXIT_STATUS = 'exit 6';
 /** Timeout of a change request. Long enough for a leader election to happen during the request. */
-const REQUEST_MS = 10_000;
+const CHANGE_REQUEST_TIMEOUT_MS = 10_000;
 /** Timeout of one request for the member list. */
-const POLL_MS = 1_000;
+const LIST_TIMEOUT_MS = 1_000;
 /** Time for a change to complete, and for a removed replica to exit. */
 export const CHANGE_TIMEOUT_MS = 30_000;
 
@@ -98,7 +98,7 @@ export async function changeMembers(context: DrillContext, change: MemberChange)
     cluster,
     options: { members },
   } = context;
-  const client = new members.MembersClient(cluster.endpoints, REQUEST_MS);
+  const client = new members.MembersClient(cluster.endpoints, CHANGE_REQUEST_TIMEOUT_MS);
   let lastStatus = '';
   // On a busy machine, the first connection of a new replica may break. The leader then reports that, and the request
   // must be retried.
@@ -135,5 +135,5 @@ export function membersCondition(
   predicate: (report: MembersReport) => boolean,
 ): () => Promise<boolean> {
   return () =>
-    new options.members.MembersClient(cluster.endpoints, POLL_MS).list().then(predicate, () => false);
+    new options.members.MembersClient(cluster.endpoints, LIST_TIMEOUT_MS).list().then(predicate, () => false);
 }

@@ -96,9 +96,9 @@ export class DataInvariantChecker {
   /**
    * For each revision, its plain puts and deletes as text, such as `put drill/3 c1.7`. Bank and counter are left out.
    */
-  private readonly keyRevisions = new Map<number, string>();
-  /** For each combination of balances, as formatted by `textOf`, the last revision at which the accounts had it. */
-  private readonly balancesUntil = new Map<string, number>();
+  private readonly keyChangesByRevision = new Map<number, string>();
+  /** For each combination of balances, as formatted by `balancesText`, the last revision at which the accounts had it. */
+  private readonly lastRevisionOfBalances = new Map<string, number>();
 
   constructor(
     private readonly ledger: Ledger,
@@ -144,8 +144,8 @@ export class DataInvariantChecker {
     const keyChanges = eventsUnder(SHARED_PREFIX, WRITE_ONCE_PREFIX).map(({ type, key, value }) =>
       changeText(type, key, value),
     );
-    if (keyChanges.length > 0) this.keyRevisions.set(revision, keyChanges.join(', '));
-    if (this.balances.size > 0) this.balancesUntil.set(textOf(this.balances), revision);
+    if (keyChanges.length > 0) this.keyChangesByRevision.set(revision, keyChanges.join(', '));
+    if (this.balances.size > 0) this.lastRevisionOfBalances.set(balancesText(this.balances), revision);
   }
 
   /** True while a watcher may still receive more of the replayed revisions. */
@@ -180,7 +180,7 @@ export class DataInvariantChecker {
     // A scan of the current state must see everything that was acknowledged before it began, that is, up to revision
     // `floor`. Scans at a past revision were checked in replay().
     for (const { revision, balances, floor } of audits) {
-      const until = this.balancesUntil.get(textOf(balances));
+      const until = this.lastRevisionOfBalances.get(balancesText(balances));
       if (revision > 0 || (until !== undefined && until >= floor)) continue;
       const when =
         until === undefined
@@ -309,7 +309,7 @@ export class DataInvariantChecker {
     const changes = operations
       .filter((each) => each.op === 'put' || each.op === 'delete')
       .filter((each) => each.outcome !== 'fail' && (each.op === 'put' || each.deleted !== 0));
-    const revisionCount = this.keyRevisions.size;
+    const revisionCount = this.keyChangesByRevision.size;
     this.reportSurplus(
       revisionCount - changes.length,
       'history',
@@ -319,7 +319,7 @@ export class DataInvariantChecker {
       const { op, key, revision } = change;
       if (revision === undefined) continue;
       const requested = changeText(op, key, op === 'put' ? change.value : '');
-      const found = this.keyRevisions.get(revision) ?? 'nothing';
+      const found = this.keyChangesByRevision.get(revision) ?? 'nothing';
       if (found !== requested)
         this.addFinding(
           'history',
@@ -337,6 +337,6 @@ function totalOf(balances: ReadonlyMap<string, unknown>): number {
   return [...balances.values()].reduce((sum: number, balance) => sum + Number(balance), 0);
 }
 
-function textOf(balances: ReadonlyMap<string, unknown>): string {
+function balancesText(balances: ReadonlyMap<string, unknown>): string {
   return ACCOUNT_KEYS.map((key) => balances.get(key)).join(' ');
 }

@@ -44,10 +44,10 @@ export class FailoverClient implements DrillClient {
       if (call.op === 'get') {
         const entry = await kv.get(call.key);
         // `value` stays null if the key does not exist.
-        return { outcome: 'ok', value: null, ...(entry && readOf(entry)) };
+        return { outcome: 'ok', value: null, ...(entry && toEntryRead(entry)) };
       }
       const entries = [];
-      for await (const entry of kv.scan({ prefix: call.prefix, revision })) entries.push(readOf(entry));
+      for await (const entry of kv.scan({ prefix: call.prefix, revision })) entries.push(toEntryRead(entry));
       return { outcome: 'ok', entries };
     } catch (error) {
       return failureOf(error);
@@ -68,7 +68,7 @@ export class FailoverClient implements DrillClient {
   }
 }
 
-function readOf(entry: Entry): EntryRead {
+function toEntryRead(entry: Entry): EntryRead {
   const { key, modRevision, version } = entry;
   return { key, value: entry.text(), modRevision, version };
 }

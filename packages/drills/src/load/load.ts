@@ -200,7 +200,7 @@ export class LoadGenerator {
       // Only plain operations have a `key` or a `prefix`.
       const completion = await ('key' in call || 'prefix' in call
         ? operate(call)
-        : this.performData(client, call));
+        : this.performBankOrCounterCall(client, call));
       this.counts[completion.outcome] += 1;
       if (completion.outcome === 'ok') {
         this.successes.push(this.now());
@@ -215,7 +215,7 @@ export class LoadGenerator {
   }
 
   /** Runs an operation on the bank or the counter, and records the result in the ledger. */
-  private async performData(client: DrillClient, call: DataCall): Promise<Completion> {
+  private async performBankOrCounterCall(client: DrillClient, call: DataCall): Promise<Completion> {
     const { ledger } = this;
     // This operation must not see or take an older revision than one that is already acknowledged.
     const floor = ledger.highestRevision;

@@ -105,18 +105,21 @@ const HALF = 0.5;
  */
 export function nextDataCall(random: () => number, revisions: readonly number[]): DataCall | null {
   if (random() >= DATA_SHARE) return null;
-  const below = (count: number): number => Math.floor(random() * count);
+  const randomIntBelow = (count: number): number => Math.floor(random() * count);
   const roll = random();
   if (roll < AUDITS)
-    return { op: 'audit', revision: random() < HALF ? 0 : (revisions[below(revisions.length)] ?? 0) };
+    return {
+      op: 'audit',
+      revision: random() < HALF ? 0 : (revisions[randomIntBelow(revisions.length)] ?? 0),
+    };
   if (roll < AUDITS + INCREMENTS) return { op: 'add' };
-  const from = below(ACCOUNTS);
+  const from = randomIntBelow(ACCOUNTS);
   return {
     op: 'transfer',
     from: account(from),
     // Any account other than `from`.
-    to: account((from + 1 + below(ACCOUNTS - 1)) % ACCOUNTS),
-    amount: 1 + below(AMOUNT_MAX),
+    to: account((from + 1 + randomIntBelow(ACCOUNTS - 1)) % ACCOUNTS),
+    amount: 1 + randomIntBelow(AMOUNT_MAX),
     how: random() < HALF ? 'add' : 'compare',
   };
 }

@@ -52,10 +52,10 @@ function summaryTable(results: readonly DrillResult[]): string {
             `${Math.round(result.longestGap.ms)} ms`,
           ];
     const name = `<a href="#${escapeHtml(result.name)}">${escapeHtml(result.name)}</a>`;
-    return `<tr><td>${name}</td><td>${verdictOf(result)}</td>${each('td', cells)}</tr>`;
+    return `<tr><td>${name}</td><td>${verdictOf(result)}</td>${wrapEach('td', cells)}</tr>`;
   });
   const headers = ['drill', 'verdict', 'operations', 'acknowledged', 'unknown', 'longest gap'];
-  return `<table><tr>${each('th', headers)}</tr>${rows.join('')}</table>`;
+  return `<table><tr>${wrapEach('th', headers)}</tr>${rows.join('')}</table>`;
 }
 
 function verdictOf({ verdict }: DrillResult): string {
@@ -71,7 +71,7 @@ function section(result: DrillResult): string {
   return [
     head,
     chart(result),
-    `<ol>${each(
+    `<ol>${wrapEach(
       'li',
       result.injections.map(({ atMs, what }) => `+${formatSeconds(atMs)} ${what}`),
     )}</ol>`,
@@ -137,16 +137,16 @@ function verdictTable(result: FinishedDrill): string {
     ['state hash of all replicas', stateHash ?? 'the hashes differ, or a replica did not respond'],
     ...checks.map(({ name, ok, detail }): ReportLine => [name, `${ok ? 'yes' : 'NO'}: ${detail}`]),
   ];
-  return `<table>${rows.map((row) => `<tr>${each('td', row)}</tr>`).join('')}</table>`;
+  return `<table>${rows.map((row) => `<tr>${wrapEach('td', row)}</tr>`).join('')}</table>`;
 }
 
 function findingList(result: FinishedDrill): string {
   const findings = findingsOf(result).slice(0, FINDINGS_SHOWN);
-  return findings.length === 0 ? '' : `<h3>Other violations</h3><ul>${each('li', findings)}</ul>`;
+  return findings.length === 0 ? '' : `<h3>Other violations</h3><ul>${wrapEach('li', findings)}</ul>`;
 }
 
 /** Escapes each text and wraps it in a `tag` element: `<td>a</td><td>b</td>`. */
-function each(tag: string, texts: readonly (string | number)[]): string {
+function wrapEach(tag: string, texts: readonly (string | number)[]): string {
   return texts.map((text) => `<${tag}>${escapeHtml(String(text))}</${tag}>`).join('');
 }
 

@@ -79,7 +79,7 @@ export function dataLines({ data }: FinishedDrill): ReportLine[] {
   // nothing could be read.
   if (revision === 0 || !data.isChecked) return [['transactions', 'NOT CHECKED: the history cannot be read']];
   // A watcher's `moves` counts how often it opened a new watch stream. It is null if its client does not report that.
-  const moves = watchers.reduce((sum, watcher) => sum + (watcher.moves ?? 0), 0);
+  const reconnects = watchers.reduce((sum, watcher) => sum + (watcher.moves ?? 0), 0);
   const unknownText = ({ unknown, unknownDone }: typeof bank | typeof counter): string =>
     unknown === 0 ? '' : `, ${unknown} unknown of which ${unknownDone} were applied`;
   return [
@@ -99,7 +99,7 @@ export function dataLines({ data }: FinishedDrill): ReportLine[] {
       'watchers',
       hasNoFindings(data, 'watchers')
         ? `all ${watchers.length} saw the ${formatNumber(revision)} revisions of the history, in order, once; ` +
-          `resumed ${moves} times after a disconnect`
+          `resumed ${reconnects} times after a disconnect`
         : 'WRONG: not all watchers saw the events of the history',
     ],
   ];

@@ -146,12 +146,16 @@ export class Http2Connection implements StreamTransport {
    */
   closeIfStalled(): void {
     const { openHeaders } = this.#frames;
-    const isSlow = openHeaders !== null && openHeaders === this.#slowHeaders;
+    const areHeadersStalled = openHeaders !== null && openHeaders === this.#slowHeaders;
     this.#slowHeaders = openHeaders;
     const { writableLength } = this.#socket;
     const [streamsDetector, socketDetector] = this.#slowReaderDetectors;
-    const isStuck = streamsDetector.isTooSlow(this.#waitingBytes, this.#dataBytes);
-    if (socketDetector.isTooSlow(writableLength, this.#sentBytes - writableLength) || isStuck || isSlow)
+    const isWindowStalled = streamsDetector.isTooSlow(this.#waitingBytes, this.#dataBytes);
+    if (
+      socketDetector.isTooSlow(writableLength, this.#sentBytes - writableLength) ||
+      isWindowStalled ||
+      areHeadersStalled
+    )
       this.#socket.destroy();
   }
 

@@ -14,7 +14,7 @@ const ENTRY_BYTES = 32;
 const CACHED_BLOCKS_MAX = 16;
 const CACHED_BLOCK_BYTES_MAX = 512;
 /** The shortest and the longest Huffman code, in bits. */
-const FIRST_LENGTH = 5;
+const SHORTEST_CODE = 5;
 const LONGEST_CODE = 30;
 
 export type HeaderMap = ReadonlyMap<string, string>;
@@ -156,7 +156,7 @@ for (let length = 1, code = 0; length <= LONGEST_CODE; length += 1, code *= 2) {
   FIRST_CODES[length] = code;
   OFFSETS[length] = SYMBOLS.length;
   // CODE_LENGTHS gives the code length of each byte as a letter: A (character 65) is 5 bits, B is 6, and so on.
-  const letter = String.fromCharCode(65 + length - FIRST_LENGTH);
+  const letter = String.fromCharCode(65 + length - SHORTEST_CODE);
   for (let byte = 0; byte < CODE_LENGTHS.length; byte += 1)
     if (CODE_LENGTHS[byte] === letter) SYMBOLS.push(byte);
   code += SYMBOLS.length - (OFFSETS[length] ?? 0);

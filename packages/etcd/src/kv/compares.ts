@@ -13,7 +13,7 @@ import { etcdRevision, leaseIdOf, leaseNumberOf } from '../services/id-mapping.j
 import { isSingleKey, rangeOf } from './ranges.js';
 
 /** The operator for each value of etcd's enum `Compare.result`. */
-const RESULT = ['=', '>', '<', '!='] as const satisfies readonly Comparison[];
+const OPERATORS = ['=', '>', '<', '!='] as const satisfies readonly Comparison[];
 const TARGET = { version: 0, create: 1, mod: 2, value: 3, lease: 4 } as const;
 /** kvd's target for each number in TARGET. Index 3 is only a filler: comparisons of values are handled separately. */
 const KVD_TARGETS = ['version', 'create-revision', 'mod-revision', 'version', 'lease'] as const;
@@ -61,7 +61,7 @@ function holdsForNumber(compare: Compare, number: Int64): boolean {
 
 /** Applies the condition's operator. `order` is the sign of the key's actual value minus the operand. */
 function compares(order: number, { result }: Compare): boolean {
-  switch (RESULT[result]) {
+  switch (OPERATORS[result]) {
     case '>':
       return order > 0;
     case '<':
@@ -88,7 +88,7 @@ function operandOf(compare: Compare): Int64 {
 
 function keyConditions(compare: Compare): KvdCompare[] {
   const { key, value } = compare;
-  const comparison = RESULT[compare.result] ?? '=';
+  const comparison = OPERATORS[compare.result] ?? '=';
   if (compare.target === TARGET.value)
     return [
       { key, target: 'exists', exists: true },
@@ -107,7 +107,7 @@ function keyConditions(compare: Compare): KvdCompare[] {
  */
 function rangeConditions(compare: Compare): RangeCompare[] {
   const range = rangeOf(compare);
-  const comparison = RESULT[compare.result] ?? '=';
+  const comparison = OPERATORS[compare.result] ?? '=';
   const nonEmptyCondition: RangeCompare[] = evaluateCompare(compare, [])
     ? []
     : [{ ...range, target: 'count', comparison: '>', number: 0 }];

@@ -180,8 +180,8 @@ async function readRest(
   const entries: Entry[] = [...first.entries];
   // True if the client is paginating. etcd reports the count of the whole range with every page. To avoid counting
   // again each time, the number of remaining keys is cached for the client's next request.
-  const isPage = query.limit > 0 && !countOnly && !reverse;
-  const cachedTotal = isPage ? cachedCount(replicaClient, revision, query) : undefined;
+  const isPaginating = query.limit > 0 && !countOnly && !reverse;
+  const cachedTotal = isPaginating ? cachedCount(replicaClient, revision, query) : undefined;
   let { count } = first;
   let page = first;
   while (page.next !== null) {
@@ -192,15 +192,15 @@ async function readRest(
     const rest = reverse ? { from, to: page.next } : { from: page.next, to };
     const remaining = query.limit === 0 ? 0 : query.limit - count;
     // Once there are enough entries, the others are only counted.
-    const isCounted = countOnly || (query.limit > 0 && remaining <= 0);
-    const next = { ...query, ...rest, countOnly: isCounted, limit: isCounted ? 0 : remaining };
+    const onlyCounts = countOnly || (query.limit > 0 && remaining <= 0);
+    const next = { ...query, ...rest, countOnly: onlyCounts, limit: onlyCounts ? 0 : remaining };
     page = await readPage(caller, next, revision);
     for (const entry of page.entries) entries.push(entry);
     count += page.count;
   }
   const lastKey = entries.at(-1)?.key;
   // The next page begins with the first key that may come after this one.
-  if (isPage && lastKey !== undefined && count > entries.length)
+  if (isPaginating && lastKey !== undefined && count > entries.length)
     cacheCount(replicaClient, revision, { from: rangeOfKey(lastKey).to, to }, count - entries.length);
   return { entries, count, revision };
 }

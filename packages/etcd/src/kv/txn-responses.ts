@@ -141,11 +141,14 @@ export class TxnResponseBuilder {
     const past = this.#outcome.pastReads.get(request);
     if (past !== undefined) return past;
     const range = rangeOf(request);
-    const earlier = this.#earlierChanges.some((each) => rangesOverlap(each, range));
-    const later = this.#changes.slice(this.#earlierChanges.length).some((each) => rangesOverlap(each, range));
+    const isWrittenEarlier = this.#earlierChanges.some((each) => rangesOverlap(each, range));
+    const isWrittenLater = this.#changes
+      .slice(this.#earlierChanges.length)
+      .some((each) => rangesOverlap(each, range));
     // If no earlier operation wrote to the range, read it before the transaction. If only earlier ones did, read it
     // after. Otherwise merge the two states, key by key.
-    if (!earlier || !later) return findRange(this.#caller, request, this.#revisionAt(!earlier));
+    if (!isWrittenEarlier || !isWrittenLater)
+      return findRange(this.#caller, request, this.#revisionAt(!isWrittenEarlier));
     const before = await readRange(this.#caller, range, this.#revisionAt(true));
     const after = await readRange(this.#caller, range, this.#revisionAt(false));
     const entries = [

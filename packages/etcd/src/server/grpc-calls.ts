@@ -22,7 +22,12 @@ import type {
 } from '../services/method.js';
 import { asStatus, CODE, StatusError } from '../services/status.js';
 import { logRefusal } from './call-authenticator.js';
-import { encodeMessage, FRAME_HEADER_BYTES, GrpcFrameReader, writeFrameHeader } from './grpc-frames.js';
+import {
+  percentEncodeStatusMessage,
+  FRAME_HEADER_BYTES,
+  GrpcFrameReader,
+  writeFrameHeader,
+} from './grpc-frames.js';
 import { GrowableBuffer } from './growable-buffer.js';
 import type { HealthEndpointResponse } from './health-endpoints.js';
 import type { UploadBudget, Upload } from './upload-limiter.js';
@@ -258,10 +263,10 @@ export class BidiStreamCall implements StreamHandler {
     if (this.#isFinished) return 0;
     // True if no earlier input is deferred. New bytes must not overtake deferred ones, and `#resume()` is scheduled
     // only once. `isDrained` means that the client has read most of its responses.
-    const isFirst = this.#deferredInput.length === 0;
-    if (isFirst && this.#stream.isDrained) this.#read(bytes);
+    const hadNoDeferredInput = this.#deferredInput.length === 0;
+    if (hadNoDeferredInput && this.#stream.isDrained) this.#read(bytes);
     else this.#deferredInput.push(bytes);
-    if (isFirst && this.#deferredInput.length > 0) this.#stream.whenDrained(() => this.#resume());
+    if (hadNoDeferredInput && this.#deferredInput.length > 0) this.#stream.whenDrained(() => this.#resume());
     return this.#updateBuffered();
   }
 
@@ -354,6 +359,6 @@ export function sendErrorStatus(stream: Stream, error: StatusError): void {
 function trailersOf({ code, message }: StatusError): Buffer {
   return encodeHeaders([
     ['grpc-status', String(code)],
-    ['grpc-message', encodeMessage(message)],
+    ['grpc-message', percentEncodeStatusMessage(message)],
   ]);
 }

@@ -80,7 +80,7 @@ export function readTimeout(header: string | undefined): number | undefined {
 }
 
 /** Percent-encodes an error text for the header `grpc-message`: `%` and everything that is not printable ASCII. */
-export function encodeMessage(message: string): string {
+export function percentEncodeStatusMessage(message: string): string {
   return message.replace(/[^ -$&-~]/gu, (character) =>
     encodeURIComponent(character.isWellFormed() ? character : '?'),
   );

@@ -46,7 +46,7 @@ import { allowUnauthenticated, unary } from './method.js';
 import { CODE, isStatus, status, StatusError, type StatusName } from './status.js';
 
 const ROOT_USER = 'root';
-const NO_PASSWORD = `the user ${ROOT_USER} has no password, and client certificates are unavailable without TLS`;
+const ROOT_CANNOT_LOG_IN_MESSAGE = `the user ${ROOT_USER} has no password, and client certificates are unavailable without TLS`;
 /** The `rights` of a new user. 0 means no expiry (`endsMs`) and no rate limit (`rate`). */
 const NO_PERMISSIONS = { admin: false, grants: [], endsMs: 0, rate: 0 };
 /** kvd's names for etcd's READ, WRITE and READWRITE, indexed by their number. kvd's `write` includes reading. */
@@ -74,7 +74,7 @@ export const AUTH = [
       if (root === undefined) return 'rootUserNotFound';
       if (!root.rights.admin && !hasRole(root, ROOT_ROLE)) return 'rootRoleNotFound';
       if (ports.hasTls || root.hasPassword || hasSecret(root)) return null;
-      throw new StatusError(CODE.failedPrecondition, NO_PASSWORD);
+      throw new StatusError(CODE.failedPrecondition, ROOT_CANNOT_LOG_IN_MESSAGE);
     });
   }),
   unary('etcdserverpb.Auth/AuthDisable', '/v3/auth/disable', Empty, HeaderOnlyResponse, (caller) =>

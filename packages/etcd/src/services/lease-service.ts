@@ -87,7 +87,7 @@ export const LEASES = [
     response({ ...LEASE, grantedTTL: safeInteger(4), keys: repeatedBytes(5) }),
     async (caller, { ID, keys: wantsKeys }) => {
       // For id 0, kvd would return all leases.
-      const [lease] = ID > 0 ? await leasesFrom(caller, leaseNumberOf(ID), 0) : [];
+      const [lease] = ID > 0 ? await readLeases(caller, leaseNumberOf(ID), 0) : [];
       // TTL -1 is etcd's "no such lease". The full id is compared because two long ids can share one kvd number.
       if (lease === undefined || leaseIdOf(lease) !== ID) return { ID, TTL: -1 };
       const keys = wantsKeys ? lease.keys : [];
@@ -108,7 +108,7 @@ export const LEASES = [
     async (caller) => {
       const all: Lease[] = [];
       for (;;) {
-        const page = await leasesFrom(caller, 0, all.at(-1)?.lease ?? 0);
+        const page = await readLeases(caller, 0, all.at(-1)?.lease ?? 0);
         if (page.length === 0) return { leases: all.map((lease) => ({ ID: leaseIdOf(lease) })) };
         all.push(...page);
       }
@@ -134,6 +134,6 @@ async function renew(caller: Caller, id: Int64): Promise<number | StatusError> {
 }
 
 /** Reads the one lease `lease`. If `lease` is 0, reads a page of all leases, starting after the lease `after`. */
-async function leasesFrom(caller: Caller, lease: LeaseId, after: LeaseId): Promise<readonly Lease[]> {
+async function readLeases(caller: Caller, lease: LeaseId, after: LeaseId): Promise<readonly Lease[]> {
   return (await read(caller, { type: 'leases', consistency: 'linearizable', lease, after }, 'leases')).leases;
 }

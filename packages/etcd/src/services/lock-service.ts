@@ -105,7 +105,7 @@ export const LOCKS = [
     LeaderRequest,
     LeaderResponse,
     async (caller, { name }) => {
-      const [[first], revision] = await contenders(caller, name);
+      const [[first], revision] = await readContenders(caller, name);
       if (first === undefined) throw new StatusError(CODE.unknown, 'election: no leader');
       return { header: caller.headers.at(revision), kv: keyValue(first) };
     },
@@ -222,7 +222,7 @@ async function leaveQueue(caller: Caller, contender: Contender): Promise<Revisio
  */
 async function waitUntilHolder(caller: Caller, name: Uint8Array, contender: Contender): Promise<Revision> {
   for (;;) {
-    const [entries, revision] = await contenders(caller, name);
+    const [entries, revision] = await readContenders(caller, name);
     const ownEntry = entries.find(({ key }) => contender.key.equals(key));
     // The key is gone, usually because its lease has expired.
     if (ownEntry?.createRevision !== contender.createRevision) throw status('sessionExpired');
@@ -244,7 +244,7 @@ async function observe(
 ): Promise<void> {
   let lastSentRevision = 0;
   while (!caller.isDisconnected()) {
-    const [[first], revision] = await contenders(caller, name);
+    const [[first], revision] = await readContenders(caller, name);
     if (first !== undefined && first.modRevision !== lastSentRevision)
       responses.send({ header: caller.headers.at(revision), kv: keyValue(first) });
     lastSentRevision = first?.modRevision ?? 0;
@@ -253,7 +253,7 @@ async function observe(
 }
 
 /** All contenders, the holder first, and the revision that was read. */
-async function contenders(caller: Caller, name: Uint8Array): Promise<[readonly Entry[], Revision]> {
+async function readContenders(caller: Caller, name: Uint8Array): Promise<[readonly Entry[], Revision]> {
   const { entries, revision } = await readRange(caller, contendersRangeOf(name), null);
   return [entries.toSorted((a, b) => a.createRevision - b.createRevision), revision];
 }
@@ -267,11 +267,11 @@ function nextChange(
   return new Promise((resolve) => {
     let isSettled = false;
     // Unregisters the disconnect callback, once there is one.
-    let unwatch = (): void => undefined;
+    let removeDisconnectListener = (): void => undefined;
     const end = (waitMs: number): void => {
       isSettled = true;
       ports.replica.dropWatches(sink);
-      unwatch();
+      removeDisconnectListener();
       setTimeout(resolve, waitMs);
     };
     const sink: WatchSink = {
@@ -288,8 +288,8 @@ function nextChange(
     ports.onWatch(token, remoteAddress, request);
     ports.replica.watch(sink, WATCH_ID, request);
     // The client may wait a long time and through many changes, so the callback has to be unregistered each time.
-    unwatch = onDisconnect(() => end(0));
-    // `end()` may already have run synchronously, before `unwatch` was assigned.
-    if (isSettled) unwatch();
+    removeDisconnectListener = onDisconnect(() => end(0));
+    // `end()` may already have run synchronously, before `removeDisconnectListener` was assigned.
+    if (isSettled) removeDisconnectListener();
   });
 }

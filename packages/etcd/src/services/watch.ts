@@ -161,13 +161,13 @@ export class EtcdWatch {
   #onEnded(ending: WatchMessageOf<'ended'>): void {
     const { code, resumeRevision } = ending;
     // True if the replica rejected the subscription outright, without ever sending `created`.
-    const isFirst = !this.#isOpen;
+    const wasNeverOpened = !this.#isOpen;
     this.#isOpen = false;
     switch (code) {
       case 'KVD_COMPACTED':
         // `resumeRevision` is the first revision after the compact revision. So this tests for a watch that starts
         // exactly at the compact revision, which etcd allows and kvd does not.
-        if (isFirst && resumeRevision === this.#fromRevision + 1 && !this.#startsAtRevisionOne)
+        if (wasNeverOpened && resumeRevision === this.#fromRevision + 1 && !this.#startsAtRevisionOne)
           return void this.#beginWithCompacted();
         return this.#sendCompacted(resumeRevision - 1);
       case 'KVD_FORBIDDEN':
@@ -177,7 +177,7 @@ export class EtcdWatch {
         return this.#sendCanceled(statusOf(ending, this.#caller.token).message);
       default:
         // There was no leader to determine the current revision, so start from the local one.
-        if (isFirst && this.#fromRevision === 0) return this.beginAtLocalRevision();
+        if (wasNeverOpened && this.#fromRevision === 0) return this.beginAtLocalRevision();
         return this.#owner.abortStream();
     }
   }

@@ -61,13 +61,13 @@ export class SourceSelector {
     const sameCluster = withState.filter(
       (report) => clusterId === '' || textOf(report, 'clusterId') === clusterId,
     );
-    const newest = Math.max(0, ...sameCluster.map((report) => numberOf(report, 'chosenThrough')));
-    const rankOf = (report: ReplicaReport): number => this.#rank(report, newest);
+    const highestChosenSlot = Math.max(0, ...sameCluster.map((report) => numberOf(report, 'chosenThrough')));
+    const rankOf = (report: ReplicaReport): number => this.#rank(report, highestChosenSlot);
     const usable = (sameCluster.length > 0 ? sameCluster : withState).sort((a, b) => rankOf(a) - rankOf(b));
     // A removed or lagging replica may seem to retain the slot only because its log never got that far. So require that
     // it has the slot, or is as advanced as any replica.
     const reaches = (report: ReplicaReport): boolean =>
-      slot === null || numberOf(report, 'chosenThrough') >= Math.min(slot, newest);
+      slot === null || numberOf(report, 'chosenThrough') >= Math.min(slot, highestChosenSlot);
     const withSlot = usable.filter(
       (report) => slot === null || (firstSlotOf(report) <= slot && reaches(report)),
     );
@@ -80,10 +80,10 @@ export class SourceSelector {
   }
 
   /** Lower is better. In order of importance: no recent failure, ready and not lagging, not the leader. */
-  #rank(report: ReplicaReport, newest: number): number {
+  #rank(report: ReplicaReport, highestChosenSlot: number): number {
     const failedMs = this.#failedMs.get(report.address) ?? Number.NEGATIVE_INFINITY;
     const hasFailedRecently = performance.now() - failedMs < FAILURE_PENALTY_MS;
-    const isBehind = numberOf(report, 'chosenThrough') < newest - LAG_TOLERANCE_SLOTS;
+    const isBehind = numberOf(report, 'chosenThrough') < highestChosenSlot - LAG_TOLERANCE_SLOTS;
     const isReady = report.status['ready'] === true && !isBehind;
     return (hasFailedRecently ? 4 : 0) + (isReady ? 0 : 2) + (textOf(report, 'role') === 'leader' ? 1 : 0);
   }

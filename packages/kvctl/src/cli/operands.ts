@@ -101,10 +101,10 @@ function rejectMissingSeparator(
   const commandOptions = options.flatMap(([option, kind]) =>
     kind.yargs('').type === 'boolean' ? [] : [`--${option}`],
   );
-  const valued = [...WITH_VALUE, ...commandOptions];
+  const optionsWithValue = [...WITH_VALUE, ...commandOptions];
   // The positions of the operands: words after the command that are neither an option nor an option's value.
   const operands = words.flatMap((word, index) =>
-    index < end || word.startsWith('-') || valued.includes(words[index - 1] ?? '') ? [] : [index],
+    index < end || word.startsWith('-') || optionsWithValue.includes(words[index - 1] ?? '') ? [] : [index],
   );
   const program = operands[operandCount];
   // A misspelled option is not the start of a program. It is reported as an unknown option later.

@@ -27,7 +27,7 @@ import { objectsIn } from '../http.js';
 import { fetchAuthStatus, changeAuth, newToken, recoverAdmin } from '../auth/auth-client.js';
 
 /** The default timeout of `auth recover`. It is long because a leader election may have to finish first. */
-const RECOVER_MS = 15_000;
+const RECOVER_TIMEOUT_MS = 15_000;
 
 /** Defines an option for a rate limit or quota. The value `none` is sent as 0, which removes the limit. */
 const limit = (
@@ -90,7 +90,7 @@ export const AUTH_COMMANDS: CommandRows = {
     options: { data: text('the data directory of a replica that runs on this machine') },
     run: async (context, { data }) => {
       const token = newToken();
-      await recoverAdmin(data, tokenIdOf(token), context.args.timeout ?? RECOVER_MS);
+      await recoverAdmin(data, tokenIdOf(token), context.args.timeout ?? RECOVER_TIMEOUT_MS);
       await context.out.result({ name: 'admin', token }, token);
     },
   }),
@@ -116,7 +116,7 @@ export const AUTH_COMMANDS: CommandRows = {
     globalOptions: CONNECTION_OPTIONS,
     options: tokenOptions,
     run: async (context, args) => {
-      const create = { ...permissionsIn(args), ...limitsIn(args) };
+      const create = { ...permissionFieldsOf(args), ...nameAndLimitFieldsOf(args) };
       await issueToken(context, args.name, (id) => ({ create: { ...create, id } }));
     },
   }),
@@ -128,11 +128,13 @@ export const AUTH_COMMANDS: CommandRows = {
     // The token keeps its expiry and each limit unless the command line gives a new one. Its permissions are replaced,
     // except when the command line has a rate limit or quota and no permission option.
     run: async (context, args) => {
-      const limits = limitsIn(args);
+      const limits = nameAndLimitFieldsOf(args);
       const { rate, rateBytes, maxKeys, maxBytes } = args;
       const keepsPermissions =
         !hasPermissions(args) && (rate ?? rateBytes ?? maxKeys ?? maxBytes) !== undefined;
-      await changeAuth(context, { update: { ...(!keepsPermissions && permissionsIn(args)), ...limits } });
+      await changeAuth(context, {
+        update: { ...(!keepsPermissions && permissionFieldsOf(args)), ...limits },
+      });
       const summary = keepsPermissions ? 'new limits; its permissions are unchanged' : 'new permissions';
       await context.out.result({ name: args.name, updated: true }, `${args.name} has ${summary}`);
     },
@@ -170,7 +172,7 @@ export const AUTH_COMMANDS: CommandRows = {
  * Converts the permission options to fields of a /v1/auth request. Read and write prefixes have their own fields. Each
  * write-only prefix is sent as the equivalent key range.
  */
-function permissionsIn(args: Args<typeof tokenOptions>): JsonFields {
+function permissionFieldsOf(args: Args<typeof tokenOptions>): JsonFields {
   const { write, writeOnly, range, role, admin } = args;
   const ranges: object[] = writeOnly.map((from) => ({
     access: 'write-only',
@@ -201,7 +203,14 @@ function hasPermissions(args: Args<typeof tokenOptions>): boolean {
 }
 
 /** The name and limits of the token, in the format of /v1/auth. `ends` is its expiry time. */
-function limitsIn({ name, ttl, rate, rateBytes, maxKeys, maxBytes }: Args<typeof tokenOptions>): JsonFields {
+function nameAndLimitFieldsOf({
+  name,
+  ttl,
+  rate,
+  rateBytes,
+  maxKeys,
+  maxBytes,
+}: Args<typeof tokenOptions>): JsonFields {
   if (ttl !== undefined && parseDurationMs(ttl) === 0)
     throw usage(`--ttl: expected a duration such as 90d, 12h, 30m or 60s, got '${ttl}'`);
   return { name, ends: ttl && Date.now() + parseDurationMs(ttl), rate, rateBytes, maxKeys, maxBytes };

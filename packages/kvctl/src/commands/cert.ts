@@ -155,23 +155,25 @@ export const CERT_COMMANDS: CommandRows = {
       // The argument is an address only if it looks like HOST:PORT and no file has that name.
       const [, address] = (!existsSync(certificate) && ADDRESS.exec(certificate)) || [];
       const certificates =
-        address === undefined ? await fromFile(certificate) : [await fromReplica(address, context)];
+        address === undefined
+          ? await readCertificateFile(certificate)
+          : [await fetchReplicaCertificate(address, context)];
       const nowMs = Date.now();
       let areValid = true;
       for (const [index, each] of certificates.entries()) {
         const info = certificateInfoOf(each, nowMs);
         areValid &&= info.valid;
         // Whether the certificate is valid for the host that presented it. Undefined for a certificate from a file.
-        const isNamed = address && matchesHost(each, hostOf(address));
+        const isValidForHost = address && matchesHost(each, hostOf(address));
         const lines = [
           `subject  ${subjectText(info)}`,
           `issuer   ${info.issuer}`,
           `expires  ${expiryText(info, nowMs)}`,
         ];
         if (index > 0) lines.unshift('');
-        if (isNamed === false)
+        if (isValidForHost === false)
           lines.push(`note     clients reject it at ${address}, because it is not valid for that host`);
-        await context.out.result({ address, ...info, namesHost: isNamed }, lines.join('\n'));
+        await context.out.result({ address, ...info, namesHost: isValidForHost }, lines.join('\n'));
       }
       return areValid ? EXIT.done : EXIT.negative;
     },
@@ -205,7 +207,7 @@ function certificatePrinter(out: Output, files: CertificateFiles, nowMs: number)
 }
 
 /** Reads all certificates of a PEM file, or the single certificate of a DER file. */
-async function fromFile(file: string): Promise<readonly X509Certificate[]> {
+async function readCertificateFile(file: string): Promise<readonly X509Certificate[]> {
   const bytes = await readAll(file, FILE_BYTES_MAX);
   const text = bytes.toString('latin1');
   const pems = certificatesIn(text);
@@ -218,7 +220,7 @@ async function fromFile(file: string): Promise<readonly X509Certificate[]> {
 }
 
 /** Fetches a replica's certificate by a TLS handshake. It is not verified, because it is only displayed. */
-async function fromReplica(address: string, { timeoutMs }: Context): Promise<X509Certificate> {
+async function fetchReplicaCertificate(address: string, { timeoutMs }: Context): Promise<X509Certificate> {
   const host = hostOf(address);
   const socket = connectTls({
     host,

@@ -41,7 +41,7 @@ export interface DrillArgs {
 
 const SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
 /** Options for rmSync(). It retries because a killed replica may still write for a moment. */
-const REMOVE = { recursive: true, force: true, maxRetries: 5, retryDelay: 50 } as const;
+const REMOVE_OPTIONS = { recursive: true, force: true, maxRetries: 5, retryDelay: 50 } as const;
 const NAME_WIDTH = Math.max(...DRILLS.map(({ name }) => name.length)) + 2;
 
 export async function drillList(context: Context): Promise<ExitCode> {
@@ -57,7 +57,7 @@ export async function drillList(context: Context): Promise<ExitCode> {
 export async function drillRun(context: Context, args: DrillArgs): Promise<ExitCode> {
   requireReplicaPlatform();
   const drills = selectDrills(args);
-  await checkReport(args.report);
+  await checkReportWritable(args.report);
   const dir = mkdtempSync(path.join(tmpdir(), 'kvd-drill-'));
   const results: DrillResult[] = [];
   const stopListening = cleanUpOnExit(dir, results);
@@ -104,7 +104,7 @@ function selectDrills({ name, replicas }: DrillArgs): readonly Drill[] {
  * Checks up front that the report can be written, not after an hour of drills.
  * @throws CliError usage
  */
-async function checkReport(file: string | undefined): Promise<void> {
+async function checkReportWritable(file: string | undefined): Promise<void> {
   if (file === undefined) return;
   try {
     await writeFile(file, '');
@@ -157,9 +157,9 @@ function removeScratchData(dir: string, results: readonly DrillResult[]): void {
     result.verdict === 'failed' && result.scratch !== null ? [path.basename(result.scratch)] : [],
   );
   for (const name of readdirSync(dir)) {
-    if (!keptDirectories.includes(name)) rmSync(path.join(dir, name), REMOVE);
+    if (!keptDirectories.includes(name)) rmSync(path.join(dir, name), REMOVE_OPTIONS);
   }
-  if (keptDirectories.length === 0) rmSync(dir, REMOVE);
+  if (keptDirectories.length === 0) rmSync(dir, REMOVE_OPTIONS);
 }
 
 /**

@@ -85,7 +85,7 @@ export const HISTORY_COMMANDS: CommandRows = {
             `${revision}\t${revisionMetadataText(change)}${lines}`,
           );
         }
-        if (isEmpty) await printHistoryHorizon(context);
+        if (isEmpty) await printOldestRetainedRevision(context);
       });
     },
   }),
@@ -232,7 +232,7 @@ async function readLastRevisions(
   // The exclusive end of the next chunk. Revisions from `end` on have been read.
   let end = (await client.revision(defined({ signal }))) + 1;
   // Reads one chunk and prepends it to `found`, keeping only the newest `count` revisions.
-  const readToEnd = async (from: HistoryOptions): Promise<void> => {
+  const readChunk = async (from: HistoryOptions): Promise<void> => {
     const part: HistoryRevision[] = [];
     for await (const change of client.history(from)) {
       if (change.revision >= end) break;
@@ -243,12 +243,12 @@ async function readLastRevisions(
   for (let step = count * LOOK_BACK; found.length < count && end > oldest; step *= LOOK_BACK) {
     const start = Math.max(end - step, oldest);
     try {
-      await readToEnd({ ...options, fromRevision: start });
+      await readChunk({ ...options, fromRevision: start });
     } catch (error) {
       if (!isCompacted(error) || start === options.fromRevision) throw error;
       // `start` has been compacted, and the user did not ask for it explicitly. Read from the oldest retained revision.
       const { fromRevision: _, ...all } = options;
-      await readToEnd(all);
+      await readChunk(all);
       break;
     }
     end = start;
@@ -275,7 +275,7 @@ async function blameCurrent(context: Context, client: KvdClient, key: Uint8Array
     if (!isCompacted(error)) throw error;
   }
   context.out.log(`kvctl: revision ${entry.modRevision} is compacted, so its author is unknown`);
-  await printHistoryHorizon(context);
+  await printOldestRetainedRevision(context);
   return EXIT.negative;
 }
 
@@ -290,12 +290,12 @@ async function blameAll(context: Context, client: KvdClient, key: Uint8Array): P
   }
   if (hasHistory) return EXIT.done;
   context.out.log(`kvctl: the history has no changes of ${context.display(key)}`);
-  await printHistoryHorizon(context);
+  await printOldestRetainedRevision(context);
   return EXIT.negative;
 }
 
 /** Called when nothing was found. If compaction may be the cause, reports how far back the history goes. */
-async function printHistoryHorizon(context: Context): Promise<void> {
+async function printOldestRetainedRevision(context: Context): Promise<void> {
   const sentence = historySentence(await anyStatus(context));
   // Print the sentence only if it names a revision. Without a number it reports no compaction.
   if (/\d/.test(sentence)) context.out.log(`kvctl: ${sentence}`);

@@ -151,10 +151,13 @@ async function load(
   } finally {
     for (const notice of loading.notices()) out.log(`kvctl: ${notice}`);
   }
-  // `leftOut` counts the entries that were skipped.
-  const { loaded, leftOut } = loading;
+  // `skippedCount` counts the entries that were skipped.
+  const { loaded, skippedCount } = loading;
   const [ms, time] = elapsed();
-  await out.result({ loaded, ...(leftOut > 0 && { leftOut }), ms }, `loaded ${loaded} entries in ${time}`);
+  await out.result(
+    { loaded, ...(skippedCount > 0 && { leftOut: skippedCount }), ms },
+    `loaded ${loaded} entries in ${time}`,
+  );
 }
 
 /** Migrates the keys and leases of an etcd cluster, then compares the two stores. */

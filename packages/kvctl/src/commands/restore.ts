@@ -60,7 +60,7 @@ export const RESTORE_COMMANDS: CommandRows = {
         await context.withClient(async (client) => {
           const revision = source?.revision ?? (await revisionOf(context, client, args)) ?? 0;
           // True if the backup or archive comes from another cluster, whose lease ids refer to different leases.
-          const isForeign = source !== null && source.clusterId !== (await clusterIdOf(context));
+          const isFromOtherCluster = source !== null && source.clusterId !== (await clusterIdOf(context));
           let restored = 0;
           // Called with the keys of each transaction. There are several transactions only with --in-parts.
           const onPart = async (keys: readonly KeyToRestore[]): Promise<void> => {
@@ -77,7 +77,11 @@ export const RESTORE_COMMANDS: CommandRows = {
             ...context.changeOptions,
             ...defined({ ifUnchangedSince, signal: context.stop }),
           };
-          const result = await restoreWith(client, options, { past: source?.entries, isForeign, onPart });
+          const result = await restoreWith(client, options, {
+            past: source?.entries,
+            isForeign: isFromOtherCluster,
+            onPart,
+          });
           // Counts of keys: `same` already had the old value, and `withoutLease` lost their lease, which no longer
           // exists. `since` is the revision that the current keys were compared at.
           const { put, deleted, same, withoutLease, transactions, ifUnchangedSince: since } = result;

@@ -120,7 +120,7 @@ class Shell {
       if (line.includes('\uFFFD'))
         throw usage('the line is not UTF-8 text, or contains U+FFFD; use --hex or --base64 for binary data');
       if (isOperation(line)) {
-        await this.operation(line, signal);
+        await this.runOperation(line, signal);
         return false;
       }
       const words = splitWords(line);
@@ -140,7 +140,7 @@ class Shell {
           await this.count(words[1] ?? '', signal);
           break;
         default:
-          this.recordExitCode(await this.command(words, running));
+          this.recordExitCode(await this.runSubcommand(words, running));
       }
     } catch (error) {
       // After Ctrl-C, just say "interrupted", unless a write may have been applied: that error is printed in full.
@@ -156,7 +156,7 @@ class Shell {
     return false;
   }
 
-  private async operation(line: string, signal: AbortSignal): Promise<void> {
+  private async runOperation(line: string, signal: AbortSignal): Promise<void> {
     const operation = parseLine(line, this.context.encoding);
     if (operation === null) return;
     const startMs = performance.now();
@@ -172,7 +172,7 @@ class Shell {
    * Runs a command as if it were typed after kvctl, with the options of the shell. Ctrl-C ends the command
    * and not the shell.
    */
-  private async command(words: readonly string[], running: AbortController): Promise<ExitCode> {
+  private async runSubcommand(words: readonly string[], running: AbortController): Promise<ExitCode> {
     const [name = '', ...rest] = words;
     const command = name.toLowerCase();
     if (NOT_IN_SHELL.includes(command)) throw usage(`${command} is not available in kvctl shell`);

@@ -294,8 +294,8 @@ function lagOf(report: ReplicaReport, all: readonly ReplicaReport[]): number {
 function noteOf(report: ReplicaReport, all: readonly ReplicaReport[], leaderNotes: LeaderNotes): string {
   const leaderNote = leaderNotes.get(report.id)?.note ?? '';
   if (!report.reachable) {
-    const isNew = leaderNote !== '' && leaderNote !== UNREACHABLE_NOTE;
-    return isNew ? `${report.error}; ${leaderNote}` : report.error;
+    const addsInformation = leaderNote !== '' && leaderNote !== UNREACHABLE_NOTE;
+    return addsInformation ? `${report.error}; ${leaderNote}` : report.error;
   }
   const notes: string[] = [];
   const { down, ready } = report.status;

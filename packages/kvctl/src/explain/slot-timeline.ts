@@ -113,9 +113,9 @@ function keyOf(fields: JsonFields): string {
 const sanitize = (text: string): string => printable(Buffer.from(text));
 
 function timelineEventsOf({ replicas, ballot, commands }: SlotReport): TimelineEvent[] {
-  const others = commands.length > 1 ? 'the first of its batch' : 'it';
+  const subject = commands.length > 1 ? 'the first of its batch' : 'it';
   const texts: Readonly<Record<Stage, (id: number) => string>> = {
-    arrived: (id) => `${others} arrived at replica ${id}, the leader`,
+    arrived: (id) => `${subject} arrived at replica ${id}, the leader`,
     proposed: (id) => `replica ${id} proposed it to all${ballot === null ? '' : `, at ballot ${ballot}`}`,
     accepted: (id) => `replica ${id} accepted it`,
     durable: (id) => `replica ${id} wrote it to disk`,

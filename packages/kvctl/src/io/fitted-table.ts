@@ -5,7 +5,7 @@ import Table from 'cli-table3';
 /** Characters that a cell needs in addition to its text: a space on each side, and one border. */
 const CELL_OVERHEAD = 3;
 /** Neither the last column nor the address column is narrowed to fewer characters than this. */
-const LAST_MIN = 20;
+const NARROWED_WIDTH_MIN = 20;
 
 export function tableOf(head: readonly string[], rows: readonly (readonly string[])[]): Table.Table {
   const table = new Table({ head: [...head], style: { head: [], border: [], compact: true } });
@@ -34,8 +34,11 @@ export function fittedTable(
   // The characters left for text. The 1 is the table's closing border.
   const available = width - 1 - CELL_OVERHEAD * widths.length;
   const others = widths.slice(0, last).reduce((sum, each) => sum + each, 0);
-  const lastWidth = Math.min(widths[last] ?? 0, Math.max(LAST_MIN, available - others));
-  const addressWidth = Math.max(LAST_MIN, (widths[1] ?? 0) - Math.max(0, others + lastWidth - available));
+  const lastWidth = Math.min(widths[last] ?? 0, Math.max(NARROWED_WIDTH_MIN, available - others));
+  const addressWidth = Math.max(
+    NARROWED_WIDTH_MIN,
+    (widths[1] ?? 0) - Math.max(0, others + lastWidth - available),
+  );
   // A column width in cli-table3 includes the two spaces but not the border.
   const colWidths = widths.map((each, column) => (column === last ? lastWidth : each) + CELL_OVERHEAD - 1);
   colWidths[1] = Math.min(widths[1] ?? 0, addressWidth) + CELL_OVERHEAD - 1;

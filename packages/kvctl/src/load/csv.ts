@@ -34,7 +34,7 @@ export function findHeader(text: string, separators = ['\t', ';', ',', '|']): He
   // The split result alternates between rows and line endings.
   for (const [index, row] of text.split(/(\r\n?|\n)/, 2 * HEADER_LINES_MAX).entries()) {
     const separator = separators.find((each) => {
-      const names = row.split(each).map(nameOf);
+      const names = row.split(each).map(columnNameOf);
       return (
         names.some((name) => /^key(base64)?$/.test(name)) &&
         names.some((name) => /^value(base64)?$/.test(name))
@@ -64,7 +64,7 @@ export function readTable(text: string, encoding: Encoding, separators?: string[
   const [{ cells: head } = { cells: [] }, ...rest] = rows;
   const { line, separator } = header;
   const names = head.map((cell) => cell.text.trim());
-  const columns = names.map((name) => FIELDS.find((field) => field.toLowerCase() === nameOf(name)));
+  const columns = names.map((name) => FIELDS.find((field) => field.toLowerCase() === columnNameOf(name)));
   const duplicate = FIELDS.find((name) => columns.indexOf(name) !== columns.lastIndexOf(name));
   if (duplicate !== undefined) return [{ line, problem: `two columns are called ${duplicate}` }];
   const others = names.filter((name, index) => columns[index] === undefined && name !== '');
@@ -99,12 +99,12 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
   // The offset in `bytes` at which the next cell begins.
   let start = 0;
   // The line where the next row begins.
-  let next = line;
+  let nextRowLine = line;
   // csv-parse is told to skip empty lines, which is much faster than reading them as rows. It reports only their
-  // running total. skipEmptyLines() advances `start` and `next` past the empty lines that are new since its last call.
+  // running total. skipEmptyLines() advances `start` and `nextRowLine` past the empty lines that are new since its last call.
   let skipped = 0;
   const skipEmptyLines = (total: number): void => {
-    for (; skipped < total; skipped++, next++) {
+    for (; skipped < total; skipped++, nextRowLine++) {
       while (start < bytes.length && bytes[start] !== CR && bytes[start] !== LF) start++;
       start += bytes[start] === CR && bytes[start + 1] === LF ? 2 : 1;
     }
@@ -120,8 +120,8 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
   };
   // Collects a row. Returning null keeps csv-parse from collecting it too. Quoted cells may span several lines.
   const onRecord = (): null => {
-    rows.push({ line: next, cells });
-    next += 1 + cells.reduce((sum, cell) => sum + lineEndsIn(cell.text), 0);
+    rows.push({ line: nextRowLine, cells });
+    nextRowLine += 1 + cells.reduce((sum, cell) => sum + lineEndsIn(cell.text), 0);
     cells = [];
     return null;
   };
@@ -142,7 +142,7 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
     skipEmptyLines(Number(error['empty_lines']));
     const problem =
       'a quote is not closed, or something follows it; a value with " in it is written "say ""hi"""';
-    return { line: next, problem };
+    return { line: nextRowLine, problem };
   }
 }
 
@@ -191,7 +191,7 @@ function readRow({ line, cells }: Row, columns: Columns, separator: string, enco
 }
 
 /** Normalizes a header cell to a column name: without spaces and quotes around it, in lower case. */
-function nameOf(cell: string): string {
+function columnNameOf(cell: string): string {
   return cell
     .trim()
     .replace(/^"(.*)"$/, '$1')

@@ -30,7 +30,7 @@ const FORMAT_DETECTORS = new Map<LoadFormat, (text: string) => boolean>([
   ['etcd-text', (text) => /^[^\s:=/]*\/[^\s:=]*\n/.test(text)],
 ]);
 
-const UNKNOWN =
+const UNKNOWN_FORMAT_MESSAGE =
   'not JSON, not a table with the columns key and value, and not NAME=value; specify the format with --format';
 
 /** Reads the file strictly in the format that its name implies. */
@@ -40,8 +40,8 @@ export async function readByExtension(format: LoadFormat, source: LoadSource): P
   if ((format === 'ini' || format === 'properties') && isDump(source.text))
     return [{ line: 1, problem: `it is JSON, but its extension indicates ${format}`, isFatal: true }];
   const items = await parseAs(format, source);
-  const isSettings = format !== 'csv' && format !== 'tsv' && format !== 'env';
-  return isSettings ? [{ line: 1, note: `read as ${format}` }, ...items] : items;
+  const isConfigFormat = format !== 'csv' && format !== 'tsv' && format !== 'env';
+  return isConfigFormat ? [{ line: 1, note: `read as ${format}` }, ...items] : items;
 }
 
 /**
@@ -51,7 +51,7 @@ export async function readByExtension(format: LoadFormat, source: LoadSource): P
 export async function readByContent(source: LoadSource): Promise<LoadItem[]> {
   const { text } = source;
   if (isJson(text)) return parseAs('auto', source);
-  if (await isTable(text)) return parseAs('csv', source);
+  if (await isCsv(text)) return parseAs('csv', source);
   let likely = [...FORMAT_DETECTORS].filter(([, matches]) => matches(text)).map(([format]) => format);
   if (isEnv(text)) {
     const items = await parseAs('env', source);
@@ -65,7 +65,7 @@ export async function readByContent(source: LoadSource): Promise<LoadItem[]> {
   const [first, ...others] = attempts.filter(({ items }) => !items.some(isBadEntry));
   if (first === undefined) {
     // No format parsed the text. Report the error on the latest line: the format that got furthest is the likeliest.
-    const [{ line, problem } = { line: 1, problem: UNKNOWN }] = attempts
+    const [{ line, problem } = { line: 1, problem: UNKNOWN_FORMAT_MESSAGE }] = attempts
       .flatMap(({ items }) => items.filter(isBadEntry))
       .sort((a, b) => b.line - a.line);
     // Suggest no other format for what looks like YAML: invalid YAML often parses as INI, which would lose its nesting.
@@ -89,7 +89,7 @@ export async function suggestOtherFormat(format: LoadFormat, source: LoadSource)
   if (isDump(text)) return format === 'json' ? '' : '; --format jsonl would read it';
   const candidates: LoadFormat[] = [];
   if (isJson(text)) candidates.push('json');
-  if (await isTable(text)) candidates.push('csv', 'tsv');
+  if (await isCsv(text)) candidates.push('csv', 'tsv');
   if (isEnv(text)) candidates.push('env');
   // Make no further guesses for YAML or JSON. Invalid YAML often parses as INI or as etcdctl or consul output, and
   // invalid JSON as YAML, but with the wrong entries.
@@ -129,7 +129,7 @@ function isDump(text: string): boolean {
   return isEntryLine(firstContentLine(text));
 }
 
-async function isTable(text: string): Promise<boolean> {
+async function isCsv(text: string): Promise<boolean> {
   return (await import('./csv.js')).findHeader(text) !== undefined;
 }
 

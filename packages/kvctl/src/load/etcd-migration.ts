@@ -46,7 +46,7 @@ export class EtcdMigration {
    * The etcd ids of the migrated leases, by lease number. kvd identifies a lease by a 53-bit number derived from the id
    * (leaseNumber()), so two of etcd's 64-bit ids can collide. This map detects that.
    */
-  private readonly byNumber = new Map<number, bigint>();
+  private readonly etcdIdByLeaseNumber = new Map<number, bigint>();
 
   constructor(
     private readonly etcd: EtcdGateway,
@@ -86,7 +86,7 @@ export class EtcdMigration {
     this.leaseIsAlive.clear();
     for await (const { missing, extra } of this.differences()) {
       for (const entry of missing)
-        if (!isTooLarge(entry) && (await this.isAlive(entry))) this.different.add(entry.key);
+        if (!isTooLarge(entry) && (await this.ensureLease(entry))) this.different.add(entry.key);
       for (const { keyBytes } of extra) this.extra.add(keyBytes);
     }
   }
@@ -151,7 +151,7 @@ export class EtcdMigration {
       const { key, value, lease } = entry;
       if (isTooLarge(entry)) this.tooLarge.add(key);
       // A key whose lease has expired in the meantime is gone from etcd as well.
-      else if (await this.isAlive(entry)) {
+      else if (await this.ensureLease(entry)) {
         const options = lease === 0n ? requestOptions : { ...requestOptions, lease: leaseNumber(lease) };
         await puts.put({ key, value, line, isLeased: lease !== 0n }, options);
       }
@@ -167,7 +167,7 @@ export class EtcdMigration {
   }
 
   /** True if the entry has no lease, or its lease is still alive in etcd. Also grants that lease in kvd if needed. */
-  private async isAlive({ lease }: EtcdEntry): Promise<boolean> {
+  private async ensureLease({ lease }: EtcdEntry): Promise<boolean> {
     return lease === 0n || this.migrateLease(lease);
   }
 
@@ -189,14 +189,14 @@ export class EtcdMigration {
   private async grant(id: bigint): Promise<boolean> {
     const lease = await this.etcd.lease(id);
     if (lease === null) return false;
-    const other = this.byNumber.get(leaseNumber(id)) ?? id;
+    const other = this.etcdIdByLeaseNumber.get(leaseNumber(id)) ?? id;
     if (other !== id) {
       const both = `${other.toString(16)} and ${id.toString(16)}`;
       throw refused(
         `kvd cannot tell the leases ${both} apart: revoke one of them in etcd, then run this again`,
       );
     }
-    this.byNumber.set(leaseNumber(id), id);
+    this.etcdIdByLeaseNumber.set(leaseNumber(id), id);
     try {
       await this.client.lease.grant({ ...this.options.requestOptions, id, ...lease });
       this.leases += 1;

@@ -50,7 +50,7 @@ export class FileLoad {
   ) {}
 
   /** The number of entries that were skipped. */
-  get leftOut(): number {
+  get skippedCount(): number {
     return this.lockQueueKeys.count + this.leased.count;
   }
 
@@ -132,7 +132,7 @@ export class FileLoad {
 
   private note(line: number, text: string): void {
     if (++this.noteCount <= NOTES_MAX)
-      this.notes.push(`${nameOf(this.file)}: line ${line}: ${displayed(text)}`);
+      this.notes.push(`${nameOf(this.file)}: line ${line}: ${terminalSafe(text)}`);
   }
 
   /** Adds a note when the file has the key twice. */
@@ -146,11 +146,11 @@ export class FileLoad {
 }
 
 function errorOf({ problem, code }: BadEntry): Error {
-  return code === undefined ? refused(displayed(problem)) : new KvdError(code, problem);
+  return code === undefined ? refused(terminalSafe(problem)) : new KvdError(code, problem);
 }
 
 /** Makes a message that quotes the file safe for a terminal. The middle of a long message is elided. */
-function displayed(message: string): string {
+function terminalSafe(message: string): string {
   const half = MESSAGE_LENGTH_MAX / 2;
   const isLong = message.length > MESSAGE_LENGTH_MAX;
   return escaped(isLong ? `${message.slice(0, half)}…${message.slice(-half)}` : message);

@@ -38,7 +38,7 @@ export async function* readJsonLines(
         ? entryOf(parseJson(text), line, encoding)
         : { line, problem: `${describeInvalidUtf8(bytes)}; use keyBase64 and valueBase64 for binary data` };
     } catch (error) {
-      yield { line, problem: notJson(error).why };
+      yield { line, problem: toTextError(error).why };
     }
   }
 }
@@ -50,7 +50,7 @@ export function isEntryLine(text: string): boolean {
     return (
       ('key' in fields || 'keyBase64' in fields) &&
       ('value' in fields || 'valueBase64' in fields) &&
-      writerOf(fields) === 'json'
+      exportFormatOf(fields) === 'json'
     );
   } catch {
     return false;
@@ -58,7 +58,7 @@ export function isEntryLine(text: string): boolean {
 }
 
 /** Identifies the program that wrote an entry by the fields that only it writes. */
-function writerOf(fields: JsonFields): LoadFormat {
+function exportFormatOf(fields: JsonFields): LoadFormat {
   const has = (...names: string[]): boolean => names.every((name) => name in fields);
   if (has('key', 'create_revision', 'mod_revision')) return 'etcd';
   return has('key', 'flags') || has('Key', 'Flags') ? 'consul' : 'json';
@@ -83,7 +83,7 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
     const fields = JSON.parse(sourceOf(node)) as JsonFields;
     if (node.type !== 'object') return void items.push(entryOf(fields, line, encoding));
     const { key = fields['Key'], value, lease } = fields;
-    switch (writer === 'auto' ? writerOf(fields) : writer) {
+    switch (writer === 'auto' ? exportFormatOf(fields) : writer) {
       case 'etcd':
         etcdValues.push(value);
         items.push(readEntry({ keyBase64: key, valueBase64: value ?? '', lease }, line, 'text'));
@@ -142,7 +142,7 @@ export function readJson(text: string, format: LoadFormat, encoding: Encoding): 
       else addSettings(node, [], isSinglePair(node) ? undefined : node.start);
     }
   } catch (error) {
-    throw notJson(error);
+    throw toTextError(error);
   }
   if (etcdValues.length > 0 && etcdValues.every((value) => value === undefined))
     throw new TextError(KEYS_ONLY);
@@ -187,7 +187,7 @@ function entryOf(fields: unknown, line: number, encoding: Encoding): LoadItem {
 }
 
 /** Converts a JSON syntax error to an error for the user. Rethrows any other error. */
-function notJson(error: unknown): TextError {
+function toTextError(error: unknown): TextError {
   if (!(error instanceof JsonError)) throw error;
   return new TextError(`not JSON: column ${error.column}: ${error.why}`, error.line);
 }

@@ -34,7 +34,7 @@ export function tooMany(limit: number, what: string): string {
  * YAML aliases repeat values and every key repeats its path, so the entries may be far larger than their file. Their
  * total length is limited to EXPANSION_FACTOR_MAX times the file's, but this much is always allowed.
  */
-const EXPANDED_LENGTH_MIN = 64 * 1024 * 1024;
+const EXPANDED_LENGTH_ALWAYS_ALLOWED = 64 * 1024 * 1024;
 const EXPANSION_FACTOR_MAX = 16;
 
 /** Records which document of a multi-document file first used a name, to detect conflicts between documents. */
@@ -69,7 +69,7 @@ export class SettingsFlattener {
     private readonly encoding: Encoding,
     fileLength: number,
   ) {
-    this.lengthMax = Math.max(EXPANDED_LENGTH_MIN, EXPANSION_FACTOR_MAX * fileLength);
+    this.lengthMax = Math.max(EXPANDED_LENGTH_ALWAYS_ALLOWED, EXPANSION_FACTOR_MAX * fileLength);
   }
 
   note(line: number, note: string): void {

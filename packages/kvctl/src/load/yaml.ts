@@ -121,12 +121,12 @@ class Resolver {
       throw this.error(node, `not YAML: ${alias} has no anchor before it in its document`);
     if (value === null)
       throw this.error(node, `${alias} is inside the value that it refers to, which would nest without end`);
-    this.repeat(value.size, node);
+    this.countRepeatedValues(value.size, node);
     return value;
   }
 
   /** Counts the values that an alias repeats, and throws above the limit (the "billion laughs" attack). */
-  private repeat(count: number, node: ParsedNode): void {
+  private countRepeatedValues(count: number, node: ParsedNode): void {
     const limit = REPEATED_MAX + Math.floor(this.syntax.text.length / 10);
     this.repeated += count;
     if (this.repeated > limit)

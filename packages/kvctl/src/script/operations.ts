@@ -70,7 +70,11 @@ interface ScriptResult {
   readonly mismatch: string;
 }
 
-const done = (json: JsonFields, text: string, mismatch = ''): ScriptResult => ({ json, text, mismatch });
+const scriptResult = (json: JsonFields, text: string, mismatch = ''): ScriptResult => ({
+  json,
+  text,
+  mismatch,
+});
 
 interface OperationDefinition<A = JsonFields> {
   /** The operands as HELP shows them. Those in brackets may be left out. */
@@ -94,7 +98,7 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
       operands: { key: bytes, value: bytes },
       run: async ({ key, value }, { client, writeOptions }) => {
         const { revision } = await client.put(key, value, writeOptions);
-        return done({ revision }, `revision ${revision}`);
+        return scriptResult({ revision }, `revision ${revision}`);
       },
     }),
     GET: operation({
@@ -107,8 +111,8 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
         const value = (await executor.client.get(key, executor.readOptions))?.value ?? null;
         executor.lastGet = { type: 'read', value };
         return value === null
-          ? done({ value }, '(absent)')
-          : done(bytesField('value', value), printable(value));
+          ? scriptResult({ value }, '(absent)')
+          : scriptResult(bytesField('value', value), printable(value));
       },
     }),
     DELETE: operation({
@@ -117,7 +121,7 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
       operands: { key: bytes },
       run: async ({ key }, { client, writeOptions }) => {
         const result = await client.delete(key, writeOptions);
-        return done(
+        return scriptResult(
           { ...result },
           result.deleted === 0 ? 'was absent' : `deleted, revision ${result.revision}`,
         );
@@ -134,7 +138,7 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
           ...bytesField('value', value),
         }));
         const lines = found.map(({ keyBytes, value }) => `\n  ${printable(keyBytes)}\t${printable(value)}`);
-        return done({ count: found.length, entries }, `${found.length} entries${lines.join('')}`);
+        return scriptResult({ count: found.length, entries }, `${found.length} entries${lines.join('')}`);
       },
     }),
     CAS: operation({
@@ -148,12 +152,12 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
           .if(condition)
           .then(op.put(key, value))
           .commit(writeOptions);
-        if (swapped) return done({ swapped, revision }, `revision ${revision}`);
+        if (swapped) return scriptResult({ swapped, revision }, `revision ${revision}`);
         // Read the value for the message; it may have changed by now. The transaction does not return it, because a
         // value may be larger than a transaction result allows.
         const found = await client.get(key, readOptions);
         const mismatch = `${typeof key === 'string' ? key : printable(key)} is not ${quoted(old)} but ${quoted(found?.value)}`;
-        return done({ swapped, revision }, `not swapped: ${mismatch}`, mismatch);
+        return scriptResult({ swapped, revision }, `not swapped: ${mismatch}`, mismatch);
       },
     }),
     ADD: operation({
@@ -162,7 +166,7 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
       operands: { key: bytes, delta: int64 },
       run: async ({ key, delta }, { client, writeOptions }) => {
         const { revision, value } = await client.add(key, delta, writeOptions);
-        return done({ revision, value: value.toString() }, `${value}, revision ${revision}`);
+        return scriptResult({ revision, value: value.toString() }, `${value}, revision ${revision}`);
       },
     }),
     TXN: operation({
@@ -171,7 +175,7 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
       operands: { parts: transaction },
       run: async ({ parts }, { client, writeOptions }) => {
         const result = await client.transact(parts, writeOptions);
-        return done(txnFields(result), txnText(result));
+        return scriptResult(txnFields(result), txnText(result));
       },
     }),
     WATCH: operation<{ prefix: Bytes; count: number }>({
@@ -181,7 +185,7 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
       run: async ({ prefix, count }, executor) => {
         const events = await executor.nextEvents(prefix, count);
         const lines = events.map((event) => `\n  ${event.modRevision}\t${eventText(event)}`);
-        return done(
+        return scriptResult(
           { count: events.length, events: events.map(eventFields) },
           `${plural(events.length, 'event')}${lines.join('')}`,
         );
@@ -193,18 +197,19 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
       operands: { value: bytesOrNone },
       run: async ({ value }, { lastGet }) => {
         const wanted = typedField('value', value ?? 'NONE');
-        if (lastGet.type === 'none') return done({ ...wanted, ok: false }, lastGet.reason, lastGet.reason);
+        if (lastGet.type === 'none')
+          return scriptResult({ ...wanted, ok: false }, lastGet.reason, lastGet.reason);
         const last = lastGet.value;
-        const isLast = (typed: Bytes | null): boolean =>
+        const equalsLastGet = (typed: Bytes | null): boolean =>
           typed === null || last === null ? typed === last : Buffer.from(typed).equals(last);
-        if (isLast(value)) return done({ ...wanted, ok: true }, 'as expected');
+        if (equalsLastGet(value)) return scriptResult({ ...wanted, ok: true }, 'as expected');
         // In quotes, '\n' is a backslash and an n, as in a shell. Give a hint if the user meant a newline.
         const hint =
-          typeof value === 'string' && isLast(value.replaceAll('\\n', '\n'))
+          typeof value === 'string' && equalsLastGet(value.replaceAll('\\n', '\n'))
             ? `; a newline is written $'\\n'`
             : '';
         const mismatch = `expected ${quoted(value)}, found ${quoted(last)}${hint}`;
-        return done(
+        return scriptResult(
           { ...wanted, ok: false, ...(last === null ? { found: null } : bytesField('found', last)) },
           mismatch,
           mismatch,
@@ -215,7 +220,7 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
       syntax: 'ms',
       summary: 'wait for this many milliseconds',
       operands: { ms: (word) => parseInteger('SLEEP', word, 0, SLEEP_MS_MAX) },
-      run: ({ ms }, { readOptions }) => sleep(ms, done({}, ''), readOptions),
+      run: ({ ms }, { readOptions }) => sleep(ms, scriptResult({}, ''), readOptions),
     }),
   }),
 );

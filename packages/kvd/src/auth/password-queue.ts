@@ -96,9 +96,9 @@ export class PasswordQueue {
     const isSuspect = (network: string): boolean =>
       performance.now() - (this.#lastFailureMs.get(network) ?? Number.NEGATIVE_INFINITY) < SUSPECT_MS;
     // The penalty of a full queue length makes a suspect network rank above the others.
-    const countIn = (queue: NetworkQueue, network: string): number =>
+    const shedScoreOf = (queue: NetworkQueue, network: string): number =>
       countOf(queue) + (isSuspect(network) ? QUEUE_LENGTH_MAX : 0);
-    const [network, queue] = maxEntryBy(this.#byNetwork, countIn);
+    const [network, queue] = maxEntryBy(this.#byNetwork, shedScoreOf);
     const [connection] = maxEntryBy(queue, ({ length }) => length);
     const job = this.#dequeue(network, queue, connection, 'last');
     job?.reject(new KvdError('KVD_OVERLOADED', 'too many password checks are pending; try again'));

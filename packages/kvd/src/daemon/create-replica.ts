@@ -53,7 +53,7 @@ export function createReplica(
     endOfTurn: (task) => void setImmediate(task),
     listeners: {
       onChange: () => lifecycle.onChange(),
-      onCluster: (clusterId) => markers.setCluster(clusterId),
+      onCluster: (clusterId) => markers.recordClusterId(clusterId),
       onHostMessage: (from, topic, body) => dispatchMessage(context, later().monitors, from, topic, body),
       onStateWork: stateListener(observer),
       // Count the rebuild as a repair of corruption, unless a full disk caused it. `not-noted`: recording it failed.

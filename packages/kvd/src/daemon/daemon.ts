@@ -20,7 +20,7 @@ import type { Fields } from '../log/fields.js';
 import { traceTo } from '../log/log.js';
 import { warnAndPrint } from '../log/warn.js';
 import { bindPort } from '../network/bind-port.js';
-import { exposureOf, worldAccessWarning } from '../network/exposure.js';
+import { exposureWarningOf, worldAccessWarning } from '../network/exposure.js';
 import { loopbackOnlyWarning } from '../network/loopback-only.js';
 import { isLoopback } from '../network/loopback.js';
 import { welcomeOf } from '../network/welcome.js';
@@ -233,7 +233,7 @@ class RunningDaemon implements Daemon {
     const bound = [this.listening, ...(this.#etcd === null ? [] : [this.#etcd.listening])];
     return (
       bound
-        .map((listenAddress) => exposureOf(listenAddress, tls, needsToken))
+        .map((listenAddress) => exposureWarningOf(listenAddress, tls, needsToken))
         .find((reason) => reason !== '') ?? ''
     );
   }

@@ -71,8 +71,8 @@ export class SlotReader {
         continue;
       }
       // A batch records the ballot of the leader that built it. That is the fallback if the log entry has no ballot.
-      const { ballot: leader, commands, wallMs } = decodeBatch(value.bytes);
-      const header = { slot, ballot: ballotText(ballot) ?? ballotText(leader), value: value.type };
+      const { ballot: batchBallot, commands, wallMs } = decodeBatch(value.bytes);
+      const header = { slot, ballot: ballotText(ballot) ?? ballotText(batchBallot), value: value.type };
       const summaries = commands.slice(0, commandsMax).map(commandSummary);
       const more =
         commands.length > summaries.length ? { moreCommands: commands.length - summaries.length } : {};

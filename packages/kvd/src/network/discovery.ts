@@ -4,7 +4,7 @@
  * membership is in the log.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { errorMessage, foundingMembers, matchesMembers } from '@kvd/protocol';
+import { errorMessage, initialIdsAndRoles, matchesMembers } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
 import { formatPeers, type FoundingMember, type PeerAddress } from '../options/addresses.js';
 import type { Certificates } from '../tls/certificates.js';
@@ -72,7 +72,7 @@ export async function matchesCurrentMembers(
   certificates: Certificates | null,
 ): Promise<boolean> {
   const addresses = peers.filter(({ id }) => id !== self).map(({ address }) => address);
-  const list = foundingMembers(formatPeers(peers));
+  const list = initialIdsAndRoles(formatPeers(peers));
   // A match counts from any replica. A mismatch counts only from a ready replica, since others may be out of date. Null
   // means "ask again".
   const decide = ({ members, ready }: DiscoveredCluster): boolean | null =>

@@ -9,7 +9,7 @@ import { isLoopback } from './loopback.js';
  * replica. `needsToken` means that authentication is enabled. `tls` is null without TLS; its mode `accept` also allows
  * plaintext connections.
  */
-export function exposureOf(
+export function exposureWarningOf(
   bound: HostPort,
   tls: Pick<TlsSettings, 'mode' | 'clients'> | null,
   needsToken: boolean,

@@ -20,7 +20,7 @@ export function checkCombinations(options: KvdOptions): void {
     inFlightSlots <= alpha,
     `--in-flight-slots (${inFlightSlots}) must not be above --alpha (${alpha})`,
   );
-  if (options.peers !== null) checkFounding(options, options.peers);
+  if (options.peers !== null) checkBootstrap(options, options.peers);
   if (options.join !== null) checkJoining(options, options.join);
 }
 
@@ -29,7 +29,7 @@ function checkUsage(condition: boolean, message: string): void {
 }
 
 /** Checks the options of a replica that bootstraps a cluster with --peers. A witness votes but stores no keys. */
-function checkFounding(
+function checkBootstrap(
   { id, join, witness, alpha, acceptQuorum }: KvdOptions,
   peers: readonly FoundingMember[],
 ): void {

@@ -76,12 +76,12 @@ export async function parseCommandLine(
  */
 export async function readOptions(sourceOf: (name: string) => OptionSource | undefined): Promise<KvdOptions> {
   // New values for the address options in which port 0 was replaced by a free port.
-  const ports = await withFreePort(sourceOf);
+  const valuesWithFreePort = await withFreePort(sourceOf);
   const values: OptionValues = {};
   // The explicitly given options that apply only when a cluster is bootstrapped. They cause a warning if ignored.
   const foundingOptions = new Map<FoundingOption, number>();
   for (const name of OPTION_NAMES) {
-    const value = ports.get(name);
+    const value = valuesWithFreePort.get(name);
     const source = value === undefined ? sourceOf(name) : { value, origin: 'with a free port' };
     assignValue(values, name, source);
     const foundingOption = FOUNDING_OPTIONS.find((option) => option === name);

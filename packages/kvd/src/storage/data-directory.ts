@@ -107,23 +107,23 @@ async function resolveMembership(
 ): Promise<DataDirectory> {
   const { foundingList, identity } = opened;
   const { id } = options;
-  const storedFounders = foundingList === '' ? null : parsePeers(foundingList);
+  const storedInitialMembers = foundingList === '' ? null : parsePeers(foundingList);
   const configuration = opened.log.recovered.configurations.at(-1)?.configuration;
   const known = (configuration?.members ?? []).map((member) => ({ ...member, id: member.replicaId }));
-  const founder = storedFounders?.find((each) => each.id === id)?.address;
+  const initialAddress = storedInitialMembers?.find((each) => each.id === id)?.address;
   const member = known.find((each) => each.id === id);
-  const address = advertisedAddressOf(options, founder, member?.address);
+  const address = advertisedAddressOf(options, initialAddress, member?.address);
   const given = options.peers ?? [];
   const currentAddress = (each: PeerAddress): string =>
     each.id === id ? address : (given.find((peer) => peer.id === each.id)?.address ?? each.address);
-  const founding = storedFounders?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
+  const founding = storedInitialMembers?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
   warnAboutIgnoredOptions(options, configuration, trace);
   warnAboutOldAddress(options, address, trace);
   // An incarnation identifies one data directory. If the log lists this one as a member, no discovery is needed.
   const cluster =
     member?.incarnation === identity.incarnation
       ? null
-      : await clusterToJoin(options, storedFounders !== null || known.length > 0, trace, certificates);
+      : await clusterToJoin(options, storedInitialMembers !== null || known.length > 0, trace, certificates);
   if (cluster !== null) {
     opened.setClusterId(cluster.clusterId);
     trace.event('info', 'cluster-found', { ...cluster });
@@ -133,7 +133,7 @@ async function resolveMembership(
       trace.event('warn', 'number-in-use', { ...sameIdMember, reason });
     }
   }
-  const loggedMembers = storedFounders === null ? known : [];
+  const loggedMembers = storedInitialMembers === null ? known : [];
   const contacts = [...given, ...(cluster?.members ?? loggedMembers)]
     .filter((each) => each.id !== id)
     .map((each) => ({ id: each.id, address: each.address }));
@@ -152,8 +152,8 @@ function advertisedAddressOf(
 ): string {
   // Precedence: the address from the flags; --listen, unless this is an initial member that has an address; the log;
   // the initial cluster. NO_ADDRESS, the placeholder of a replica without a port, is used only without --listen.
-  const isFounder = foundingAddress !== undefined && foundingAddress !== NO_ADDRESS;
-  const candidate = [isFounder ? null : connectableAddressOf(listen), known, foundingAddress].find(
+  const hasInitialAddress = foundingAddress !== undefined && foundingAddress !== NO_ADDRESS;
+  const candidate = [hasInitialAddress ? null : connectableAddressOf(listen), known, foundingAddress].find(
     (each) => each && each !== NO_ADDRESS,
   );
   const found = address ?? candidate ?? (listen === null ? foundingAddress : undefined);

@@ -31,7 +31,7 @@ export class DirectoryMarkers {
   }
 
   /** Records the cluster's id. Stops the daemon if the directory belongs to another cluster, or the write fails. */
-  setCluster(clusterId: string): void {
+  recordClusterId(clusterId: string): void {
     try {
       this.#directory.setClusterId(clusterId);
     } catch (error) {

@@ -39,7 +39,7 @@ export interface CertificateProblem {
 }
 
 /** The most certificates followed in a chain of issuers. It also stops a cycle. */
-const CHAIN_MAX = 10;
+const CHAIN_LENGTH_MAX = 10;
 /** `kvctl cert` writes the name of a client after this URI prefix. */
 const CLIENT_URI = 'urn:kvd:client:';
 
@@ -138,7 +138,7 @@ export function isTrusted(
   const chain: [X509Certificate, ...X509Certificate[]] = [certificate];
   for (
     let at = certificate.issuerCertificate;
-    at !== undefined && chain.length < CHAIN_MAX;
+    at !== undefined && chain.length < CHAIN_LENGTH_MAX;
     at = at.issuerCertificate
   )
     chain.push(at);
@@ -152,7 +152,7 @@ function issuerOf({
   authorities,
 }: Pick<Credentials, 'chain' | 'authorities'>): X509Certificate | null {
   let at: X509Certificate | undefined = chain[0];
-  for (let i = 0; i < CHAIN_MAX && at !== undefined; i++) {
+  for (let i = 0; i < CHAIN_LENGTH_MAX && at !== undefined; i++) {
     const current: X509Certificate = at;
     const issuer = authorities.find(
       (ca) => ca.fingerprint256 === current.fingerprint256 || isIssuedBy(current, ca),

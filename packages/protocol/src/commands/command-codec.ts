@@ -258,7 +258,7 @@ const TYPES: readonly (CommandType | undefined)[] = [
   type('outcome', 'safe', outcome),
   type('keyed-outcome', 'safe', { idempotencyKey }),
   type('txn', 'session', txn(1), 1),
-  type('asked', 'inner', { token, command: wrapped() }, TOKENS_VERSION),
+  type('asked', 'inner', { token, command: commandInsideTokenWrapper() }, TOKENS_VERSION),
   type(
     'token-create',
     'session',
@@ -350,9 +350,9 @@ const TOKEN_WRAPPER_TYPE = newestTypeNumber('asked');
 /** The type numbers of transactions: one for each cluster version that extended them. */
 const TXN_NUMBERS = [...TYPES.keys()].filter((number) => TYPES[number]?.name === 'txn');
 /** The lowest type number of each name. The list is reversed because a Map keeps the last entry for a key. */
-const NUMBERS = new Map(TYPES.map((each, number) => [each?.name, number] as const).reverse());
+const OLDEST_TYPE_NUMBERS = new Map(TYPES.map((each, number) => [each?.name, number] as const).reverse());
 /** The most elements that a command's array can have: the type number and the fields. */
-const LENGTH_MAX = 1 + Math.max(...TYPES.map((each) => each?.fields.width ?? 0));
+const ARRAY_LENGTH_MAX = 1 + Math.max(...TYPES.map((each) => each?.fields.width ?? 0));
 
 const writer = new MsgpackWriter();
 
@@ -436,7 +436,7 @@ export function checkLength(length: number): void {
 
 /** Reads the head of a command, and checks the number of fields. */
 export function readType(reader: MsgpackReader): CommandType {
-  const length = reader.readArrayHeader(LENGTH_MAX, 'command');
+  const length = reader.readArrayHeader(ARRAY_LENGTH_MAX, 'command');
   const number = reader.readUint('command type');
   const found = TYPES[number];
   if (found === undefined || 1 + found.fields.width !== length)
@@ -461,7 +461,7 @@ function typeNumberOf(command: Command): number {
     if (command.more ?? (command.type === 'token-create' && command.password))
       return typeNumberAt(command.type, ROLES_VERSION);
   }
-  const number = NUMBERS.get(command.type);
+  const number = OLDEST_TYPE_NUMBERS.get(command.type);
   if (number === undefined) throw new KvdError('KVD_BAD_REQUEST', `unknown command type '${command.type}'`);
   return number;
 }
@@ -562,7 +562,7 @@ function guardable(): Codec<GuardableCommand> {
  * The command inside an `asked` command. Encoding skips the size check of `inner()`, because a replica wraps commands
  * that a client has already sent, up to nearly the full request size.
  */
-function wrapped(): Codec<Uint8Array> {
+function commandInsideTokenWrapper(): Codec<Uint8Array> {
   return { ...inner('asked'), write: (out, bytes) => out.bin(bytes) };
 }
 

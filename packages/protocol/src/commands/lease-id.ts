@@ -28,15 +28,15 @@ export function checkLeaseId(id: bigint): void {
   throw new KvdError('KVD_BAD_REQUEST', `the id of a lease is a number from 1 to 2^63 - 1, not ${id}`);
 }
 
-const number = int64('lease id');
+const int64Codec = int64('lease id');
 
 export const leaseIdCodec: Codec<bigint> = codec(
   (out, id) => {
     checkLeaseId(id);
-    number.write(out, id);
+    int64Codec.write(out, id);
   },
   (reader) => {
-    const id = number.read(reader);
+    const id = int64Codec.read(reader);
     if (id < 1n) reader.refuse('a lease id is a number from 1 to 2^63 - 1');
     return id;
   },

@@ -178,8 +178,9 @@ export function clusterVersionOfTxn({ ranges = [], success, failure }: TxnParts)
     for (const operation of branch)
       clusterVersion = Math.max(clusterVersion, clusterVersionOfOperation(operation));
     // The length check only saves counting the range deletions of a short branch.
-    const isMany = branch.length > FEW_RANGES.deletions && rangesWritten(branch) > FEW_RANGES.deletions;
-    if (isMany) clusterVersion = Math.max(clusterVersion, MANY_RANGES_VERSION);
+    const hasManyRangeDeletions =
+      branch.length > FEW_RANGES.deletions && rangesWritten(branch) > FEW_RANGES.deletions;
+    if (hasManyRangeDeletions) clusterVersion = Math.max(clusterVersion, MANY_RANGES_VERSION);
   }
   return clusterVersion;
 }

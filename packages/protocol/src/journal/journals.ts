@@ -36,7 +36,7 @@ export const JOURNALS_PREFIX = 'kvd/journal/';
  * kvd stores). Such a journal is stored among the object's keys: the command log of the object `bank` is the journal
  * `object/bank`, under `kvd/object/bank/log/`.
  */
-const OBJECT = 'object/';
+const OBJECT_NAME_PREFIX = 'object/';
 /** Digits of a number in a key: enough for 2^53 - 1. */
 const NUMBER_DIGITS = 16;
 
@@ -56,7 +56,7 @@ export interface JournalRetention {
  */
 export function journalPrefix(name: string): string {
   checkJournalName(name);
-  return name.startsWith(OBJECT) ? `kvd/${name}/log/` : `${JOURNALS_PREFIX}${name}/`;
+  return name.startsWith(OBJECT_NAME_PREFIX) ? `kvd/${name}/log/` : `${JOURNALS_PREFIX}${name}/`;
 }
 
 /** Zero-pads a number so that text order is numeric order. Used in the keys of journals and of queues. */
@@ -126,7 +126,8 @@ export function checkName(what: 'journal' | 'queue', name: string): void {
     new KvdError('KVD_BAD_REQUEST', `the name of a ${what} ${reason}`);
   if (typeof name !== 'string' || name === '') throw bad('is text with at least one character');
   // With a slash, the keys of one journal could fall among those of another.
-  const baseName = what === 'journal' && name.startsWith(OBJECT) ? name.slice(OBJECT.length) : name;
+  const baseName =
+    what === 'journal' && name.startsWith(OBJECT_NAME_PREFIX) ? name.slice(OBJECT_NAME_PREFIX.length) : name;
   if (baseName === '' || /[/\p{Cc}]/u.test(baseName) || !name.isWellFormed())
     throw bad('has no slash and no control characters');
   if (Buffer.byteLength(name) > JOURNAL_NAME_BYTES_MAX)

@@ -23,13 +23,13 @@ import { readKey, readLease, readPrefix, readRange, readValue } from './txn-fiel
 
 const COMPARISONS = ['=', '!=', '<', '>'] as const satisfies Comparison[];
 /** The numeric properties of a key that a condition can compare: the JSON name, then the name in a Compare. */
-const NUMBERS = {
+const NUMERIC_TARGETS = {
   version: 'version',
   createRevision: 'create-revision',
   modRevision: 'mod-revision',
   lease: 'lease',
 } as const satisfies Record<string, CompareNumber>;
-const NUMBER_NAMES = Object.keys(NUMBERS) as (keyof typeof NUMBERS)[];
+const NUMERIC_TARGET_NAMES = Object.keys(NUMERIC_TARGETS) as (keyof typeof NUMERIC_TARGETS)[];
 
 /**
  * Parses the JSON of a transaction, for readTxnJson(). Job data is kept exactly as it was sent.
@@ -77,13 +77,13 @@ function readRangeCompare(fields: JsonObject): RangeCompare {
   const { path } = fields;
   const hasPrefix = fields.hasBytes('prefix');
   const range = hasPrefix ? readPrefix(fields) : readRange(fields);
-  const names = ['value', ...NUMBER_NAMES, 'count'].filter((name) =>
+  const names = ['value', ...NUMERIC_TARGET_NAMES, 'count'].filter((name) =>
     name === 'value' ? fields.hasBytes(name) : fields.has(name),
   );
   if (names.length !== 1)
     rejectField(
       path,
-      `expected exactly one of value, ${NUMBER_NAMES.join(', ')}, count; found ${names.length}`,
+      `expected exactly one of value, ${NUMERIC_TARGET_NAMES.join(', ')}, count; found ${names.length}`,
     );
   const compare: RangeCompare = fields.has('count')
     ? {
@@ -93,7 +93,7 @@ function readRangeCompare(fields: JsonObject): RangeCompare {
         comparison: readComparison(fields),
       }
     : { ...range, ...readOperand(fields) };
-  fields.end(`${hasPrefix ? 'prefix' : 'from, to'}, value, ${NUMBER_NAMES.join(', ')}, count, op`);
+  fields.end(`${hasPrefix ? 'prefix' : 'from, to'}, value, ${NUMERIC_TARGET_NAMES.join(', ')}, count, op`);
   return compare;
 }
 
@@ -103,15 +103,15 @@ function readCompare(fields: JsonObject): Compare {
   const targets = [
     fields.has('exists') ? 'exists' : '',
     fields.hasBytes('value') ? 'value' : '',
-    ...NUMBER_NAMES.filter((name) => fields.has(name)),
+    ...NUMERIC_TARGET_NAMES.filter((name) => fields.has(name)),
   ].filter((name) => name !== '');
   if (targets.length !== 1)
     rejectField(
       path,
-      `expected exactly one of exists, value, ${NUMBER_NAMES.join(', ')}; found ${targets.length}`,
+      `expected exactly one of exists, value, ${NUMERIC_TARGET_NAMES.join(', ')}; found ${targets.length}`,
     );
   const compare = readTarget(fields, key);
-  fields.end(`key, exists, value, ${NUMBER_NAMES.join(', ')}, op`);
+  fields.end(`key, exists, value, ${NUMERIC_TARGET_NAMES.join(', ')}, op`);
   return compare;
 }
 
@@ -137,11 +137,11 @@ function readOperand(fields: JsonObject): Operand {
     return { target: 'value', comparison: readComparison(fields), value };
   }
   // The callers have checked that exactly one such field is present, so the fallback is never used.
-  const name = NUMBER_NAMES.find((each) => fields.has(each)) ?? 'version';
+  const name = NUMERIC_TARGET_NAMES.find((each) => fields.has(each)) ?? 'version';
   // `"lease": 0` compares with "no lease". readLease() would reject 0, which is no lease id.
   const number =
     name === 'lease' && fields.peek('lease') !== 0 ? readLease(fields) : fields.nonNegativeInteger(name);
-  return { target: NUMBERS[name], comparison: readComparison(fields), number };
+  return { target: NUMERIC_TARGETS[name], comparison: readComparison(fields), number };
 }
 
 function readComparison(fields: JsonObject): Comparison {

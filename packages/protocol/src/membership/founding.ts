@@ -11,7 +11,7 @@ export const WITNESS_SUFFIX = '/witness';
  * Reduces a list of initial members to its ids and roles, sorted by id: `1,2,3/witness`. Two lists that describe the
  * same initial cluster give the same text.
  */
-export function foundingMembers(founding: string): string {
+export function initialIdsAndRoles(founding: string): string {
   return founding
     .split(',')
     .map((member) => ({ id: Number(member.split('=')[0]), witness: member.endsWith(WITNESS_SUFFIX) }))

@@ -11,9 +11,9 @@ const IDENTIFIER_BYTES = 16;
 const IDENTIFIER_PATTERN = /^[0-9a-f]{32}$/;
 const CACHED_MAX = 64;
 
-const bytesOf = new Map<string, Uint8Array>();
+const encodeCache = new Map<string, Uint8Array>();
 /** The cache for decoding, newest first. */
-const known: { readonly bytes: Uint8Array; readonly text: string }[] = [];
+const decodeCache: { readonly bytes: Uint8Array; readonly text: string }[] = [];
 
 export function identifier(what: string): Codec<string> {
   return codec(
@@ -27,25 +27,25 @@ export function identifier(what: string): Codec<string> {
 }
 
 function identifierBytes(text: string): Uint8Array {
-  let bytes = bytesOf.get(text);
+  let bytes = encodeCache.get(text);
   if (bytes === undefined) {
     if (!IDENTIFIER_PATTERN.test(text)) {
       throw new KvdError('KVD_INTERNAL', `an identifier is 32 lower-case hex digits, not '${text}'`);
     }
-    if (bytesOf.size === CACHED_MAX) bytesOf.clear();
+    if (encodeCache.size === CACHED_MAX) encodeCache.clear();
     bytes = Uint8Array.from(Buffer.from(text, 'hex'));
-    bytesOf.set(text, bytes);
+    encodeCache.set(text, bytes);
   }
   return bytes;
 }
 
 function textOf(bytes: Uint8Array): string {
-  for (const candidate of known) {
+  for (const candidate of decodeCache) {
     if (sameBytes(candidate.bytes, bytes)) return candidate.text;
   }
   const text = Buffer.from(bytes.buffer, bytes.byteOffset, IDENTIFIER_BYTES).toString('hex');
-  if (known.length === CACHED_MAX) known.pop();
-  known.unshift({ bytes: bytes.slice(), text });
+  if (decodeCache.length === CACHED_MAX) decodeCache.pop();
+  decodeCache.unshift({ bytes: bytes.slice(), text });
   return text;
 }
 

@@ -175,7 +175,7 @@ export class MsgpackReader {
   }
 
   /** Reads a big-endian number of 1, 2 or 4 bytes. */
-  private fixed(width: number, what: string): number {
+  private readBigEndian(width: number, what: string): number {
     const at = this.at;
     if (at + width > this.endOffset) this.refuse(`${what}: the bytes end in the middle`, at);
     this.at = at + width;
@@ -187,21 +187,21 @@ export class MsgpackReader {
   private uint(what: string): number {
     const first = this.byte(what);
     if (first < 0x80) return first;
-    if (first === 0xcc) return this.fixed(1, what);
-    if (first === 0xcd) return this.fixed(2, what);
-    if (first === 0xce) return this.fixed(4, what);
+    if (first === 0xcc) return this.readBigEndian(1, what);
+    if (first === 0xcd) return this.readBigEndian(2, what);
+    if (first === 0xce) return this.readBigEndian(4, what);
     if (first !== 0xcf) this.refuse(`${what}: a whole number of at least 0 expected`, this.at - 1);
-    const high = this.fixed(4, what);
+    const high = this.readBigEndian(4, what);
     if (high > SAFE_HIGH_MAX) this.refuse(`${what}: above 2^53 - 1`, this.at - 5);
-    return high * TWO_TO_32 + this.fixed(4, what);
+    return high * TWO_TO_32 + this.readBigEndian(4, what);
   }
 
   private arrayLength(what: string): number {
     const first = this.byte(what);
     if ((first & 0xf0) === 0x90) return first & 0x0f;
-    if (first === 0xdc) return this.fixed(2, what);
+    if (first === 0xdc) return this.readBigEndian(2, what);
     if (first !== 0xdd) this.refuse(`${what}: an array expected`, this.at - 1);
-    return this.fixed(4, what);
+    return this.readBigEndian(4, what);
   }
 
   private binLength(what: string, max: number): number {
@@ -209,14 +209,14 @@ export class MsgpackReader {
     const first = this.byte(what);
     if (first < 0xc4 || first > 0xc6) this.refuse(`${what}: binary data expected`, start);
     // The formats bin 8, 16 and 32 have a length field of 1, 2 and 4 bytes.
-    return this.checkLength(this.fixed(1 << (first - 0xc4), what), max, what, start);
+    return this.checkLength(this.readBigEndian(1 << (first - 0xc4), what), max, what, start);
   }
 
   private strLength(what: string, max: number, start: number): number {
     const first = this.byte(what);
     if ((first & 0xe0) === 0xa0) return this.checkLength(first & 0x1f, max, what, start);
     if (first < 0xd9 || first > 0xdb) this.refuse(`${what}: a string expected`, start);
-    return this.checkLength(this.fixed(1 << (first - 0xd9), what), max, what, start);
+    return this.checkLength(this.readBigEndian(1 << (first - 0xd9), what), max, what, start);
   }
 
   private checkLength(length: number, max: number, what: string, start: number): number {
@@ -252,13 +252,13 @@ export class MsgpackReader {
         return 0;
       case 0xc4: // bin 8, str 8
       case 0xd9:
-        return this.skipBytes(this.fixed(1, what), what);
+        return this.skipBytes(this.readBigEndian(1, what), what);
       case 0xc5: // bin 16, str 16
       case 0xda:
-        return this.skipBytes(this.fixed(2, what), what);
+        return this.skipBytes(this.readBigEndian(2, what), what);
       case 0xc6: // bin 32, str 32
       case 0xdb:
-        return this.skipBytes(this.fixed(4, what), what);
+        return this.skipBytes(this.readBigEndian(4, what), what);
       case 0xcc: // uint 8, int 8
       case 0xd0:
         return this.skipBytes(1, what);
@@ -275,13 +275,13 @@ export class MsgpackReader {
         return this.skipBytes(8, what);
       // array 16, array 32, map 16, map 32
       case 0xdc:
-        return this.fixed(2, what);
+        return this.readBigEndian(2, what);
       case 0xdd:
-        return this.fixed(4, what);
+        return this.readBigEndian(4, what);
       case 0xde:
-        return 2 * this.fixed(2, what);
+        return 2 * this.readBigEndian(2, what);
       case 0xdf:
-        return 2 * this.fixed(4, what);
+        return 2 * this.readBigEndian(4, what);
       default:
         return this.refuse(`${what}: a kind of value that is not used here`, this.at - 1);
     }

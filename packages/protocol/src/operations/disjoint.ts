@@ -78,13 +78,13 @@ export function checkDisjoint(branch: readonly TxnOperation[], rangesMax: number
       `a transaction of ${ranges.length} range deletions, at most ${rangesMax} allowed`,
     );
   if (ranges.length === 0) return;
-  const inOrder = keys.toSorted();
+  const sortedKeys = keys.toSorted();
   ranges.forEach((range, i) => {
     // The range contains a written key exactly if it contains the first such key at or after its start.
-    const next = inOrder[lowerBound(inOrder, range.from)];
-    const isHit = next !== undefined && (range.to === '' || next < range.to);
+    const next = sortedKeys[lowerBound(sortedKeys, range.from)];
+    const containsWrittenKey = next !== undefined && (range.to === '' || next < range.to);
     const others = [...ranges.slice(0, i), ...generatedKeyRanges];
-    if (isHit || others.some((other) => overlap(range, other))) throw duplicateWriteError();
+    if (containsWrittenKey || others.some((other) => overlap(range, other))) throw duplicateWriteError();
   });
 }
 

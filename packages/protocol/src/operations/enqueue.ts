@@ -130,7 +130,7 @@ function checkPriority(number: number): number {
 }
 
 /** The fields that both wire formats have, in wire order. */
-const plain = {
+const baseFields = {
   queue: nameCodec('queue'),
   data: boundedBytes('data of a job', JOB_DATA_BYTES_MAX),
   id: jobId,
@@ -207,10 +207,10 @@ export const enqueue = {
     {
       number: 9,
       clusterVersion: JOBS_VERSION,
-      fields: { ...plain, terms: extendedOptionsCodec },
+      fields: { ...baseFields, terms: extendedOptionsCodec },
       matches: (operation) => operation.terms !== undefined,
     },
-    { number: 8, clusterVersion: JOURNALS_VERSION, fields: plain },
+    { number: 8, clusterVersion: JOURNALS_VERSION, fields: baseFields },
   ],
   requiredPermissions: ({ queue }) => [newKeyPermission(queuePrefix(queue))],
   result,

@@ -45,7 +45,7 @@ const result: ResultDescription<PutDone> = {
   hasChanged: () => true,
 };
 
-const keepingLease: Codec<Put> = codec(
+const keepLeaseCodec: Codec<Put> = codec(
   (out, { key, value, lease }) => {
     if (lease !== 0) throw new KvdError('KVD_BAD_REQUEST', 'lease and keepLease cannot be combined');
     keyCodec.write(out, key);
@@ -58,7 +58,7 @@ const keepingLease: Codec<Put> = codec(
   2,
 );
 
-const plain: Codec<Put> = codec(
+const plainPutCodec: Codec<Put> = codec(
   (out, { key, value, lease }) => {
     keyCodec.write(out, key);
     valueCodec.write(out, value);
@@ -73,7 +73,7 @@ const plain: Codec<Put> = codec(
   3,
 );
 
-const keepingFields = typed<Put & { readonly keeps: KeptFields }>('put', {
+const keptFieldsCodec = typed<Put & { readonly keeps: KeptFields }>('put', {
   key: keyCodec,
   value: valueCodec,
   lease: uint('lease'),
@@ -85,11 +85,11 @@ export const put = {
     {
       number: 11,
       clusterVersion: ETCD_COMPAT_VERSION,
-      fields: keepingFields as Codec<Put>,
+      fields: keptFieldsCodec as Codec<Put>,
       matches: ({ keeps }) => keeps !== undefined,
     },
-    { number: 6, clusterVersion: 1, fields: keepingLease, matches: ({ keepLease }) => keepLease === true },
-    { number: 1, clusterVersion: 0, fields: plain },
+    { number: 6, clusterVersion: 1, fields: keepLeaseCodec, matches: ({ keepLease }) => keepLease === true },
+    { number: 1, clusterVersion: 0, fields: plainPutCodec },
   ],
   requiredPermissions: ({ key, lease }) => [writePermission(key), ...leasePermissions(lease)],
   result,

@@ -116,40 +116,46 @@ export interface ServerFrameHandler {
 const writer = new MsgpackWriter(true);
 
 export function encodeClientHello(hello: ClientHello): Uint8Array {
-  return item(HELLO, hello.protocolVersion, clientHello, hello);
+  return encodeItem(HELLO, hello.protocolVersion, clientHello, hello);
 }
 
 export function encodeRequest(requestId: number, request: Request): Uint8Array {
-  return item(REQUEST, requestId, requestCodec, request, requestBytesHint(request));
+  return encodeItem(REQUEST, requestId, requestCodec, request, requestBytesHint(request));
 }
 
 export function encodeWatch(watchId: number, request: WatchRequest): Uint8Array {
-  return item(WATCH, watchId, watchRequest, request, request.from.length + request.to.length);
+  return encodeItem(WATCH, watchId, watchRequest, request, request.from.length + request.to.length);
 }
 
 export function encodeUnwatch(watchId: number): Uint8Array {
-  return item(UNWATCH, watchId, nothing, {});
+  return encodeItem(UNWATCH, watchId, nothing, {});
 }
 
 export function encodeWatchMessage(watchId: number, message: WatchMessage): Uint8Array {
-  return item(WATCH, watchId, watchMessageCodec, message, watchMessageBytesHint(message));
+  return encodeItem(WATCH, watchId, watchMessageCodec, message, watchMessageBytesHint(message));
 }
 
 export function encodeWelcome(welcome: Welcome): Uint8Array {
-  return item(HELLO, welcome.protocolVersion, welcomeFields, welcome);
+  return encodeItem(HELLO, welcome.protocolVersion, welcomeFields, welcome);
 }
 
 /** `requestId` 0: an error that ends the connection. */
 export function encodeResponse(requestId: number, response: Response): Uint8Array {
-  return item(REQUEST, requestId, responseCodec, response, responseBytesHint(response));
+  return encodeItem(REQUEST, requestId, responseCodec, response, responseBytesHint(response));
 }
 
-/** Encodes an item: its type number, then `second` (an id or the protocol version), then the content. */
-function item<T>(number: number, second: number, content: Codec<T>, value: T, bytesHint = 0): Uint8Array {
+/** Encodes an item: its type number, then `idOrVersion` (an id or the protocol version), then the content. */
+function encodeItem<T>(
+  number: number,
+  idOrVersion: number,
+  content: Codec<T>,
+  value: T,
+  bytesHint = 0,
+): Uint8Array {
   writer.begin(bytesHint + OVERHEAD_BYTES);
   writer.array(2 + content.width);
   writer.uint(number);
-  writer.uint(second);
+  writer.uint(idOrVersion);
   content.write(writer, value);
   return writer.finish();
 }

@@ -123,21 +123,21 @@ async function* keysToRestore(
     leases.set(lease, known);
     return known;
   };
-  for await (const [before, now] of pairs(past, present)) {
+  for await (const [before, now] of joinByKey(past, present)) {
     if (before === null) {
       counts.deleted += 1;
       yield { key: (now as Entry).key, past: null, present: now, lostLease: 0 };
       continue;
     }
-    const isLost = before.lease !== 0 && !(await leaseExists(before.lease));
-    const wanted = isLost ? { ...before, lease: 0 } : before;
+    const isLeaseLost = before.lease !== 0 && !(await leaseExists(before.lease));
+    const wanted = isLeaseLost ? { ...before, lease: 0 } : before;
     if (now !== null && isSame(wanted, now)) {
       counts.same += 1;
       continue;
     }
     counts.put += 1;
-    if (isLost) counts.withoutLease += 1;
-    yield { key: before.key, past: wanted, present: now, lostLease: isLost ? before.lease : 0 };
+    if (isLeaseLost) counts.withoutLease += 1;
+    yield { key: before.key, past: wanted, present: now, lostLease: isLeaseLost ? before.lease : 0 };
   }
 }
 
@@ -149,7 +149,7 @@ function isSame(a: Entry, b: Entry): boolean {
 type Pair = readonly [past: Entry, present: Entry | null] | readonly [past: null, present: Entry];
 
 /** A merge join of two sorted lists: yields each key's past and present entry, with null where it has none. */
-async function* pairs(
+async function* joinByKey(
   past: AsyncIterable<Entry>,
   now: AsyncIterable<Entry>,
 ): AsyncGenerator<Pair, void, void> {
@@ -201,7 +201,7 @@ const NAME_LENGTH_MAX = 100;
  * @param since The revision at which the present entries were read
  * @param changed The keys of the range that were changed after that revision
  */
-export async function changedSince(
+export async function changedKeysMessage(
   since: Revision,
   changed: AsyncIterable<Uint8Array>,
 ): Promise<string | null> {

@@ -31,7 +31,7 @@ export function errorReport(thrown: unknown): string {
     const message = errorMessage(thrown);
     const name = String(thrown.name);
     const head = message === name ? name : `${name}: ${message}`;
-    return `${head}${framesOf(thrown)}`;
+    return `${head}${stackFramesOf(thrown)}`;
   } catch {
     return UNREADABLE;
   }
@@ -42,7 +42,7 @@ export function isError(thrown: unknown): thrown is Error {
   return thrown instanceof Error || Object.prototype.toString.call(thrown) === '[object Error]';
 }
 
-function framesOf({ stack, message }: Error): string {
+function stackFramesOf({ stack, message }: Error): string {
   if (typeof stack !== 'string') return '';
   // Look for the `at …` lines only after the message, which may itself quote another stack.
   const messageAt = stack.indexOf(message);
@@ -60,7 +60,7 @@ function describe(thrown: unknown, seen: Set<unknown>): string {
   for (const cause of causesOf(thrown)) {
     if (seen.has(cause)) continue;
     if (seen.size >= ERRORS_MAX) {
-      causes.push(`… ${shorten(ownMessage(rootOf(cause)))}`);
+      causes.push(`… ${shorten(ownMessage(rootCauseOf(cause)))}`);
       break;
     }
     const text = describe(cause, seen);
@@ -75,7 +75,7 @@ function describe(thrown: unknown, seen: Set<unknown>): string {
 }
 
 /** The end of a chain of causes that is too long to describe. */
-function rootOf(thrown: unknown): unknown {
+function rootCauseOf(thrown: unknown): unknown {
   let root = thrown;
   for (let links = 0; links < CHAIN_LINKS_MAX && isError(root) && root.cause !== undefined; links += 1)
     root = root.cause;

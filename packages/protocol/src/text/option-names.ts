@@ -5,7 +5,7 @@
  */
 import { KvdError } from '../errors.js';
 
-const bad = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
+const badRequest = (message: string): KvdError => new KvdError('KVD_BAD_REQUEST', message);
 
 /** Returns the options, after refusing anything but an object with these names. */
 export function checkOptionNames<T extends object>(
@@ -14,16 +14,16 @@ export function checkOptionNames<T extends object>(
   names: readonly (keyof T & string)[],
 ): T {
   if (typeof options !== 'object' || options === null)
-    throw bad(`${call} takes its options as an object, such as { ${names[0]}: … }`);
+    throw badRequest(`${call} takes its options as an object, such as { ${names[0]}: … }`);
   const unknown = Object.keys(options).find((name) => !(names as readonly string[]).includes(name));
   if (unknown === undefined) return options;
-  throw bad(`${call} has no option '${unknown}'; valid options: ${names.join(', ')}`);
+  throw badRequest(`${call} has no option '${unknown}'; valid options: ${names.join(', ')}`);
 }
 
 /** For a call without options. `argument` is the extra argument in which a user may have passed some anyway. */
 export function checkNoOptions(call: string, argument: unknown): void {
   const [name] = isPlainObject(argument) ? Object.keys(argument) : [];
-  if (name !== undefined) throw bad(`${call} has no option '${name}'; it takes no options`);
+  if (name !== undefined) throw badRequest(`${call} has no option '${name}'; it takes no options`);
 }
 
 /**
@@ -35,7 +35,7 @@ export function closeTimeoutOf(call: string, options: unknown): number {
   if (!isPlainObject(options) && !hasTimeout(options)) return Number.POSITIVE_INFINITY;
   const { timeoutMs = Number.POSITIVE_INFINITY } = checkOptionNames(call, options, ['timeoutMs']);
   if (typeof timeoutMs === 'number' && !Number.isNaN(timeoutMs)) return Math.max(0, timeoutMs);
-  throw bad('timeoutMs: expected a number of milliseconds');
+  throw badRequest('timeoutMs: expected a number of milliseconds');
 }
 
 function hasTimeout(value: unknown): value is Record<string, unknown> {

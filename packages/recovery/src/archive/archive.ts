@@ -76,7 +76,7 @@ async function readOnce(directory: ArchiveDirectory): Promise<ArchiveReport> {
     return found;
   };
   const bases = await readUsable(names.bases, readBase);
-  const segments = await readUsable(names.segments, readEnd);
+  const segments = await readUsable(names.segments, readSegmentSummary);
   const bytes = [...bases, ...segments].reduce((sum, each) => sum + each.bytes, 0);
   const windows = recoveryWindowsOf(bases, segments, await directory.readProgress());
   return { clusterId, windows, damagedFiles, bytes, bases, segments };
@@ -163,7 +163,10 @@ export async function readBase(
 }
 
 /** Describes a segment from its last block, which summarizes the file. */
-async function readEnd(directory: ArchiveDirectory, segment: SegmentName): Promise<ArchiveSegment> {
+async function readSegmentSummary(
+  directory: ArchiveDirectory,
+  segment: SegmentName,
+): Promise<ArchiveSegment> {
   const { latestMs, completeMs, revision } = await endOfSegment(directory, segment);
   return { ...segment, latestMs, completeMs, revision, bytes: await directory.size(segment.name) };
 }

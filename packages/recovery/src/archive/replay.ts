@@ -200,12 +200,12 @@ class Replay {
     const { state, hasReachedTarget } = this;
     const { revision = Number.POSITIVE_INFINITY } = this.target;
     const { revision: before } = state;
-    const mayReach = !hasReachedTarget && mayAdvanceBy(entry, revision - before);
+    const mayReachTarget = !hasReachedTarget && mayAdvanceBy(entry, revision - before);
     // Flush first, so that a reload can return to the state just before this entry.
-    if (mayReach) await this.flush.finish();
+    if (mayReachTarget) await this.flush.finish();
     await applyOffline(state, entry);
     if (!hasReachedTarget && state.revision > before) this.lastChangingEntry = entry;
-    if (mayReach && state.revision >= revision) {
+    if (mayReachTarget && state.revision >= revision) {
       this.targetEntry = entry;
       this.hasReachedTarget = true;
     } else if (!hasReachedTarget) await this.flush.onApplied(FLUSH_KEYS, FLUSH_BYTES);

@@ -149,7 +149,7 @@ async function createDirectories(
   }
   // Write the identities only now that all directories are complete: without one, a directory cannot be started. The
   // members have a configuration, so they never run the slot 1 step.
-  const founding = request.members.map(foundingEntry).join(',');
+  const founding = request.members.map(initialMemberEntry).join(',');
   const format = clusterVersion > 0 ? FORMAT_VERSION : FORMAT_OF_CLUSTER_VERSION_0;
   for (const { disk, identity, witness } of replicas)
     disk.writeText(
@@ -230,7 +230,7 @@ function configurationOf(request: BootstrapRequest, incarnations: readonly strin
 }
 
 /** An entry of the list of initial members, as in `--peers`. */
-function foundingEntry({ replicaId, address, role }: BootstrapMember): string {
+function initialMemberEntry({ replicaId, address, role }: BootstrapMember): string {
   return `${replicaId}=${address}${role === 'witness' ? WITNESS_SUFFIX : ''}`;
 }
 

@@ -189,16 +189,17 @@ class SurvivorLogAnalyzer {
     const entry = this.entryToKeep(slot);
     const configuration = this.history.at(slot);
     // Only up to K + alpha is the slot's configuration certain (rule 6).
-    const isGoverned = configuration !== null && slot <= this.knownThrough + configuration.alpha;
+    const isConfigurationCertain = configuration !== null && slot <= this.knownThrough + configuration.alpha;
     const unseen = this.mayBeUnseen(slot, entry?.ballot ?? ZERO_BALLOT);
-    const verdict = this.classify(slot, entry, isGoverned ? configuration : null, unseen);
+    const verdict = this.classify(slot, entry, isConfigurationCertain ? configuration : null, unseen);
     return {
       slot,
       verdict,
       entry,
-      holders: isGoverned && entry !== null ? this.votersAt(configuration, slot, entry.ballot) : [],
-      quorum: isGoverned ? phase2Size(configuration) : 0,
-      lost: isGoverned ? this.lostVoterCount(configuration) : 0,
+      holders:
+        isConfigurationCertain && entry !== null ? this.votersAt(configuration, slot, entry.ballot) : [],
+      quorum: isConfigurationCertain ? phase2Size(configuration) : 0,
+      lost: isConfigurationCertain ? this.lostVoterCount(configuration) : 0,
       unseen: unseen && verdict !== 'chosen',
     };
   }
@@ -231,7 +232,7 @@ class SurvivorLogAnalyzer {
   private mayBeUnseen(slot: Slot, floor: Ballot): boolean {
     if (slot <= this.claimedThrough && this.heldIn(slot).length === 0) return true;
     // No configuration is known at all, so nothing can be ruled out.
-    if (!this.history.founded) return true;
+    if (!this.history.isBootstrapped) return true;
     return this.possibleConfigurations(slot).some((configuration) => {
       const lost = this.lostVoterCount(configuration);
       if (lost < phase2Size(configuration)) return false;

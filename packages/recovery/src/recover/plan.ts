@@ -181,7 +181,7 @@ export function describePlan(
     outOfReach,
     skipped,
     safeThroughRevision: Math.min(
-      safeRevision(replayed, unseen),
+      lastSafeRevision(replayed, unseen),
       skipped[0]?.afterRevision ?? Number.POSITIVE_INFINITY,
     ),
     startFrom: startFrom(survivors),
@@ -260,7 +260,7 @@ function votersAt(
   return { members, quorum: phase2Size(configuration), lost };
 }
 
-function safeRevision(replayed: RecoveryReplayResult | null, unseen: LogAnalysis['unseen']): number {
+function lastSafeRevision(replayed: RecoveryReplayResult | null, unseen: LogAnalysis['unseen']): number {
   if (replayed === null || replayed.salvaged !== null) return 0;
   const { state, revisions } = replayed;
   // Everything before the first slot with an unseen value is safe.

@@ -59,7 +59,7 @@ import { type StateBuilder, writeState } from './state-builder.js';
 import { scanRange, unreadableKey, unreadableRange } from './extract-records.js';
 
 /** A sequence number above this comes from a key that a client wrote directly. No journal has to continue above it. */
-const NUMBER_MAX = 10 ** 14;
+const SEQUENCE_NUMBER_MAX = 10 ** 14;
 /** Maximum number of lost keys that are listed. The others are only counted. */
 const LISTED_LOST_KEYS_MAX = 1000;
 
@@ -119,8 +119,8 @@ export async function salvageState(
   const { lost } = salvager;
   const lostKeys = [...lost].sort().slice(0, LISTED_LOST_KEYS_MAX).map(keyBytes);
   // The surviving head may be from an earlier flush (write of the state to disk). Its key count is then outdated.
-  const isLast = before !== null && before.appliedThrough === head.appliedThrough;
-  return { head, keysBefore: isLast ? before.keys : null, lost: lost.size, lostKeys };
+  const isHeadCurrent = before !== null && before.appliedThrough === head.appliedThrough;
+  return { head, keysBefore: isHeadCurrent ? before.keys : null, lost: lost.size, lostKeys };
 }
 
 class StateSalvager {
@@ -224,7 +224,7 @@ class StateSalvager {
       }
       leases.attach(lease, key);
       const { number } = sequenceNumberIn(key) ?? { number: 0 };
-      if (number <= NUMBER_MAX) this.highestNumber = Math.max(this.highestNumber, number);
+      if (number <= SEQUENCE_NUMBER_MAX) this.highestNumber = Math.max(this.highestNumber, number);
       lost.delete(key);
       count(key, record);
       await state.add(logicalKey, record);

@@ -29,7 +29,7 @@ interface EntryRange {
 }
 
 export class JournalTrimmer {
-  private sinceMs = 0;
+  private sinceLastPassMs = 0;
   private isBusy = false;
   /** The cluster time (the clock in the log) at which the current pass over all journals began. */
   private nowMs: ClusterMs = 0;
@@ -46,9 +46,9 @@ export class JournalTrimmer {
 
   /** Called on every tick of a leader. `nowMs` is the time that its next batch would carry. */
   tick(nowMs: ClusterMs): void {
-    this.sinceMs += this.tickMs;
-    if (this.sinceMs < TRIM_EVERY_MS || this.isBusy) return;
-    this.sinceMs = 0;
+    this.sinceLastPassMs += this.tickMs;
+    if (this.sinceLastPassMs < TRIM_EVERY_MS || this.isBusy) return;
+    this.sinceLastPassMs = 0;
     this.nowMs = nowMs;
     this.remainingPrefixes = [];
     for (const { prefix, before } of this.state.expiredJournalEntries(nowMs))

@@ -72,8 +72,8 @@ export function compactionTargets(
     return { all: targetByRetention(state, nowMs), system: 0 };
   const { user, system } = state.marks;
   return {
-    all: targetWithin(user, nowMs, bounds),
-    system: targetWithin(system, nowMs, { ...bounds, ms: DEFAULT_KEEP_MS }),
+    all: targetByBounds(user, nowMs, bounds),
+    system: targetByBounds(system, nowMs, { ...bounds, ms: DEFAULT_KEEP_MS }),
   };
 }
 
@@ -116,7 +116,7 @@ function targetByRetention(state: StateMachine, nowMs: ClusterMs): Revision {
  * The revision to compact through under the default bounds, or 0 for none. Keeps the last DEFAULT_KEEP_REVISIONS
  * revisions or those of the last `ms`, whichever are more, but no more than fit into `bytes`.
  */
-function targetWithin(
+function targetByBounds(
   marks: readonly HistoryMark[],
   nowMs: ClusterMs,
   { ms, bytes }: HistoryBounds,

@@ -19,7 +19,7 @@ export class ClockShifts {
   /** The offset added to each replica's clock. It only grows, until a clock is found to have been reset. */
   #shifts = new Map<number, number>();
   /** For each pair of replicas, the shortest observed delay from the first to the second, by their clocks. */
-  readonly #shortest = new Map<number, Map<number, number>>();
+  readonly #shortestDelays = new Map<number, Map<number, number>>();
 
   shiftOf(replica: number): number {
     return this.#shifts.get(replica) ?? 0;
@@ -30,31 +30,31 @@ export class ClockShifts {
     const { replica: from } = cause;
     const { replica: to } = effect;
     const ms = effect.atMs - cause.atMs;
-    if (from === to || ms >= (this.#shortest.get(from)?.get(to) ?? Number.POSITIVE_INFINITY)) return;
-    this.#note(from, to, ms);
-    if (this.#move()) return;
+    if (from === to || ms >= (this.#shortestDelays.get(from)?.get(to) ?? Number.POSITIVE_INFINITY)) return;
+    this.#recordDelay(from, to, ms);
+    if (this.#adjustShifts()) return;
     // No shifts fit all observations, so a clock has been reset in the meantime. Earlier observations are no longer
     // valid.
-    this.#shortest.clear();
+    this.#shortestDelays.clear();
     this.#shifts = new Map();
-    this.#note(from, to, ms);
-    this.#move();
+    this.#recordDelay(from, to, ms);
+    this.#adjustShifts();
   }
 
-  #note(from: number, to: number, ms: number): void {
-    this.#shortest.set(from, (this.#shortest.get(from) ?? new Map<number, number>()).set(to, ms));
+  #recordDelay(from: number, to: number, ms: number): void {
+    this.#shortestDelays.set(from, (this.#shortestDelays.get(from) ?? new Map<number, number>()).set(to, ms));
   }
 
   /**
    * Shifts clocks forward until no message has a negative delay (Bellman-Ford relaxation). Returns false, and shifts
    * nothing, if the observed delays contradict each other.
    */
-  #move(): boolean {
+  #adjustShifts(): boolean {
     const shifts = new Map(this.#shifts);
-    const replicas = new Set([...this.#shortest].flatMap(([from, delays]) => [from, ...delays.keys()]));
+    const replicas = new Set([...this.#shortestDelays].flatMap(([from, delays]) => [from, ...delays.keys()]));
     for (let round = 0; round <= replicas.size; round += 1) {
       let isDone = true;
-      for (const [from, delays] of this.#shortest)
+      for (const [from, delays] of this.#shortestDelays)
         for (const [to, ms] of delays) {
           const minShiftMs = (shifts.get(from) ?? 0) - ms;
           if (minShiftMs <= (shifts.get(to) ?? 0) + TOLERANCE_MS) continue;

@@ -56,7 +56,7 @@ export class StepOrder<S extends ReportedStep> {
   /** The steps received so far, by each name that they provide. */
   readonly #reported = new Map<StepName, StepTiming>();
   /** Steps that were reported before their causes, by the name of the cause. */
-  readonly #early = new Map<StepName, StepTiming[]>();
+  readonly #earlyEffects = new Map<StepName, StepTiming[]>();
   /** The names that forwarded requests have at the leader. */
   readonly #forwardedAs = new Map<string, string>();
   readonly #clocks = new ClockShifts();
@@ -68,7 +68,7 @@ export class StepOrder<S extends ReportedStep> {
   /** @param steps the steps of each replica, in the order in which they happened there */
   add(steps: readonly S[], nowMs: number): void {
     for (const step of steps) this.#add(step, nowMs);
-    for (const map of [this.#reported, this.#early, this.#forwardedAs]) forgetOldest(map);
+    for (const map of [this.#reported, this.#earlyEffects, this.#forwardedAs]) forgetOldest(map);
   }
 
   /**
@@ -80,7 +80,7 @@ export class StepOrder<S extends ReportedStep> {
     while (taken.length < max) {
       const next = this.#next(nowMs);
       if (next === null) break;
-      taken.push(this.#show(next));
+      taken.push(this.#emit(next));
     }
     return taken;
   }
@@ -101,7 +101,7 @@ export class StepOrder<S extends ReportedStep> {
     for (const name of causes) {
       const cause = this.#reported.get(name);
       if (cause !== undefined) this.#clocks.observe(cause, timing);
-      else this.#early.set(name, [...(this.#early.get(name) ?? []), timing]);
+      else this.#earlyEffects.set(name, [...(this.#earlyEffects.get(name) ?? []), timing]);
     }
     for (const name of names) {
       // A restarted replica reuses request names. The steps of a slot happen only once, so the first report counts.
@@ -111,8 +111,8 @@ export class StepOrder<S extends ReportedStep> {
       const isLate = ({ emittedMs }: StepTiming): boolean =>
         emittedMs !== null && Math.abs(step.at - emittedMs) > 2 * CAUSE_TIMEOUT_MS;
       if (step.request !== undefined)
-        this.#early.set(name, this.#early.get(name)?.filter((each) => !isLate(each)) ?? []);
-      for (const effect of this.#early.get(name) ?? []) this.#clocks.observe(timing, effect);
+        this.#earlyEffects.set(name, this.#earlyEffects.get(name)?.filter((each) => !isLate(each)) ?? []);
+      for (const effect of this.#earlyEffects.get(name) ?? []) this.#clocks.observe(timing, effect);
     }
     const queue = this.#queues.get(replica) ?? [];
     queue.push({ step, timing, causes, names, receivedMs });
@@ -121,7 +121,7 @@ export class StepOrder<S extends ReportedStep> {
 
   /** The earliest step that is not waiting for a cause or, if there is none, a step that has waited too long. */
   #next(nowMs: number): QueuedStep<S> | null {
-    const ready = this.#earliest(nowMs - SETTLED_MS, (head) => this.#isFree(head));
+    const ready = this.#earliest(nowMs - SETTLED_MS, (head) => this.#areCausesEmitted(head));
     if (ready !== null) return ready;
     const overdue = this.#earliest(nowMs - CAUSE_TIMEOUT_MS, () => true);
     return overdue === null ? null : this.#blockerOf(overdue);
@@ -157,13 +157,13 @@ export class StepOrder<S extends ReportedStep> {
   }
 
   /** Removes the step from its queue, and gives it a time on the common clock between its causes and its effects. */
-  #show(queued: QueuedStep<S>): OrderedStep<S> {
+  #emit(queued: QueuedStep<S>): OrderedStep<S> {
     const { step, timing, causes, names } = queued;
     const { replica } = timing;
-    const isCauseMissing = !this.#isFree(queued);
+    const isCauseMissing = !this.#areCausesEmitted(queued);
     this.#queues.get(replica)?.shift();
     const before = causes.map((name) => this.#reported.get(name)?.emittedMs ?? Number.NEGATIVE_INFINITY);
-    const after = names.flatMap((name) => this.#early.get(name) ?? []);
+    const after = names.flatMap((name) => this.#earlyEffects.get(name) ?? []);
     const earliest = Math.max(this.#lastMs.get(replica) ?? 0, ...before) + TICK_MS;
     // When a step is reported very late, steps that it caused may already have been emitted.
     const latest = Math.min(...after.map(({ emittedMs }) => emittedMs ?? Number.POSITIVE_INFINITY)) - TICK_MS;
@@ -174,7 +174,7 @@ export class StepOrder<S extends ReportedStep> {
   }
 
   /** True if all causes of the step have been emitted. */
-  #isFree({ causes }: QueuedStep<S>): boolean {
+  #areCausesEmitted({ causes }: QueuedStep<S>): boolean {
     return causes.every((name) => typeof this.#reported.get(name)?.emittedMs === 'number');
   }
 }

@@ -123,7 +123,7 @@ function add(
   const candidate = withPromotionTarget(learner, witness ? 'witness' : 'voter', replaces);
   return planSteps(progress, [
     [`add ${name} as a learner`, withMember(members, candidate)],
-    [promotionOf(candidate), withPromotion(members, candidate)],
+    [describePromotion(candidate), withPromotion(members, candidate)],
   ]);
 }
 
@@ -132,7 +132,7 @@ function withPromotionTarget(learner: Member, promoteTo: 'voter' | 'witness', re
 }
 
 /** Describes the promotion step to the operator. */
-function promotionOf({ replicaId, promoteTo, replaces }: Member): string {
+function describePromotion({ replicaId, promoteTo, replaces }: Member): string {
   const replaced = replaces === undefined ? '' : ` and remove replica ${replaces}`;
   return `make replica ${replicaId} a ${promoteTo}${replaced}, once it has caught up`;
 }
@@ -148,7 +148,7 @@ function promote(
   if (isWitness === null)
     return { type: 'later', message: `replica ${member.replicaId} has not reported yet` };
   const candidate = withPromotionTarget(member, isWitness ? 'witness' : 'voter', replaces);
-  const promotion = [promotionOf(candidate), withPromotion(members, candidate)] as const;
+  const promotion = [describePromotion(candidate), withPromotion(members, candidate)] as const;
   const isPromotionRecorded = member.promoteTo !== undefined && (member.replaces ?? 0) === replaces;
   if (isPromotionRecorded && progress.whyBehind(member) !== '') {
     return noChange(

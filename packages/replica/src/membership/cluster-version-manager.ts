@@ -46,11 +46,11 @@ export class ClusterVersionManager {
    */
   get current(): number {
     const { history, chosenThrough } = this.node();
-    return history.founded ? clusterVersionOf(history.at(chosenThrough + 1)) : 0;
+    return history.isBootstrapped ? clusterVersionOf(history.at(chosenThrough + 1)) : 0;
   }
 
   /** The highest cluster version that all initial members support, for bootstrap; 0 while one is not connected. */
-  ofFounders(founding: readonly FoundingReplica[]): number {
+  ofInitialMembers(founding: readonly FoundingReplica[]): number {
     const others = founding.filter(({ id }) => id !== this.self.replicaId);
     // Math.min() of no values is Infinity, which here marks a member that is not connected.
     const versions = others.map(({ id }) =>
@@ -85,7 +85,8 @@ export class ClusterVersionManager {
     const hasToken = request.type === 'mutate' && token !== NO_TOKEN;
     const requiredWithToken = hasToken ? Math.max(required, TOKENS_VERSION) : required;
     // The fast path: most requests need no particular cluster version.
-    if (requiredWithToken === 0 || !history.founded || requiredWithToken <= this.current) return PASSED;
+    if (requiredWithToken === 0 || !history.isBootstrapped || requiredWithToken <= this.current)
+      return PASSED;
     if (isLeading && !isEstablished) return UNDECIDED;
     if (required <= this.current || (!isLeading && this.isSupportedBy(leader, required))) return PASSED;
     const members = history.latest?.configuration.members ?? [];

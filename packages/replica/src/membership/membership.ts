@@ -106,7 +106,8 @@ export class MembershipManager {
     this.transfer = new LeadershipTransfer(deps);
     // Only members are asked for promises, so a promise on disk proves that this replica was a member.
     const { promised } = deps.ports.log.recovered;
-    this.wasListed = this.node.history.lists(deps.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
+    this.wasListed =
+      this.node.history.listsMember(deps.identity) || compareBallots(promised, ZERO_BALLOT) > 0;
   }
 
   /**

@@ -134,11 +134,11 @@ export class Neighbors {
     if (!configuration) for (const { id, address } of founding ?? []) add(id, address);
     // A replica that is not a member, or was offline for a long time, may be able to learn the members only from its
     // seed peers. So seed peers that are not members are dialed until we learn a newer configuration that lists us.
-    const hasLearned =
+    const hasLearnedMembers =
       configuration !== undefined &&
       isLater(configuration, this.startupConfiguration) &&
       configuration.members.some(({ incarnation }) => incarnation === this.self.incarnation);
-    for (const { id, address } of contacts) if (addressesById.has(id) || !hasLearned) add(id, address);
+    for (const { id, address } of contacts) if (addressesById.has(id) || !hasLearnedMembers) add(id, address);
     for (const { identity, address } of this.nonMembers(configuration)) add(identity.replicaId, address);
     addressesById.delete(this.self.replicaId);
     return [...addressesById].map(([id, known]) => {

@@ -96,8 +96,8 @@ export class RequestForwarder {
    */
   send(pending: PendingRequest, to: ReplicaId, attempt: Request, nowTick: number): boolean {
     const forwardId = this.nextId++;
-    const isKnown = to !== 0 && to !== this.deps.identity.replicaId;
-    if (!isKnown || !this.transmit(to, forwardId, attempt, pending)) return false;
+    const isLeaderKnown = to !== 0 && to !== this.deps.identity.replicaId;
+    if (!isLeaderKnown || !this.transmit(to, forwardId, attempt, pending)) return false;
     if (pending.traced !== null) this.deps.steps.onForwarded(pending.traced.name, to, forwardId);
     pending.attempts += 1;
     pending.forwardId = forwardId;

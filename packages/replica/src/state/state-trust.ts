@@ -80,8 +80,8 @@ export class StateTrust {
    */
   onFailure(reason: string, hasPeer: boolean): void {
     if (this.current.type === 'distrusted') return;
-    const isRepeated = this.ticks - this.current.reloadedAtTick < this.probationTicks;
-    const repair: StateRepair = { type: 'reload', trustsReload: !(isRepeated && hasPeer) };
+    const failedDuringProbation = this.ticks - this.current.reloadedAtTick < this.probationTicks;
+    const repair: StateRepair = { type: 'reload', trustsReload: !(failedDuringProbation && hasPeer) };
     this.current = { type: 'distrusted', reason, isContradicted: false, repair };
   }
 

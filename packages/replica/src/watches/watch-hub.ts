@@ -71,7 +71,7 @@ export interface WatchHubOptions {
   /** How long watches stay open without a leader. Defaults to forever. */
   readonly leaderlessMs?: number;
   /** Asks the leader for the cluster's current revision. If absent, this replica's own revision is used. */
-  readonly requestCurrentRevision?: (callback: (now: CurrentRevisionResult) => void) => void;
+  readonly requestCurrentRevision?: (callback: (startRevision: CurrentRevisionResult) => void) => void;
   /** The history could not be read, so the state has failed. */
   readonly onStateFailure?: (error: Error) => void;
 }
@@ -103,7 +103,7 @@ export class WatchHub {
   private readonly leaderlessTicksMax: number;
   private readonly onStateFailure: (error: Error) => void;
   /** The last revision that was dispatched to the live watchers. */
-  private live: Revision = 0;
+  private dispatchedThrough: Revision = 0;
   private count = 0;
   /** Counts the watches of each token. */
   private readonly watchesByToken = new UsageByOwner();
@@ -127,7 +127,7 @@ export class WatchHub {
     this.starts = new WatchStarts(
       () => state.revision,
       requestCurrentRevision,
-      (watchers, now) => this.onStartRevision(watchers, now),
+      (watchers, startRevision) => this.onStartRevision(watchers, startRevision),
     );
     this.progress = new ProgressSchedule(Math.ceil(PROGRESS_MS / tickMs));
     this.slowClients = new SlowClients(tickMs, {
@@ -181,7 +181,7 @@ export class WatchHub {
     if (request.fromRevision === 0) this.starts.add(watcher);
     else {
       watcher.isReady = true;
-      this.beginReady(client);
+      this.startReadyWatchers(client);
     }
   }
 
@@ -198,22 +198,27 @@ export class WatchHub {
     this.starts.seal();
   }
 
-  /** Starts watches "from now" after the revision `now`, or ends them if that revision could not be determined. */
-  private onStartRevision(watchers: readonly Watcher[], now: Revision | CurrentRevisionError): void {
+  /** Starts watches "from now" after the revision `startRevision`, or ends them if that revision could not be determined. */
+  private onStartRevision(
+    watchers: readonly Watcher[],
+    startRevision: Revision | CurrentRevisionError,
+  ): void {
     for (const watcher of watchers) {
       if (watcher.mode !== 'starting') continue;
-      if (typeof now === 'number') watcher.beginAfter(now);
-      else this.end(watcher, now);
+      if (typeof startRevision === 'number') watcher.beginAfter(startRevision);
+      else this.end(watcher, startRevision);
     }
     // Scan the recent revisions once for all these watchers, instead of once for each.
-    const isShared = typeof now === 'number' && watchers.length > 1 && this.recent.has(now + 1);
-    if (isShared) this.missed = new MissedChanges(now + 1, this.recent.since(now + 1), this.ranges);
-    for (const client of new Set(watchers.map(({ client: each }) => each))) this.beginReady(client);
+    const isShared =
+      typeof startRevision === 'number' && watchers.length > 1 && this.recent.has(startRevision + 1);
+    if (isShared)
+      this.missed = new MissedChanges(startRevision + 1, this.recent.since(startRevision + 1), this.ranges);
+    for (const client of new Set(watchers.map(({ client: each }) => each))) this.startReadyWatchers(client);
     this.missed = null;
   }
 
   /** Sends `created` for the client's watchers whose start revision is known, and starts delivering to them. */
-  private beginReady(client: WatchClient): void {
+  private startReadyWatchers(client: WatchClient): void {
     for (const watcher of client.takeReady()) {
       watcher.mode = 'moving';
       watcher.notify({ type: 'created', revision: watcher.position.revision - 1 });
@@ -241,25 +246,25 @@ export class WatchHub {
   deliveredThrough(sink: WatchSink): Revision | null {
     const watches = [...(this.clients.get(sink)?.watches.values() ?? [])];
     if (watches.length === 0) return this.state.revision;
-    return watches.every(({ mode }) => mode === 'live') ? this.live : null;
+    return watches.every(({ mode }) => mode === 'live') ? this.dispatchedThrough : null;
   }
 
   /** Called after log slots were applied. Delivers the new revisions to the live watchers. */
   onRevisions(): void {
     if (this.count === 0) return;
     // The changes to deliver, for each group of watchers that watch the same range.
-    let touched = new Map<WatchGroup, PositionedEvent[]>();
+    let changesByGroup = new Map<WatchGroup, PositionedEvent[]>();
     const deliver = (): void => {
-      for (const [group, changes] of touched) this.deliverLive(group, changes);
-      touched = new Map();
+      for (const [group, changes] of changesByGroup) this.deliverLive(group, changes);
+      changesByGroup = new Map();
     };
     for (const revision of this.state.takeRevisions()) {
-      if (revision.revision <= this.live) continue;
-      if (revision.revision > this.live + 1) break;
+      if (revision.revision <= this.dispatchedThrough) continue;
+      if (revision.revision > this.dispatchedThrough + 1) break;
       if (revision.overflowRange === undefined) {
         this.recent.push(revision);
-        this.live = revision.revision;
-        this.distribute(revision, touched);
+        this.dispatchedThrough = revision.revision;
+        this.groupEventsByRange(revision, changesByGroup);
       } else {
         deliver();
         this.deliverFromHistory(revision.revision, revision.overflowRange);
@@ -267,8 +272,8 @@ export class WatchHub {
     }
     deliver();
     // If the state is still ahead, revisions were missing. Recover as after a snapshot.
-    if (this.state.revision <= this.live) return;
-    this.tracer.event('warn', 'watch-gap', { live: this.live, revision: this.state.revision });
+    if (this.state.revision <= this.dispatchedThrough) return;
+    this.tracer.event('warn', 'watch-gap', { live: this.dispatchedThrough, revision: this.state.revision });
     this.onStateReplaced();
   }
 
@@ -284,7 +289,7 @@ export class WatchHub {
   /** Called when the state was replaced by a snapshot, or reloaded from disk. */
   onStateReplaced(): void {
     if (this.count === 0) return;
-    const deliveredThrough = this.live;
+    const deliveredThrough = this.dispatchedThrough;
     // Drops the pending events. They are in the history, or are repeated when their slots are applied again.
     this.followRevisions();
     this.recent.clear();
@@ -343,7 +348,7 @@ export class WatchHub {
   private followRevisions(): void {
     this.state.watchRevisions(true);
     this.state.takeRevisions();
-    this.live = this.state.revision;
+    this.dispatchedThrough = this.state.revision;
   }
 
   /**
@@ -351,7 +356,7 @@ export class WatchHub {
    * the history.
    */
   private deliverFromHistory(revision: Revision, { from, to }: Pick<WatchGroup, 'from' | 'to'>): void {
-    this.live = revision;
+    this.dispatchedThrough = revision;
     this.recent.clear();
     for (const group of this.ranges.overlapping(from, to)) {
       for (const watcher of group.live) {
@@ -363,24 +368,24 @@ export class WatchHub {
     this.reads.pump();
   }
 
-  /** Adds each event to `touched`, under every group that watches its key and has live watchers. */
-  private distribute(
+  /** Adds each event to `changesByGroup`, under every group that watches its key and has live watchers. */
+  private groupEventsByRange(
     { revision, events }: RevisionEvents,
-    touched: Map<WatchGroup, PositionedEvent[]>,
+    changesByGroup: Map<WatchGroup, PositionedEvent[]>,
   ): void {
     for (const [index, event] of events.entries()) {
       this.ranges.find(keyOf(event), (group) => {
         if (group.live.size === 0) return;
         const change = { revision, index, event };
-        const changes = touched.get(group);
-        if (changes === undefined) touched.set(group, [change]);
+        const changes = changesByGroup.get(group);
+        if (changes === undefined) changesByGroup.set(group, [change]);
         else changes.push(change);
       });
     }
   }
 
   private deliverLive(group: WatchGroup, changes: readonly PositionedEvent[]): void {
-    const chunks = new SharedEventChunks({ revision: this.live + 1, index: 0 });
+    const chunks = new SharedEventChunks({ revision: this.dispatchedThrough + 1, index: 0 });
     const [first] = changes;
     if (first === undefined) return;
     for (const watcher of group.live) {
@@ -419,7 +424,7 @@ export class WatchHub {
   advance(watcher: Watcher): void {
     this.detach(watcher);
     const { position, client } = watcher;
-    if (position.revision > this.live) this.goLive(watcher);
+    if (position.revision > this.dispatchedThrough) this.goLive(watcher);
     else if (client.isCongested) this.stall(watcher);
     else if (this.recent.has(position.revision)) this.catchUp(watcher);
     else if (position.revision <= this.state.compactRevisionOf(watcher.group)) this.endCompacted(watcher);
@@ -443,9 +448,12 @@ export class WatchHub {
       this.missed?.from === position.revision
         ? this.missed.forGroup(group)
         : changesSince(position, this.recent.since(position.revision), group);
-    const chunks = new SharedEventChunks({ revision: this.live + 1, index: 0 }).chunksFor(changes, watcher);
+    const chunks = new SharedEventChunks({ revision: this.dispatchedThrough + 1, index: 0 }).chunksFor(
+      changes,
+      watcher,
+    );
     if (!this.deliverChunks(watcher, changes, chunks)) return;
-    watcher.advanceTo(this.live + 1);
+    watcher.advanceTo(this.dispatchedThrough + 1);
     this.goLive(watcher);
   }
 
@@ -546,7 +554,7 @@ export class WatchHub {
 
   /** The revision from which the watcher would resume elsewhere. Everything below it was delivered. */
   private resumeRevisionOf({ mode, position }: Watcher): Revision {
-    return mode === 'live' ? Math.max(position.revision, this.live + 1) : position.revision;
+    return mode === 'live' ? Math.max(position.revision, this.dispatchedThrough + 1) : position.revision;
   }
 
   private remove(watcher: Watcher): void {

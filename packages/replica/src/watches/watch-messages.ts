@@ -54,7 +54,7 @@ export function chunksOf(
   let events: KvEvent[] = [];
   let bytes = 0;
   let before = previous;
-  const close = (revision: Revision, next: HistoryPosition): void => {
+  const finishChunk = (revision: Revision, next: HistoryPosition): void => {
     // `more` tells the client that this revision continues in the next message.
     const more = next.revision === revision;
     chunks.push({ message: { type: 'events', previous: before, revision, more, events }, next });
@@ -67,12 +67,12 @@ export function chunksOf(
     const event = withPrevious ? change.event : withoutPrevious(change.event);
     const size = eventBytes(event);
     if (events.length > 0 && (bytes + size > PAGE_BYTES_MAX || events.length >= PAGE_ENTRIES_MAX))
-      close(last, { revision: change.revision, index: change.index });
+      finishChunk(last, { revision: change.revision, index: change.index });
     events.push(event);
     bytes += size;
     last = change.revision;
   }
-  close(last, end);
+  finishChunk(last, end);
   return chunks;
 }
 

@@ -9,7 +9,7 @@ import { WatchGroup } from './watcher.js';
  * A range that is neither a single key nor a prefix. `to` is exclusive, and '' means no upper bound. The bounds are key
  * strings, with one character per byte: they sort like the bytes, and can be used as map keys.
  */
-interface OpenRange {
+interface GeneralRange {
   readonly from: string;
   readonly to: string;
   readonly group: WatchGroup;
@@ -26,7 +26,7 @@ export class WatchRanges {
   private readonly prefixes = new Map<string, WatchGroup>();
   /** How many prefixes there are of each length. */
   private readonly prefixLengths = new Map<number, number>();
-  private readonly ranges = new Map<string, OpenRange>();
+  private readonly ranges = new Map<string, GeneralRange>();
 
   /**
    * Counts one more watcher in the group of this range, and returns the group. The bounds are copied, because they may
@@ -75,9 +75,10 @@ export class WatchRanges {
 
   /** Every group whose range overlaps [from, to). `to` must be a real bound, not the empty "no upper bound". */
   overlapping(from: Uint8Array, to: Uint8Array): WatchGroup[] {
-    const begins = (group: WatchGroup): boolean => Buffer.compare(group.from, to) < 0;
-    const ends = (group: WatchGroup): boolean => group.to.length === 0 || Buffer.compare(from, group.to) < 0;
-    return [...this.groups.values()].filter((group) => begins(group) && ends(group));
+    const beginsBeforeEnd = (group: WatchGroup): boolean => Buffer.compare(group.from, to) < 0;
+    const endsAfterStart = (group: WatchGroup): boolean =>
+      group.to.length === 0 || Buffer.compare(from, group.to) < 0;
+    return [...this.groups.values()].filter((group) => beginsBeforeEnd(group) && endsAfterStart(group));
   }
 
   private insert(group: WatchGroup, shape: RangeShape): void {

@@ -98,25 +98,25 @@ export class WatchStarts {
       if (!group.laterMutations.delete(pending)) continue;
       // Ignore a revision from before the watch: a client's retry of an old write returns the original revision.
       if (revision > group.openedAt) group.firstLaterRevision = Math.min(group.firstLaterRevision, revision);
-      this.finish(group);
+      this.startIfReady(group);
     }
   }
 
   private onResponse(group: StartGroup, now: CurrentRevisionResult): void {
     if (this.openGroup === group) this.openGroup = null;
-    if (now.type === 'unknown') return this.end(group, now);
-    if (now.type === 'not-asked') return this.end(group, group.openedAt);
-    if (!now.isRepeated) return this.end(group, now.revision);
+    if (now.type === 'unknown') return this.resolveGroup(group, now);
+    if (now.type === 'not-asked') return this.resolveGroup(group, group.openedAt);
+    if (!now.isRepeated) return this.resolveGroup(group, now.revision);
     group.currentRevision = now.revision;
-    this.finish(group);
+    this.startIfReady(group);
   }
 
-  private finish(group: StartGroup): void {
+  private startIfReady(group: StartGroup): void {
     if (group.currentRevision !== null && group.laterMutations.size === 0)
-      this.end(group, Math.min(group.currentRevision, group.firstLaterRevision - 1));
+      this.resolveGroup(group, Math.min(group.currentRevision, group.firstLaterRevision - 1));
   }
 
-  private end(group: StartGroup, now: Revision | CurrentRevisionError): void {
+  private resolveGroup(group: StartGroup, now: Revision | CurrentRevisionError): void {
     this.groups.delete(group);
     this.onStartRevision(group.watchers, now);
   }

@@ -67,8 +67,8 @@ export const JOB_BUGS: readonly Bug[] = [
     seed: 3,
     ...inClass(JobDispatcher, 'completeRevision', (complete) => (changes, ...rest) => {
       // When a schedule fires, the first change updates the schedule's key, and the others add the job.
-      const isRun = changes[0]?.key.includes('/schedule/') === true;
-      return complete(isRun ? changes.slice(0, 1) : changes, ...rest);
+      const isScheduleFiring = changes[0]?.key.includes('/schedule/') === true;
+      return complete(isScheduleFiring ? changes.slice(0, 1) : changes, ...rest);
     }),
   },
   {

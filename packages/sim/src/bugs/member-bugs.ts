@@ -40,7 +40,7 @@ function keepRemovedMembers(history: ConfigurationHistory): void {
   wrap(
     history,
     'isVoterFrom',
-    (isVoterFrom) => (slot, identity) => isVoterFrom(slot, identity) || history.lists(identity),
+    (isVoterFrom) => (slot, identity) => isVoterFrom(slot, identity) || history.listsMember(identity),
   );
   wrap(history, 'replicasFrom', (replicasFrom) => (slot) => {
     const removed = withRemovedMembers(history, slot)?.members.map(({ replicaId }) => replicaId) ?? [];

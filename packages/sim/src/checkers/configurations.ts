@@ -15,7 +15,7 @@ export class ConfigurationChain {
   private readonly list: ConfigurationAt[] = [];
 
   /** The configuration with which the cluster was bootstrapped. */
-  get founding(): Configuration | null {
+  get initial(): Configuration | null {
     return this.list[0]?.configuration ?? null;
   }
 
@@ -33,7 +33,7 @@ export class ConfigurationChain {
   }
 
   get alpha(): number {
-    return this.founding?.alpha ?? 1;
+    return this.initial?.alpha ?? 1;
   }
 
   /**

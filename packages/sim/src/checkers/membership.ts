@@ -57,7 +57,7 @@ export class MembershipChecker {
    */
   assertMayCampaign(identity: Identity, what: string): void {
     const { chain, directories } = this.protocol;
-    if (chain.founding === null || directories.recordOf(identity).chosenThrough === 0) return;
+    if (chain.initial === null || directories.recordOf(identity).chosenThrough === 0) return;
     const wasVoter = chain.all.some(({ configuration }) =>
       dataVoters(configuration).some(({ incarnation }) => incarnation === identity.incarnation),
     );
@@ -192,7 +192,7 @@ export class MembershipChecker {
     let required = Math.min(directories.recordOf(member).chosenAtFormat, slot - 1);
     // Search the last 2 × alpha required slots, and stop requiring from the earliest that has a higher ballot.
     for (let other = required; other > required - 2 * configuration.alpha && other > 0; other--)
-      if (this.wasChosenAbove(other, proposer)) required = other - 1;
+      if (this.wasChosenAtHigherBallot(other, proposer)) required = other - 1;
     const held = this.heldThrough(member);
     if (held >= required) return;
     throw safety(
@@ -208,9 +208,9 @@ export class MembershipChecker {
    */
   private assertHoldsTruncatedSlots(before: ConfigurationAt, { slot, configuration }: ConfigurationAt): void {
     const { directories } = this.protocol;
-    const bounded = hasWitness(before.configuration) ? dataVoters(before.configuration) : [];
+    const exemptVoters = hasWitness(before.configuration) ? dataVoters(before.configuration) : [];
     const newVoters = dataVoters(configuration).filter(
-      ({ incarnation }) => !bounded.some((voter) => voter.incarnation === incarnation),
+      ({ incarnation }) => !exemptVoters.some((voter) => voter.incarnation === incarnation),
     );
     for (const witness of configuration.members.filter(({ role }) => role === 'witness')) {
       const { truncatedThrough } = directories.recordOf(witness);
@@ -235,7 +235,7 @@ export class MembershipChecker {
     return first;
   }
 
-  private wasChosenAbove(slot: Slot, ballot: Ballot | null): boolean {
+  private wasChosenAtHigherBallot(slot: Slot, ballot: Ballot | null): boolean {
     const first = this.firstBallotOf(slot);
     return ballot !== null && first !== null && isLowerBallot(ballot, first);
   }

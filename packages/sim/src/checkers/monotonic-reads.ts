@@ -97,13 +97,13 @@ export class MonotonicReadChecker {
         if (this.loadOf(replica) === load) checkWatchStart(replica, fromRevision, message.revision, before);
         onStart?.(message.revision);
       }
-      const now = this.loadOf(replica);
+      const currentLoad = this.loadOf(replica);
       const reported = progressInWatchMessage(
         message,
-        now === load ? fromRevision : Number.POSITIVE_INFINITY,
+        currentLoad === load ? fromRevision : Number.POSITIVE_INFINITY,
       );
       this.starts.onRevisionReported(reported.revision);
-      this.recordReported(now, reported, readsSystemKeys);
+      this.recordReported(currentLoad, reported, readsSystemKeys);
     };
   }
 
@@ -122,12 +122,12 @@ export class MonotonicReadChecker {
     readsSystemKeys: boolean,
   ): void {
     // Update both records: the one for requests that include system keys (true), and the one for all others.
-    for (const each of [true, false]) {
-      const before = this.reportedIn(load, each);
+    for (const forSystemKeys of [true, false]) {
+      const before = this.reportedIn(load, forSystemKeys);
       // System keys may be compacted further than other keys, but never less far. So a compact revision that was
       // reported for system keys says nothing about the others.
-      const isKnown = each || !readsSystemKeys;
-      this.byLoad.set(`${load} ${each}`, {
+      const isKnown = forSystemKeys || !readsSystemKeys;
+      this.byLoad.set(`${load} ${forSystemKeys}`, {
         revision: Math.max(before.revision, revision),
         compactRevision: Math.max(before.compactRevision, isKnown ? compactRevision : 0),
       });
@@ -187,8 +187,8 @@ function progressInWatchMessage(message: WatchMessage, position: number): StateP
       revision: 0,
       compactRevision: message.code === 'KVD_COMPACTED' ? message.resumeRevision - 1 : 0,
     };
-  const isRepeated = message.type !== 'events' && message.revision < position;
-  return { revision: isRepeated ? 0 : message.revision, compactRevision: 0 };
+  const mayEchoPosition = message.type !== 'events' && message.revision < position;
+  return { revision: mayEchoPosition ? 0 : message.revision, compactRevision: 0 };
 }
 
 function checkResponse(

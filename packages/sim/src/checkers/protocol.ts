@@ -66,7 +66,7 @@ export class ProtocolChecker {
   }
 
   get isBootstrapped(): boolean {
-    return this.chain.founding !== null;
+    return this.chain.initial !== null;
   }
 
   /** True when the directory has recorded on disk that slot 1 is chosen. */
@@ -319,7 +319,7 @@ export class ProtocolChecker {
   private governing(slot: Slot, value: Value, { replicaId }: Identity): Configuration {
     const { chain } = this;
     const proposed = value.type === 'configuration' ? value.configuration : null;
-    const configuration = slot === 1 ? (chain.founding ?? proposed) : chain.governing(slot);
+    const configuration = slot === 1 ? (chain.initial ?? proposed) : chain.governing(slot);
     if (configuration === null)
       throw safety(
         'S11',

@@ -36,7 +36,7 @@ export class RollbackChecker {
 
   onFrame(receiver: ReceivingProcess, sender: Identity, bytes: Uint8Array): void {
     if (!this.isEnabled) return;
-    const name = nameOf(receiver, sender);
+    const name = seenMarkerKey(receiver, sender);
     decodePeerFrame(bytes, ({ marker }) =>
       this.seenMarkers.set(name, Math.max(marker, this.seenMarkers.get(name) ?? 0)),
     );
@@ -51,7 +51,7 @@ export class RollbackChecker {
     if (!this.restored.delete(identity.incarnation)) return;
     const seenMarker = Math.max(
       0,
-      ...running.map((receiver) => this.seenMarkers.get(nameOf(receiver, identity)) ?? 0),
+      ...running.map((receiver) => this.seenMarkers.get(seenMarkerKey(receiver, identity)) ?? 0),
     );
     if (seenMarker > marker) this.detectable.push({ identity, marker, seenMarker });
   }
@@ -77,6 +77,6 @@ export class RollbackChecker {
   }
 }
 
-function nameOf({ number, processNumber }: ReceivingProcess, { incarnation }: Identity): string {
+function seenMarkerKey({ number, processNumber }: ReceivingProcess, { incarnation }: Identity): string {
   return `${number} ${processNumber} ${incarnation}`;
 }

@@ -46,24 +46,24 @@ interface ReplicaArrivals {
 
 export class WatchStartChecker {
   /** The highest revision that any replica has reported. */
-  private latest: Revision = 0;
+  private latestRevision: Revision = 0;
   /** The next `arrivalIndex`. Commands and watches at all replicas share this counter. */
-  private count = 0;
+  private nextArrivalIndex = 0;
   private readonly byReplica = new Map<number, ReplicaArrivals>();
   /** The commands received, by checksum. A checksum that is seen twice means a retry. */
   private readonly commands = new Map<number, CommandArrival>();
 
   onRevisionReported(revision: Revision): void {
-    this.latest = Math.max(this.latest, revision);
+    this.latestRevision = Math.max(this.latestRevision, revision);
   }
 
   /** Called when a command arrives. Returns a function that checks its result. */
   onCommand(replicaId: number, command: Uint8Array): (result: CommandResult) => void {
-    const name = crc32(command);
+    const checksum = crc32(command);
     const arrivals = this.arrivalsAt(replicaId);
-    arrivals.hasRetries ||= this.commands.has(name);
-    const arrival = this.commands.get(name) ?? { at: new Set(), arrivalIndex: this.count++ };
-    this.commands.set(name, arrival);
+    arrivals.hasRetries ||= this.commands.has(checksum);
+    const arrival = this.commands.get(checksum) ?? { at: new Set(), arrivalIndex: this.nextArrivalIndex++ };
+    this.commands.set(checksum, arrival);
     arrival.at.add(arrivals);
     return (result) => {
       const revision = createdRevisionOf(result);
@@ -79,7 +79,11 @@ export class WatchStartChecker {
   /** Called when a watch from the current revision is requested. Returns a function that checks where it starts. */
   onWatch(replicaId: number): (after: Revision) => void {
     const arrivals = this.arrivalsAt(replicaId);
-    const start: WatchStart = { arrivalIndex: this.count++, known: this.latest, after: null };
+    const start: WatchStart = {
+      arrivalIndex: this.nextArrivalIndex++,
+      known: this.latestRevision,
+      after: null,
+    };
     arrivals.starts.push(start);
     return (after) => {
       start.after = after;

@@ -89,7 +89,10 @@ export function parseOptions(args: readonly string[]): SimOptions {
     trace,
     traceFile,
     shrink: !values['no-shrink'],
-    selection: { faults: indices('--faults', faults), operations: indices('--operations', operations) },
+    selection: {
+      faults: parseIndices('--faults', faults),
+      operations: parseIndices('--operations', operations),
+    },
     list,
     help,
   };
@@ -132,7 +135,7 @@ function parseInteger(name: string, text: string | undefined, low: number, high:
 }
 
 /** Parses a list like `0,3-5`, or `none`. */
-function indices(name: string, text: string | undefined): number[] | null {
+function parseIndices(name: string, text: string | undefined): number[] | null {
   if (text === undefined) return null;
   if (text === 'none') return [];
   return text.split(',').flatMap((piece) => {
@@ -145,7 +148,7 @@ function indices(name: string, text: string | undefined): number[] | null {
   });
 }
 
-/** Formats ascending numbers in the syntax that `indices` parses: [0, 3, 4, 5] becomes `0,3-5`. */
+/** Formats ascending numbers in the syntax that `parseIndices` parses: [0, 3, 4, 5] becomes `0,3-5`. */
 export function formatIndices(list: readonly number[]): string {
   // The first and the last number of each run of consecutive numbers.
   const firsts = list.filter((number) => !list.includes(number - 1));

@@ -163,14 +163,14 @@ export class FaultInjector {
     if (fault.kind === 'lose-tail' && !disk.isAckFileCurrent) return;
     if (!world.budget.tryCharge(host)) return;
     // Bookkeeping for the budget. The argument says that no startup check can detect the loss.
-    host.loseDisk(fault.kind === 'wipe');
+    host.recordDiskLoss(fault.kind === 'wipe');
     const live = fault.kind === 'flip-bit' && fault.live && (fault.part === 'log' || fault.part === 'state');
     if (!live) host.crash('some', false);
     switch (fault.kind) {
       case 'wipe':
         disk.wipe();
         // Start in join mode if the empty replica could otherwise bootstrap a second cluster.
-        if (!world.budget.isClusterKnownElsewhere(host)) host.joinNext();
+        if (!world.budget.isClusterKnownElsewhere(host)) host.enableJoinMode();
         break;
       case 'lose-tail':
         disk.loseTail(fault.part, fault.batches);
@@ -188,7 +188,7 @@ export class FaultInjector {
     const copy = host.disk.copy();
     world.clock.after(ageMs, () => {
       if (!world.budget.tryCharge(host)) return;
-      host.loseDisk(true);
+      host.recordDiskLoss(true);
       host.crash('all', false);
       host.disk.memory = copy;
       if (host.identity !== null) {
@@ -226,7 +226,7 @@ export class FaultInjector {
       if (!world.budget.tryCharge(host)) return;
       host.crash('all', false);
       duplicate.disk.memory = host.disk.copy();
-      host.loseDisk(true);
+      host.recordDiskLoss(true);
       host.disk.wipe();
       this.keepDown(host, 1);
     }

@@ -52,11 +52,11 @@ export function messageViews(cluster: LessonCluster, sinceMs: number): MessageVi
     const isInFlight =
       arrives === null && !cluster.blockedLinks.has(`${from}-${to}`) && cluster.nowMs - at < IN_FLIGHT_MS;
     // Copies of one message share this key. The latest copy to a receiver decides whether it counts as lost.
-    const name = `${from} ${message} ${ballot} ${slot}`;
+    const messageKey = `${from} ${message} ${ballot} ${slot}`;
     const first = { from: Number(from), to: [], lost: [], underWay: [], message, ballot, slot, value: '' };
-    const known = shown.get(name) ?? first;
+    const known = shown.get(messageKey) ?? first;
     const others = (ids: readonly number[]): number[] => ids.filter((id) => id !== to);
-    shown.set(name, {
+    shown.set(messageKey, {
       ...known,
       to: [...others(known.to), to].sort((a, b) => a - b),
       lost: arrives === null && !isInFlight ? [...others(known.lost), to] : others(known.lost),

@@ -248,7 +248,7 @@ export class LessonCluster {
   /** Kills the replica and erases its disk. */
   wipe(id: number): void {
     const host = this.host(id);
-    host.loseDisk(true);
+    host.recordDiskLoss(true);
     this.kill(id);
     host.disk.wipe();
   }

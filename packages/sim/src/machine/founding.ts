@@ -3,13 +3,13 @@ import { WITNESS_SUFFIX } from '@kvd/protocol';
 import type { FoundingReplica } from '@kvd/replica';
 import type { Plan } from '../plan/plan.js';
 
-export interface Founding {
+export interface InitialMembers {
   readonly replicas: readonly FoundingReplica[];
   /** The initial members, in the format that an operator uses in kvd's configuration. */
   readonly list: string;
 }
 
-export function foundingOf({ replicas: count, witnesses }: Plan): Founding {
+export function initialMembersOf({ replicas: count, witnesses }: Plan): InitialMembers {
   const replicas = Array.from({ length: count }, (_, i): FoundingReplica => {
     const id = i + 1;
     return { id, address: addressOf(id), role: witnesses.includes(id) ? 'witness' : 'voter' };

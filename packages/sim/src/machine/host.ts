@@ -137,8 +137,8 @@ export class Host implements NetworkNode {
   replaceDisk(): void {
     this.crash();
     this.disk.wipe();
-    this.joinNext();
-    this.loseDisk(true);
+    this.enableJoinMode();
+    this.recordDiskLoss(true);
   }
 
   /**
@@ -151,7 +151,7 @@ export class Host implements NetworkNode {
   }
 
   /** Makes all later processes start in join mode. */
-  joinNext(): void {
+  enableJoinMode(): void {
     this.joins = true;
   }
 
@@ -159,7 +159,7 @@ export class Host implements NetworkNode {
    * Records that a fault destroyed or damaged the disk, without changing the disk itself. If `isUndetectable` is true,
    * no startup check can detect the loss.
    */
-  loseDisk(isUndetectable: boolean): void {
+  recordDiskLoss(isUndetectable: boolean): void {
     const { processNumber, identity, world } = this;
     if (identity === null) return;
     this.loss.record(

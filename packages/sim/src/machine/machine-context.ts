@@ -11,7 +11,7 @@ import type { Plan } from '../plan/plan.js';
 import type { VirtualClock } from '../run/clock.js';
 import type { EventLog } from '../run/event-log.js';
 import type { Random } from '../run/random.js';
-import type { Founding } from './founding.js';
+import type { InitialMembers } from './founding.js';
 
 export interface MachineContext {
   /** The settings, faults and operations of this run. */
@@ -26,7 +26,7 @@ export interface MachineContext {
   readonly states: StateChecker;
   readonly rollbacks: RollbackChecker;
   /** The initial members, which bootstrap the cluster. */
-  readonly founding: Founding;
+  readonly founding: InitialMembers;
   /** The addresses that a joining replica may contact. */
   readonly contacts: NonNullable<ReplicaOptions['contacts']>;
   /** All machines, including this one. */

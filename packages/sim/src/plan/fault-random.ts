@@ -36,13 +36,13 @@ export class FaultRandom extends Random {
     return this.plan.replicas + 1;
   }
 
-  foundingMember(): number {
+  initialMember(): number {
     return this.integer(1, this.plan.replicas);
   }
 
   /** The leader, or a random initial member. */
   anyReplica(): FaultTarget {
-    return this.chance(0.5) ? 'leader' : this.foundingMember();
+    return this.chance(0.5) ? 'leader' : this.initialMember();
   }
 
   /** A duration of `low` to `high` election timeouts, in ms: the time scale on which interesting things happen. */

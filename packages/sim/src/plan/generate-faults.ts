@@ -213,7 +213,7 @@ export const partialBroadcast: FaultRecipe = (random, atMs) => {
 export const rapidRestarts: FaultRecipe = (random, atMs) =>
   times(random.integer(2, 5), (i) => ({
     kind: 'crash',
-    replica: random.foundingMember(),
+    replica: random.initialMember(),
     downMs: 1,
     writes: random.lossyWrites(),
     sideLags: random.chance(0.3),
@@ -226,7 +226,7 @@ export const rapidRestarts: FaultRecipe = (random, atMs) =>
  * the durable state) and S10 (a snapshot replaces the state atomically).
  */
 export const laggingFollowerReturns: FaultRecipe = (random, atMs) => {
-  const replica = random.foundingMember();
+  const replica = random.initialMember();
   const forMs = random.electionTimeouts(4, 10);
   const crashOf = (target: FaultTarget): Fault => {
     const diesMs = atMs + forMs + random.electionTimeouts(0, 1);

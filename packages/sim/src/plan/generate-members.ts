@@ -30,7 +30,7 @@ const CHANGE_TYPES: readonly PlannedMemberChange['type'][] = [
   'readmit',
 ];
 
-export function withMembers(random: Random, drawn: Plan): Plan {
+export function withMembershipChanges(random: Random, drawn: Plan): Plan {
   if (!random.chance(MEMBERSHIP_PROBABILITY)) return drawn;
   const plan = withMachines(random, drawn);
   const { faults, replicas, spares } = plan;

@@ -9,7 +9,7 @@
 import { Random, times } from '../run/random.js';
 import { FaultRandom, sortedByTime } from './fault-random.js';
 import { drawFaults, drawNetworkConditions } from './generate-faults.js';
-import { withMembers } from './generate-members.js';
+import { withMembershipChanges } from './generate-members.js';
 import { drawOperations, drawLongRunningClients } from './generate-operations.js';
 import type { Fault, Plan, PlanShape } from './plan.js';
 
@@ -33,7 +33,7 @@ export function randomPlan(seed: number, replicas: number | null): Plan {
   const random = new Random(seed, 'plan');
   const shape = drawShape(random, replicas ?? random.pick(SIZES), new Random(seed, 'limits'));
   const faults = drawFaults(new FaultRandom(random.seed(), 'faults', shape));
-  const drawn = withMembers(new Random(seed, 'members'), {
+  const drawn = withMembershipChanges(new Random(seed, 'members'), {
     seed,
     scenario: 'random',
     ...shape,

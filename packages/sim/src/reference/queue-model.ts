@@ -17,10 +17,10 @@
  */
 import { STRICT_QUEUES_VERSION } from '@kvd/protocol';
 import {
-  doneRecordIn,
+  parseDoneRecord,
   type ModelEntry,
   type ModelEvent,
-  recordIn,
+  parseJsonRecord,
   type MvccModel,
   nonNegativeInteger,
 } from './versions.js';
@@ -84,7 +84,7 @@ export class QueueModel {
   private deleteJobKeys(key: string, exceptKey = ''): void {
     const [, queue = '', id] = /^(kvd\/queue\/[^/]+\/)job\/(.+)$/.exec(key) ?? [];
     if (id === undefined) return;
-    const worker = recordIn(this.get(`${queue}running/${id}`)?.value)['worker'];
+    const worker = parseJsonRecord(this.get(`${queue}running/${id}`)?.value)['worker'];
     if (this.isStrict) this.delete(`${queue}crashes/${id}`);
     for (const kind of ['done', 'error', 'notes']) this.delete(`${queue}${kind}/${id}`);
     const steps = `${queue}step/${id.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
@@ -111,7 +111,7 @@ export class QueueModel {
       this.put(`${queue}ready/${order}`, id);
     }
     const expired = this.keys(`${queue}done/`)
-      .map((key) => ({ key, untilMs: Number(doneRecordIn(this.get(key)?.value)['untilMs']) }))
+      .map((key) => ({ key, untilMs: Number(parseDoneRecord(this.get(key)?.value)['untilMs']) }))
       .filter(({ untilMs }) => untilMs <= wallMs)
       .sort((a, b) => a.untilMs - b.untilMs || (a.key < b.key ? -1 : 1));
     for (const { key } of expired) {
@@ -153,7 +153,7 @@ export class QueueModel {
    * jobs ran there too. `isolatedAttempt` is the attempt that must run alone on a worker, or 0 for none.
    */
   private recordCrash(queue: string, id: string, attempt: number, wasAlone: boolean): void {
-    const before = recordIn(this.get(`${queue}crashes/${id}`)?.value);
+    const before = parseJsonRecord(this.get(`${queue}crashes/${id}`)?.value);
     // The job's maximum number of attempts. The pattern finds the field after the job's data, which may be any text.
     const attempts = Number(
       /"attempts":(\d+)[^{}]*\}$/.exec(this.get(`${queue}job/${id}`)?.value ?? '')?.[1] ?? 3,
@@ -175,7 +175,7 @@ export class QueueModel {
 
   /** True if this attempt must run alone on its worker, because the job is suspected of crashing workers. */
   private isIsolated(queue: string, id: string): boolean {
-    const { isolatedAttempt } = recordIn(this.get(`${queue}crashes/${id}`)?.value);
+    const { isolatedAttempt } = parseJsonRecord(this.get(`${queue}crashes/${id}`)?.value);
     return this.isStrict && isolatedAttempt === this.triesOf(queue, id) + 1;
   }
 
@@ -185,19 +185,19 @@ export class QueueModel {
     const { clusterMs, wallMs } = this.time;
     // The rate limit allows `jobs` dispatches in `perMs`. The key `begun` lists recent dispatches as [time, count]
     // pairs.
-    const limit = recordIn(this.get(`${queue}limit`)?.value);
+    const limit = parseJsonRecord(this.get(`${queue}limit`)?.value);
     const perMs = nonNegativeInteger(limit['perMs']);
     const hasLimit = perMs > 0 && nonNegativeInteger(limit['jobs']) > 0;
     const jobs = hasLimit ? nonNegativeInteger(limit['jobs']) : Number.POSITIVE_INFINITY;
-    const begun = Object.values(recordIn(this.get(`${queue}begun`)?.value)).filter(
+    const begun = Object.values(parseJsonRecord(this.get(`${queue}begun`)?.value)).filter(
       (mark): mark is [number, number] => Array.isArray(mark) && mark.length === 2,
     );
-    const marks = begun.filter(([ms]) => ms <= clusterMs && ms > clusterMs - perMs);
-    const allowed = marks.reduce((left, [, count]) => left - count, jobs);
+    const recentDispatches = begun.filter(([ms]) => ms <= clusterMs && ms > clusterMs - perMs);
+    const allowed = recentDispatches.reduce((left, [, count]) => left - count, jobs);
     let dispatched = 0;
     for (const place of this.keys(`${queue}ready/`).filter((key) => /\d{16}$/.test(key))) {
       const running = this.running(queue);
-      const [free] = this.keys(`${queue}worker/`)
+      const [freeWorker] = this.keys(`${queue}worker/`)
         .map((key) => key.slice(`${queue}worker/`.length))
         .map((name) => ({ name, jobs: running.filter(({ worker }) => worker === name).length }))
         .filter(({ name, jobs: own }) => own < this.concurrencyOf(queue, name))
@@ -205,36 +205,40 @@ export class QueueModel {
           ({ name }) => !running.some(({ worker, id }) => worker === name && this.isIsolated(queue, id)),
         )
         .sort((a, b) => a.jobs - b.jobs || (a.name < b.name ? -1 : 1));
-      if (free === undefined || dispatched >= allowed) break;
+      if (freeWorker === undefined || dispatched >= allowed) break;
       const id = this.get(place)?.value ?? '';
-      if (free.jobs > 0 && this.isIsolated(queue, id)) break;
+      if (freeWorker.jobs > 0 && this.isIsolated(queue, id)) break;
       const order = place.slice(`${queue}ready/`.length);
-      const own = { worker: free.name, place: Number(order.slice(-16)), ...(order.length > 16 && { order }) };
+      const own = {
+        worker: freeWorker.name,
+        place: Number(order.slice(-16)),
+        ...(order.length > 16 && { order }),
+      };
       this.delete(place);
       this.put(`${queue}running/${id}`, JSON.stringify({ ...own, startMs: wallMs }));
       dispatched += 1;
     }
     if (!hasLimit || dispatched === 0) return;
     // Record the dispatches. Those in the same sixteenth of the window share one pair, which keeps the list short.
-    const last = marks.at(-1);
+    const last = recentDispatches.at(-1);
     const bucketMs = perMs / 16;
     if (last !== undefined && Math.floor(last[0] / bucketMs) === Math.floor(clusterMs / bucketMs))
-      marks.splice(-1, 1, [clusterMs, last[1] + dispatched]);
-    else marks.push([clusterMs, dispatched]);
-    this.put(`${queue}begun`, JSON.stringify(marks));
+      recentDispatches.splice(-1, 1, [clusterMs, last[1] + dispatched]);
+    else recentDispatches.push([clusterMs, dispatched]);
+    this.put(`${queue}begun`, JSON.stringify(recentDispatches));
   }
 
   private concurrencyOf(queue: string, worker: string): number {
     const { lease = 0, value = '' } = this.get(`${queue}worker/${worker}`) ?? {};
     const isOffline = this.isStrict && this.get(`${queue}offline/${worker}`) !== null;
-    return lease === 0 || isOffline ? 0 : nonNegativeInteger(recordIn(value)['room']);
+    return lease === 0 || isOffline ? 0 : nonNegativeInteger(parseJsonRecord(value)['room']);
   }
 
   private running(queue: string) {
     return this.keys(`${queue}running/`)
-      .filter((key) => typeof recordIn(this.get(key)?.value)['worker'] === 'string')
+      .filter((key) => typeof parseJsonRecord(this.get(key)?.value)['worker'] === 'string')
       .map((key) => {
-        const { worker, place, order = digits(Number(place)) } = recordIn(this.get(key)?.value);
+        const { worker, place, order = digits(Number(place)) } = parseJsonRecord(this.get(key)?.value);
         const claim = this.get(key)?.modRevision ?? 0;
         return {
           id: key.slice(`${queue}running/`.length),

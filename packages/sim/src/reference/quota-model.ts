@@ -95,7 +95,7 @@ export class QuotaModel {
  * True if the transaction is exempt from quotas: it only moves jobs to another state, with errors and results of at
  * most 512 bytes.
  */
-export function onlyEndsJobs(operations: readonly TxnOperation[], clusterVersion: number): boolean {
+export function isQuotaExempt(operations: readonly TxnOperation[], clusterVersion: number): boolean {
   const others = operations.filter((each) => each.type !== 'move-job' || each.value.length > 512);
   return clusterVersion >= STRICT_QUEUES_VERSION && others.length === 0;
 }

@@ -42,7 +42,7 @@ import {
 import type { Batch } from '@kvd/replica';
 import { AuthModel } from './auth-model.js';
 import { QueueModel } from './queue-model.js';
-import { type Charge, onlyEndsJobs, QuotaModel } from './quota-model.js';
+import { type Charge, isQuotaExempt, QuotaModel } from './quota-model.js';
 import { scheduleOperations } from './schedule-model.js';
 import {
   type ModelTxnContext,
@@ -111,7 +111,7 @@ export class ReferenceModel {
   readonly versions = new MvccModel();
   readonly leases = new Map<number, ModelLease>();
   /** The last sequence number of each journal and queue, by key prefix. */
-  private readonly numbers = new Map<string, number>();
+  private readonly lastSequenceNumbers = new Map<string, number>();
   clusterMs = 0;
   /** The cluster version of the slot being applied. */
   private clusterVersion = 0;
@@ -343,9 +343,9 @@ export class ReferenceModel {
         const done = evaluateTxn(versions, command, this.txnContext(context));
         if (typeof done === 'string') return error(done);
         const { succeeded, events, results, numbers, added } = done;
-        const isExempt = onlyEndsJobs(succeeded ? command.success : command.failure, this.clusterVersion);
+        const isExempt = isQuotaExempt(succeeded ? command.success : command.failure, this.clusterVersion);
         if (!isExempt && this.exceedsQuota(events, context)) return error('KVD_FORBIDDEN');
-        for (const [prefix, last] of numbers) this.numbers.set(prefix, last);
+        for (const [prefix, last] of numbers) this.lastSequenceNumbers.set(prefix, last);
         const revision = this.commit(events, note, context.writer, added);
         return { type: 'txn', revision, succeeded, results };
       }
@@ -409,7 +409,7 @@ export class ReferenceModel {
   private txnContext({ position, wallMs, clusterVersion }: ModelCommandContext): ModelTxnContext {
     return {
       isLease: (lease) => this.leases.has(lease),
-      lastNumber: (prefix) => this.numbers.get(prefix) ?? 0,
+      lastNumber: (prefix) => this.lastSequenceNumbers.get(prefix) ?? 0,
       position,
       wallMs,
       clusterVersion,
@@ -460,7 +460,7 @@ export class ReferenceModel {
     const { versions } = this;
     const note = noteOf({ ...context, principal: '', reason: 'time has come for jobs' }, null, '');
     const commit = (done: ModelTxnResult, due: readonly string[]): void => {
-      for (const [prefix, last] of done.numbers) this.numbers.set(prefix, last);
+      for (const [prefix, last] of done.numbers) this.lastSequenceNumbers.set(prefix, last);
       const events = this.queues(done.events, note).settle(due, done.added);
       if (events.length > 0) versions.commit(events, note);
       this.quotas.forgetDeleted();

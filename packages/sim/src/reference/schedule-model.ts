@@ -6,7 +6,7 @@
  * listed under `ready/`.
  */
 import { op, type ScheduleTime, type SkipReason, type TxnOperation } from '@kvd/protocol';
-import { recordIn, type MvccModel, nonNegativeInteger } from './versions.js';
+import { parseJsonRecord, type MvccModel, nonNegativeInteger } from './versions.js';
 
 /**
  * Returns the operations for the firing that is due at `atMs`: a put that stores the next run time (`nextMs`, 0 for
@@ -21,7 +21,7 @@ export function scheduleOperations(
 ): readonly TxnOperation[] {
   const prefix = `kvd/queue/${queue}/`;
   const key = `${prefix}schedule/${id}`;
-  const record = recordIn(versions.get(key)?.value);
+  const record = parseJsonRecord(versions.get(key)?.value);
   const isSchedule = nonNegativeInteger(record['everyMs']) > 0 || typeof record['cron'] === 'string';
   if (!isSchedule || nonNegativeInteger(record['nextMs']) !== atMs || atMs > wallMs) return [];
   const data = Buffer.from(versions.get(`${prefix}scheduled/${id}`)?.value ?? 'null', 'latin1');

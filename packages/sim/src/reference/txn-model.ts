@@ -25,11 +25,11 @@ import {
   type WatchRequest,
 } from '@kvd/protocol';
 import {
-  doneRecordIn,
+  parseDoneRecord,
   type ModelEntry,
   type ModelEvent,
   type ModelRange,
-  recordIn,
+  parseJsonRecord,
   type MvccModel,
   nonNegativeInteger,
 } from './versions.js';
@@ -118,7 +118,7 @@ function run(branch: TxnBranchState, operation: TxnOperation): TxnOperationResul
   const { versions, changed, context } = branch;
   // A branch may write each key only once. The keys that it names are all distinct, but one of them may collide with a
   // key generated for a new journal entry.
-  const isTaken = 'key' in operation && operation.type !== 'get' && changed.has(text(operation.key));
+  const isAlreadyWritten = 'key' in operation && operation.type !== 'get' && changed.has(text(operation.key));
   switch (operation.type) {
     case 'get': {
       const entry = currentEntry(branch, text(operation.key));
@@ -131,7 +131,7 @@ function run(branch: TxnBranchState, operation: TxnOperation): TxnOperationResul
       const before = versions.get(key);
       if (keeps && before === null) return 'KVD_NOT_FOUND';
       if (operation.lease !== 0 && !context.isLease(operation.lease)) return 'KVD_LEASE_NOT_FOUND';
-      if (isTaken) return 'KVD_BAD_REQUEST';
+      if (isAlreadyWritten) return 'KVD_BAD_REQUEST';
       const value = keeps?.value && before !== null ? before.value : text(operation.value);
       changed.set(key, putEntry(versions, key, value, keepLease ? (before?.lease ?? 0) : operation.lease));
       return { type: 'put' };
@@ -142,12 +142,12 @@ function run(branch: TxnBranchState, operation: TxnOperation): TxnOperationResul
       const number = before === null ? 0n : integer(before.value);
       const sum = number === null ? null : integer(String(number + operation.delta));
       if (sum === null) return 'KVD_NOT_AN_INTEGER';
-      if (isTaken) return 'KVD_BAD_REQUEST';
+      if (isAlreadyWritten) return 'KVD_BAD_REQUEST';
       changed.set(key, putEntry(versions, key, String(sum), before?.lease ?? 0));
       return { type: 'added', value: sum };
     }
     case 'delete': {
-      if (isTaken) return 'KVD_BAD_REQUEST';
+      if (isAlreadyWritten) return 'KVD_BAD_REQUEST';
       const key = text(operation.key);
       const exists = versions.get(key) !== null;
       if (exists) changed.set(key, null);
@@ -197,7 +197,7 @@ function enqueue(
   if (isStrict && branch.added.has(jobOf(name))) return { type: 'enqueued', id: name, added: false };
   const doneKey = `${prefix}done/${utf8(name)}`;
   const done = (isStrict ? changed.get(doneKey) : null) ?? versions.get(doneKey);
-  const { keepMs: keptMs, endMs } = doneRecordIn(done?.value);
+  const { keepMs: keptMs, endMs } = parseDoneRecord(done?.value);
   // The id of a finished job can be reused once the job's `keepMs` has passed.
   const isRetentionExpired =
     context.clusterVersion >= JOBS_VERSION &&
@@ -206,7 +206,7 @@ function enqueue(
     return { type: 'enqueued', id: name, added: false };
   const { priority = 0, startMs = 0, attemptTimeoutMs = 0, keepMs = 0 } = terms ?? {};
   // The priority prefix. `+` sorts before the digits and `:` after them, so higher priorities come first in key order.
-  const rank =
+  const priorityPrefix =
     priority === 0
       ? ''
       : `${priority > 0 ? '+' : ':'}${String(priority > 0 ? 999_999 - priority : -priority).padStart(6, '0')}-`;
@@ -216,7 +216,9 @@ function enqueue(
     startMs > context.wallMs ? startMs : 0,
   );
   const keySuffixOf = (number: number): string =>
-    dueMs === 0 ? `ready/${rank}${digits(number)}` : `later/${digits(dueMs)}-${rank}${digits(number)}`;
+    dueMs === 0
+      ? `ready/${priorityPrefix}${digits(number)}`
+      : `later/${digits(dueMs)}-${priorityPrefix}${digits(number)}`;
   const place = keySuffixOf(nextNumber(branch, prefix, keySuffixOf));
   if (changed.has(prefix + place)) return 'KVD_BAD_REQUEST';
   const optionalFields = [
@@ -261,7 +263,7 @@ function moveJob(
   const mayRequeue = to === 'waiting' && claim === 0 && !running && (later !== undefined || failed !== null);
   if (!isHeld && !mayRequeue) return { type: 'job-moved', moved: false };
   const sourceKey = (isHeld ? running?.key : (later ?? failed?.key)) ?? '';
-  const record = recordIn((running ?? failed)?.value);
+  const record = parseJsonRecord((running ?? failed)?.value);
   // The job keeps its ORDER. In a `later/` key, that follows 17 characters: the 16-digit time and a dash.
   const order = sourceKey.includes('/later/')
     ? sourceKey.slice(`${prefix}later/`.length + 17)

@@ -18,7 +18,7 @@ export interface ModelEntry {
 }
 
 /** Parses a value as a JSON object. Returns an empty object if the value is anything else. */
-export function recordIn(value: string | undefined): Readonly<Record<string, unknown>> {
+export function parseJsonRecord(value: string | undefined): Readonly<Record<string, unknown>> {
   try {
     const json: unknown = JSON.parse(value ?? '{}');
     return typeof json === 'object' && json !== null ? (json as Readonly<Record<string, unknown>>) : {};
@@ -31,9 +31,9 @@ export function recordIn(value: string | undefined): Readonly<Record<string, unk
  * Parses the record of a finished job (the value of a queue's key `done/ID`), without its last field, `result`. The
  * result is opaque bytes and need not be JSON, so the text is cut off before it.
  */
-export function doneRecordIn(value: string | undefined): Readonly<Record<string, unknown>> {
+export function parseDoneRecord(value: string | undefined): Readonly<Record<string, unknown>> {
   const at = value?.indexOf(',"result":') ?? -1;
-  return recordIn(at < 0 ? value : `${value?.slice(0, at)}}`);
+  return parseJsonRecord(at < 0 ? value : `${value?.slice(0, at)}}`);
 }
 
 /** Returns the field if it is a non-negative integer, otherwise 0. */

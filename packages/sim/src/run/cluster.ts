@@ -37,10 +37,12 @@ export interface SimCluster extends MachineContext {
  */
 export function findTarget({ hosts }: SimCluster, target: FaultTarget): Host {
   if (target !== 'leader') return hosts[(target - 1) % hosts.length] as Host;
-  return hosts.reduce((leader, host) => (counterOf(host) > counterOf(leader) ? host : leader));
+  return hosts.reduce((leader, host) =>
+    leaderBallotCounterOf(host) > leaderBallotCounterOf(leader) ? host : leader,
+  );
 }
 
 /** The counter of this machine's ballot (7 in the ballot "7.2") if it is a leader, otherwise 0. */
-function counterOf({ replica }: Host): number {
+function leaderBallotCounterOf({ replica }: Host): number {
   return replica?.node.isLeading === true ? Number(replica.node.status().ballot.split('.')[0]) : 0;
 }

@@ -31,7 +31,7 @@ import { MonotonicReadChecker } from '../checkers/monotonic-reads.js';
 import { checkRun } from '../checkers/final-checks.js';
 import { asViolation, liveness, safety, type Violation } from '../checkers/violation.js';
 import { ProtocolChecker } from '../checkers/protocol.js';
-import { type Founding, foundingOf } from '../machine/founding.js';
+import { type InitialMembers, initialMembersOf } from '../machine/founding.js';
 import { Host } from '../machine/host.js';
 import { Connections } from '../network/connections.js';
 import { Network } from '../network/network.js';
@@ -98,7 +98,7 @@ export class World {
   readonly reference: ReferenceModel;
   readonly guarantees: GuaranteeChecker;
   /** The list of initial members, with which they bootstrap the cluster. */
-  readonly founding: Founding;
+  readonly founding: InitialMembers;
   readonly scenario: Scenario | undefined;
   readonly faults: FaultInjector;
   /** Keeps faults from destroying more disks than the cluster can survive. */
@@ -148,7 +148,7 @@ export class World {
       leadersSince: (sinceMs) => this.leaderships.filter(({ atMs }) => atMs >= sinceMs).length,
     });
     this.history = new HistoryChecker(() => clock.nowMs);
-    this.founding = foundingOf(plan);
+    this.founding = initialMembersOf(plan);
     this.scenario = scenarioNamed(plan.scenario);
     this.hosts = times(plan.replicas + plan.spares, (i) => new Host(i + 1, this));
     this.machines = [...this.hosts];

@@ -98,7 +98,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
       atRandomTimes(2, 6, (random) =>
         random.pick([
           { kind: 'pause', replica: 'leader', forMs: random.electionTimeouts(0.5, 3) },
-          { kind: 'campaign', replica: random.foundingMember() },
+          { kind: 'campaign', replica: random.initialMember() },
         ]),
       ),
     ),
@@ -159,7 +159,7 @@ export const CLOCKS_AND_CLIENTS: readonly Scenario[] = [
     // Two replicas are made to campaign alternately. `first` leads through a long idle period, during which its clock
     // keeps running. Then `second` leads and grants leases, and `first` is elected again.
     faults: (random) => {
-      const first = random.foundingMember();
+      const first = random.initialMember();
       const second = (first % random.plan.replicas) + 1;
       const later = [1500, 3000, 4500, 6000].map(
         (laterMs) => IDLE_UNTIL_MS + laterMs + random.between(0, 500),

@@ -115,7 +115,7 @@ export const CRASHES: readonly Scenario[] = [
     title: 'a follower is too far behind for the log and needs a snapshot, with crashes at every step',
     shape: shortLogs,
     faults: atTimes([2000, 7000, 12_000], (random, atMs) => {
-      const replica = random.foundingMember();
+      const replica = random.initialMember();
       const target = random.chance(0.7) ? replica : 'leader';
       return [
         // Cut the follower off for 3.5 s. Just after it returns, crash it or the leader for 1 ms, within the next 8

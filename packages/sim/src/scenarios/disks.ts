@@ -78,7 +78,7 @@ export const DISKS: readonly Scenario[] = [
         downMs: 1,
         atMs: random.between(5000, 8000),
       },
-      wipe(random.foundingMember(), 1, random.between(8000, 14_000)),
+      wipe(random.initialMember(), 1, random.between(8000, 14_000)),
     ],
   },
   {
@@ -86,7 +86,7 @@ export const DISKS: readonly Scenario[] = [
     title: 'bits flip in a state that is then reloaded: the damage is noticed when it is read',
     shape: () => ({ keys: 8 }),
     faults: (random) => {
-      const replica = random.foundingMember();
+      const replica = random.initialMember();
       return [3000, 7000, 11_000].flatMap((atMs) => [
         { kind: 'flip-bit', replica, part: 'state', where: random.next(), live: true, downMs: 1, atMs },
         // Restarting the learner role reloads the state from disk.
@@ -133,7 +133,7 @@ export const DISKS: readonly Scenario[] = [
     title: 'the leader dies while a directory is replaced by an older copy: a follower notices it',
     shape: defaultTiming,
     faults: (random) => {
-      const replica = random.foundingMember();
+      const replica = random.initialMember();
       const atMs = random.between(4000, 8000);
       const ageMs = random.between(2000, 4000);
       return [
@@ -202,7 +202,7 @@ export const DISKS: readonly Scenario[] = [
     title: 'a write of the state fails while a follower installs a snapshot',
     shape: shortLogs,
     faults: atTimes([2000, 7000, 12_000], (random, atMs) => {
-      const replica = random.foundingMember();
+      const replica = random.initialMember();
       return [
         isolate(replica, 3500, atMs),
         // The disk is slow, so the error can occur at any step of the installation, even the last.

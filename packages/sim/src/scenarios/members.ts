@@ -83,7 +83,7 @@ export const MEMBERS: readonly Scenario[] = [
         times(random.integer(0, 4), () => {
           const atMs = random.between(2000, calmMs - 2000);
           return random.chance(0.3)
-            ? { kind: 'campaign', replica: random.foundingMember(), atMs }
+            ? { kind: 'campaign', replica: random.initialMember(), atMs }
             : { ...crashOfLeader(random, atMs), atMs };
         }),
     ),
@@ -100,7 +100,7 @@ export const MEMBERS: readonly Scenario[] = [
     // With even seeds, logs are truncated early, so that the new disk needs a snapshot.
     shape: ({ seed }) => (seed % 2 === 0 ? { alpha: 2, snapshotSlots: 4 } : {}),
     faults: (random, { calmMs }) => {
-      const replica = random.foundingMember();
+      const replica = random.initialMember();
       let atMs = 2000;
       return times(12, () => {
         atMs += random.electionTimeouts(0.2, 5);
@@ -113,7 +113,7 @@ export const MEMBERS: readonly Scenario[] = [
     name: 'slow-newcomer',
     title: 'a replica gets a new disk that hardly writes: it votes only after it has caught up',
     faults: atThreeTimes((random, atMs) => {
-      const replica = random.foundingMember();
+      const replica = random.initialMember();
       const forMs = random.electionTimeouts(3, 6);
       return [
         wipe(replica, 1, atMs),
@@ -148,7 +148,7 @@ export const MEMBERS: readonly Scenario[] = [
         add(atMs, random.spare + 1),
         memberChange(atMs, { type: 'remove', replica: random.integer(1, 3) }),
       ]),
-      memberChange(atMs + 1, { type: 'move-leader', replica: random.foundingMember() }),
+      memberChange(atMs + 1, { type: 'move-leader', replica: random.initialMember() }),
     ]),
     expect: expectCompleted('add'),
   },
@@ -225,7 +225,7 @@ export const MEMBERS: readonly Scenario[] = [
     title: 'a member is replaced while partitions come and go',
     shape: withSpares(1),
     faults: atThreeTimes((random, atMs) => [
-      replace(atMs, random.foundingMember(), random.spare),
+      replace(atMs, random.initialMember(), random.spare),
       ...times(
         3,
         (): Fault => ({
@@ -248,7 +248,7 @@ export const MEMBERS: readonly Scenario[] = [
     title: 'a replaced disk returns beside its successor and then in its place: its votes do not count',
     shape: withSpares(0),
     faults: (random) => {
-      const replica = random.foundingMember();
+      const replica = random.initialMember();
       const atMs = random.between(3000, 5000);
       const afterMs = random.chance(0.3)
         ? random.electionTimeouts(0, 3)
@@ -273,7 +273,7 @@ export const MEMBERS: readonly Scenario[] = [
     title: 'a second process with the id of a running replica is not admitted',
     faults: (random) => ({
       kind: 'twin',
-      replica: random.pick(['leader', random.foundingMember()]),
+      replica: random.pick(['leader', random.initialMember()]),
       disk: 'empty',
       afterMs: 0,
       forMs: 10_000,

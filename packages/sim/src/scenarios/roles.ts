@@ -34,7 +34,7 @@ export const ROLE_KILLS: readonly Scenario[] = [
     name: 'roles-on-a-full-disk',
     title: 'roles are killed and restored while their log has no space',
     faults: every(2000, 10, (random, atMs) => {
-      const replica = random.foundingMember();
+      const replica = random.initialMember();
       return [
         { kind: 'kill-role', replica, downMs: random.electionTimeouts(0.1, 3), role: random.role(), atMs },
         noSpace(random, replica, ['log'], atMs + random.between(-200, 500)),
@@ -60,7 +60,7 @@ export const ROLE_KILLS: readonly Scenario[] = [
       networkConditions: { ...networkConditions, duplication: 0.3, reordering: 0.3, jitterMs: 20 },
     }),
     faults: every(3000, 7, (random, atMs) => {
-      const replica = random.foundingMember();
+      const replica = random.initialMember();
       const backMs = atMs + 1200;
       const laterMs = backMs + random.between(0, 600);
       return [
@@ -68,14 +68,14 @@ export const ROLE_KILLS: readonly Scenario[] = [
         { kind: 'slow-disk', replica, factor: random.pick([10, 50, 300]), forMs: 600, atMs: backMs },
         {
           kind: 'kill-role',
-          replica: random.chance(0.7) ? 'leader' : random.foundingMember(),
+          replica: random.chance(0.7) ? 'leader' : random.initialMember(),
           role: random.pick(['learner', 'learner', 'acceptor']),
           downMs: random.electionTimeouts(0.05, 1),
           atMs: backMs + random.between(0, 400),
         },
         random.chance(0.5)
           ? { kind: 'stop', replica: 'leader', downMs: random.plan.electionTimeoutMs, atMs: laterMs }
-          : noSpace(random, random.foundingMember(), ['state'], laterMs),
+          : noSpace(random, random.initialMember(), ['state'], laterMs),
       ];
     }),
   },
@@ -84,7 +84,7 @@ export const ROLE_KILLS: readonly Scenario[] = [
     title: 'members change while roles are killed, leadership moves and disks are full',
     shape: ({ seed }) => ({ spares: 1, alpha: seed % 3 === 0 ? 8 : 2, inFlightSlots: 2, snapshotSlots: 4 }),
     faults: every(2600, 8, (random, atMs, i) => {
-      const founder = random.foundingMember();
+      const founder = random.initialMember();
       // Each round requests the next of these changes. Null stands for adding the spare.
       const type = ([null, 'remove', 'move-leader', 'demote', 'promote'] as const)[i % 5];
       const kill = (replica: FaultTarget): Fault => ({
@@ -99,9 +99,9 @@ export const ROLE_KILLS: readonly Scenario[] = [
         type
           ? memberChange(atMs, { type, replica: type === 'remove' ? random.spare : founder })
           : add(atMs, random.spare),
-        kill(random.foundingMember()),
+        kill(random.initialMember()),
         kill('leader'),
-        noSpace(random, random.foundingMember(), ['log', 'state'], atMs + random.between(0, 1000)),
+        noSpace(random, random.initialMember(), ['log', 'state'], atMs + random.between(0, 1000)),
       ];
     }),
   },

@@ -165,7 +165,7 @@ export function defaultTiming(plan: Plan): Partial<Plan> {
  * those of the latest.
  */
 export function expectReadmitted({ protocol: { chain }, hosts }: EndedRun): void {
-  for (const { replicaId, incarnation } of chain.founding?.members ?? []) {
+  for (const { replicaId, incarnation } of chain.initial?.members ?? []) {
     const host = hosts[replicaId - 1];
     if (host?.identity?.incarnation === incarnation) continue;
     const member = chain.members.find((one) => one.incarnation === host?.identity?.incarnation);

@@ -105,9 +105,9 @@ export const WITNESSES: readonly Scenario[] = [
     faults: (random) => {
       const beginMs = random.between(5000, 7000);
       const { spare: witness } = random;
-      const leaves = random.foundingMember();
+      const leaves = random.initialMember();
       return [
-        isolate(random.foundingMember(), random.electionTimeouts(3, 8), beginMs - 1500),
+        isolate(random.initialMember(), random.electionTimeouts(3, 8), beginMs - 1500),
         random.chance(0.5) ? add(beginMs, witness) : replace(beginMs, leaves, witness),
         ...[5000, 9000].map((laterMs) =>
           wipe(random.pick(['leader', witness]), random.electionTimeouts(0, 3), beginMs + laterMs),

@@ -289,15 +289,15 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     this.clock.after(0, () => this.connect(this.random.pick(this.network.replicaIds)));
   }
 
-  /** Makes a new connection the current one. With `overtake`, requests unanswered on other connections are resent. */
-  private connect(to: ReplicaId, overtake = false): void {
+  /** Makes a new connection the current one. With `resendOutstanding`, requests unanswered on other connections are resent. */
+  private connect(to: ReplicaId, resendOutstanding = false): void {
     const connection: SimConnection = {
       to,
       outstanding: new Map(),
       send: (operation) => this.attempt(connection, operation),
     };
     this.current = connection;
-    this.sender.onLinkReady(connection, overtake, this.clock.nowMs);
+    this.sender.onLinkReady(connection, resendOutstanding, this.clock.nowMs);
     this.startWaiting();
   }
 

@@ -13,7 +13,7 @@ import type { CallCallback } from './caller.js';
 import { ACCOUNTS, accountAt, bytes, counterAt, FUNDS } from './keys.js';
 import { readBank } from './historical-reads.js';
 import { keyed, mutateOnce, type Performers, recorded, resultOf, type WorkloadTask } from './requests.js';
-import { unconditional, drawParts, type TxnParts } from './transactions.js';
+import { unconditional, drawTransaction, type TxnParts } from './transactions.js';
 
 /** An idempotency key expires an hour after its first use. Retries must have finished by then. */
 const IDEMPOTENCY_SAFE_MS = 1_200_000;
@@ -31,7 +31,7 @@ const EXPECTED_ERRORS = [
 const RETRY_SAFE = { retrySafe: true, accepts: EXPECTED_ERRORS };
 
 export const DATA_OPERATIONS = {
-  txn: (task) => send(task, drawParts(task)),
+  txn: (task) => send(task, drawTransaction(task)),
   add: (task) => {
     const counter = counterAt(task.key);
     send(task, unconditional(op.add(counter, 1)), (outcome) => {
@@ -145,16 +145,18 @@ function transfer(task: WorkloadTask): void {
       });
     const both = random
       .sample([...balances.entries()], 2)
-      .map(([i, now]) => ({ key: bytes(accountAt(i)), now }));
+      .map(([i, balance]) => ({ key: bytes(accountAt(i)), now: balance }));
     const amount = random.integer(1, 30);
     send(task, {
-      compares: both.map(({ key, now }) => ({
+      compares: both.map(({ key, now: balance }) => ({
         key,
         target: 'value',
         comparison: '=',
-        value: bytes(String(now)),
+        value: bytes(String(balance)),
       })),
-      success: both.map(({ key, now }, i) => op.put(key, String(i === 0 ? now - amount : now + amount))),
+      success: both.map(({ key, now: balance }, i) =>
+        op.put(key, String(i === 0 ? balance - amount : balance + amount)),
+      ),
       failure: both.map(({ key }) => op.get(key)),
     });
   });

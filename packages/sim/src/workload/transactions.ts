@@ -19,7 +19,7 @@ export function unconditional(...success: readonly TxnOperation[]): TxnParts {
   return { compares: [], success, failure: [] };
 }
 
-export function drawParts({ random, stream, key, index }: WorkloadTask): TxnParts {
+export function drawTransaction({ random, stream, key, index }: WorkloadTask): TxnParts {
   const parts = {
     compares: times(random.integer(0, 2), () => drawCompare(random, key)),
     success: drawBranch(random),

@@ -34,7 +34,7 @@ export class RevisionCommitter {
     note: RevisionNote,
     triggers: DispatchTriggers = {},
   ): Revision {
-    if (!changes.every(isSingleKeyChange)) return this.commitLarge(changes, note, triggers);
+    if (!changes.every(isSingleKeyChange)) return this.commitWithBulkDeletions(changes, note, triggers);
     const touchesQueue = changes.some(({ key }) => key.startsWith(QUEUES_PREFIX));
     return this.model.keySpace.commit(
       touchesQueue ? this.withQueueChanges(changes, note, triggers) : changes,
@@ -71,7 +71,7 @@ export class RevisionCommitter {
    * Commits changes that include bulk deletions. The job dispatcher cannot inspect the keys of a bulk deletion. If some
    * of them belong to queues, the leader's queue timers trigger the resulting changes later.
    */
-  private commitLarge(
+  private commitWithBulkDeletions(
     changes: readonly (KeyRecordChange | DeleteSet)[],
     note: RevisionNote,
     triggers: DispatchTriggers,

@@ -82,7 +82,7 @@ interface AuthCommandContext {
 }
 
 /** An empty list of login keys. */
-const NO_KEYS = new Uint8Array(0);
+const NO_LOGIN_KEYS = new Uint8Array(0);
 const ENABLED_SETTINGS = encodeAs(SETTINGS, { enabled: true });
 
 /** An admin that never expires and has no rate limit. */
@@ -107,7 +107,7 @@ export class AuthTable extends Table {
   /** The names of revoked tokens, oldest revocation first. */
   private readonly revoked = new Map<string, Revocation>();
   private readonly roles = new RoleTable();
-  private loginKeyBytes: Uint8Array = NO_KEYS;
+  private loginKeyBytes: Uint8Array = NO_LOGIN_KEYS;
   /** The bodies of all records, by name. */
   private readonly bodies = new Map<string, Uint8Array>();
   /** The changes that takeAuditEvents() returns next. */
@@ -563,7 +563,7 @@ export class AuthTable extends Table {
     this.isEnabled = on;
     this.write(SETTINGS_KEY, on ? ENABLED_SETTINGS : null);
     // While authentication was disabled, any client could add a login key.
-    if (on) this.setLoginKeys(NO_KEYS);
+    if (on) this.setLoginKeys(NO_LOGIN_KEYS);
   }
 }
 

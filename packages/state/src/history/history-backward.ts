@@ -62,15 +62,15 @@ export class BackwardHistoryPage extends HistoryPageBuilder {
   /** Scans up to about this many events sequentially. */
   private *readSequentially(eventsMax: number): Coroutine {
     let remaining = eventsMax;
-    // `isEnd` becomes true at compacted history. The callback returns true to continue reading.
-    let isEnd = false;
+    // `reachedCompacted` becomes true at compacted history. The callback returns true to continue reading.
+    let reachedCompacted = false;
     const reachedStart = yield* readPartsBefore(this.model, this.position, (part) => {
       if (this.isAfter(part)) return true;
-      isEnd = part.revision <= this.compactRevision;
+      reachedCompacted = part.revision <= this.compactRevision;
       remaining -= part.events.length;
-      return !isEnd && this.addPart(part) && remaining > 0;
+      return !reachedCompacted && this.addPart(part) && remaining > 0;
     });
-    if (!isEnd && !reachedStart) return;
+    if (!reachedCompacted && !reachedStart) return;
     // The stored history ended above the compact revision. That is corruption, unless the missing revisions changed
     // only system keys (below `kvd/`), which are compacted earlier than other keys.
     if (this.nextRevision > this.compactRevision && !this.model.mayLackSystemEvents(this.nextRevision))

@@ -28,7 +28,7 @@ export class EventList {
   }
 
   /** Returns the event index at which each record ends. The limits are the same as for small revisions. */
-  ends(): number[] {
+  recordEnds(): number[] {
     const ends: number[] = [];
     let from = 0;
     let to = 0;
@@ -72,7 +72,7 @@ export function largeRecords(
   note: RevisionNote,
   events: EventList,
 ): BufferedRevisionRecord[] {
-  const ends = events.ends();
+  const ends = events.recordEnds();
   return ends.map((to, i) => new LargeRevisionRecord(revision, note, events, ends[i - 1] ?? 0, to));
 }
 

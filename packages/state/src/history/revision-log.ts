@@ -40,7 +40,7 @@ export class RevisionLog {
       // A revision is empty if the queue's job dispatcher undid all changes of the command. It is still recorded,
       // because readers would mistake a gap in the revisions for corruption.
       const record = this.recordFor(revision, 0);
-      record.count(EVENT_BYTES);
+      record.countEvent(EVENT_BYTES);
       record.append({ revision, note, index: 0, more: false, events });
       return;
     }
@@ -48,7 +48,7 @@ export class RevisionLog {
     let index = 0;
     for (let end = 1; end <= events.length; end += 1) {
       const record = this.recordFor(revision, index);
-      record.count((events[end - 1]?.key.length ?? 0) + EVENT_BYTES);
+      record.countEvent((events[end - 1]?.key.length ?? 0) + EVENT_BYTES);
       const more = end < events.length;
       if (more && !record.isFull) continue;
       const partEvents = index === 0 && !more ? events : events.slice(index, end);
@@ -118,7 +118,7 @@ class RevisionRecord implements BufferedRevisionRecord {
   }
 
   /** Counts an event toward the record's limits, before the part that contains it is appended. */
-  count(bytes: number): void {
+  countEvent(bytes: number): void {
     this.events += 1;
     this.bytes += bytes;
   }

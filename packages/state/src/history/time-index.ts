@@ -89,12 +89,12 @@ export class TimeIndex {
       const wallElapsedMs = stamp.wallMs - (before ?? stamp).wallMs;
       const last = this.#spans.at(-1);
       // The newest reference reading is appended as a span of its own.
-      const isOther = i === stamps.length;
+      const isReferenceStamp = i === stamps.length;
       // If both clocks advanced by about the same amount, the span continues. Otherwise a new span begins.
       const excessMs = wallElapsedMs - clusterElapsedMs;
       if (
         last !== undefined &&
-        !isOther &&
+        !isReferenceStamp &&
         excessMs >= -CLOCK_TOLERANCE_MS &&
         excessMs <= CLOCK_TOLERANCE_MS + USUAL_DRIFT * clusterElapsedMs
       ) {
@@ -104,7 +104,8 @@ export class TimeIndex {
         steadyMs += clusterElapsedMs;
         driftMs += before?.clusterMs === 0 ? UNKNOWN_GAP_MAX_MS : OVERLOAD_DRIFT * clusterElapsedMs;
         const next = { first: i, end: i + 1, offsetMs: stamp.wallMs - steadyMs, driftMs };
-        const isChange = last === undefined || isOther || this.#relation(last, next) !== 'same clock';
+        const isChange =
+          last === undefined || isReferenceStamp || this.#relation(last, next) !== 'same clock';
         this.#changes.push((this.#changes.at(-1) ?? 0) + Number(isChange));
         this.#spans.push(next);
       }
@@ -149,7 +150,7 @@ export class TimeIndex {
   #explain(requiredSpan = -1): { readonly faults: number; readonly correctSpans: CorrectSpans } {
     const spans = this.#spans;
     /** The number of faults if the spans `from` to `to` were all wrong. */
-    const wrong = (from: number, to: number): number => {
+    const faultsIfWrong = (from: number, to: number): number => {
       if (from > to) return 0;
       if (requiredSpan >= from && requiredSpan <= to) return Number.POSITIVE_INFINITY;
       return 1 + (this.#changes[to] ?? 0) - (this.#changes[from] ?? 0);
@@ -160,12 +161,12 @@ export class TimeIndex {
      */
     const explanations: { readonly faults: number; readonly before: number }[] = [];
     for (const [i, span] of spans.entries()) {
-      let best = { faults: wrong(0, i - 1), before: -1 };
+      let best = { faults: faultsIfWrong(0, i - 1), before: -1 };
       for (let before = 0; before < i; before += 1) {
         const relation = this.#relation(spans[before] as ClockSpan, span);
         if (relation === 'contradiction') continue;
         const outages = Number(relation === 'outage');
-        const faults = (explanations[before]?.faults ?? 0) + wrong(before + 1, i - 1) + outages;
+        const faults = (explanations[before]?.faults ?? 0) + faultsIfWrong(before + 1, i - 1) + outages;
         if (faults < best.faults) best = { faults, before };
       }
       // Among equally good explanations, prefer the one in which the most changes have the correct time. The bonus sums
@@ -173,7 +174,7 @@ export class TimeIndex {
       const changes = Math.min(span.end, this.stamps.length) - span.first;
       explanations.push({ ...best, faults: best.faults - changes / (this.stamps.length + 1) });
     }
-    const totals = explanations.map(({ faults }, i) => faults + wrong(i + 1, spans.length - 1));
+    const totals = explanations.map(({ faults }, i) => faults + faultsIfWrong(i + 1, spans.length - 1));
     const least = Math.min(...totals);
     const correct: number[] = [];
     for (let i = totals.lastIndexOf(least); i >= 0; i = explanations[i]?.before ?? -1) correct.unshift(i);

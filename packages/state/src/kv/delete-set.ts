@@ -35,7 +35,7 @@ export class DeleteSet {
     this.lengths.push(isRetained ? record.length : sizeOf(record));
     this.hasAllRecords &&= isRetained;
     this.bytes += sizeOf(record);
-    this.count(record, 1);
+    this.updateHashAndLeasedCount(record, 1);
   }
 
   /**
@@ -134,10 +134,10 @@ export class DeleteSet {
     const record = other.recordAt(i);
     // Without the record, `hash` and `leasedCount` cannot be corrected. They are unused unless `hasAllRecords`.
     this.bytes -= record === null ? (other.lengths[i] as number) : sizeOf(record);
-    if (record !== null) this.count(record, -1);
+    if (record !== null) this.updateHashAndLeasedCount(record, -1);
   }
 
-  private count(record: KvRecord, sign: 1 | -1): void {
+  private updateHashAndLeasedCount(record: KvRecord, sign: 1 | -1): void {
     if (sign > 0) this.hash.addHalves(hashA(record), hashB(record));
     else this.hash.subtractHalves(hashA(record), hashB(record));
     if (leaseOf(record) !== 0) this.leasedCount += sign;

@@ -54,7 +54,7 @@ export interface LeaseState extends LeaseIdentity {
 }
 
 const LEASE_PREFIX = String.fromCharCode(KIND_LEASE);
-const LEASED_PREFIX = String.fromCharCode(KIND_LEASE_ATTACHMENT);
+const ATTACHMENT_PREFIX = String.fromCharCode(KIND_LEASE_ATTACHMENT);
 const EMPTY = new Uint8Array(0);
 const DUE_KEYS_MAX = 10_000;
 
@@ -318,7 +318,7 @@ function* withDeletions(ops: Iterable<StoreOp>, ended: Iterable<LeaseState>): Ge
 const leaseKey = (lease: LeaseIdentity): Buffer => leaseRecordKey(LEASE_PREFIX, lease);
 
 function attachmentKey(lease: LeaseIdentity, key: string): Buffer {
-  return Buffer.concat([leaseRecordKey(LEASED_PREFIX, lease), keyBytes(key)]);
+  return Buffer.concat([leaseRecordKey(ATTACHMENT_PREFIX, lease), keyBytes(key)]);
 }
 
 function leaseRecordKey(prefix: string, lease: LeaseIdentity): Buffer {

@@ -98,7 +98,7 @@ export class RecordCache {
     for (let way = first; way < first + WAYS; way += 1) {
       if (this.tags[way] !== hash) continue;
       const position = this.positions[way] as number;
-      if (position >= this.tail && this.isKey(position, key)) return way;
+      if (position >= this.tail && this.entryHasKey(position, key)) return way;
     }
     return NOT_FOUND;
   }
@@ -113,7 +113,7 @@ export class RecordCache {
     return oldest;
   }
 
-  private isKey(position: number, key: string): boolean {
+  private entryHasKey(position: number, key: string): boolean {
     const segment = this.segmentOf(position);
     const offset = position % this.segmentBytes;
     if (segment.readUInt16BE(offset) !== key.length) return false;

@@ -8,7 +8,7 @@
  */
 import type { Done } from '@kvd/replica';
 import { asStoreError, countPairs, type KeyCount, keyText, type Pair, type RangeReader } from '@kvd/storage';
-import { isOutdatedKey, isValueKey, valueOfOutdated } from './state-records.js';
+import { isOutdatedKey, isValueKey, outdatedValueKeyOf } from './state-records.js';
 
 const OUTDATED_PAGE = 1024;
 
@@ -88,7 +88,7 @@ export class StateReader implements RangeReader {
   /** Returns false for markers and outdated values. Also remembers each marker that it sees. */
   private isVisible([key, record]: Pair): boolean {
     if (isOutdatedKey(key)) {
-      this.outdated.add(keyText(valueOfOutdated(key, record)));
+      this.outdated.add(keyText(outdatedValueKeyOf(key, record)));
       return false;
     }
     return !isValueKey(key) || !this.outdated.has(keyText(key));

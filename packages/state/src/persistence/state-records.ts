@@ -256,7 +256,7 @@ export function isOutdatedKey(key: Buffer): boolean {
 }
 
 /** Verifies a record that marks a value as outdated, and returns the value's disk key. @throws StoreError damaged */
-export function valueOfOutdated(key: Buffer, record: Buffer): Buffer {
+export function outdatedValueKeyOf(key: Buffer, record: Buffer): Buffer {
   unseal(key, record);
   return key.subarray(OUTDATED.length);
 }
@@ -265,7 +265,7 @@ export function valueOfOutdated(key: Buffer, record: Buffer): Buffer {
  * Returns the size of the value that the record marks as outdated, or 0 if the size is unknown.
  * @throws StoreError damaged
  */
-export function bytesOfOutdated(key: Buffer, record: Buffer): number {
+export function outdatedValueBytesOf(key: Buffer, record: Buffer): number {
   return readU53(unseal(key, record).body, 0);
 }
 

@@ -58,7 +58,7 @@ import {
 import { StateReader } from './state-reader.js';
 import {
   ALL_VALUES,
-  bytesOfOutdated,
+  outdatedValueBytesOf,
   DEAD_BYTES_KEY,
   generationOf,
   isKeyRecord,
@@ -68,7 +68,7 @@ import {
   outdatedKey,
   STATE_HEAD_KEY,
   unsealStateHead,
-  valueOfOutdated,
+  outdatedValueKeyOf,
   valuesBeyond,
 } from './state-records.js';
 
@@ -243,7 +243,7 @@ export class StateStore implements OrderedStore {
     this.lastValueKey = null;
     this.isLastUnknown = true;
     yield* eachPair(records.range(OUTDATED_VALUES), ([key, record]) =>
-      this.addOutdated({ key: valueOfOutdated(key, record), bytes: bytesOfOutdated(key, record) }),
+      this.addOutdated({ key: outdatedValueKeyOf(key, record), bytes: outdatedValueBytesOf(key, record) }),
     );
     const sealedHead = records.get(STATE_HEAD_KEY);
     const head = sealedHead && unsealStateHead(sealedHead).head;
@@ -322,11 +322,11 @@ export class StateStore implements OrderedStore {
     const swept = shouldSweep ? [...this.outdated.values()] : [];
     for (const { key } of swept) markers.push({ key: outdatedKey(key), value: null });
     for (const value of removed) markers.push(outdatedMarkerOf(value));
-    const isSwept =
+    const isLastValueSwept =
       shouldSweep && this.lastValueKey !== null && this.outdated.has(keyText(this.lastValueKey));
     // The `L` record remains even when the value is removed: it indicates that this state must not be opened without
     // its values.
-    const last = added.at(-1)?.key ?? (isSwept || this.isLastUnknown ? EMPTY : this.lastValueKey);
+    const last = added.at(-1)?.key ?? (isLastValueSwept || this.isLastUnknown ? EMPTY : this.lastValueKey);
     if (last !== null && last !== this.lastValueKey)
       markers.push({ key: LAST_VALUE_KEY, value: seal(LAST_VALUE_KEY, 0, last) });
     const sweptBytes = swept.reduce((sum, { bytes }) => sum + bytes, 0);

@@ -19,7 +19,7 @@ import type { QueueIndex } from './queue-index.js';
  * The fields that are computed here. A 0.4.0 worker writes everything that it received back into `notes/ID`, so stale
  * copies of them have to be removed from the stored value.
  */
-const ADDED_MEMBERS = ['crashes', 'storedSteps', 'stepsOmitted'] as const;
+const COMPUTED_FIELDS = ['crashes', 'storedSteps', 'stepsOmitted'] as const;
 
 /** `valueOf` reads a key relative to the queue's prefix. The result never exceeds the maximum value size. */
 export function notesForWorker(
@@ -29,10 +29,10 @@ export function notesForWorker(
 ): Uint8Array {
   const { hasNotes, steps, crashes } = queue.extras.get(id);
   const stored = hasNotes ? asBuffer(valueOf(`notes/${id}`)) : Buffer.alloc(0);
-  if (steps === null && crashes === null && !ADDED_MEMBERS.some((name) => stored.includes(`"${name}"`)))
+  if (steps === null && crashes === null && !COMPUTED_FIELDS.some((name) => stored.includes(`"${name}"`)))
     return stored;
   const members = jsonMembers(stored.toString());
-  for (const name of ADDED_MEMBERS) members.delete(name);
+  for (const name of COMPUTED_FIELDS) members.delete(name);
   if (crashes !== null) members.set('crashes', JSON.stringify(crashes));
   if (steps !== null) {
     members.set('storedSteps', String([...steps.keys()].reduce((a, b) => Math.max(a, b))));

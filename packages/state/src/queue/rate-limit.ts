@@ -36,6 +36,6 @@ export function withJobStarts(
   const marks = marksInWindow(starts, limit, now);
   const [ms, last] = marks.at(-1) ?? [0, 0];
   const bucketMs = limit.perMs / WINDOW_BUCKETS;
-  const isSame = last > 0 && Math.floor(ms / bucketMs) === Math.floor(now / bucketMs);
-  return isSame ? [...marks.slice(0, -1), [now, last + jobs]] : [...marks, [now, jobs]];
+  const isSameBucket = last > 0 && Math.floor(ms / bucketMs) === Math.floor(now / bucketMs);
+  return isSameBucket ? [...marks.slice(0, -1), [now, last + jobs]] : [...marks, [now, jobs]];
 }

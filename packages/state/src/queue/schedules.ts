@@ -57,7 +57,7 @@ export function scheduledRunOf(
   if (queue === undefined || schedule?.nextMs !== atMs || atMs > wallMs) return null;
   const record = keySpace.lookup(`${prefixOf(queue.name)}schedule/${toKeyString(id)}`);
   const data = keySpace.lookup(`${prefixOf(queue.name)}scheduled/${toKeyString(id)}`);
-  const isRun = atMs > 0 && !isCoalescedWhilePaused(queue, id, schedule.lastMs);
+  const addsJob = atMs > 0 && !isCoalescedWhilePaused(queue, id, schedule.lastMs);
   const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs } = schedule.job;
   const job: Enqueue = {
     type: 'enqueue',
@@ -72,10 +72,10 @@ export function scheduledRunOf(
   const advance = (skipped?: SkipReason): TxnOperation => {
     // Edit the stored JSON field by field, so that all other fields keep their text.
     const members = jsonMembers(record === null ? '' : valueOf(record).toString());
-    if (isRun && skipped === undefined) members.set('lastMs', String(atMs));
+    if (addsJob && skipped === undefined) members.set('lastMs', String(atMs));
     members.set('nextMs', nextMs === 0 ? 'null' : String(nextMs));
     if (skipped !== undefined) members.set('skipped', JSON.stringify(skipped));
-    else if (isRun && table.isStrict) members.delete('skipped');
+    else if (addsJob && table.isStrict) members.delete('skipped');
     const text = joinJsonMembers(members);
     // Clusters older than STRICT_QUEUES_VERSION (`isStrict` is false) may have replicas of release 0.4.0, which parse
     // the record and serialize it again. All replicas must store the same bytes.
@@ -86,7 +86,7 @@ export function scheduledRunOf(
     schedule: record === null ? 0 : accountOf(record),
     data: data === null ? 0 : accountOf(data),
   };
-  return { job: isRun ? job : null, accounts, advance };
+  return { job: addsJob ? job : null, accounts, advance };
 }
 
 /**

@@ -170,7 +170,7 @@ export class ExactlyOnce {
       const message = `session ${id} has acknowledged all results below ${session.lowest}, so that of ${sequence} is gone`;
       return errorResult('KVD_SEQUENCE_FORGOTTEN', message);
     }
-    this.sessions.advance(session, lowestUnanswered);
+    this.sessions.discardResultsBelow(session, lowestUnanswered);
     const stored = session.results.get(sequence);
     if (stored !== undefined) return stored;
     if (!this.sessions.hasCapacity(session, context.quotaOwner)) return tooManyResults(id);

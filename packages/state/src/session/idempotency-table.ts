@@ -139,7 +139,7 @@ export class IdempotencyTable extends Table {
     const before = this.entries.get(text);
     if (before !== undefined) this.remove(text, before);
     this.entries.set(text, entry);
-    this.count(text, entry, 1);
+    this.updateUsage(text, entry, 1);
     this.rewrite(logicalKey(KIND_IDEMPOTENCY, key), null, encodeEntry(entry));
   }
 
@@ -152,12 +152,12 @@ export class IdempotencyTable extends Table {
 
   private remove(key: string, entry: IdempotencyEntry): void {
     this.entries.delete(key);
-    this.count(key, entry, -1);
+    this.updateUsage(key, entry, -1);
     this.rewrite(logicalKey(KIND_IDEMPOTENCY, keyBytes(key)), encodeEntry(entry), null);
   }
 
   /** Updates the usage counters for an entry that is added (`keys` is 1) or removed (-1). */
-  private count(key: string, { largeBytes }: IdempotencyEntry, keys: 1 | -1): void {
+  private updateUsage(key: string, { largeBytes }: IdempotencyEntry, keys: 1 | -1): void {
     const owner = ownerIn(key);
     this.keysByOwner.add(owner, keys);
     this.largeBytes += keys * largeBytes;
@@ -174,7 +174,7 @@ export class IdempotencyTable extends Table {
     const entry = decodeBody(logical, body, decodeEntry);
     const text = keyText(logical.subarray(1));
     this.entries.set(text, entry);
-    this.count(text, entry, 1);
+    this.updateUsage(text, entry, 1);
     this.hash.add(recordHash(logical, encodeEntry(entry)));
   }
 

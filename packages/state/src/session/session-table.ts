@@ -156,7 +156,7 @@ export class SessionTable {
   }
 
   /** Discards the results below `lowest`. */
-  advance(session: Session, lowest: number): void {
+  discardResultsBelow(session: Session, lowest: number): void {
     const before = session.lowest;
     if (lowest <= before) return;
     this.changeMeta(session, session.activeMs, lowest);
@@ -222,7 +222,7 @@ export class SessionTable {
     }
     for (const key of this.largeKeysToDelete) ops.push({ key, value: null });
     this.largeKeysToDelete.length = 0;
-    for (const session of this.dirty) sealSession(session, flush, ops);
+    for (const session of this.dirty) appendSessionWrites(session, flush, ops);
     this.removed.clear();
     this.dirty.clear();
     return ops;
@@ -364,7 +364,7 @@ function isKnownSmall({ results }: Extract<CommandResult, { type: 'txn' }>): boo
 }
 
 /** Appends to `ops` the writes that bring the session's records on disk up to date, and marks them as written. */
-function sealSession(session: Session, flush: number, ops: StoreOp[]): void {
+function appendSessionWrites(session: Session, flush: number, ops: StoreOp[]): void {
   const key = sessionKey(session.id);
   ops.push({ key, value: seal(key, flush, encodeAs(SESSION, session)) });
   session.onDisk = true;

@@ -74,7 +74,7 @@ export class StateSnapshot implements SnapshotReader {
   private pending: readonly Pair[] = [];
   private position = 0;
   private readonly records = new StateRecords();
-  private count = 0;
+  private recordsSent = 0;
   private stage: 'head' | 'records' | 'finished' = 'head';
 
   constructor(
@@ -119,7 +119,7 @@ export class StateSnapshot implements SnapshotReader {
           (this.lacksValue(logical, record) ? sizeOf(record) : record.length);
         taken.push([logical, record]);
       }
-      this.count += taken.length;
+      this.recordsSent += taken.length;
       parts.push(encodeRecords(yield* this.withValues(taken)));
       if (size >= bytesMax) {
         yield* yieldToScheduler(this.store);
@@ -131,7 +131,7 @@ export class StateSnapshot implements SnapshotReader {
     if (this.extent === 'all') this.records.check(this.head);
     else this.records.checkCurrent(this.head);
     this.close();
-    return Buffer.concat([...parts, encodeEnd(this.count)]);
+    return Buffer.concat([...parts, encodeEnd(this.recordsSent)]);
   }
 
   /** True for a stub whose value must be fetched and inlined, as a snapshot of the extent `present` requires. */

@@ -79,12 +79,12 @@ export class Reclaimer {
 
 /** The key halfway between two keys; null if their first SPLIT_BYTES bytes are too close to have one. */
 function midpoint(low: Buffer, high: Buffer): Buffer | null {
-  const between = (numberOf(low) + numberOf(high)) / 2n;
-  if (between === numberOf(low)) return null;
+  const between = (keyPrefixAsNumber(low) + keyPrefixAsNumber(high)) / 2n;
+  if (between === keyPrefixAsNumber(low)) return null;
   return Buffer.from(between.toString(16).padStart(2 * SPLIT_BYTES, '0'), 'hex');
 }
 
-function numberOf(key: Buffer): bigint {
+function keyPrefixAsNumber(key: Buffer): bigint {
   const bytes = Buffer.alloc(SPLIT_BYTES);
   key.copy(bytes, 0, 0, SPLIT_BYTES);
   return BigInt(`0x${bytes.toString('hex')}`);

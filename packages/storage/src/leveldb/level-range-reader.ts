@@ -40,7 +40,7 @@ export class LevelRangeReader implements RangeReader {
   private failure: Error | null = null;
   /**
    * Resolves when the page in flight is complete. The snapshot or copy must stay open until then, because a page may
-   * take two iterations (see `pageOf()`).
+   * take two iterations (see `readPageOfPairs()`).
    */
   private pendingPage: Promise<unknown> = Promise.resolve();
   /** Average size of a pair in the last page. */
@@ -113,11 +113,11 @@ export class LevelRangeReader implements RangeReader {
   }
 
   private async readPage(pairsMax: number): Promise<readonly Pair[]> {
-    // A page that exceeds the size limit has to be read twice (see `pageOf()`), so aim at 3/4 of the limit.
+    // A page that exceeds the size limit has to be read twice (see `readPageOfPairs()`), so aim at 3/4 of the limit.
     const pairsThatFit = Math.floor((RANGE_PAGE_BYTES * 3) / 4 / Math.max(1, this.pairBytes));
     const wanted = Math.min(pairsMax, Math.max(1, pairsThatFit));
     const page = await this.readFromNextRange((source, range) =>
-      pageOf(source, range, wanted, this.skipsCorruptData),
+      readPageOfPairs(source, range, wanted, this.skipsCorruptData),
     );
     if (page === null) return NO_PAIRS;
     this.pairBytes = page.bytes / page.count;
@@ -126,7 +126,8 @@ export class LevelRangeReader implements RangeReader {
 
   private async countKeys(keysMax: number): Promise<KeyCount> {
     return (
-      (await this.readFromNextRange((source, range) => countOf(source, range, keysMax))) ?? NOTHING_COUNTED
+      (await this.readFromNextRange((source, range) => countPageOfKeys(source, range, keysMax))) ??
+      NOTHING_COUNTED
     );
   }
 
@@ -187,7 +188,7 @@ interface PageOfPairs extends Page {
   readonly bytes: number;
 }
 
-async function pageOf(
+async function readPageOfPairs(
   source: ReadSource,
   range: KeyRange,
   pairsMax: number,
@@ -225,7 +226,11 @@ function restOf(range: KeyRange, last: Buffer): KeyRange {
  * more than LevelDB's lookup. The next page must resume after an exact key, and only an ASCII string is sure to convert
  * back to its bytes. So the page ends with its last ASCII key.
  */
-async function countOf(source: ReadSource, range: KeyRange, keysMax: number): Promise<Page & KeyCount> {
+async function countPageOfKeys(
+  source: ReadSource,
+  range: KeyRange,
+  keysMax: number,
+): Promise<Page & KeyCount> {
   const keys = await keyStrings(source, range, keysMax);
   for (let count = keys.length; count > 0; count -= 1) {
     const text = keys[count - 1] as string;

@@ -130,14 +130,14 @@ function areMisordered(versions: readonly Version[]): boolean {
     const before = versions[i - 1];
     if (before === undefined) return false;
     const { level } = version.table;
-    const isNextTable = level > 0 && before.table.level === level && before.table !== version.table;
-    return isNextTable || before.trailer < version.trailer;
+    const isSplitAcrossTables = level > 0 && before.table.level === level && before.table !== version.table;
+    return isSplitAcrossTables || before.trailer < version.trailer;
   });
 }
 
 /** Merges all tables, and yields the versions of one key at a time, in the order in which LevelDB searches. */
 function* versionsByKey(directory: string, tables: readonly LiveTable[]): Generator<readonly Version[]> {
-  const sources = sourcesOf(tables).map((source) => versionsIn(directory, source));
+  const sources = sortedRunsOf(tables).map((source) => versionsIn(directory, source));
   const heads = sources.map((source) => nextOf(source));
   for (;;) {
     let first: Version | null = null;
@@ -164,7 +164,7 @@ function nextOf(versions: Generator<Version>): Version | null {
  * Groups the tables into sorted runs, in the order in which LevelDB searches. Each table of level 0 is a run of its
  * own, the latest first. Each further level is one run.
  */
-function sourcesOf(tables: readonly LiveTable[]): readonly (readonly LiveTable[])[] {
+function sortedRunsOf(tables: readonly LiveTable[]): readonly (readonly LiveTable[])[] {
   const inLevel = (wanted: number): LiveTable[] => tables.filter(({ level }) => level === wanted);
   const levels = [...new Set(tables.map(({ level }) => level))]
     .sort((a, b) => a - b)

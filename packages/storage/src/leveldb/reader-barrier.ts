@@ -56,7 +56,7 @@ export class ReaderBarrier {
   private readonly positions = new Map<LevelRangeReader, ReaderPosition>();
   private readonly copies = new Set<LevelCopy>();
   /** Number of writes that have completed. */
-  private writes = 0;
+  private completedWrites = 0;
   private isWriting = false;
   private readonly memtable: MemtableEstimate;
   /** The newest WAL file; tracked only while the memtable may be full. */
@@ -74,7 +74,7 @@ export class ReaderBarrier {
   }
 
   add(reader: LevelRangeReader): void {
-    this.positions.set(reader, { writes: this.writes, wasWriteInFlight: this.isWriting });
+    this.positions.set(reader, { writes: this.completedWrites, wasWriteInFlight: this.isWriting });
   }
 
   remove(reader: LevelRangeReader): void {
@@ -106,7 +106,7 @@ export class ReaderBarrier {
   onWriteEnd(bytes: number): void {
     this.isWriting = false;
     // An empty batch is not written.
-    if (bytes > 0) this.writes += 1;
+    if (bytes > 0) this.completedWrites += 1;
     // LevelDB starts a new WAL file with each new memtable.
     if (this.logFile !== null && (lastLevelLogFile(this.location) ?? this.logFile) !== this.logFile)
       this.onMemtableReplaced();
@@ -128,7 +128,9 @@ export class ReaderBarrier {
   /** Readers whose snapshots are older than the last write. */
   private staleReaders(): readonly LevelRangeReader[] {
     if (this.positions.size === 0) return [];
-    return [...this.positions].filter(([, { writes }]) => writes < this.writes).map(([reader]) => reader);
+    return [...this.positions]
+      .filter(([, { writes }]) => writes < this.completedWrites)
+      .map(([reader]) => reader);
   }
 
   /** Resolves once no stale reader holds a snapshot: each has closed, moved to a copy, or been made to fail. */
@@ -170,18 +172,21 @@ export class ReaderBarrier {
       if (position === undefined) continue;
       // `next` is the first write that completed after the reader's creation. If it was in flight at that time, the
       // snapshot may include it. Reading its keys through the reader tells.
-      const next = batchFromEnd(written, this.writes - position.writes);
+      const next = batchFromEnd(written, this.completedWrites - position.writes);
       const writes =
         position.writes +
         (position.wasWriteInFlight && (await seesWrite(reader, operationsOf(next))) ? 1 : 0);
       this.positions.set(reader, { writes, wasWriteInFlight: false });
       // The reader has seen all writes, so it needs no copy.
-      if (writes === this.writes) continue;
+      if (writes === this.completedWrites) continue;
       byPosition.set(writes, [...(byPosition.get(writes) ?? []), reader]);
     }
     for (const [writes, readers] of byPosition) {
-      const copy = await LevelCopy.create(this.location, this.writes - writes, this.openCopy, (closed) =>
-        this.copies.delete(closed),
+      const copy = await LevelCopy.create(
+        this.location,
+        this.completedWrites - writes,
+        this.openCopy,
+        (closed) => this.copies.delete(closed),
       );
       this.copies.add(copy);
       // Hold a reference while the readers move, so that the copy is removed if they were all closed in the meantime.

@@ -102,7 +102,7 @@ export function loadLog(
       if (error !== null || series === null) return done(error, null);
       try {
         checkSeries(series, last, head);
-        const { identity, configurations } = readMeta(store, series);
+        const { identity, configurations } = readIdentityAndConfigurations(store, series);
         readAccepted(store, head, series, (failure, accepted) => {
           if (failure !== null) return done(failure, null);
           const { promised, chosenThrough, truncatedThrough, installedThrough } = head;
@@ -206,7 +206,7 @@ function checkSeries(series: MarkerSeries, last: MarkerNumber, head: StoredLogHe
   }
 }
 
-function readMeta(
+function readIdentityAndConfigurations(
   store: OrderedStore,
   series: MarkerSeries,
 ): Pick<RecoveredLog, 'identity' | 'configurations'> {

@@ -77,7 +77,7 @@ export interface LogStoreDependencies {
 export type DurableProgress = Pick<RecoveredLog, 'chosenThrough' | 'configurations'>;
 
 /** The identity and configurations are rewritten if they keep the oldest marker alive for more writes than this. */
-const META_AGE_MAX = 64;
+const METADATA_AGE_WRITES_MAX = 64;
 /** Number of markers allowed beyond two per entry. Above that, old entries are rewritten to free their markers. */
 const MARKERS_SLACK = 4096;
 const DEAD_BYTES_MAX = 64 * 1024 * 1024;
@@ -326,9 +326,9 @@ export class OrderedLogStore implements LogStore {
     const number = this.series.last + 1;
     const truncatedThrough = Math.max(batch.cutThrough ?? 0, this.head.truncatedThrough);
     const ops: StoreOp[] = [];
-    const writeIdentity = this.isStale(this.series.identityOwner, number);
+    const writeIdentity = this.shouldRewrite(this.series.identityOwner, number);
     const writeConfigurations =
-      batch.configurations !== undefined || this.isStale(this.series.configurationsOwner, number);
+      batch.configurations !== undefined || this.shouldRewrite(this.series.configurationsOwner, number);
     this.configurations = batch.configurations ?? this.configurations;
 
     const records = this.entryRecords(batch, number, truncatedThrough);
@@ -423,8 +423,8 @@ export class OrderedLogStore implements LogStore {
    * True if write `number` should rewrite the identity or configurations record, because the record's `owner` is the
    * oldest marker and cannot be deleted otherwise. An `owner` of 0 means that the record does not exist.
    */
-  private isStale(owner: MarkerNumber, number: MarkerNumber): boolean {
-    return owner !== 0 && owner === this.series.oldest && number - owner > META_AGE_MAX;
+  private shouldRewrite(owner: MarkerNumber, number: MarkerNumber): boolean {
+    return owner !== 0 && owner === this.series.oldest && number - owner > METADATA_AGE_WRITES_MAX;
   }
 
   private whenNotWriting(task: () => void): void {

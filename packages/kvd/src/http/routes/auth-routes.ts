@@ -126,7 +126,7 @@ function readTokenUpdate(fields: JsonObject): Mutation {
 /** Reads the command's field `rights`: the admin flag, prefix permissions, expiration time and rate limit. */
 function readPermissions(fields: JsonObject): PermissionsUpdate {
   const prefixes = (access: Grant['access']): Grant[] =>
-    listIn(fields, access, (prefix, path) => ({
+    readOptionalList(fields, access, (prefix, path) => ({
       access,
       // Wrapped in an object only to reuse JsonObject's parsing of byte strings.
       prefix: new JsonObject({ prefix }, path).bytes('prefix'),
@@ -134,20 +134,20 @@ function readPermissions(fields: JsonObject): PermissionsUpdate {
   return {
     admin: fields.take('admin') === true,
     grants: [...prefixes('read'), ...prefixes('write')],
-    endsMs: numberIn(fields, 'ends'),
-    rate: numberIn(fields, 'rate'),
+    endsMs: readOptionalInteger(fields, 'ends'),
+    rate: readOptionalInteger(fields, 'rate'),
   };
 }
 
 /** Reads the command's field `quota`. Omitted if no quota is given, because older members do not support it. */
 function readQuota(fields: JsonObject): { readonly quota?: QuotaUpdate } {
   const [maxKeys = null, maxBytes = null, rateBytes = null] = QUOTA_FIELDS.map((name) =>
-    numberIn(fields, name),
+    readOptionalInteger(fields, name),
   );
   return (maxKeys ?? maxBytes ?? rateBytes) === null ? {} : { quota: { maxKeys, maxBytes, rateBytes } };
 }
 
-function numberIn(fields: JsonObject, name: string): number | null {
+function readOptionalInteger(fields: JsonObject, name: string): number | null {
   return fields.has(name) ? fields.nonNegativeInteger(name) : null;
 }
 
@@ -156,8 +156,8 @@ function numberIn(fields: JsonObject, name: string): number | null {
  * not support them.
  */
 function readRangesAndRoles(fields: JsonObject): { readonly more?: ExtendedPermissions } {
-  const ranges = listIn(fields, 'ranges', (range, path) => readRange(new JsonObject(range, path)));
-  const roles = listIn(fields, 'roles', asString);
+  const ranges = readOptionalList(fields, 'ranges', (range, path) => readRange(new JsonObject(range, path)));
+  const roles = readOptionalList(fields, 'roles', asString);
   return ranges.length + roles.length === 0 ? {} : { more: { ranges, roles } };
 }
 
@@ -173,7 +173,11 @@ function readRange(fields: JsonObject): RangeGrant {
 }
 
 /** An omitted list is empty. */
-function listIn<T>(fields: JsonObject, name: string, read: (item: unknown, path: string) => T): T[] {
+function readOptionalList<T>(
+  fields: JsonObject,
+  name: string,
+  read: (item: unknown, path: string) => T,
+): T[] {
   return fields.has(name) ? readArray(fields.take(name), fields.pathOf(name), read) : [];
 }
 

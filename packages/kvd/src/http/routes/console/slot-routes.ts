@@ -62,18 +62,19 @@ export class SlotRoutes {
       return this.#describe(slot, slot);
     }
     const key = query.bytes('key');
-    const change = key === undefined ? query.integer('revision') : await lastChangeRevision(call, key);
-    if (change === undefined) {
+    const changeRevision =
+      key === undefined ? query.integer('revision') : await lastChangeRevision(call, key);
+    if (changeRevision === undefined) {
       const last = query.integer('last', 1, SLOT_COUNT_MAX) ?? DEFAULT_SLOT_COUNT;
       return this.#describe(Math.max(1, newest - last + 1), newest);
     }
-    // `change` is a revision. If no replica remembers its slot, get the operation id from the history and search the
+    // `changeRevision` is a revision. If no replica remembers its slot, get the operation id from the history and search the
     // log for it. If that fails too, respond with what the history knows.
-    const recordedSlot = await collector.slotOf(change);
-    if (recordedSlot !== null) return this.#describe(recordedSlot, recordedSlot, change);
-    const historyEntry = await historyOf(call, change);
+    const recordedSlot = await collector.slotOf(changeRevision);
+    if (recordedSlot !== null) return this.#describe(recordedSlot, recordedSlot, changeRevision);
+    const historyEntry = await historyOf(call, changeRevision);
     const found = await reader.findSlotOf(historyEntry.operation, newest, status().cutThrough + 1);
-    return found === null ? [historyEntry.line] : this.#describe(found, found, change);
+    return found === null ? [historyEntry.line] : this.#describe(found, found, changeRevision);
   }
 
   /**
@@ -92,7 +93,7 @@ export class SlotRoutes {
     return slots.map((slot, index) => ({
       ...(contents.get(slot) ?? { slot, ballot: null, value: null, commands: [], bytes: null }),
       revision: revision ?? times.revisionCreatedIn(slot),
-      replicas: aligned.map((replica) => timesIn(replica, index)),
+      replicas: aligned.map((replica) => replicaTimesJson(replica, index)),
     }));
   }
 }
@@ -111,7 +112,7 @@ const NO_TIMES = {
 };
 
 /** One replica's times for a slot. `silent` means that the replica did not respond. */
-function timesIn({ id, times }: SlotTimesReport, index: number): JsonFields {
+function replicaTimesJson({ id, times }: SlotTimesReport, index: number): JsonFields {
   return times === null ? { id, ...NO_TIMES, silent: true } : { id, ...(times[index] ?? NO_TIMES) };
 }
 

@@ -68,7 +68,7 @@ async function* folderLines(
   let after: Uint8Array = new Uint8Array(0);
   let lines: object[] = [];
   for (;;) {
-    let found = 0;
+    let linesInPage = 0;
     let hasFolder = false;
     for (const entry of page.entries) {
       if (Buffer.compare(entry.key, after) < 0) continue;
@@ -77,7 +77,7 @@ async function* folderLines(
         return;
       }
       remaining -= 1;
-      found += 1;
+      linesInPage += 1;
       const folder = folderOf(entry, start, delimiter);
       if (folder === null)
         // `true` omits the value. With ?details, values are read only to report their size and format.
@@ -86,16 +86,16 @@ async function* folderLines(
         lines.push(bytesField('folder', folder));
         after = prefixEnd(folder);
         hasFolder = true;
-        if (isBeyond(after, scan)) break;
+        if (isPastEndOfRange(after, scan)) break;
       }
     }
-    const isLast = page.next === null || (hasFolder && isBeyond(after, scan));
+    const isLast = page.next === null || (hasFolder && isPastEndOfRange(after, scan));
     if (isLast || lines.length >= CHUNK_LINES) {
       yield lines;
       lines = [];
     }
     if (page.next === null || isLast) return;
-    pageSize = found > 1 ? Math.min(pageSize * 2, PAGE_MAX) : PAGE_MIN;
+    pageSize = linesInPage > 1 ? Math.min(pageSize * 2, PAGE_MAX) : PAGE_MIN;
     // `page.next` is where the scan would continue. Jump past the subfolder if that is further.
     const from = Buffer.compare(page.next, after) < 0 ? after : page.next;
     page = await readNextPage(call, { ...scan, from, limit: pageSize, revision: page.revision });
@@ -106,7 +106,7 @@ async function* folderLines(
  * Whether the scan's range has no keys after a subfolder.
  * @param after the end of the subfolder; empty if no key can follow it, as with a prefix of 0xff bytes
  */
-function isBeyond(after: Uint8Array, { to }: ScanRequest): boolean {
+function isPastEndOfRange(after: Uint8Array, { to }: ScanRequest): boolean {
   return after.length === 0 || (to.length > 0 && Buffer.compare(after, to) >= 0);
 }
 

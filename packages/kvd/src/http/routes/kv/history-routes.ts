@@ -94,9 +94,9 @@ async function* linesOf(
     // Whether the next page continues the last revision.
     const isSplit = next.index > 0 && next.revision === last;
     // Whether the next page would lie outside the requested revisions.
-    const isBeyond =
+    const isOutsideRequestedRevisions =
       request.type === 'history' ? next.revision > newest : next.revision <= oldest && next.index === 0;
-    if ((remaining === 0 && !isSplit) || isBeyond) return;
+    if ((remaining === 0 && !isSplit) || isOutsideRequestedRevisions) return;
     // One extra, because the rest of a split revision may come first.
     const limit = request.limit === 0 ? 0 : remaining + 1;
     const nextRequest =

@@ -8,7 +8,7 @@
  * allows `parts`.
  */
 import {
-  changedSince,
+  changedKeysMessage,
   checkKey,
   type Entry,
   type HistoryPage,
@@ -170,12 +170,12 @@ async function applyRestore(
     throw badRequest('an Idempotency-Key requires ifUnchangedSince, and cannot be combined with parts');
   const mutate = prepareMutation(call, (clientReason) => clientReason || restoreReason(targetRevision));
   // The error response that names the keys changed after `since`, or null if there are none.
-  const refusal = async (): Promise<HttpResponse | null> => {
-    const changed = await changedSince(since, keysChanged(call, range, since));
+  const conflictResponse = async (): Promise<HttpResponse | null> => {
+    const changed = await changedKeysMessage(since, keysChanged(call, range, since));
     return changed === null ? null : httpErrorResponse('KVD_CONDITION_FALSE', `${changed}; nothing was done`);
   };
-  const earlyRefusal = ifUnchangedSince === 0 ? null : await refusal();
-  if (earlyRefusal !== null) return earlyRefusal;
+  const earlyConflict = ifUnchangedSince === 0 ? null : await conflictResponse();
+  if (earlyConflict !== null) return earlyConflict;
   const counts = emptyRestoreCounts();
   let transactions = 0;
   let revision = since;
@@ -190,7 +190,7 @@ async function applyRestore(
   };
   for await (const { txn } of restoreParts(source, counts, parts)) {
     let response = await mutate({ type: 'txn', ...txn }, render);
-    if (hasConflict) response = (await refusal()) ?? response;
+    if (hasConflict) response = (await conflictResponse()) ?? response;
     if (response.status !== 200)
       return transactions === 0 ? response : partialFailureResponse(response, transactions);
     transactions += 1;

@@ -74,7 +74,7 @@ function readSearch(call: HttpCall): SearchParams {
   const scan = scanOf(call, { ...rangeParamsOf(query), limit: PAGE_ENTRIES, keysOnly: scope === 'keys' });
   const isWords = query.flag('words');
   // The longest word is the most selective, so it is matched first.
-  const texts = isWords ? wordsIn(text).sort((a, b) => b.length - a.length) : [text];
+  const texts = isWords ? splitWords(text).sort((a, b) => b.length - a.length) : [text];
   const findLongest = matcherOf(texts[0] ?? text, ignoresCase);
   const matchers = [findLongest, ...texts.slice(1).map((each) => matcherOf(each, ignoresCase))];
   // Lets the scan skip entries that lack the longest word. A page's `entries` are therefore only candidates, while its
@@ -96,7 +96,7 @@ function readSearch(call: HttpCall): SearchParams {
 
 const SPACE = 32;
 
-function wordsIn(text: Uint8Array): Uint8Array[] {
+function splitWords(text: Uint8Array): Uint8Array[] {
   const words: Uint8Array[] = [];
   for (let start = 0; start < text.length; ) {
     const spaceIndex = text.indexOf(SPACE, start);
@@ -126,13 +126,13 @@ async function* linesOf(
     const hits: object[] = [];
     for (const [i, entry] of page.entries.entries()) {
       bytes += entry.key.length + entry.value.length;
-      const hit = hitIn(entry, params);
+      const hit = hitLineOf(entry, params);
       if (hit === null) continue;
       hits.push(hit);
       remaining -= 1;
       if (remaining > 0) continue;
       // The limit is reached. The client continues at the next hit in this page, or else at the next page.
-      const nextHit = page.entries.slice(i + 1).find((each) => hitIn(each, params) !== null);
+      const nextHit = page.entries.slice(i + 1).find((each) => hitLineOf(each, params) !== null);
       const next = nextHit?.key ?? page.next;
       if (next === null) return yield hits;
       // If the search stops inside the page, count only the keys before that point as examined.
@@ -161,7 +161,7 @@ function continuationLine(next: Uint8Array, keys: number): object {
  * `showsValues`, a hit that matches only in its key gets the start of its value. Returns null if the entry does not
  * match.
  */
-function hitIn(entry: Entry, { scope, matchers, showsValues }: SearchParams): object | null {
+function hitLineOf(entry: Entry, { scope, matchers, showsValues }: SearchParams): object | null {
   // For each word, where it occurs in the value, or null.
   const inValue = scope === 'keys' ? [] : matchers.map((find) => find(entry.value));
   const isHit = matchers.every(

@@ -141,7 +141,7 @@ async function* pagesOf(
 async function addJob(queue: QueueCall): Promise<HttpResponse> {
   const query = queue.query('id', ...Object.keys(ENQUEUE_PARAMETERS));
   const mutate = prepareMutation(queue.call);
-  const options = { ...optionsIn(query, ENQUEUE_PARAMETERS), id: query.bytes('id')?.toString() };
+  const options = { ...readJobOptions(query, ENQUEUE_PARAMETERS), id: query.bytes('id')?.toString() };
   const job = op.enqueue(queue.keys.queue, (await queue.body()) ?? null, options);
   return mutate({ type: 'txn', compares: [], success: [job], failure: [] }, (result) => {
     const [first] = result.type === 'txn' ? result.results : [];
@@ -149,7 +149,7 @@ async function addJob(queue: QueueCall): Promise<HttpResponse> {
   });
 }
 
-function optionsIn(query: Query, names: Readonly<Record<string, keyof EnqueueOptions>>): EnqueueOptions {
+function readJobOptions(query: Query, names: Readonly<Record<string, keyof EnqueueOptions>>): EnqueueOptions {
   const entries = Object.entries(names).flatMap(([name, option]) => {
     const value = query.bytes(name)?.toString();
     if (value === undefined) return [];
@@ -220,7 +220,7 @@ async function putSchedule(queue: QueueCall): Promise<HttpResponse> {
     id,
     timetable as Timetable,
     data,
-    optionsIn(query, JOB_PARAMETERS),
+    readJobOptions(query, JOB_PARAMETERS),
     Date.now(),
   );
   const key = Buffer.from(keys.keyOf('schedule', id));
