@@ -41,10 +41,10 @@ function setUp(through: number) {
 
 t.test('a snapshot never replaces a newer one', async (t) => {
   const { caretaker, wrote } = setUp(2_000);
-  caretaker.onSnapshotMark(1_000, 'me', machine);
+  caretaker.onSnapshotMarker(1_000, 'me', machine);
   await endOfTurn();
   t.equal(wrote(places.head), 0, 'the entries between them are trimmed');
-  caretaker.onSnapshotMark(3_000, 'me', machine);
+  caretaker.onSnapshotMarker(3_000, 'me', machine);
   await endOfTurn();
   t.equal(wrote(places.head), 1);
 });

@@ -376,7 +376,7 @@ export class Replicated<State extends object, Command, Result> {
     if (logEntry.type === 'command') {
       const applyResult = machine.do(logEntry);
       this.pendingCalls.get(logEntry.call)?.resolve(applyResult);
-    } else if (logEntry.type === 'mark') snapshotter.onSnapshotMark(logIndex, logEntry.writer, machine);
+    } else if (logEntry.type === 'mark') snapshotter.onSnapshotMarker(logIndex, logEntry.writer, machine);
     else if (logEntry.version > machine.checkpoint.version) {
       machine.setVersion(logEntry.version);
       this.checkVersion(machine);

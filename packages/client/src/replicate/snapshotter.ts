@@ -80,7 +80,7 @@ export class ObjectSnapshotter {
   }
 
   /** True if this instance is the one that joined first. */
-  private get isOldestCopy(): boolean {
+  private get isOldestInstance(): boolean {
     if (this.copies.signal.aborted) return false;
     const first = lowest(this.running.map(({ createRevision }) => createRevision));
     return this.copies.get(this.keys.copies + this.membership.id)?.createRevision === first;
@@ -102,7 +102,7 @@ export class ObjectSnapshotter {
 
   /** Activates a higher version if all instances support one. Never rejects. */
   async raiseVersion(currentVersion: number): Promise<void> {
-    if (this.isRaising || !this.isOldestCopy) return;
+    if (this.isRaising || !this.isOldestInstance) return;
     const version = this.commonVersion;
     if (!(version > currentVersion) || !Number.isFinite(version)) return;
     this.isRaising = true;
@@ -122,14 +122,14 @@ export class ObjectSnapshotter {
     const bytes = this.total.bytes - this.saved.bytes;
     if (this.isSaving) return;
     if (entries < SNAPSHOT_INTERVAL_ENTRIES && bytes < Math.max(BYTES_MIN, head.bytes)) return;
-    if (!this.isOldestCopy) return;
+    if (!this.isOldestInstance) return;
     this.isSaving = true;
     const success = [this.keys.append({ type: 'mark', writer: this.membership.id })];
     if (!(await this.transact({ compares: [], success }))) this.isSaving = false;
   }
 
   /** Handles log entry `logIndex`, which is a snapshot marker. */
-  onSnapshotMark(logIndex: number, writer: string, machine: ObjectStateMachine): void {
+  onSnapshotMarker(logIndex: number, writer: string, machine: ObjectStateMachine): void {
     const { checkpoint } = machine;
     this.marks.set(logIndex, { checkpoint, counted: this.total });
     const [oldest] = this.marks.keys();

@@ -239,7 +239,7 @@ class StateSalvager {
 }
 
 /** Strips the generation prefix from a pair's key, because StateRecords takes unprefixed keys. */
-const logical = ([key, record]: Pair): [logical: Buffer, record: Buffer] => [
+const logical = ([key, record]: Pair): [unprefixedKey: Buffer, record: Buffer] => [
   key.subarray(PREFIX_BYTES),
   record,
 ];

@@ -203,7 +203,7 @@ export function recordBody(parts: number, encoded: Uint8Array): Buffer {
  * Verifies the checksum of an on-disk history record, and returns its unprefixed key and its body.
  * @throws StoreError damaged
  */
-export function unsealPair([diskKey, sealed]: Pair): [logical: Buffer, body: Buffer] {
+export function unsealPair([diskKey, sealed]: Pair): [unprefixedKey: Buffer, body: Buffer] {
   const logical = diskKey.subarray(PREFIX_BYTES);
   return [logical, unseal(logical, sealed).body];
 }
